@@ -122,7 +122,7 @@ impl Context {
                     Err(name_taken_error(wanted))
                 }
             }
-            created => created,
+            created => created.inspect(|created| self.pods.record_write(created)),
         }
     }
 
@@ -134,7 +134,9 @@ impl Context {
         let name = object.name_any();
         self.count_write::<K>("merge", &name);
         let by = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-        self.api::<K>(object).patch(&name, &by, &Patch::Merge(patch)).await.map(drop)
+        let patched = self.api::<K>(object).patch(&name, &by, &Patch::Merge(patch)).await?;
+        self.pods.record_write(&patched);
+        Ok(())
     }
 
     /// Deletes exactly this object, never a later one with the same name. It is not an error if the
@@ -149,7 +151,7 @@ impl Context {
         let params = DeleteParams::background().preconditions(this);
         match self.api::<K>(object).delete(&name, &params).await {
             Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
-            other => other.map(drop),
+            other => other.map(|it| it.left().iter().for_each(|it| self.pods.record_write(it))),
         }
     }
 

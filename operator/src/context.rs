@@ -17,8 +17,12 @@ use tokio::sync::OwnedMutexGuard;
 use crate::apply::Writable;
 use crate::autoscale::{PendingScale, ScaleBound};
 use crate::control::CallError;
+use crate::crd::CachePool;
 use crate::metrics::OperatorMetrics;
+use crate::observe::cache::PodCache;
 use crate::plan::Step;
+use crate::reconcile::mirror::MirrorChecks;
+use crate::reconcile::renewals::Renewals;
 use crate::resources::names::{self, MANAGER};
 use crate::resources::platform::Platform;
 
@@ -50,6 +54,12 @@ pub enum Error {
     /// A problem that is only reported in the object's condition; nothing else has failed.
     #[error("{0:?}")]
     Report(ConditionReason),
+    /// The watch of pods has not started, or lags.
+    #[error(
+        "the operator's watch of pods is not up to date; check its log, and that it may list and \
+         watch pods"
+    )]
+    PodWatch,
     /// No certificate could be created.
     #[error("certificate: {0}")]
     Certificate(#[from] rcgen::Error),
@@ -133,6 +143,15 @@ pub struct PoolSample {
     pub scrape_error: Option<String>,
 }
 
+/// What the operator remembers about a pool to save requests. Losing it only causes a delay.
+#[derive(Debug, Default)]
+pub struct PoolMemory {
+    /// When the nodes' certificates are due.
+    pub renewals: Renewals,
+    /// Since when a volume or a Kubernetes node in a roll has had no pod, in Unix seconds.
+    pub absent_since_s: BTreeMap<String, i64>,
+}
+
 /// The reason and message of a condition. The message contains the remedy.
 pub type ConditionReason = (&'static str, String);
 
@@ -155,6 +174,12 @@ pub struct Context {
     pub admin_port: u16,
     /// Properties of the Kubernetes cluster that affect members' pods.
     pub platform: Platform,
+    /// The last checks of registry mirrors.
+    pub mirror_checks: MirrorChecks,
+    /// The pods of pools.
+    pub pods: PodCache,
+    /// By the pool's namespace and name.
+    pools: Mutex<HashMap<String, PoolMemory>>,
     recorder: Recorder,
     failures: Mutex<HashMap<String, Failures>>,
     samples: Mutex<HashMap<String, PoolSample>>,
@@ -173,8 +198,19 @@ impl Context {
     ) -> Self {
         let reporter = Reporter { controller: MANAGER.to_owned(), instance: Some(instance) };
         let recorder = Recorder::new(client.clone(), reporter);
-        let (failures, samples, host_locks) = Default::default();
-        Self { client, metrics, admin_port, platform, recorder, failures, samples, host_locks }
+        Self {
+            client,
+            metrics,
+            admin_port,
+            platform,
+            mirror_checks: MirrorChecks::default(),
+            pods: PodCache::default(),
+            pools: Mutex::default(),
+            recorder,
+            failures: Mutex::default(),
+            samples: Mutex::default(),
+            host_locks: Mutex::default(),
+        }
     }
 
     /// Waits until no other site of the cluster is adding hosts.
@@ -281,6 +317,24 @@ impl Context {
     /// Records a success; returns whether the previous try had failed.
     pub fn record_success<K: Writable>(&self, object: &K, part: &str) -> bool {
         self.failures.lock().remove(&key(object, part)).is_some()
+    }
+
+    /// Reads or changes what is remembered about a pool.
+    pub fn with_pool_memory<T>(
+        &self,
+        pool: &CachePool,
+        access: impl FnOnce(&mut PoolMemory) -> T,
+    ) -> T {
+        let key = format!("{}/{}", names::namespace(pool), pool.name_any());
+        access(self.pools.lock().entry(key).or_default())
+    }
+
+    /// Drops the metrics and the memory of an object that was deleted.
+    pub fn forget(&self, kind: &'static str, namespace: &str, name: &str) {
+        self.metrics.set_waiting(kind, (namespace, name), Vec::new());
+        if kind == CachePool::kind(&()) {
+            self.pools.lock().remove(&format!("{namespace}/{name}"));
+        }
     }
 
     /// The last sample of a pool.

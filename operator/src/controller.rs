@@ -7,14 +7,14 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Pod;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self as queue, Action, Config, Controller};
 use kube::runtime::events::EventType;
-use kube::runtime::reflector::{ObjectRef, Store};
-use kube::runtime::watcher;
+use kube::runtime::reflector::{self, ObjectRef, Store};
+use kube::runtime::{WatchStreamExt, applier, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use shoal_base::tasks::Tasks;
 
@@ -37,6 +37,8 @@ const NEW_S: i64 = 600;
 /// Wait before an object that cannot be parsed is read again.
 const UNREADABLE_WAIT: Duration = Duration::from_secs(300);
 
+type Guarded<K> = Api<DeserializeGuard<K>>;
+
 fn scope<K>(client: &Client, namespace: Option<&String>) -> Api<K>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
@@ -51,8 +53,11 @@ fn controller<K>(client: &Client, namespace: Option<&String>) -> Controller<Dese
 where
     K: Writable + Send + Sync + 'static,
 {
-    let config = Config::default().debounce(DEBOUNCE).concurrency(CONCURRENCY);
-    Controller::new(scope(client, namespace), watcher::Config::default()).with_config(config)
+    Controller::new(scope(client, namespace), watcher::Config::default()).with_config(config())
+}
+
+fn config() -> Config {
+    Config::default().debounce(DEBOUNCE).concurrency(CONCURRENCY)
 }
 
 /// Starts the controllers of all kinds for these namespaces, or for all if there are none.
@@ -64,14 +69,15 @@ pub fn start(tasks: &Tasks, context: &Arc<Context>, namespaces: &[String]) {
 }
 
 fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
-    type Guarded<K> = Api<DeserializeGuard<K>>;
+    // This comes first, because all controllers read the pods that it watches.
+    start_pools(tasks, context, namespace);
     let (client, all) = (&context.client, watcher::Config::default);
-    let members = |role: &str| all().labels(&format!("{}={role}", names::ROLE));
+    let supers = all().labels(&format!("{}={}", names::ROLE, names::SUPER));
 
     let sites: Guarded<CacheSite> = scope(client, namespace);
     let clusters = controller::<CacheCluster>(client, namespace)
         .owns(scope::<CacheMember>(client, namespace), all())
-        .watches(scope::<Pod>(client, namespace), members(names::SUPER), |pod| {
+        .watches(scope::<Pod>(client, namespace), supers, |pod| {
             Some(ObjectRef::new(pod.labels().get(names::CLUSTER)?).within(&pod.namespace()?))
         })
         // The cluster removes the site of a deleted CacheSite.
@@ -80,18 +86,6 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
             Some(ObjectRef::new(cluster).within(&namespace))
         });
     drive(tasks, context, "CacheCluster", clusters, cluster::reconcile);
-
-    let pools = controller::<CachePool>(client, namespace)
-        .owns(scope::<Pod>(client, namespace), members(names::NODE));
-    let known = pools.store();
-    let clusters: Guarded<CacheCluster> = scope(client, namespace);
-    let pools = pools.watches(clusters, all(), move |cluster| {
-        matching(&known, |pool: &CachePool| {
-            pool.namespace() == cluster.namespace()
-                && pool.spec.cluster_ref.name == cluster.name_any()
-        })
-    });
-    drive(tasks, context, "CachePool", pools, pool::reconcile);
 
     let sites = controller::<CacheSite>(client, namespace);
     let known = sites.store();
@@ -107,6 +101,43 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
     drive(tasks, context, "CacheSite", sites, site::reconcile);
     drive(tasks, context, "CachePurge", controller(client, namespace), run::purge);
     drive(tasks, context, "CachePrefetch", controller(client, namespace), run::prefetch);
+}
+
+/// Starts the controller of pools. It is assembled here, because a `Controller` would watch the
+/// pods a second time, and would not run while thousands of them keep changing.
+fn start_pools(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
+    const KIND: &str = "CachePool";
+    let (client, all) = (&context.client, watcher::Config::default);
+    let pods = context.pods.add_watch(namespace);
+    tasks.spawn_until_stopped("pods", Arc::clone(&pods).run(scope(client, namespace)));
+    let by_pods =
+        pods.changed_pools().map(|(space, name)| Ok(ObjectRef::new(&name).within(&space)));
+
+    let (store, writer) = reflector::store();
+    let pools: Guarded<CachePool> = scope(client, namespace);
+    let pools = watcher(pools, all()).default_backoff().reflect(writer).applied_objects();
+    let by_spec = pools.map_ok(|pool| ObjectRef::from_obj(&pool));
+
+    let (known, clusters): (_, Guarded<CacheCluster>) = (store.clone(), scope(client, namespace));
+    let clusters = watcher(clusters, all()).default_backoff().touched_objects();
+    let by_cluster = clusters.map_ok(move |cluster| {
+        let own = matching(&known, |pool: &CachePool| {
+            pool.namespace() == cluster.namespace()
+                && pool.spec.cluster_ref.name == cluster.name_any()
+        });
+        stream::iter(own.into_iter().map(Ok::<_, watcher::Error>))
+    });
+    let triggers =
+        stream::select_all([by_pods.boxed(), by_spec.boxed(), by_cluster.try_flatten().boxed()]);
+    let outcomes = applier(
+        |pool, context| Box::pin(reconcile_with_backoff(KIND, pool, context, pool::reconcile)),
+        |pool, error, context| retry(KIND, &pool, error, &context),
+        Arc::clone(context),
+        store,
+        triggers,
+        config(),
+    );
+    spawn(tasks, context, KIND, outcomes);
 }
 
 /// Returns the cached objects that match `predicate`.
@@ -130,22 +161,38 @@ fn drive<K, F, Fut>(
     F: Fn(Arc<K>, Arc<Context>) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Result<Action>> + Send + 'static,
 {
-    let run_once = move |object: Arc<DeserializeGuard<K>>, context: Arc<Context>| {
-        let reconcile = reconcile.clone();
-        async move { reconcile_with_backoff(kind, &object, context, reconcile).await }
-    };
-    let retry = move |object: Arc<DeserializeGuard<K>>, error: &Error, context: Arc<Context>| {
-        context.metrics.failures.with_label_values(&[kind]).inc();
-        let wait = object.0.as_ref().ok().and_then(|object| context.remaining_backoff(object, ""));
-        tracing::warn!(kind, name = object.name_any(), %error, ?wait, "reconciliation failed; will retry");
-        Action::requeue(wait.unwrap_or_default())
-    };
-    let stream = controller.run(run_once, retry, Arc::clone(context));
-    let metrics = context.metrics.clone();
-    let finished = stream.for_each(move |done| {
+    let outcomes = controller.run(
+        move |object, context| reconcile_with_backoff(kind, object, context, reconcile.clone()),
+        move |object, error, context| retry(kind, &object, error, &context),
+        Arc::clone(context),
+    );
+    spawn(tasks, context, kind, outcomes);
+}
+
+/// Logs a failed reconciliation, and returns when to try again.
+fn retry<K: Writable>(
+    kind: &'static str,
+    object: &DeserializeGuard<K>,
+    error: &Error,
+    context: &Context,
+) -> Action {
+    context.metrics.failures.with_label_values(&[kind]).inc();
+    let wait = object.0.as_ref().ok().and_then(|object| context.remaining_backoff(object, ""));
+    tracing::warn!(kind, name = object.name_any(), %error, ?wait, "reconciliation failed; will retry");
+    Action::requeue(wait.unwrap_or_default())
+}
+
+/// Polls a controller in a task, and forgets the objects that it no longer finds.
+fn spawn<T>(
+    tasks: &Tasks,
+    context: &Arc<Context>,
+    kind: &'static str,
+    outcomes: impl Stream<Item = Result<T, queue::Error<Error, watcher::Error>>> + Send + 'static,
+) {
+    let context = Arc::clone(context);
+    let finished = outcomes.for_each(move |done| {
         if let Err(queue::Error::ObjectNotFound(gone)) = &done {
-            let namespace = gone.namespace.as_deref().unwrap_or_default();
-            metrics.set_waiting(kind, (namespace, &gone.name), Vec::new());
+            context.forget(kind, gone.namespace.as_deref().unwrap_or_default(), &gone.name);
         }
         if let Err(error) = done {
             tracing::debug!(kind, %error, "controller queue error");
@@ -157,7 +204,7 @@ fn drive<K, F, Fut>(
 
 async fn reconcile_with_backoff<K, F, Fut>(
     kind: &'static str,
-    object: &DeserializeGuard<K>,
+    object: Arc<DeserializeGuard<K>>,
     context: Arc<Context>,
     reconcile: F,
 ) -> Result<Action>

@@ -14,6 +14,7 @@ pub mod health;
 pub mod hooks;
 pub mod lease;
 pub mod metrics;
+pub mod mirror_check;
 pub mod observe;
 pub mod own_ca;
 pub mod plan;

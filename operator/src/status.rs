@@ -15,7 +15,8 @@ const STEPS_SHOWN_MAX: usize = 16;
 
 /// Reasons that need human intervention. Others may resolve themselves, such as an object that is
 /// not applied yet.
-const STALLED_REASONS: [&str; 3] = ["HostTaken", "NotReady", "Refused"];
+const STALLED_REASONS: [&str; 6] =
+    ["Crashing", "HostTaken", "Image", "NotReady", "Refused", "Stalled"];
 
 /// The content of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,7 +91,8 @@ fn kstatus_conditions(all: &[ConditionUpdate]) -> Vec<ConditionUpdate> {
     let Some(ready) = find("Ready").or_else(|| find("Complete")) else { return Vec::new() };
     let open = ready.status != Some(true);
     let why = find("Degraded").filter(|degraded| degraded.status == Some(true)).unwrap_or(ready);
-    let stalled = open && ready.kind == "Ready" && STALLED_REASONS.contains(&why.reason);
+    let needs_help = [ready, why].iter().any(|it| STALLED_REASONS.contains(&it.reason));
+    let stalled = open && ready.kind == "Ready" && needs_help;
     let condition = |kind, holds| condition_update(kind, holds, why.reason, why.message.clone());
     vec![condition("Reconciling", open && !stalled), condition("Stalled", stalled)]
 }
@@ -173,6 +175,9 @@ mod tests {
             (vec![ready(false, "NotYet"), degraded(false, "Sound")], true, false),
             (vec![ready(false, "NotYet"), degraded(true, "ClusterNotFounded")], true, false),
             (vec![ready(false, "NotYet"), degraded(true, "NotReady")], false, true),
+            (vec![ready(false, "NotYet"), degraded(true, "Image")], false, true),
+            (vec![ready(false, "NotYet"), degraded(true, "Unschedulable")], true, false),
+            (vec![ready(false, "NotReady"), degraded(true, "Unschedulable")], false, true),
             (vec![ready(false, "Spreading")], true, false),
             (vec![ready(false, "Refused")], false, true),
             (vec![condition_update("Complete", true, "Purged", "")], false, false),

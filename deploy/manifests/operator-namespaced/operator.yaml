@@ -74,6 +74,10 @@ rules:
   - apiGroups: [monitoring.coreos.com]
     resources: [podmonitors]
     verbs: [get, create, patch, delete]
+  # A pool with perMachine has a DaemonSet.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [get, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]

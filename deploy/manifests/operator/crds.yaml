@@ -224,6 +224,11 @@ spec:
                     - human
                     - json
                     type: string
+                  store.keep_free_percent:
+                    description: Percentage of the disk that a node leaves free; 20 with Ephemeral storage
+                    maximum: 50.0
+                    minimum: 0.0
+                    type: integer
                   store.objects:
                     description: Maximum objects stored
                     maximum: 67108864.0
@@ -2040,6 +2045,11 @@ spec:
                     - human
                     - json
                     type: string
+                  store.keep_free_percent:
+                    description: Percentage of the disk that a node leaves free; 20 with Ephemeral storage
+                    maximum: 50.0
+                    minimum: 0.0
+                    type: integer
                   store.objects:
                     description: Maximum objects stored
                     maximum: 67108864.0
@@ -2166,8 +2176,8 @@ spec:
                 default: false
                 description: |-
                   Whether to run one node on each Kubernetes node that `pod` allows, instead of `replicas`
-                  nodes: for clients that use the node on their own Kubernetes node. These nodes are replaced
-                  one by one, without a surge.
+                  nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns their
+                  pods, and they are replaced without a surge.
                 type: boolean
               pod:
                 default: {}
@@ -2959,23 +2969,23 @@ spec:
                 type: object
               registryMirror:
                 description: |-
-                  Makes containerd on each Kubernetes node pull images through the node there. Needs
-                  `perMachine`.
+                  Makes the container runtime on each Kubernetes node pull images through the node there.
+                  Needs `perMachine`.
                 nullable: true
                 properties:
                   hostsDir:
                     default: /etc/containerd/certs.d
                     description: |-
-                      The folder with containerd's registry configuration on the Kubernetes nodes, its
-                      `config_path`.
+                      The folder with the runtime's registry configuration on the Kubernetes nodes: containerd's
+                      `config_path`. For CRI-O, the default stands for `/etc/containers/registries.conf.d`.
                     maxLength: 256
-                    pattern: ^(/[A-Za-z0-9_][-A-Za-z0-9_.]*)*/certs\.d$
+                    pattern: ^(/\.?[A-Za-z0-9_][-A-Za-z0-9_.]*)+/?$
                     type: string
                   port:
                     default: 7480
                     description: >-
-                      The port on each Kubernetes node's loopback address at which containerd reaches
-                      the node.
+                      The port on each Kubernetes node's loopback address at which the runtime
+                      reaches the node.
                     format: int32
                     maximum: 65535.0
                     minimum: 1.0
@@ -2991,6 +3001,14 @@ spec:
                     maxItems: 32
                     minItems: 1
                     type: array
+                  runtime:
+                    description: The runtime whose configuration the pods write.
+                    enum:
+                    - Containerd
+                    - CRI-O
+                    - Manual
+                    nullable: true
+                    type: string
                 required:
                 - registries
                 type: object
@@ -3192,6 +3210,12 @@ spec:
                   type: Ephemeral
                 description: Where a node stores objects.
                 properties:
+                  request:
+                    description: |-
+                      Whether nodes with `Ephemeral` storage request `size` from their Kubernetes nodes. If unset,
+                      a new pool does, and an existing pool stays as it is.
+                    nullable: true
+                    type: boolean
                   size:
                     default: 20Gi
                     description: Its size. The store uses up to nine tenths of it.
@@ -3233,29 +3257,37 @@ spec:
                   maxSurge: 1
                   maxUnavailable: 0
                 description: |-
-                  How nodes are updated for a new image or other options. A node with a volume restarts on it,
-                  one at a time; other nodes are replaced.
+                  How nodes are updated for a new image or other options. A node with a volume restarts on it;
+                  other nodes are replaced.
                 properties:
                   maxSurge:
                     default: 1
-                    description: Most additional nodes during an update; none for nodes with volumes.
-                    format: int32
+                    description: |-
+                      Most additional nodes during an update: a number, or a percentage such as `10%`, rounded up.
+                      None for nodes with volumes or with `perMachine`.
+                    maxLength: 4
                     maximum: 100.0
                     minimum: 0.0
-                    type: integer
+                    nullable: true
+                    pattern: ^([1-9][0-9]?|100)%$
+                    x-kubernetes-int-or-string: true
                   maxUnavailable:
                     default: 0
-                    description: Most missing nodes during an update; at least one for nodes with volumes.
-                    format: int32
+                    description: |-
+                      Most missing nodes during an update: a number, or a percentage such as `10%`, rounded down
+                      to at least one. At least one for nodes with volumes or with `perMachine`.
+                    maxLength: 4
                     maximum: 100.0
                     minimum: 0.0
-                    type: integer
+                    nullable: true
+                    pattern: ^([1-9][0-9]?|100)%$
+                    x-kubernetes-int-or-string: true
                 type: object
                 x-kubernetes-validations:
                 - message: >-
                     updateStrategy needs maxSurge or maxUnavailable above 0, or no node could ever
                     be replaced
-                  rule: self.maxSurge > 0 || self.maxUnavailable > 0
+                  rule: string(self.maxSurge) != '0' || string(self.maxUnavailable) != '0'
             required:
             - clusterRef
             type: object
@@ -3386,6 +3418,11 @@ spec:
                 description: Nodes that are ready.
                 format: int32
                 type: integer
+              replacing:
+                description: "With `perMachine`: the Kubernetes nodes whose nodes an update is replacing now."
+                items:
+                  type: string
+                type: array
               replicas:
                 default: 0
                 description: All nodes, including those that are leaving.
@@ -3395,6 +3432,10 @@ spec:
                 default: ""
                 description: Selects the nodes, for autoscalers.
                 type: string
+              storageRequested:
+                default: false
+                description: Whether new nodes request `storage.size` as ephemeral storage.
+                type: boolean
               updatedReplicas:
                 default: 0
                 description: Nodes with the current settings.

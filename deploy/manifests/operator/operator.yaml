@@ -73,6 +73,10 @@ rules:
   - apiGroups: [monitoring.coreos.com]
     resources: [podmonitors]
     verbs: [get, create, patch, delete]
+  # A pool with perMachine has a DaemonSet.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [get, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
@@ -80,7 +84,8 @@ rules:
     resources: [events]
     verbs: [create, patch]
 ---
-# The operator reads Kubernetes nodes to run a pool on each of them, and to give Shoal nodes their zones.
+# The operator reads Kubernetes nodes to give Shoal nodes their zones, and to check registry mirrors.
+# Only operators of version 0.1 list them, as after a rollback of the image alone.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

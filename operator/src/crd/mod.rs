@@ -16,6 +16,7 @@
 //! | `run` | CachePurge and CachePrefetch |
 //! | `tls` | a cluster's certificates |
 //! | `front` | how clients reach a pool |
+//! | `mirror` | a pool's `registryMirror` |
 //! | `options` | members' options by their configuration keys |
 //! | `pod` | users' options for members' pods |
 //! | `common` | types that several kinds share |
@@ -27,6 +28,7 @@ pub mod cluster;
 pub mod common;
 pub mod front;
 pub mod member;
+pub mod mirror;
 pub mod options;
 pub mod pod;
 pub mod pool;

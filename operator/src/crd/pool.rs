@@ -2,12 +2,14 @@
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{CustomResource, KubeSchema};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 use super::common::{Image, LocalRef, Resources, number};
 use super::front::{GatewayRef, PoolIngress, PoolService};
+use super::mirror::RegistryMirror;
 use super::options::Options;
 use super::pod::PodOptions;
 
@@ -63,8 +65,8 @@ pub struct CachePoolSpec {
     #[schemars(range(min = 0, max = 1_000))]
     pub replicas: i32,
     /// Whether to run one node on each Kubernetes node that `pod` allows, instead of `replicas`
-    /// nodes: for clients that use the node on their own Kubernetes node. These nodes are replaced
-    /// one by one, without a surge.
+    /// nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns their
+    /// pods, and they are replaced without a surge.
     #[serde(default)]
     pub per_machine: bool,
     /// The nodes' image; the cluster's by default.
@@ -84,8 +86,8 @@ pub struct CachePoolSpec {
     /// Kubernetes nodes.
     #[serde(default)]
     pub pod: PodOptions,
-    /// How nodes are updated for a new image or other options. A node with a volume restarts on it,
-    /// one at a time; other nodes are replaced.
+    /// How nodes are updated for a new image or other options. A node with a volume restarts on it;
+    /// other nodes are replaced.
     #[serde(default)]
     pub update_strategy: UpdateStrategy,
     /// Seconds for which a node must be ready before it counts as available.
@@ -107,8 +109,8 @@ pub struct CachePoolSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub gateways: Vec<GatewayRef>,
-    /// Makes containerd on each Kubernetes node pull images through the node there. Needs
-    /// `perMachine`.
+    /// Makes the container runtime on each Kubernetes node pull images through the node there.
+    /// Needs `perMachine`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry_mirror: Option<RegistryMirror>,
     /// Seconds after which a node is replaced, with an empty volume, if no Kubernetes node can run
@@ -124,35 +126,6 @@ pub struct CachePoolSpec {
 
 fn memory() -> Quantity {
     Quantity("256Mi".to_owned())
-}
-
-/// Makes containerd on each Kubernetes node of the pool pull images through the node there.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct RegistryMirror {
-    /// The registries, by their names in images: `docker.io`, `registry.example.com:5000`. A site
-    /// of the cluster must serve them for the host `127.0.0.1`.
-    #[schemars(
-        length(min = 1, max = 32),
-        inner(
-            length(max = 253),
-            regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?(:[0-9]{1,5})?$")
-        )
-    )]
-    pub registries: Vec<String>,
-    /// The folder with containerd's registry configuration on the Kubernetes nodes, its
-    /// `config_path`.
-    #[serde(default = "hosts_dir")]
-    #[schemars(length(max = 256), regex(pattern = r"^(/[A-Za-z0-9_][-A-Za-z0-9_.]*)*/certs\.d$"))]
-    pub hosts_dir: String,
-    /// The port on each Kubernetes node's loopback address at which containerd reaches the node.
-    #[serde(default = "number::<7_480>")]
-    #[schemars(range(min = 1, max = 65_535))]
-    pub port: i32,
-}
-
-fn hosts_dir() -> String {
-    "/etc/containerd/certs.d".to_owned()
 }
 
 /// Where a node stores objects.
@@ -185,12 +158,16 @@ pub struct PoolStorage {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
+    /// Whether nodes with `Ephemeral` storage request `size` from their Kubernetes nodes. If unset,
+    /// a new pool does, and an existing pool stays as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<bool>,
 }
 
 impl Default for PoolStorage {
     fn default() -> Self {
         let size = Quantity("20Gi".to_owned());
-        Self { r#type: StorageType::default(), size, storage_class_name: None }
+        Self { r#type: StorageType::default(), size, storage_class_name: None, request: None }
     }
 }
 
@@ -208,22 +185,48 @@ pub enum StorageType {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase", default = "UpdateStrategy::default")]
 #[x_kube(validation = (
-    "self.maxSurge > 0 || self.maxUnavailable > 0",
+    "string(self.maxSurge) != '0' || string(self.maxUnavailable) != '0'",
     "updateStrategy needs maxSurge or maxUnavailable above 0, or no node could ever be replaced"
 ))]
 pub struct UpdateStrategy {
-    /// Most additional nodes during an update; none for nodes with volumes.
-    #[schemars(range(min = 0, max = 100))]
-    pub max_surge: i32,
-    /// Most missing nodes during an update; at least one for nodes with volumes.
-    #[schemars(range(min = 0, max = 100))]
-    pub max_unavailable: i32,
+    /// Most additional nodes during an update: a number, or a percentage such as `10%`, rounded up.
+    /// None for nodes with volumes or with `perMachine`.
+    #[schemars(schema_with = "number_or_percentage")]
+    pub max_surge: IntOrString,
+    /// Most missing nodes during an update: a number, or a percentage such as `10%`, rounded down
+    /// to at least one. At least one for nodes with volumes or with `perMachine`.
+    #[schemars(schema_with = "number_or_percentage")]
+    pub max_unavailable: IntOrString,
 }
 
 impl Default for UpdateStrategy {
     fn default() -> Self {
-        Self { max_surge: 1, max_unavailable: 0 }
+        Self { max_surge: IntOrString::Int(1), max_unavailable: IntOrString::Int(0) }
     }
+}
+
+impl UpdateStrategy {
+    /// `maxSurge` and `maxUnavailable` in nodes, for a pool of this size.
+    pub fn resolve(&self, size: usize) -> (usize, usize) {
+        let nodes = |amount: &IntOrString, round_up: usize| match amount {
+            IntOrString::Int(number) => usize::try_from(*number).unwrap_or_default(),
+            IntOrString::String(text) => {
+                let percent: usize = text.trim_end_matches('%').parse().unwrap_or_default();
+                ((size * percent + round_up) / 100).max(1)
+            }
+        };
+        (nodes(&self.max_surge, 99), nodes(&self.max_unavailable, 0))
+    }
+}
+
+fn number_or_percentage(_: &mut SchemaGenerator) -> Schema {
+    schemars::json_schema!({
+        "x-kubernetes-int-or-string": true,
+        "minimum": 0,
+        "maximum": 100,
+        "pattern": "^([1-9][0-9]?|100)%$",
+        "maxLength": 4,
+    })
 }
 
 /// How the operator chooses the number of nodes.
@@ -293,6 +296,11 @@ pub struct PoolStatus {
     pub draining_replicas: i32,
     /// Selects the nodes, for autoscalers.
     pub selector: String,
+    /// Whether new nodes request `storage.size` as ephemeral storage.
+    pub storage_requested: bool,
+    /// With `perMachine`: the Kubernetes nodes whose nodes an update is replacing now.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replacing: Vec<String>,
     /// The last decision of autoscaling.
     pub autoscaling: Option<AutoscalingStatus>,
     /// What the operator does next, and what that waits for.

@@ -1,9 +1,12 @@
 //! Reads the state of a cluster: objects directly from the API server, never from a cache that may
-//! be outdated, and the tier's own report through the control API.
+//! be outdated, and the tier's own report through the control API. Only the pods of pools, which
+//! may be thousands, come from `cache`.
 
+pub mod cache;
 pub mod pods;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -25,7 +28,7 @@ use crate::resources::config::{CA_KEY, FORMER_TOKEN_KEY, TOKEN_KEY};
 use crate::resources::{names, template};
 
 /// Pods by name.
-pub type Pods = BTreeMap<String, Pod>;
+pub type Pods = BTreeMap<String, Arc<Pod>>;
 /// Volumes by name.
 pub type Volumes = BTreeMap<String, PersistentVolumeClaim>;
 
@@ -65,10 +68,11 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
     // Pods of a deleted cluster with the same name would report that the tier is founded.
     members.retain(|member| is_owned(cluster, member));
     pods.retain(|pod| is_owned(cluster, pod));
-    let (pods, volumes, now_s) = (by_name(pods), by_name(volumes), unix_s());
+    let pods: Pods = pods.into_iter().map(|pod| (pod.name_any(), Arc::new(pod))).collect();
+    let (volumes, now_s) = (by_name(volumes), unix_s());
     members.extend(orphans(cluster, now_s, &members, &pods, &volumes));
     let caller = caller(context, cluster).await?;
-    let hosts = pods.values().filter_map(pods::address).map(|host| (host, host));
+    let hosts = pods.values().filter_map(|pod| pods::address(pod)).map(|host| (host, host));
     let reports = caller.get_all::<_, MembersResponse>(hosts, "/v1/members").await;
     let report = reports.into_iter().find_map(|(host, report)| Some((host, report.ok()?)));
     let all = report.iter().flat_map(|(_, report)| &report.members);

@@ -24,9 +24,36 @@ pub fn container(pod: &Pod) -> Option<&ContainerStatus> {
     all.find(|status| status.name == pods::CONTAINER)
 }
 
-fn is_running(pod: &Pod) -> bool {
+/// Whether the member's container runs.
+pub fn is_running(pod: &Pod) -> bool {
     let state = container(pod).and_then(|status| status.state.as_ref());
     state.is_some_and(|state| state.running.is_some())
+}
+
+/// Whether the pod has not started yet.
+pub fn is_pending(pod: &Pod) -> bool {
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending")
+}
+
+/// Whether the pod's kubelet has stopped reporting. Kubernetes then changes only the condition
+/// `Ready`, and leaves the last report about the containers.
+pub fn is_unreachable(pod: &Pod) -> bool {
+    let ready = condition(pod, "Ready").filter(|ready| ready.status == "False");
+    ready.is_some_and(|ready| ready.reason.as_deref() != Some("ReadinessGatesNotReady"))
+        && condition(pod, "ContainersReady").is_some_and(|ready| ready.status == "True")
+}
+
+/// The Kubernetes node to which a placeholder or the pod of a `perMachine` pool belongs. Earlier
+/// operators left that choice to the scheduler.
+pub fn machine(pod: &Pod) -> Option<String> {
+    let scheduled = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());
+    let scheduled = scheduled.filter(|_| pod.labels().contains_key(names::PER_MACHINE));
+    pod.annotations().get(names::MACHINE).or(scheduled).cloned()
+}
+
+/// Whether a node belongs to this cluster and was created from the settings with this hash.
+pub fn is_current(cluster: &CacheCluster, node: &Pod, template: &str) -> bool {
+    facts(node, template).current && !is_from_earlier_cluster(cluster, node)
 }
 
 /// The admin listener of a pod's member, if it can be called.

@@ -6,8 +6,8 @@
 //! identifier of the membership that was observed. Nothing is stopped that the tier needs for its
 //! quorum, unless it is the only super-node. No data is deleted before the tier has confirmed that
 //! its member is removed. A node that may have last copies is deleted only after it has handed them
-//! over. A super-node that is up is restarted for a change, or removed, only if it agrees. A
-//! cluster or pool in the desired state gives no steps.
+//! over, unless no node remains. A super-node that is up is restarted for a change, or removed,
+//! only if it agrees. A cluster or pool in the desired state gives no steps.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -19,6 +19,7 @@
 //! | `loss` | detects the loss of most super-nodes, and suggests a remedy |
 //! | `roll` | restarts pods one at a time for a change |
 //! | `pool` | the plan for a pool's nodes |
+//! | `machines` | the plan for a pool with one node per Kubernetes node |
 //!
 //! Must not know Kubernetes' types or HTTP.
 
@@ -27,6 +28,7 @@ pub mod facts;
 mod joining;
 mod leaving;
 pub mod loss;
+pub mod machines;
 pub mod pool;
 mod roll;
 pub mod supers;
@@ -113,6 +115,16 @@ pub enum Op {
     },
     /// Create a node of a pool, under a random name.
     CreateNode,
+    /// Create the node of a Kubernetes node, under a random name.
+    CreateNodeOn {
+        /// The Kubernetes node.
+        machine: String,
+    },
+    /// Make the pool's DaemonSet the controller of a node's pod.
+    AdoptNode {
+        /// The node.
+        node: String,
+    },
     /// Create the pod of a node that has a volume.
     RestoreNode {
         /// The node.
@@ -147,7 +159,7 @@ impl Op {
         self.into()
     }
 
-    /// The name of its member; empty if it creates one, or concerns all.
+    /// The name of its member or Kubernetes node; empty if it has none yet, or concerns all.
     pub fn target(&self) -> &str {
         match self {
             Self::CreateMember { .. }
@@ -164,6 +176,8 @@ impl Op {
             | Self::Transfer { member: name, .. }
             | Self::DeletePod { member: name }
             | Self::DeleteMember { member: name }
+            | Self::CreateNodeOn { machine: name }
+            | Self::AdoptNode { node: name }
             | Self::RestoreNode { node: name }
             | Self::DrainNode { node: name }
             | Self::KeepNode { node: name }

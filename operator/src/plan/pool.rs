@@ -1,20 +1,21 @@
 //! The plan for a pool's nodes. A surplus node hands over its last copies before it is deleted; if
 //! more nodes are wanted again, it stays. When the pod's settings change, nodes with a volume
-//! restart on that volume, one at a time; other nodes are replaced, using surge nodes.
+//! restart on that volume; other nodes are replaced, using surge nodes.
+//!
+//! Several nodes may drain at a time. A node begins only after the tier has committed its drain,
+//! and relies on no holder that drains, so of two holders at least the later one hands over.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Gate, GateResult, Op, Plan, gate, shut};
+use super::{Gate, GateResult, Op, Plan, Step, gate, shut};
 
-/// The maximum number of nodes that drain at a time. Two nodes that leave together could hand their
-/// last copies to each other.
-const DRAINING_MAX: usize = 1;
 /// How long to wait for a node whose process has ended to restart with its data.
 const RESTART_WAIT_S: i64 = 60;
-/// The maximum number of nodes that one plan creates.
-const CREATED_MAX: usize = 8;
+/// The maximum number of nodes that one plan creates, drains or restarts.
+const BATCH_MAX: usize = 8;
 
 /// The desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +47,8 @@ pub struct ObservedPool {
     pub now_s: i64,
     /// The nodes.
     pub nodes: Vec<PoolNodeFacts>,
+    /// Nodes of the cluster's other pools that can take copies.
+    pub other_nodes: usize,
 }
 
 /// A node.
@@ -82,6 +85,14 @@ pub struct PoolNodeFacts {
     pub away_since_s: Option<i64>,
     /// What it reports about its drain; `None` if it does not answer.
     pub drain: Option<DrainReport>,
+    /// The Kubernetes node to which it belongs, if it was created with `perMachine`.
+    pub machine: Option<String>,
+    /// Its Kubernetes node has stopped reporting.
+    pub unreachable: bool,
+    /// Its pod is bound to a Kubernetes node.
+    pub scheduled: bool,
+    /// The pool's DaemonSet controls its pod.
+    pub adopted: bool,
 }
 
 /// What a node reports about its drain: `GET /v1/drain`.
@@ -112,7 +123,7 @@ pub enum DrainState {
 
 impl PoolNodeFacts {
     /// It keeps its volume when its pod is replaced.
-    fn keeps_volume(&self) -> bool {
+    pub(super) fn keeps_volume(&self) -> bool {
         self.volume && !self.earlier && !self.leaving
     }
 
@@ -150,7 +161,7 @@ impl ObservedPool {
         self.nodes.iter().filter(move |node| !node.leaving && !gone(node))
     }
 
-    fn is_available(&self, wanted: &DesiredPool, node: &PoolNodeFacts) -> bool {
+    pub(super) fn is_available(&self, wanted: &DesiredPool, node: &PoolNodeFacts) -> bool {
         let since = node.ready_since_s.filter(|_| !node.terminating && !node.leaving);
         since.is_some_and(|since| self.now_s.saturating_sub(since) >= wanted.min_ready_s)
     }
@@ -159,12 +170,49 @@ impl ObservedPool {
 /// Plans for a pool.
 pub fn plan(observed: &ObservedPool, wanted: &DesiredPool) -> Plan {
     let mut plan = Plan::default();
+    if wanted.size == 0 && observed.other_nodes == 0 {
+        for node in observed.nodes.iter().filter(|node| !node.terminating || node.volume) {
+            let why = "no node is wanted, and the cluster has no other that could take copies";
+            plan.push_ready(Op::DeleteNode { node: node.name.clone() }, why);
+        }
+        return hold_if_paused(plan, wanted);
+    }
     replace_ended(observed, wanted, &mut plan);
-    remove_leaving(observed, wanted, &mut plan);
+    let missing = wanted.size.saturating_sub(observed.staying().count());
+    remove_leaving(observed, wanted, missing, &mut plan);
     resize(observed, wanted, &mut plan);
     if plan.is_done() {
-        restart_outdated(observed, wanted, &mut plan);
+        push_batch(observed, &mut plan, |observed| restart_next(observed, wanted));
     }
+    hold_if_paused(plan, wanted)
+}
+
+/// Adds the steps that `next` returns, each decided as if the previous ones were done. A step that
+/// must wait ends the batch, and is shown only if it is the first.
+fn push_batch(
+    observed: &ObservedPool,
+    plan: &mut Plan,
+    next: impl Fn(&ObservedPool) -> Option<Step>,
+) {
+    let mut observed = Cow::Borrowed(observed);
+    for number in 0..BATCH_MAX {
+        let Some(step) = next(&observed) else { return };
+        if step.blocked.is_some() {
+            plan.steps.extend((number == 0).then_some(step));
+            return;
+        }
+        for node in observed.to_mut().nodes.iter_mut().filter(|it| it.name == step.op.target()) {
+            match step.op {
+                Op::DrainNode { .. } => node.leaving = true,
+                _ => node.terminating = true,
+            }
+        }
+        plan.steps.push(step);
+    }
+}
+
+/// Makes all steps wait if the cluster's spec forbids changes.
+pub(super) fn hold_if_paused(plan: Plan, wanted: &DesiredPool) -> Plan {
     if wanted.paused {
         return plan.block_all(Gate::Paused, "set the cluster's spec.paused to false to go on");
     }
@@ -181,12 +229,7 @@ fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan)
     for node in observed.nodes.iter().filter(|node| !node.leaving || node.volume) {
         let name = node.name.clone();
         if let Some(since_s) = node.away_since_s.filter(|_| node.keeps_volume()) {
-            let (for_s, limit_s) = (observed.now_s.saturating_sub(since_s), wanted.replace_after_s);
-            let lost = gate(Gate::MachineAway, for_s >= limit_s, || {
-                format!("{name} is replaced, with an empty volume, after {limit_s} s")
-            });
-            let why = "no Kubernetes node can run it on its volume";
-            plan.push_gated(Op::DeleteNode { node: name.clone() }, why, lost);
+            delete_if_lost(observed, node, since_s, wanted, plan);
         } else if node.ended && !node.terminating {
             let why = "its pod ended and will not run again";
             match node.volume {
@@ -201,9 +244,29 @@ fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan)
     }
 }
 
-/// Plans the next step for each leaving node, or cancels its drain if it is needed again.
-fn remove_leaving(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
-    let mut missing = wanted.size.saturating_sub(observed.staying().count());
+/// Deletes a node with its volume, on which it has been unable to run since `since_s`.
+pub(super) fn delete_if_lost(
+    observed: &ObservedPool,
+    node: &PoolNodeFacts,
+    since_s: i64,
+    wanted: &DesiredPool,
+    plan: &mut Plan,
+) {
+    let (for_s, limit_s) = (observed.now_s.saturating_sub(since_s), wanted.replace_after_s);
+    let lost = gate(Gate::MachineAway, for_s >= limit_s, || {
+        format!("{} is replaced, with an empty volume, after {limit_s} s", node.name)
+    });
+    let why = "no Kubernetes node can run it on its volume";
+    plan.push_gated(Op::DeleteNode { node: node.name.clone() }, why, lost);
+}
+
+/// Plans the next step for each leaving node, or cancels the drains of up to `missing` nodes.
+pub(super) fn remove_leaving(
+    observed: &ObservedPool,
+    wanted: &DesiredPool,
+    mut missing: usize,
+    plan: &mut Plan,
+) {
     let is_draining =
         |node: &&PoolNodeFacts| node.leaving && !node.terminating && !(node.ended && node.volume);
     for node in observed.nodes.iter().filter(is_draining) {
@@ -252,7 +315,7 @@ fn may_delete(observed: &ObservedPool, node: &PoolNodeFacts, wanted: &DesiredPoo
     })
 }
 
-/// Creates nodes or drains one, to reach the desired size or to replace outdated nodes.
+/// Creates nodes or drains some, to reach the desired size or to replace outdated nodes.
 fn resize(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     let staying = observed.staying().count();
     let outdated = observed.staying().filter(|node| !node.is_kept()).count();
@@ -266,40 +329,49 @@ fn resize(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     };
     let missing = (wanted.size + surge).saturating_sub(staying + kept);
     if missing > 0 {
-        (0..missing.min(CREATED_MAX)).for_each(|_| plan.push_ready(Op::CreateNode, number.clone()));
+        (0..missing.min(BATCH_MAX)).for_each(|_| plan.push_ready(Op::CreateNode, number.clone()));
         return;
     }
-    let Some(node) = next_to_leave(observed, wanted) else { return };
+    let replaced: Vec<String> = plan.ready().map(|step| step.op.target().to_owned()).collect();
+    push_batch(observed, plan, |observed| drain_next(observed, wanted, &replaced));
+}
+
+/// Drains the next surplus or outdated node. `replaced` are the nodes whose pods are being replaced
+/// now; they can leave afterwards.
+fn drain_next(observed: &ObservedPool, wanted: &DesiredPool, replaced: &[String]) -> Option<Step> {
+    let (node, staying) = (next_to_leave(observed, wanted)?, observed.staying().count());
     let surplus = staying > wanted.size;
-    // A node whose pod is being replaced now can leave afterwards.
-    let replaced = plan.ready().any(|step| step.op.target() == node.name);
-    if replaced || node.will_restart() || (!surplus && node.current) {
-        return;
+    if replaced.contains(&node.name) || node.will_restart() || (!surplus && node.current) {
+        return None;
     }
-    let why = if node.current { number } else { "its settings are outdated".to_owned() };
+    let why = match node.current {
+        true => format!("{staying} nodes, {} are wanted", wanted.size),
+        false => "its settings are outdated".to_owned(),
+    };
     // A node that does not run has nothing to hand over.
     let draining = observed.nodes.iter().filter(|node| node.leaving).count();
-    let one = gate(Gate::OneAtATime, !node.running || draining < DRAINING_MAX, || {
+    let limit = (wanted.max_surge + wanted.max_unavailable).max(1);
+    let few = gate(Gate::OneAtATime, !node.running || draining < limit, || {
         format!("{draining} nodes are already handing off")
     });
-    let gates = one.and_then(|()| enough_without(observed, wanted, node, wanted.max_unavailable));
-    plan.push_gated(Op::DrainNode { node: node.name.clone() }, why, gates);
+    let gates = few.and_then(|()| enough_without(observed, wanted, node, wanted.max_unavailable));
+    Some(Step { op: Op::DrainNode { node: node.name.clone() }, why, blocked: gates.err() })
 }
 
 /// Restarts the next node that has a volume and outdated settings. There may be no disk for an
-/// extra node, so the pool runs with one node fewer during the restart, regardless of `max_surge`.
-fn restart_outdated(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
+/// extra node, so the pool runs with fewer nodes during the restart, regardless of `max_surge`.
+fn restart_next(observed: &ObservedPool, wanted: &DesiredPool) -> Option<Step> {
     let outdated =
         |node: &&PoolNodeFacts| node.keeps_volume() && !node.current && !node.will_restart();
     let order = |node: &&PoolNodeFacts| (node.ready_since_s.is_some(), node.name.clone());
-    let Some(node) = observed.staying().filter(outdated).min_by_key(order) else { return };
+    let node = observed.staying().filter(outdated).min_by_key(order)?;
     let gates = enough_without(observed, wanted, node, wanted.max_unavailable.max(1));
-    let why = "its pod is outdated; it keeps its volume";
-    plan.push_gated(Op::DeletePod { member: node.name.clone() }, why, gates);
+    let why = "its pod is outdated; it keeps its volume".to_owned();
+    Some(Step { op: Op::DeletePod { member: node.name.clone() }, why, blocked: gates.err() })
 }
 
 /// Whether enough other nodes serve: all wanted ones except `unavailable`.
-fn enough_without(
+pub(super) fn enough_without(
     observed: &ObservedPool,
     wanted: &DesiredPool,
     node: &PoolNodeFacts,

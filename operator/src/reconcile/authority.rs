@@ -5,6 +5,8 @@
 //! Invariant: `ca.crt` begins with the certificate of the CA that signs. Certificates from before
 //! the last step are replaced (`certificates`), each with all CAs that are trusted now.
 
+use std::sync::Arc;
+
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
@@ -198,12 +200,13 @@ async fn find_outdated_member(
     caller: &ControlClient,
     since_s: i64,
 ) -> Result<Option<String>> {
-    let labels = [(names::CLUSTER, &*cluster.name_any())];
-    let mut pods = context.list::<Pod>(cluster, &labels).await.during("list members")?;
+    let labels = [(names::CLUSTER, &*cluster.name_any()), (names::ROLE, names::SUPER)];
+    let supers = context.list::<Pod>(cluster, &labels).await.during("list super-nodes")?;
+    let nodes = context.pods.list(cluster, &labels[..1]).await?.into_values();
+    let mut pods: Vec<_> = supers.into_iter().map(Arc::new).chain(nodes).collect();
     pods.retain(|pod| {
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        let member =
-            pod.labels().contains_key(names::ROLE) && !pods::is_from_earlier_cluster(cluster, pod);
+        let member = !pods::is_from_earlier_cluster(cluster, pod);
         // Pods that are not running read their certificates when they start.
         member && pod.metadata.deletion_timestamp.is_none() && phase == Some("Running")
     });

@@ -24,19 +24,21 @@ const HOUR_S: i64 = 3_600;
 
 /// Ensures that the member `name` has a certificate, which is deleted with `owner`. A certificate
 /// from before `since_s` is replaced, because the CA has changed.
+///
+/// Returns when to call this again at the latest, in Unix seconds.
 pub(super) async fn ensure<K: Writable>(
     context: &Context,
     cluster: &CacheCluster,
     owner: &K,
     name: &str,
     since_s: i64,
-) -> Result {
+) -> Result<i64> {
     let tls = &cluster.spec.tls;
     if tls.issuer == Issuer::CertManager {
         // cert-manager renews certificates by itself.
         return match observe::may_act(cluster) {
-            true => request(context, cluster, owner, name).await,
-            false => Ok(()),
+            true if !request(context, cluster, owner, name).await? => Ok(0),
+            _ => Ok(i64::MAX),
         };
     }
     let (secret_name, now_s) = (names::certificate(name), unix_s());
@@ -44,12 +46,15 @@ pub(super) async fn ensure<K: Writable>(
         context.api::<Secret>(cluster).get_opt(&secret_name).await.during("read a certificate")?;
     let seconds = |key: &str| existing.as_ref()?.annotations().get(key)?.parse::<i64>().ok();
     let issued_at_s = seconds(names::ISSUED_AT).unwrap_or_default();
-    if seconds(names::RENEW_AT).is_some_and(|at_s| !is_due(now_s, at_s, issued_at_s, since_s)) {
-        return Ok(());
+    let due = seconds(names::RENEW_AT).map(|renew_at_s| due_at_s(renew_at_s, issued_at_s, since_s));
+    if let Some(due_at_s) = due.filter(|due_at_s| now_s < *due_at_s) {
+        // The certificate of an earlier pod with this name is about to be deleted.
+        let is_own = existing.is_some_and(|secret| observe::is_owned(owner, &secret));
+        return Ok(if is_own { due_at_s } else { 0 });
     }
     // Read the CA after the clock, so that a certificate from the previous CA always predates the
     // change.
-    let Some(ca) = authority::read(context, cluster).await? else { return Ok(()) };
+    let Some(ca) = authority::read(context, cluster).await? else { return Ok(0) };
     let terms = CertLifetime {
         valid_s: i64::from(tls.valid_hours) * HOUR_S,
         renew_before_s: i64::from(tls.renew_before_hours) * HOUR_S,
@@ -62,12 +67,13 @@ pub(super) async fn ensure<K: Writable>(
     let annotations = [(names::RENEW_AT, &*renew_at), (names::ISSUED_AT, &*issued_at)];
     secret.metadata.annotations = Some(names::map(annotations));
     context.metrics.certificates.inc();
-    context.ensure(&secret).await.during("write a certificate")
+    context.ensure(&secret).await.during("write a certificate")?;
+    Ok(due_at_s(issued.renew_at_s, now_s, since_s))
 }
 
-/// Whether a certificate is to be replaced: PURE.
-fn is_due(now_s: i64, renew_at_s: i64, issued_at_s: i64, since_s: i64) -> bool {
-    now_s >= renew_at_s || (issued_at_s <= since_s && now_s > since_s && since_s > 0)
+/// From when a certificate is to be replaced: PURE.
+fn due_at_s(renew_at_s: i64, issued_at_s: i64, since_s: i64) -> i64 {
+    if since_s > 0 && issued_at_s <= since_s { renew_at_s.min(since_s + 1) } else { renew_at_s }
 }
 
 /// Checks the Secret with the certificate for clients, and returns any problem. Users write that
@@ -123,15 +129,15 @@ pub(super) async fn copy_ca(
     context.ensure(&secret).await.during("write the CA of cert-manager's certificates")
 }
 
-/// Requests a certificate from cert-manager.
+/// Requests a certificate from cert-manager. Returns whether nothing remains to be done.
 async fn request<K: Writable>(
     context: &Context,
     cluster: &CacheCluster,
     owner: &K,
     name: &str,
-) -> Result {
+) -> Result<bool> {
     let tls = &cluster.spec.tls;
-    let Some(issuer) = &tls.issuer_ref else { return Ok(()) };
+    let Some(issuer) = &tls.issuer_ref else { return Ok(true) };
     let kind = GroupVersionKind::gvk("cert-manager.io", "v1", "Certificate");
     let kind = ApiResource::from_gvk(&kind);
     let namespace = names::namespace(cluster);
@@ -152,8 +158,9 @@ async fn request<K: Writable>(
         Err(kube::Error::Api(status)) if status.code == 404 => return Err(Error::NoCertManager),
         read => read.during("read a cert-manager Certificate")?,
     };
-    if existing.is_some_and(|certificate| covers(&spec, &certificate.data["spec"])) {
-        return adopt(context, owner, &certificate_name).await;
+    if let Some(existing) = existing.filter(|existing| covers(&spec, &existing.data["spec"])) {
+        let is_issued = adopt(context, owner, &certificate_name).await?;
+        return Ok(is_issued && observe::is_owned(owner, &existing));
     }
     let manifest = json!({
         "apiVersion": "cert-manager.io/v1", "kind": "Certificate",
@@ -164,21 +171,22 @@ async fn request<K: Writable>(
     api.patch(&certificate_name, &by, &Patch::Apply(&manifest))
         .await
         .during("request a certificate")
-        .map(drop)
+        .map(|_| false)
 }
 
 /// Makes cert-manager's secret belong to the certificate's member. By default, cert-manager leaves
-/// secrets behind, and with them the members' keys.
-async fn adopt<K: Writable>(context: &Context, owner: &K, certificate: &str) -> Result {
+/// secrets behind, and with them the members' keys. Returns whether the secret exists.
+async fn adopt<K: Writable>(context: &Context, owner: &K, certificate: &str) -> Result<bool> {
     let secret = context.api::<Secret>(owner).get_opt(certificate).await;
-    let Some(secret) = secret.during("read a certificate")? else { return Ok(()) };
+    let Some(secret) = secret.during("read a certificate")? else { return Ok(false) };
     let annotation = secret.annotations().get("cert-manager.io/certificate-name");
     if annotation.map(String::as_str) != Some(certificate) || !secret.owner_references().is_empty()
     {
-        return Ok(());
+        return Ok(true);
     }
     let patch = json!({ "metadata": { "ownerReferences": names::owned_by(owner) } });
-    context.merge(&secret, patch).await.during("set the owner of a certificate")
+    context.merge(&secret, patch).await.during("set the owner of a certificate")?;
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -198,7 +206,7 @@ mod tests {
             (200, 50, 100, false),
         ] {
             let case = (renew_at_s, issued_at_s, since_s);
-            assert_eq!(is_due(100, renew_at_s, issued_at_s, since_s), due, "{case:?}");
+            assert_eq!(due_at_s(renew_at_s, issued_at_s, since_s) <= 100, due, "{case:?}");
         }
     }
 }

@@ -66,6 +66,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     for member in seen.members.iter().filter(|member| member.uid().is_some()) {
         let member_name = member.name_any();
         let work = certificates::ensure(context, cluster, member, &member_name, since_s);
+        let work = async { work.await.map(drop) };
         parts.require(&names::certificate(&member_name), facts.founded, work).await?;
     }
     let copied = certificates::copy_ca(context, cluster, &seen.members);
@@ -238,7 +239,7 @@ fn member_status(
         role: Some(role),
         leader: entry.is_some_and(|it| it.leader),
         lag: lag.map(|lag| i64::try_from(lag.next_power_of_two()).unwrap_or(i64::MAX)),
-        pod_uid: seen.pods.get(name).and_then(ResourceExt::uid),
+        pod_uid: seen.pods.get(name).and_then(|pod| pod.uid()),
         volume_uid: before.volume_uid.or(volume),
         volume_missing_since: fact.volume_missing_since_s,
         silent_since: fact.silent_since_s,

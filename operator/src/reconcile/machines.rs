@@ -1,188 +1,141 @@
-//! Computes the size of a pool with `perMachine`: one node for each Kubernetes node that accepts
-//! the pool's pods or already runs one. A pod is not replaced on a Kubernetes node that accepts no
-//! new pods, such as one that is being drained.
+//! Pools with `perMachine`: keeps their DaemonSet up to date, reads which Kubernetes nodes it has
+//! chosen, and passes that to `plan::machines`. The operator never lists Kubernetes nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{
-    Node, NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration,
-};
-use kube::api::ListParams;
-use kube::{Api, ResourceExt};
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use kube::api::PostParams;
+use serde_json::json;
 
+use super::pool::PoolSnapshot;
 use crate::context::{Context, KubeResultExt, Result};
-use crate::crd::CachePool;
-use crate::observe::Pods;
+use crate::crd::{CacheCluster, CachePool};
+use crate::observe::{self, pods};
+use crate::plan::machines::ObservedMachines;
+use crate::plan::pool::ObservedPool;
+use crate::resources::{daemon_set, names};
 
-/// Kubernetes nodes that are listed at a time.
-const PAGE_MAX: u32 = 500;
-/// The maximum number of pages. Pools with `perMachine` are not suited for larger Kubernetes
-/// clusters.
-const PAGES_MAX: usize = 20;
+/// A Kubernetes node without a pod or placeholder leaves the roll after this many seconds. For a
+/// moment, every Kubernetes node in the roll has neither.
+const GONE_AFTER_S: i64 = 5;
+/// Interval between two calls of [`recount`] that write, in seconds.
+const RECOUNT_EVERY_S: i64 = 15;
 
-/// Counts the nodes that `pool` should have.
-///
-/// # Errors
-/// When the API server does not answer, or the operator may not read Kubernetes nodes.
-pub(super) async fn count(context: &Context, pool: &CachePool, pods: &Pods) -> Result<usize> {
-    let api: Api<Node> = Api::all(context.client.clone());
-    let mut machines = Vec::new();
-    let mut page = ListParams::default().limit(PAGE_MAX);
-    for _ in 0..PAGES_MAX {
-        let list = api.list(&page).await.during("list Kubernetes nodes for a perMachine pool")?;
-        machines.extend(list.items);
-        let Some(next) = list.metadata.continue_.filter(|next| !next.is_empty()) else { break };
-        page = page.continue_token(&next);
-    }
-    Ok(count_machines(&machines, pool, pods))
+/// The Kubernetes nodes of a pool.
+pub(super) struct PoolMachines {
+    pub(super) observed: ObservedMachines,
+    /// How many need a node.
+    pub(super) count: usize,
+    /// The DaemonSet has counted its Kubernetes nodes, and each has a pod or a placeholder.
+    pub(super) complete: bool,
 }
 
-/// Counts the Kubernetes nodes that accept the pool's pods or already run one: PURE.
-fn count_machines(machines: &[Node], pool: &CachePool, pods: &Pods) -> usize {
-    let allowed = machines.iter().filter(|machine| allows(machine, pool));
-    let staying = pods.values().filter(|pod| pod.metadata.deletion_timestamp.is_none());
-    let taken = staying.filter_map(|pod| pod.spec.as_ref()?.node_name.clone());
-    allowed.map(ResourceExt::name_any).chain(taken).collect::<BTreeSet<_>>().len()
-}
-
-/// Whether a Kubernetes node takes new pods of the pool.
-fn allows(machine: &Node, pool: &CachePool) -> bool {
-    let (options, labels) = (&pool.spec.pod, machine.labels());
-    let spec = machine.spec.clone().unwrap_or_default();
-    let tolerated = |taint: &Taint| {
-        taint.effect == "PreferNoSchedule"
-            || options.tolerations.iter().any(|toleration| tolerates(toleration, taint))
-    };
-    let affinity = options.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
-    let required =
-        affinity.and_then(|it| it.required_during_scheduling_ignored_during_execution.as_ref());
-    machine.metadata.deletion_timestamp.is_none()
-        && !spec.unschedulable.unwrap_or_default()
-        && options.node_selector.iter().all(|(key, value)| labels.get(key) == Some(value))
-        && spec.taints.unwrap_or_default().iter().all(tolerated)
-        && required.is_none_or(|it| it.node_selector_terms.iter().any(|t| matches(machine, t)))
-}
-
-/// Whether a Kubernetes node matches a term of a required affinity. An empty term matches none.
-fn matches(machine: &Node, term: &NodeSelectorTerm) -> bool {
-    let name = machine.name_any();
-    let labels = term.match_expressions.iter().flatten();
-    let labels = labels.map(|want| (machine.labels().get(&want.key).map(String::as_str), want));
-    let fields = term.match_fields.iter().flatten().map(|want| (Some(name.as_str()), want));
-    let mut all = labels.chain(fields).peekable();
-    all.peek().is_some() && all.all(|(value, want)| meets(value, want))
-}
-
-fn meets(value: Option<&str>, want: &NodeSelectorRequirement) -> bool {
-    let values = want.values.as_deref().unwrap_or_default();
-    let listed = value.is_some_and(|value| values.iter().any(|it| it == value));
-    let number = |text: &str| text.parse::<i64>().ok();
-    let numbers = value.and_then(number).zip(values.first().and_then(|text| number(text)));
-    match want.operator.as_str() {
-        "In" => listed,
-        "NotIn" => !listed,
-        "Exists" => value.is_some(),
-        "DoesNotExist" => value.is_none(),
-        "Gt" => numbers.is_some_and(|(value, limit)| value > limit),
-        "Lt" => numbers.is_some_and(|(value, limit)| value < limit),
-        _ => false,
-    }
-}
-
-fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (key, effect) = (text(&toleration.key), text(&toleration.effect));
-    let exists = toleration.operator.as_deref() == Some("Exists");
-    (effect.is_empty() || effect == taint.effect)
-        && (key == taint.key || (key.is_empty() && exists))
-        && (exists || text(&toleration.value) == text(&taint.value))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use k8s_openapi::api::core::v1::Pod;
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn machine(name: &str, spec: Value) -> Node {
-        let labels = json!({ "disk": if name == "c" { "slow" } else { "fast" } });
-        let meta = json!({ "name": name, "labels": labels });
-        serde_json::from_value(json!({ "metadata": meta, "spec": spec })).unwrap()
-    }
-
-    fn pool(options: Value) -> CachePool {
-        serde_json::from_value(json!({
-            "apiVersion": "shoal.dev/v1alpha1", "kind": "CachePool", "metadata": { "name": "edge" },
-            "spec": { "clusterRef": { "name": "demo" }, "perMachine": true, "pod": options },
-        }))
-        .unwrap()
-    }
-
-    fn pod(name: &str, on: &str, going: bool) -> (String, Pod) {
-        let mut pod: Pod = serde_json::from_value(json!({
-            "metadata": { "name": name }, "spec": { "nodeName": on, "containers": [] },
-        }))
-        .unwrap();
-        if going {
-            pod.metadata.deletion_timestamp =
-                serde_json::from_value(json!("2026-01-01T00:00:00Z")).ok();
+/// Creates or updates the pool's DaemonSet, unless the cluster is paused. Returns it if it is for
+/// the Kubernetes nodes of the current spec.
+pub(super) async fn ensure_daemon_set(
+    context: &Context,
+    cluster: &CacheCluster,
+    pool: &CachePool,
+) -> Result<Option<DaemonSet>> {
+    let wanted = daemon_set::build(pool, &daemon_set::placeholder(cluster, pool, context.platform));
+    let read = || async { context.get_owned(&wanted).await.during("read the pool's DaemonSet") };
+    let mut existing = read().await?;
+    let is_current = existing.as_ref().is_some_and(|set| daemon_set::is_current(set, &wanted));
+    if !is_current && observe::may_act(cluster) {
+        // After an update, the DaemonSet would at once delete the pods that it no longer allows.
+        // A new DaemonSet leaves them to the roll.
+        if let Some(old) = existing.filter(|set| !daemon_set::has_same_placement(set, &wanted)) {
+            context.delete(&old).await.during("replace the pool's DaemonSet")?;
         }
-        (name.to_owned(), pod)
+        context.ensure(&wanted).await.during("apply the pool's DaemonSet")?;
+        existing = read().await?;
     }
+    Ok(existing.filter(|set| {
+        set.metadata.deletion_timestamp.is_none() && daemon_set::has_same_placement(set, &wanted)
+    }))
+}
 
-    fn taint(effect: &str) -> Value {
-        json!({ "taints": [{ "key": "team", "value": "a", "effect": effect }] })
+/// Reads the pool's Kubernetes nodes, and records in `facts` since when volumes are unused.
+pub(super) async fn observe_machines(
+    context: &Context,
+    pool: &CachePool,
+    seen: &PoolSnapshot,
+    facts: &mut ObservedPool,
+) -> Result<PoolMachines> {
+    let placement = daemon_set::placement(pool);
+    let labels = [(names::ROLE, names::PLACEHOLDER), (names::PLACEMENT, &placement)];
+    let found = context.pods.list(pool, &labels).await?;
+    let found = found.values().filter(|pod| pod.metadata.deletion_timestamp.is_none());
+    let placeholders: BTreeSet<String> = found.filter_map(|pod| pods::machine(pod)).collect();
+    // The watch may not have delivered the last status yet.
+    let latest = context.api::<CachePool>(pool).get(&pool.name_any()).await;
+    let mut replacing = latest.during("read the pool")?.status.unwrap_or_default().replacing;
+
+    let with_pod = || facts.nodes.iter().filter(|node| node.pod);
+    let present: BTreeSet<_> = with_pod().flat_map(|it| &it.machine).chain(&placeholders).collect();
+    let staying = with_pod().filter(|it| !it.terminating && (it.adopted || it.current));
+    let chosen: BTreeSet<_> = staying.flat_map(|it| &it.machine).chain(&placeholders).collect();
+    let counted = seen.daemon_set.as_ref().and_then(count_machines);
+    let count = chosen.len().max(counted.unwrap_or_default());
+    let complete = counted.is_some_and(|counted| present.len() >= counted);
+
+    let idle = facts.nodes.iter().filter(|node| !node.pod);
+    let idle = idle.map(|node| names::volume(&node.name));
+    let absent = replacing.iter().filter(|machine| complete && !present.contains(machine));
+    let since = record_absent(context, pool, seen.now_s, absent.cloned().chain(idle));
+    replacing.retain(|machine| since.get(machine).is_none_or(|s| seen.now_s - s < GONE_AFTER_S));
+    for node in facts.nodes.iter_mut().filter(|node| !node.pod) {
+        node.away_since_s = since.get(&names::volume(&node.name)).copied();
     }
+    let observed = ObservedMachines { placeholders, replacing: replacing.into_iter().collect() };
+    Ok(PoolMachines { observed, count, complete })
+}
 
-    #[test]
-    fn machines_that_take_no_pods_do_not_count() {
-        let all = [
-            machine("a", json!({})),
-            machine("b", json!({ "unschedulable": true })),
-            machine("c", json!({})),
-            machine("d", taint("NoSchedule")),
-            machine("e", taint("PreferNoSchedule")),
-        ];
-        let count = |options: Value| count_machines(&all, &pool(options), &BTreeMap::new());
-        assert_eq!(count(json!({})), 3, "a, c, e");
-        assert_eq!(count(json!({ "nodeSelector": { "disk": "fast" } })), 2, "a, e");
-        let with_affinity = |operator: &str, values: &[&str]| {
-            let term = json!([{ "key": "disk", "operator": operator, "values": values }]);
-            let terms = json!([{ "matchExpressions": term }]);
-            let required = json!({ "nodeSelectorTerms": terms });
-            let key = "requiredDuringSchedulingIgnoredDuringExecution";
-            count(json!({ "affinity": { "nodeAffinity": { key: required } } }))
+/// The number of Kubernetes nodes that match a DaemonSet; `None` before it has counted them: PURE.
+fn count_machines(set: &DaemonSet) -> Option<usize> {
+    let status = set.status.as_ref().filter(|status| status.observed_generation.is_some())?;
+    usize::try_from(status.desired_number_scheduled).ok()
+}
+
+/// Returns since when each of `absent` has been absent without a break, in Unix seconds.
+fn record_absent(
+    context: &Context,
+    pool: &CachePool,
+    now_s: i64,
+    absent: impl Iterator<Item = String>,
+) -> BTreeMap<String, i64> {
+    context.with_pool_memory(pool, |memory| {
+        let since = |name: String| {
+            let since_s = memory.absent_since_s.get(&name).copied().unwrap_or(now_s);
+            (name, since_s)
         };
-        assert_eq!(with_affinity("In", &["slow"]), 1, "c");
-        assert_eq!(with_affinity("NotIn", &["slow"]), 2, "a, e");
-        assert_eq!((with_affinity("Exists", &[]), with_affinity("DoesNotExist", &[])), (3, 0));
-        let tolerations = |toleration: Value| json!({ "tolerations": [toleration] });
-        assert_eq!(count(tolerations(json!({ "operator": "Exists" }))), 4, "and d");
-        assert_eq!(count(tolerations(json!({ "key": "team", "value": "a" }))), 4, "and d");
-        assert_eq!(count(tolerations(json!({ "key": "team", "value": "b" }))), 3);
-        let other = json!({ "key": "team", "operator": "Exists", "effect": "NoExecute" });
-        assert_eq!(count(tolerations(other)), 3);
-    }
+        memory.absent_since_s = absent.map(since).collect();
+        memory.absent_since_s.clone()
+    })
+}
 
-    #[test]
-    fn cordoned_machine_counts_until_its_pod_terminates() {
-        let all = [machine("a", json!({})), machine("b", json!({ "unschedulable": true }))];
-        let count = |pods: &[(String, Pod)]| {
-            count_machines(
-                &all,
-                &pool(json!({})),
-                &pods.iter().cloned().collect::<BTreeMap<_, _>>(),
-            )
-        };
-        assert_eq!(count(&[pod("x", "a", false), pod("y", "b", false)]), 2, "a cordon alone");
-        assert_eq!(count(&[pod("x", "a", false), pod("y", "b", true)]), 1, "a drain");
-        assert_eq!(
-            count(&[pod("z", "gone", false)]),
-            2,
-            "the pod of a deleted machine still counts"
-        );
+/// Makes Kubernetes check the DaemonSet's Kubernetes nodes again. It does not do so when one is
+/// deleted, so the placeholder and the unscheduled pod of a full one would stay.
+pub(super) async fn recount(context: &Context, set: &DaemonSet, now_s: i64) -> Result {
+    let last_s = set.annotations().get(names::RECOUNTED_AT).and_then(|at| at.parse::<i64>().ok());
+    if last_s.is_some_and(|last_s| (now_s - last_s).abs() < RECOUNT_EVERY_S) {
+        return Ok(());
     }
+    let patch =
+        json!({ "metadata": { "annotations": { names::RECOUNTED_AT: now_s.to_string() } } });
+    context.merge(set, patch).await.during("annotate the pool's DaemonSet")
+}
+
+/// Finds out whether the namespace refuses placeholders. The DaemonSet reports that only in events.
+pub(super) async fn check_admission(
+    context: &Context,
+    cluster: &CacheCluster,
+    pool: &CachePool,
+) -> Result {
+    let placeholder = daemon_set::placeholder(cluster, pool, context.platform);
+    let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+    let created = context.api::<Pod>(pool).create(&dry_run, &placeholder).await;
+    created.during("create the pods of the pool's DaemonSet").map(drop)
 }

@@ -11,7 +11,10 @@
 //! | `certificates` | issues and renews members' certificates |
 //! | `pool` | CachePool |
 //! | `front` | services, Ingresses and routes of pools |
-//! | `machines` | the number of nodes of a pool with `perMachine` |
+//! | `nodes` | carries out the steps of a pool's plan |
+//! | `renewals` | which certificates of a pool's nodes are read |
+//! | `machines` | the DaemonSet and the Kubernetes nodes of a pool with `perMachine` |
+//! | `mirror` | reports a `registryMirror` that pulls do not go through |
 //! | `scaling` | the number of nodes of a pool with autoscaling |
 //! | `site` | CacheSite |
 //! | `listed` | the list of a cluster's sites, and which sites it accepts |
@@ -28,9 +31,12 @@ pub mod failures;
 mod front;
 pub mod listed;
 mod machines;
+pub mod mirror;
+mod nodes;
 mod objects;
 mod parts;
 pub mod pool;
+pub mod renewals;
 pub mod run;
 mod scaling;
 pub mod site;
@@ -40,7 +46,6 @@ mod takeover;
 mod zones;
 
 use http::Method;
-use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -66,10 +71,10 @@ async fn get_cluster(
 /// same name are left out, because they would always refuse.
 async fn node_listeners(context: &Context, cluster: &CacheCluster) -> Result<Vec<AdminListener>> {
     let labels = [(names::CLUSTER, &*cluster.name_any()), (names::ROLE, names::NODE)];
-    let mut nodes = context.list::<Pod>(cluster, &labels).await.during("list nodes")?;
+    let mut nodes: Vec<_> = context.pods.list(cluster, &labels).await?.into_values().collect();
     nodes.retain(|node| !pods::is_from_earlier_cluster(cluster, node));
     nodes.sort_by_key(|node| (pods::unready_since(node).is_some(), node.name_any()));
-    Ok(nodes.iter().filter_map(pods::address).collect())
+    Ok(nodes.iter().filter_map(|node| pods::address(node)).collect())
 }
 
 /// Calls one node after the other until one answers or refuses permanently. Returns that node and

@@ -113,7 +113,7 @@ async fn label_voters(
         if outdated && pod.metadata.deletion_timestamp.is_none() {
             let patch =
                 json!({ "metadata": { "labels": { names::VOTER: votes.then_some("true") } } });
-            context.merge(pod, patch).await.during("label a voter")?;
+            context.merge(&**pod, patch).await.during("label a voter")?;
         }
     }
     Ok(())

@@ -1,12 +1,16 @@
 //! Runs the parts of a reconciliation that may fail independently: if a namespace policy refuses
 //! one object, certificates and pods are still created. Each part is retried with its own backoff.
 
+use futures::{StreamExt, stream};
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
 use super::failures;
 use crate::apply::Writable;
 use crate::context::{ConditionReason, Context, Result};
+
+/// Parts that run at a time.
+const CONCURRENT_PARTS_MAX: usize = 8;
 
 /// The parts of one reconciliation.
 pub(super) struct ReconcileParts<'a, K> {
@@ -39,25 +43,52 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
 
     /// Runs the part `name`, unless it is still backing off after a failure.
     pub(super) async fn run(&mut self, name: &str, work: impl Future<Output = Result>) {
-        let (context, object) = (self.context, self.object);
-        let why = if context.remaining_backoff(object, name).is_some() {
-            context.last_failure(object, name)
-        } else {
-            let Err(error) = work.await else {
-                context.record_success(object, name);
-                return;
-            };
-            let kind = K::kind(&());
-            context.metrics.failures.with_label_values(&[&*kind]).inc();
-            let why = failures::condition_reason(&error);
-            let wait = context.record_failure(object, name, why.clone());
-            tracing::warn!(%kind, object = object.name_any(), part = name, %error, ?wait,
-                "part of a reconciliation failed; continuing with the rest");
-            let reason = why.as_ref().map_or("Failed", |(reason, _)| *reason);
-            context.event(object, EventType::Warning, reason, &error.to_string()).await;
-            why
-        };
-        self.failed = true;
-        self.refused = self.refused.take().or(why);
+        let outcome = attempt(self.context, self.object, name.to_owned(), work).await;
+        self.record(outcome);
     }
+
+    /// Runs several parts at a time, each with its name.
+    pub(super) async fn run_all(&mut self, parts: Vec<(String, impl Future<Output = Result>)>) {
+        let mut attempts = Vec::new();
+        for (name, work) in parts {
+            attempts.push(attempt(self.context, self.object, name, work));
+        }
+        let outcomes: Vec<_> =
+            stream::iter(attempts).buffered(CONCURRENT_PARTS_MAX).collect().await;
+        outcomes.into_iter().for_each(|outcome| self.record(outcome));
+    }
+
+    fn record(&mut self, outcome: PartOutcome) {
+        if let Err(why) = outcome {
+            self.failed = true;
+            self.refused = self.refused.take().or(why);
+        }
+    }
+}
+
+/// A failure has a reason unless it is transient.
+type PartOutcome = Result<(), Option<ConditionReason>>;
+
+async fn attempt<K: Writable>(
+    context: &Context,
+    object: &K,
+    name: String,
+    work: impl Future<Output = Result>,
+) -> PartOutcome {
+    if context.remaining_backoff(object, &name).is_some() {
+        return Err(context.last_failure(object, &name));
+    }
+    let Err(error) = work.await else {
+        context.record_success(object, &name);
+        return Ok(());
+    };
+    let kind = K::kind(&());
+    context.metrics.failures.with_label_values(&[&*kind]).inc();
+    let why = failures::condition_reason(&error);
+    let wait = context.record_failure(object, &name, why.clone());
+    tracing::warn!(%kind, object = object.name_any(), part = name, %error, ?wait,
+        "part of a reconciliation failed; continuing with the rest");
+    let reason = why.as_ref().map_or("Failed", |(reason, _)| *reason);
+    context.event(object, EventType::Warning, reason, &error.to_string()).await;
+    Err(why)
 }

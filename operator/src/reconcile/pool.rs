@@ -1,33 +1,35 @@
 //! Reconciles a CachePool, so that the number and settings of its nodes match the spec. A leaving
 //! node hands over its last copies first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
-use kube::runtime::events::EventType;
-use serde_json::{Value, json};
 
+use super::nodes::NodeSteps;
 use super::parts::ReconcileParts;
 use super::scaling::{self, DesiredSize};
-use super::{authority, certificates, front, get_cluster, machines, starting, zones};
-use crate::clock::{random_suffix, unix_s};
-use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
-use crate::control::{CallError, ControlClient};
+use super::{certificates, front, get_cluster, machines, mirror, renewals, starting, zones};
+use crate::clock::unix_s;
+use crate::context::{ConditionReason, Context, KubeResultExt, Result};
+use crate::control::ControlClient;
 use crate::crd::cluster::{Mode, OnStall};
-use crate::crd::pool::PoolStatus;
+use crate::crd::pool::{PoolStatus, StorageType};
 use crate::crd::{CacheCluster, CachePool};
 use crate::observe::{self, Pods, Volumes, pods};
-use crate::plan::pool::{self, DesiredPool, DrainReport, ObservedPool, PoolNodeFacts};
-use crate::plan::{Gate, Op, Plan, Step};
-use crate::resources::{mirror, names, pods as templates, shared, sizes, template};
+use crate::plan::machines::MachinePlan;
+use crate::plan::pool::{DesiredPool, DrainReport, ObservedPool, PoolNodeFacts};
+use crate::plan::{self, Gate, Plan};
+use crate::resources::{daemon_set, names, shared, sizes, template};
 use crate::status::{self, condition_update, count};
 
-/// Interval between two reconciliations while something changes, and otherwise.
+/// Interval between two reconciliations while certificates wait to be read, while something
+/// changes, and otherwise. A change of a pod causes one at once.
+const BACKLOG_WAIT: Duration = Duration::from_millis(200);
 const BUSY_WAIT: Duration = Duration::from_secs(5);
 const IDLE_WAIT: Duration = Duration::from_secs(30);
 
@@ -35,9 +37,24 @@ const IDLE_WAIT: Duration = Duration::from_secs(30);
 pub(super) struct PoolSnapshot {
     pub(super) now_s: i64,
     pub(super) pods: Pods,
-    volumes: Volumes,
+    pub(super) volumes: Volumes,
+    /// With `perMachine`, the DaemonSet for the current spec.
+    pub(super) daemon_set: Option<DaemonSet>,
+    /// The running nodes of the cluster's other pools that are not leaving.
+    other_nodes: usize,
     drains: BTreeMap<String, DrainReport>,
     pub(super) caller: ControlClient,
+}
+
+/// What one reconciliation has decided.
+struct PoolDecision {
+    facts: ObservedPool,
+    desired: DesiredSize,
+    plan: Plan,
+    /// The Kubernetes nodes in the roll of a pool with `perMachine`.
+    replacing: BTreeSet<String>,
+    /// The DaemonSet has not created all placeholders yet.
+    lacks_placeholders: bool,
 }
 
 /// Reconciles a pool.
@@ -59,47 +76,92 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
         let remedy = format!("the CacheCluster {name} has no tier yet; waiting for it");
         return wait_for_cluster(context, pool, "ClusterNotFounded", remedy).await;
     }
-    let seen = observe_pool(context, pool, cluster).await?;
-    let desired = match pool.spec.per_machine {
-        true => DesiredSize::fixed(machines::count(context, pool, &seen.pods).await?),
-        false => scaling::desired_size(context, pool, &seen).await,
-    };
-    let facts = seen.facts(cluster, pool);
-    let plan = pool::plan(&facts, &wanted(cluster, pool, desired.size));
     let mut parts = ReconcileParts::new(context, pool);
+    let mut seen = observe_pool(context, pool, cluster).await?;
+    if pool.spec.per_machine {
+        let ensured = async {
+            seen.daemon_set = machines::ensure_daemon_set(context, cluster, pool).await?;
+            Ok(())
+        };
+        parts.run("DaemonSet", ensured).await;
+    }
+    let decision = decide(context, cluster, pool, &seen).await?;
     if observe::may_act(cluster) {
-        let budget = shared::pool_budget(pool, desired.size, facts.ready().count());
-        let work = async { context.ensure(&budget).await.during("apply the pool's budget") };
-        parts.run("budget", work).await;
-        front::ensure(&mut parts, cluster).await;
+        ensure_objects(&mut parts, cluster, &seen, &decision).await;
     }
     // Certificates are renewed even if everything else is paused.
-    let since_s = authority::read(context, cluster).await?.map_or(0, |ca| ca.since_s);
-    let renewed = |pod: &&Pod| {
-        pod.metadata.deletion_timestamp.is_none() && !pods::is_from_earlier_cluster(cluster, pod)
-    };
-    for pod in seen.pods.values().filter(renewed) {
-        let name = pod.name_any();
-        let work = certificates::ensure(context, cluster, pod, &name, since_s);
-        parts.run(&names::certificate(&name), work).await;
-    }
+    let has_backlog = renewals::renew(&mut parts, cluster, &seen.pods).await?;
     parts.run("zones", zones::write(context, pool, &seen.pods)).await;
+    let mirror_problem = mirror::find_problem(context, pool, &seen.pods, &seen.caller).await;
     let trouble = certificates::check_client_tls(context, cluster).await?;
     let trouble = trouble
         .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
-        .or_else(|| Some(("RegistryMirror", mirror::report(seen.pods.values())?)))
         .or(parts.refused)
-        .or_else(|| context.last_failure(pool, ""));
-    let status = pool_status(pool, &facts, &plan, desired, trouble);
+        .or_else(|| context.last_failure(pool, ""))
+        .or(mirror_problem);
+    let silent = seen.pods.values().filter(|pod| !seen.drains.contains_key(&pod.name_any()));
+    let overdue = starting::first_overdue(seen.now_s, cluster, silent);
+    let status = pool_status(pool, &decision, trouble, overdue);
     context.write_status(pool, &status).await.during("write the pool's status")?;
-    for step in plan.ready() {
-        execute(context, cluster, pool, &seen, step).await?;
-        context.record_step(pool, step).await;
-    }
+    let plan = &decision.plan;
+    NodeSteps { context, cluster, pool, seen: &seen }.execute_all(plan).await?;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CachePool", (&namespace, &pool.name_any()), gates);
-    let idle = plan.is_done() && pool.spec.autoscaling.is_none();
-    Ok(Action::requeue(if idle { IDLE_WAIT } else { BUSY_WAIT }))
+    let idle = plan.is_done() && decision.is_ready() && pool.spec.autoscaling.is_none();
+    Ok(Action::requeue(match (has_backlog, idle) {
+        (true, _) => BACKLOG_WAIT,
+        (false, false) => BUSY_WAIT,
+        (false, true) => IDLE_WAIT,
+    }))
+}
+
+async fn decide(
+    context: &Context,
+    cluster: &CacheCluster,
+    pool: &CachePool,
+    seen: &PoolSnapshot,
+) -> Result<PoolDecision> {
+    let mut facts = seen.facts(cluster, pool);
+    if !pool.spec.per_machine {
+        let desired = scaling::desired_size(context, pool, seen).await;
+        let plan = plan::pool::plan(&facts, &wanted(cluster, pool, desired.size));
+        let replacing = BTreeSet::new();
+        return Ok(PoolDecision { facts, desired, plan, replacing, lacks_placeholders: false });
+    }
+    let machines = machines::observe_machines(context, pool, seen, &mut facts).await?;
+    // Without the DaemonSet, a node that leaves would get no successor.
+    let wanted = wanted(cluster, pool, seen.daemon_set.as_ref().map_or(0, |_| machines.count));
+    let MachinePlan { plan, replacing } = plan::machines::plan(&facts, &machines.observed, &wanted);
+    let desired = DesiredSize::fixed(machines.count);
+    Ok(PoolDecision { facts, desired, plan, replacing, lacks_placeholders: !machines.complete })
+}
+
+/// Applies the objects that the pool has besides its nodes, and deletes those of the other kind of
+/// pool. With `perMachine` it has no disruption budget, which would keep autoscalers from removing
+/// any Kubernetes node while one node is missing.
+async fn ensure_objects(
+    parts: &mut ReconcileParts<'_, CachePool>,
+    cluster: &CacheCluster,
+    seen: &PoolSnapshot,
+    decision: &PoolDecision,
+) {
+    let (context, pool, name) = (parts.context, parts.object, parts.object.name_any());
+    let (size, ready) = (decision.desired.size, decision.facts.ready().count());
+    let budget = (!pool.spec.per_machine).then(|| shared::pool_budget(pool, size, ready));
+    let applied = context.ensure_or_delete(pool, &name, budget);
+    parts.run("budget", async { applied.await.during("apply the pool's budget") }).await;
+    if !pool.spec.per_machine {
+        let set = names::daemon_set(&name);
+        let deleted = context.ensure_or_delete(pool, &set, None::<DaemonSet>);
+        parts.run("DaemonSet", async { deleted.await.during("delete the pool's DaemonSet") }).await;
+    } else if decision.lacks_placeholders {
+        parts.run("placeholders", machines::check_admission(context, cluster, pool)).await;
+    }
+    let is_unplaced = decision.facts.nodes.iter().any(|node| node.pod && !node.scheduled);
+    if let Some(set) = seen.daemon_set.as_ref().filter(|_| is_unplaced) {
+        parts.run("recount", machines::recount(context, set, seen.now_s)).await;
+    }
+    front::ensure(parts, cluster).await;
 }
 
 /// Reports in the pool's status that it waits for its cluster, and changes nothing else.
@@ -131,10 +193,20 @@ async fn observe_pool(
     pool: &CachePool,
     cluster: &CacheCluster,
 ) -> Result<PoolSnapshot> {
-    let labels = [(names::POOL, &*pool.name_any()), (names::CLUSTER, &*cluster.name_any())];
-    let pods = observe::by_name(context.list::<Pod>(pool, &labels).await.during("list nodes")?);
-    let volumes = context.list::<PersistentVolumeClaim>(pool, &labels).await;
-    let mut volumes = volumes.during("list volumes")?;
+    let (name, cluster_name) = (pool.name_any(), cluster.name_any());
+    let labels = [(names::CLUSTER, &*cluster_name), (names::POOL, &*name)];
+    let nodes = context.pods.list(pool, &labels[..1]).await?.into_iter();
+    let (pods, others): (Pods, Pods) =
+        nodes.partition(|(_, pod)| pod.labels().get(names::POOL) == Some(&name));
+    let others = others.values().filter(|pod| {
+        let stays = !pod.annotations().contains_key(names::LEAVING);
+        stays && pods::address(pod).is_some() && !pods::is_from_earlier_cluster(cluster, pod)
+    });
+    let other_nodes = others.count();
+    let mut volumes: Vec<PersistentVolumeClaim> = match pool.spec.storage.r#type {
+        StorageType::Volume => context.list(pool, &labels).await.during("list volumes")?,
+        StorageType::Ephemeral => Vec::new(),
+    };
     // No node can start on a volume that is being deleted.
     volumes.retain(|volume| volume.metadata.deletion_timestamp.is_none());
     let caller = observe::caller(context, cluster).await?;
@@ -145,17 +217,12 @@ async fn observe_pool(
     let leaving = leaving.filter_map(|(name, pod)| Some((name.clone(), pods::address(pod)?)));
     let drains = caller.get_all(leaving, "/v1/drain").await.into_iter();
     let drains = drains.filter_map(|(name, drain)| Some((name, drain.ok()?))).collect();
-    Ok(PoolSnapshot { now_s: unix_s(), pods, volumes: observe::by_name(volumes), drains, caller })
+    let (volumes, daemon_set) = (observe::by_name(volumes), None);
+    Ok(PoolSnapshot { now_s: unix_s(), pods, volumes, daemon_set, other_nodes, drains, caller })
 }
 
 fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> DesiredPool {
-    let to_usize = |number: i32| usize::try_from(number).unwrap_or_default();
-    let update = &pool.spec.update_strategy;
-    // A Kubernetes node has no room for a second node of the pool.
-    let (max_surge, max_unavailable) = match pool.spec.per_machine {
-        true => (0, to_usize(update.max_unavailable).max(1)),
-        false => (to_usize(update.max_surge), to_usize(update.max_unavailable)),
-    };
+    let (max_surge, max_unavailable) = pool.spec.update_strategy.resolve(size);
     DesiredPool {
         size,
         max_surge,
@@ -174,8 +241,9 @@ impl PoolSnapshot {
         let template = template::node_template(cluster, pool);
         let with_pod = self.pods.iter().map(|(name, pod)| {
             let facts = pods::facts(pod, &template);
-            let earlier = pods::is_from_earlier_cluster(cluster, pod);
+            let current = pods::is_current(cluster, pod, &template);
             let volume = self.volumes.get(&names::volume(name));
+            let set = self.daemon_set.as_ref();
             PoolNodeFacts {
                 name: name.clone(),
                 leaving: pod.annotations().contains_key(names::LEAVING),
@@ -184,118 +252,52 @@ impl PoolSnapshot {
                 running: facts.running,
                 ended: facts.ended,
                 ready_since_s: facts.ready_since_s,
-                unready_since_s: pods::unready_since(pod),
-                current: facts.current && !earlier,
-                earlier,
+                // A pod that has never started has no copies to wait for.
+                unready_since_s: pods::unready_since(pod).filter(|_| !pods::is_pending(pod)),
+                current,
+                earlier: pods::is_from_earlier_cluster(cluster, pod),
                 volume: volume.is_some(),
                 away_since_s: pods::stranded_since(pod, volume, self.now_s),
                 drain: self.drains.get(name).copied(),
+                machine: pods::machine(pod),
+                unreachable: pods::is_unreachable(pod),
+                scheduled: facts.machine.is_some(),
+                adopted: set.is_some_and(|set| daemon_set::has_adopted(set, pod, current)),
             }
         });
-        let alone = self.volumes.keys().filter_map(|name| names::volume_member(name));
-        let alone = alone.filter(|name| !self.pods.contains_key(*name)).map(|name| PoolNodeFacts {
-            name: name.to_owned(),
-            volume: true,
-            ..PoolNodeFacts::default()
+        let alone = self.volumes.iter().filter_map(|(name, volume)| {
+            let name = names::volume_member(name).filter(|name| !self.pods.contains_key(*name))?;
+            Some(PoolNodeFacts {
+                name: name.to_owned(),
+                volume: true,
+                machine: volume.annotations().get(names::MACHINE).cloned(),
+                ..PoolNodeFacts::default()
+            })
         });
-        ObservedPool { now_s: self.now_s, nodes: with_pod.chain(alone).collect() }
+        let nodes = with_pod.chain(alone).collect();
+        ObservedPool { now_s: self.now_s, nodes, other_nodes: self.other_nodes }
     }
 }
 
-/// Carries out a step.
-async fn execute(
-    context: &Context,
-    cluster: &CacheCluster,
-    pool: &CachePool,
-    seen: &PoolSnapshot,
-    step: &Step,
-) -> Result {
-    let (name, target) = (pool.name_any(), step.op.target());
-    tracing::info!(pool = name, step = step.op.name(), target, why = step.why, "step");
-    match (&step.op, seen.pods.get(target)) {
-        (Op::CreateNode, _) => {
-            start(context, cluster, pool, seen, &format!("{name}-{}", random_suffix()?)).await
-        }
-        (Op::RestoreNode { .. }, _) => start(context, cluster, pool, seen, target).await,
-        (Op::DrainNode { .. }, Some(pod)) => {
-            if !pod.annotations().contains_key(names::LEAVING) {
-                let patch = json!({ "metadata": { "annotations": { names::LEAVING: "true" } } });
-                context.merge(pod, patch).await.during("mark a node as leaving")?;
-            }
-            match pods::is_from_earlier_cluster(cluster, pod) {
-                true => Ok(()),
-                false => drain(&seen.caller, pod, Method::POST).await,
-            }
-        }
-        (Op::KeepNode { .. }, Some(pod)) => {
-            drain(&seen.caller, pod, Method::DELETE).await?;
-            let patch = json!({ "metadata": { "annotations": { names::LEAVING: null } } });
-            context.merge(pod, patch).await.during("keep a node")
-        }
-        (Op::DeletePod { .. }, Some(pod)) => {
-            context.delete(pod).await.during("delete a node's pod")
-        }
-        (Op::DeleteNode { .. }, pod) => {
-            if let Some(volume) = seen.volumes.get(&names::volume(target)) {
-                context.delete(volume).await.during("delete a node's volume")?;
-            }
-            match pod {
-                Some(pod) => context.delete(pod).await.during("delete a node"),
-                None => Ok(()),
-            }
-        }
-        _ => Ok(()),
+impl PoolDecision {
+    /// Whether exactly the desired nodes run, all ready and with the current spec: PURE.
+    fn is_ready(&self) -> bool {
+        let pods = || self.facts.nodes.iter().filter(|node| node.pod && !node.terminating);
+        pods().count() == self.desired.size
+            && pods().all(|node| node.current && node.ready_since_s.is_some() && !node.leaving)
+            && self.plan.ready().next().is_none()
+            && !self.lacks_placeholders
     }
 }
 
-/// Creates a node's volume, pod and certificate. The pod waits for the certificate, which belongs
-/// to it.
-async fn start(
-    context: &Context,
-    cluster: &CacheCluster,
-    pool: &CachePool,
-    seen: &PoolSnapshot,
-    name: &str,
-) -> Result {
-    if !cluster.spec.service_account.is_empty() {
-        // A pod that is created before the annotations never receives its cloud identity.
-        context.ensure(&shared::account(cluster)).await.during("apply the account")?;
-    }
-    let mut pod = templates::node(cluster, pool, name);
-    context.platform.adapt(&mut pod);
-    if let Some(volume) = shared::node_volume(pool, name) {
-        let ensured = context.ensure(&volume).await;
-        match (&ensured, seen.volumes.get(&volume.name_any())) {
-            (Err(error), Some(there)) => {
-                // An existing volume that cannot grow can still be used, with its own size.
-                let refused = Error::volume(name.to_owned(), error).to_string();
-                context.event(pool, EventType::Warning, "VolumeRefused", &refused).await;
-                sizes::fit_store_to_volume(&mut pod, there);
-            }
-            _ => ensured.during("create a node's volume")?,
-        }
-    }
-    let pod = context.create(&pod).await.during("create a node's pod")?;
-    certificates::ensure(context, cluster, &pod, name, 0).await
-}
-
-/// Starts or cancels a drain. A node that does not run cannot be asked.
-async fn drain(caller: &ControlClient, pod: &Pod, method: Method) -> Result {
-    let Some(host) = pods::address(pod) else { return Ok(()) };
-    match caller.send::<Value>(host, &method, "/v1/drain", &Value::Null).await {
-        Ok(_) | Err(CallError::InvalidResponse { .. }) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// The pool's status: PURE.
+/// The pool's status: PURE. `overdue` is a pod that has missed the progress deadline.
 fn pool_status(
     pool: &CachePool,
-    facts: &ObservedPool,
-    plan: &Plan,
-    desired_size: DesiredSize,
+    decision: &PoolDecision,
     problem: Option<ConditionReason>,
+    overdue: Option<ConditionReason>,
 ) -> PoolStatus {
+    let PoolDecision { facts, plan, desired: desired_size, .. } = decision;
     let before = pool.status.as_ref().map(|status| &*status.conditions).unwrap_or_default();
     let generation = pool.metadata.generation;
     let number = |which: &dyn Fn(&PoolNodeFacts) -> bool| {
@@ -303,22 +305,20 @@ fn pool_status(
         count(pods.filter(|node| which(node)).count())
     };
     let (ready, desired) = (count(facts.ready().count()), count(desired_size.size));
+    let (updated, is_ready) = (number(&|node| node.current), decision.is_ready());
     let stalled = plan.blocked().find(|blocked| blocked.by == Gate::Stalled);
     let stalled = stalled.map(|blocked| ("Stalled", blocked.detail.clone()));
-    let is_ready = ready >= desired;
-    let summary = format!("{ready} nodes are ready, {desired} are wanted");
+    let summary =
+        format!("{ready} nodes are ready, {updated} have the current spec, {desired} are wanted");
+    let not_yet = overdue.as_ref().map_or("NotYet", |(reason, _)| *reason);
+    let reason = if is_ready { "AsWanted" } else { not_yet };
     let mut conditions = vec![
-        condition_update(
-            "Ready",
-            is_ready,
-            if is_ready { "AsWanted" } else { "NotYet" },
-            summary.clone(),
-        ),
+        condition_update("Ready", is_ready, reason, summary.clone()),
         match plan.is_done() && !is_ready {
             true => condition_update("Progressing", true, "Waiting", summary),
             false => status::progress(plan),
         },
-        status::degraded(stalled.or(problem)),
+        status::degraded(stalled.or(problem).or(overdue)),
     ];
     conditions.extend(desired_size.conditions(pool));
     let (cluster, name) = (&pool.spec.cluster_ref.name, pool.name_any());
@@ -327,10 +327,12 @@ fn pool_status(
         replicas: number(&|_| true),
         desired_replicas: desired,
         ready_replicas: ready,
-        updated_replicas: number(&|node| node.current),
+        updated_replicas: updated,
         draining_replicas: number(&|node| node.leaving),
         selector: format!("{}={cluster},{}={name}", names::CLUSTER, names::POOL),
-        autoscaling: desired_size.status,
+        storage_requested: sizes::requests_storage(pool),
+        replacing: decision.replacing.iter().cloned().collect(),
+        autoscaling: desired_size.status.clone(),
         plan: status::planned(plan),
         conditions: status::conditions(before, facts.now_s, generation, conditions),
     }

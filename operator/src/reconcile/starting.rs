@@ -1,6 +1,8 @@
 //! PURE. Explains why a pod does not start and suggests a remedy, from what the kubelet and the
 //! scheduler report.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 
@@ -20,10 +22,23 @@ pub(super) fn first_problem(
     pods: &Pods,
     volumes: &Volumes,
 ) -> Option<ConditionReason> {
+    let known = pods.iter().map(|(name, pod)| (pod, volumes.get(&names::volume(name))));
+    let problems = known.filter_map(|(pod, volume)| startup_problem(now_s, pod, volume));
+    // One full Kubernetes node must not hide a wrong image.
+    let why = problems.min_by_key(|(reason, _)| *reason == "Unschedulable");
+    // A draining node is not ready on purpose.
+    let staying = pods.values().filter(|pod| !pod.annotations().contains_key(names::LEAVING));
+    why.or_else(|| first_overdue(now_s, cluster, staying))
+}
+
+/// The first pod that has missed the progress deadline.
+pub(super) fn first_overdue<'a>(
+    now_s: i64,
+    cluster: &CacheCluster,
+    mut pods: impl Iterator<Item = &'a Arc<Pod>>,
+) -> Option<ConditionReason> {
     let deadline_s = i64::from(cluster.spec.upgrade.progress_deadline_seconds);
-    let mut known = pods.iter().map(|(name, pod)| (pod, volumes.get(&names::volume(name))));
-    let why = known.find_map(|(pod, volume)| startup_problem(now_s, pod, volume));
-    why.or_else(|| pods.values().find_map(|pod| deadline_problem(now_s, pod, deadline_s)))
+    pods.find_map(|pod| deadline_problem(now_s, pod, deadline_s))
 }
 
 /// A pod that is not ready after the progress deadline, whatever the reason.
@@ -89,8 +104,7 @@ fn scheduling_problem(
     volume: Option<&PersistentVolumeClaim>,
 ) -> Option<ConditionReason> {
     let created_s = pod.metadata.creation_timestamp.as_ref()?.0.as_second();
-    let pending = pod.status.as_ref()?.phase.as_deref() == Some("Pending");
-    if !pending || now_s - created_s < SCHEDULING_WAIT_S {
+    if !pods::is_pending(pod) || now_s - created_s < SCHEDULING_WAIT_S {
         return None;
     }
     let name = pod.name_any();
@@ -111,7 +125,7 @@ fn scheduling_problem(
     }
     let message = format!(
         "no Kubernetes node can run {name}: {report}; add Kubernetes nodes, or request fewer \
-         resources in the spec"
+         resources or a smaller storage.size in the spec"
     );
     unplaced.map(|_| ("Unschedulable", message))
 }

@@ -49,7 +49,7 @@ pub(super) async fn execute(
             context.merge(member, patch).await.during("mark a super-node as leaving")
         }
         (Op::DeletePod { .. }, _) => match seen.pods.get(target) {
-            Some(pod) => context.delete(pod).await.during("delete a pod"),
+            Some(pod) => context.delete(&**pod).await.during("delete a pod"),
             None => Ok(()),
         },
         (Op::DeleteMember { .. }, Some(member)) => {

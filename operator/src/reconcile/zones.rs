@@ -1,6 +1,7 @@
 //! Zones: each node learns the zone of its Kubernetes node. The zone is known only after the pod
 //! was scheduled, and only newer versions of Kubernetes copy it to pods. Therefore the pod reads it
 //! from a ConfigMap, and its container does not start before the operator has written it there.
+//! A pod that is created for one Kubernetes node has the zone in its spec instead.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,8 @@ use serde_json::{Map, Value, json};
 use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::CachePool;
 use crate::observe::Pods;
+use crate::resources::names::{MACHINE, ZONE};
 use crate::resources::shared;
-
-/// The label of Kubernetes nodes, and of pods if Kubernetes copies it.
-const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Writes the zones of nodes that were scheduled recently, and removes those of nodes without a
 /// pod: the next pod may be scheduled elsewhere.
@@ -46,7 +45,8 @@ fn placed<'a>(
     pods: &'a Pods,
 ) -> impl Iterator<Item = (&'a str, &'a str, &'a Pod)> {
     let new = pods.iter().filter(|(name, _)| !known.contains_key(*name));
-    new.filter_map(|(name, pod)| Some((&**name, pod.spec.as_ref()?.node_name.as_deref()?, pod)))
+    let new = new.filter(|(_, pod)| !pod.annotations().contains_key(MACHINE));
+    new.filter_map(|(name, pod)| Some((&**name, pod.spec.as_ref()?.node_name.as_deref()?, &**pod)))
 }
 
 /// Members with a zone and without a pod: PURE.
@@ -58,7 +58,7 @@ fn obsolete<'a>(
 }
 
 /// The zone of a Kubernetes node; empty if it has none, or the operator may not read it.
-async fn machine_zone(context: &Context, machine: &str) -> Result<String> {
+pub(super) async fn machine_zone(context: &Context, machine: &str) -> Result<String> {
     let node = match Api::<Node>::all(context.client.clone()).get_opt(machine).await {
         Err(kube::Error::Api(status)) if status.code == 403 => None,
         read => read.during("read the zone of a Kubernetes node")?,
@@ -76,10 +76,10 @@ mod tests {
             serde_json::from_value(json!({ "spec": { "nodeName": machine, "containers": [] } }))
                 .unwrap()
         };
-        let pods: BTreeMap<String, Pod> = [
-            ("edge-a".to_owned(), pod(Some("m1"))),
-            ("edge-b".to_owned(), pod(None)),
-            ("edge-c".to_owned(), pod(Some("m2"))),
+        let pods: Pods = [
+            ("edge-a".to_owned(), pod(Some("m1")).into()),
+            ("edge-b".to_owned(), pod(None).into()),
+            ("edge-c".to_owned(), pod(Some("m2")).into()),
         ]
         .into();
         let names = ["edge-a", "edge-gone"];

@@ -6,11 +6,12 @@
 //! | `names` | names, labels and annotations |
 //! | `config` | the members' configuration file |
 //! | `pods` | pods of super-nodes and nodes, with what users add, and where they run |
+//! | `daemon_set` | the DaemonSet of a pool with `perMachine` |
 //! | `template` | hashes the settings that restart pods |
 //! | `platform` | adapts pods to OpenShift and IPv6 |
-//! | `sizes` | quantities in bytes, and the memory that members need |
+//! | `sizes` | quantities in bytes, and the memory and disk that members need |
 //! | `front` | the service, Ingress and route of a pool |
-//! | `mirror` | the container that configures containerd |
+//! | `mirror` | the container that configures containerd or CRI-O |
 //! | `monitor` | the PodMonitor of a cluster |
 //! | `shared` | services, budgets, accounts, secrets, volumes |
 //! | `foreign` | kinds of other projects |
@@ -19,6 +20,7 @@
 //! Must not know clients of any kind.
 
 pub mod config;
+pub mod daemon_set;
 pub mod foreign;
 pub mod front;
 pub(crate) mod manifest;

@@ -17,7 +17,15 @@ pub const CLUSTER: &str = "shoal.dev/cluster";
 pub const POOL: &str = "shoal.dev/pool";
 /// Label of pods of a pool that runs at most one node per Kubernetes node.
 pub const PER_MACHINE: &str = "shoal.dev/per-machine";
-/// Label: the role of a member, [`SUPER`] or [`NODE`].
+/// Label by which a pool's DaemonSet selects its pods.
+pub const PLACEMENT: &str = "shoal.dev/placement";
+/// Label of placeholders: their pool.
+pub const PLACEHOLDER_FOR: &str = "shoal.dev/placeholder-for";
+/// Kubernetes' label of a DaemonSet's pods: the generation of their template.
+pub const GENERATION: &str = "pod-template-generation";
+/// Kubernetes' label of its nodes, and in newer versions of their pods: the zone.
+pub const ZONE: &str = "topology.kubernetes.io/zone";
+/// Label: the role of a pod, [`SUPER`], [`NODE`] or [`PLACEHOLDER`].
 pub const ROLE: &str = "shoal.dev/role";
 /// Label of super-nodes that can vote.
 pub const VOTER: &str = "shoal.dev/voter";
@@ -25,6 +33,14 @@ pub const VOTER: &str = "shoal.dev/voter";
 pub const SUPER: &str = "super";
 /// Value of [`ROLE`]: a node.
 pub const NODE: &str = "node";
+/// Value of [`ROLE`]: a pod that a pool's DaemonSet created, which never runs.
+pub const PLACEHOLDER: &str = "placeholder";
+/// The scheduling gate of placeholders.
+pub const PLACEHOLDER_GATE: &str = "shoal.dev/placeholder";
+/// Annotation of a node's pod and volume: the Kubernetes node to which they belong.
+pub const MACHINE: &str = "shoal.dev/machine";
+/// Annotation of a DaemonSet: when the operator last made Kubernetes check it, in Unix seconds.
+pub const RECOUNTED_AT: &str = "shoal.dev/recounted-at";
 /// Annotation: the hash of the settings from which a pod was created.
 pub const TEMPLATE: &str = "shoal.dev/template";
 /// Annotation of the pod of a node that is leaving.
@@ -50,6 +66,11 @@ pub const MANAGER: &str = "shoal-operator";
 const CLUSTER_ID_BYTES_MAX: usize = 64;
 /// Bytes of a digest in names and annotations.
 const HASH_BYTES: usize = 8;
+
+/// Whether a label or an annotation is one of Shoal's.
+pub fn is_own(key: &str) -> bool {
+    key.starts_with("shoal.dev/")
+}
 
 /// An object's namespace; empty for an object without one.
 pub fn namespace(object: &impl ResourceExt) -> String {
@@ -111,6 +132,11 @@ pub fn monitor(cluster: &str) -> String {
 /// A pool's service, Ingress and HTTPRoute.
 pub fn front(pool: &str) -> String {
     format!("{pool}-edge")
+}
+
+/// The DaemonSet of a pool with `perMachine`.
+pub fn daemon_set(pool: &str) -> String {
+    format!("{pool}-machines")
 }
 
 /// The zones of a pool's nodes.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Affinity, Pod, PodAffinityTerm, TopologySpreadConstraint};
+use k8s_openapi::api::core::v1::{Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::ResourceExt;
 use kube::api::ObjectMeta;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::config::{CLIENT_TLS_DIR, CONFIG_DIR, CONFIG_FILE, DATA_DIR, SHARED_DIR, TLS_DIR};
 use super::manifest::{object, unless_empty};
-use super::sizes::{MemoryNeed, STORE_BUDGET, memory, store_budget};
+use super::sizes::{MemoryNeed, STORE_BUDGET, memory, share_machine_disk, store_budget};
 use super::template::{node_template, super_template};
 use super::{mirror, names};
 use crate::crd::common::{Image, Resources};
@@ -25,6 +25,8 @@ use crate::crd::{CacheCluster, CacheMember, CachePool};
 
 /// The name of a member's own container.
 pub const CONTAINER: &str = "shoal";
+/// The variable with a member's zone.
+pub(super) const ZONE: &str = "SHOAL_ZONE";
 /// The user and group of members.
 const USER: i64 = 65_532;
 /// A node that is told to stop still serves for this long and asks clients to reconnect. By then,
@@ -36,10 +38,9 @@ const STOP_WAIT_S: i32 = 10;
 const SHUTDOWN_S: i32 = 30;
 /// A store may take this many periods of 5 s to open.
 const STARTUP_TRIES: i32 = 120;
-/// Allows the cluster autoscaler to remove a Kubernetes node with members: these volumes hold
-/// nothing that is not also stored elsewhere.
-const SAFE_TO_EVICT: (&str, &str) =
-    ("cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes", "data,tmp");
+/// Without this, the cluster autoscaler removes no Kubernetes node with a custom controller's pod
+/// or a local volume. Disruption budgets still apply.
+const SAFE_TO_EVICT: (&str, &str) = ("cluster-autoscaler.kubernetes.io/safe-to-evict", "true");
 /// The folder with the image's CA certificates.
 const IMAGE_CAS: &str = "/etc/ssl/certs";
 /// The parent of the folders with further CA certificates.
@@ -55,7 +56,7 @@ pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) ->
     let (name, cluster_name) = (member.name_any(), cluster.name_any());
     let mut parts = PodParts::new(cluster, &name, volume_claim(&name));
     // Only shown in status. Newer versions of Kubernetes copy the label to pods.
-    parts.env.push(from_field("SHOAL_ZONE", "metadata.labels['topology.kubernetes.io/zone']"));
+    parts.env.push(from_field(ZONE, "metadata.labels['topology.kubernetes.io/zone']"));
     parts.set("SHOAL_ROLE", "super");
     let address = names::address(&cluster_name, &names::namespace(cluster), &name);
     parts.set("SHOAL_ADVERTISE", address.trim_end_matches(":7400"));
@@ -96,7 +97,7 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
     let mut parts = PodParts::new(cluster, name, data);
     // The operator writes the zone when the pod is scheduled. The container waits for it.
     let zone = json!({ "configMapKeyRef": { "name": names::zones(&pool_name), "key": name } });
-    parts.env.push(json!({ "name": "SHOAL_ZONE", "valueFrom": zone }));
+    parts.env.push(json!({ "name": ZONE, "valueFrom": zone }));
     parts.set("SHOAL_ROLE", "node");
     parts.env.push(from_field("SHOAL_ADVERTISE", "status.podIP"));
     parts.set("SHOAL_STOP_WAIT", &format!("{STOP_WAIT_S}s"));
@@ -120,6 +121,7 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
     let image = spec.image.as_ref().unwrap_or(&cluster.spec.image);
     let memory = MemoryNeed::for_node(cluster, pool);
     let mut pod = parts.spec(cluster, image, &spec.pod, &spec.resources, memory);
+    share_machine_disk(pool, &mut pod["containers"][0]);
     let selector = names::pool_selector(pool);
     pod["topologySpreadConstraints"] = json!(spread(&spec.pod, &selector));
     let mut metadata = names::pool_meta(pool, name.to_owned());
@@ -128,14 +130,11 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
             .labels
             .get_or_insert_default()
             .insert(names::PER_MACHINE.to_owned(), "true".to_owned());
-        pod["affinity"] = json!(with_anti_affinity(spec.pod.affinity.clone(), &selector));
     }
     decorate(&mut metadata, cluster, &spec.pod, node_template(cluster, pool));
     let annotations = metadata.annotations.get_or_insert_default();
     annotations.insert(names::CLUSTER_UID.to_owned(), cluster.uid().unwrap_or_default());
     if let Some(options) = &spec.registry_mirror {
-        let volumes = annotations.entry(SAFE_TO_EVICT.0.to_owned()).or_default();
-        *volumes = format!("{volumes},{}", mirror::HOSTS);
         mirror::add(cluster, pool, options, name, &mut pod);
     }
     object(json!({ "metadata": metadata, "spec": pod }))
@@ -305,23 +304,6 @@ fn resources_of(given: &Resources, memory: MemoryNeed) -> Value {
         "requests": { "cpu": "100m", "memory": memory.start_bytes.to_string() },
         "limits": { "memory": memory.peak_bytes.to_string() },
     })
-}
-
-/// Adds an anti-affinity so that a Kubernetes node runs at most one of these pods. Pods without the
-/// label [`names::PER_MACHINE`] do not count: they predate `perMachine`, and would block their
-/// replacements.
-fn with_anti_affinity(affinity: Option<Affinity>, selector: &BTreeMap<String, String>) -> Affinity {
-    let mut selector = selector.clone();
-    selector.insert(names::PER_MACHINE.to_owned(), "true".to_owned());
-    let term = PodAffinityTerm {
-        label_selector: Some(matching(&selector)),
-        topology_key: KUBERNETES_NODE.to_owned(),
-        ..PodAffinityTerm::default()
-    };
-    let mut affinity = affinity.unwrap_or_default();
-    let anti = affinity.pod_anti_affinity.get_or_insert_default();
-    anti.required_during_scheduling_ignored_during_execution.get_or_insert_default().push(term);
-    affinity
 }
 
 /// Spreads pods over zones and Kubernetes nodes where possible, unless the options have a

@@ -133,8 +133,7 @@ pub fn tier_budget(cluster: &CacheCluster, voters: usize) -> Option<PodDisruptio
 /// The operator keeps `minAvailable` up to date instead of using `maxUnavailable`, for which the
 /// disruption controller reads the pool's `scale` subresource. Right after the CRDs are installed,
 /// that controller does not know the kind, allows no disruption, and retries only when a pod or the
-/// budget changes. Also, `spec.replicas` is not the number of nodes of a pool with autoscaling or
-/// `perMachine`.
+/// budget changes. Also, `spec.replicas` is not the number of nodes of a pool with autoscaling.
 pub fn pool_budget(pool: &CachePool, wanted: usize, ready: usize) -> PodDisruptionBudget {
     let metadata =
         names::meta(pool, &pool.spec.cluster_ref.name, Some(names::NODE), pool.name_any());

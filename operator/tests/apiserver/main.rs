@@ -11,6 +11,7 @@ mod examples;
 mod fixture;
 mod https;
 mod lifecycle;
+mod machines;
 mod members;
 mod mirrors;
 mod misconfiguration;

@@ -15,7 +15,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
@@ -51,6 +51,8 @@ pub(crate) struct FakeTier {
     pub(crate) drains_hang: bool,
     /// Members report heavy origin traffic that a larger store would have avoided.
     pub(crate) thrashes: bool,
+    /// Further lines of every member's metrics.
+    pub(crate) more_metrics: String,
     /// The number of the prefetch that never finishes.
     pub(crate) endless_run: Option<u64>,
     /// The number of prefetches that were requested.
@@ -273,7 +275,8 @@ impl FakeTier {
                          shoal_origin_bytes_total {origin}\n\
                          shoal_store_ghost_hit_bytes_total {ghosts}\n\
                          shoal_certificate_not_before_timestamp_seconds{{certificate=\"member\"}} \
-                         {begins_s}\n"
+                         {begins_s}\n{}",
+                        self.more_metrics
                     )),
                 )
             }
@@ -372,18 +375,31 @@ impl FakeKubelet {
         for name in gone {
             self.stop_member(&name);
         }
-        for pod in pods.items.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
-            if !self.running.contains_key(&pod.name_any()) && self.can_run(pod).await {
+        for pod in &pods {
+            if pod.metadata.deletion_timestamp.is_some() {
+                self.finish_deletion(pod).await;
+            } else if !self.running.contains_key(&pod.name_any()) && self.can_run(pod).await {
                 self.start_member(pod).await;
             }
         }
     }
 
-    /// Whether the pod can start. An image with the tag `never` cannot be pulled.
+    /// A pod on a Kubernetes node stays until its kubelet confirms that it has stopped.
+    async fn finish_deletion(&self, pod: &Pod) {
+        let this = Preconditions { uid: pod.uid(), resource_version: None };
+        let now = DeleteParams::default().grace_period(0).preconditions(this);
+        let _ = self.api.delete(&pod.name_any(), &now).await;
+    }
+
+    /// Whether the pod can start. An image with the tag `never` cannot be pulled. Only the pods of
+    /// a pool with `perMachine` must be scheduled.
     async fn can_run(&self, pod: &Pod) -> bool {
         let name = pod.name_any();
         let idle = locked(&self.tier).never_run_prefix.clone();
-        if idle.is_some_and(|prefix| name.starts_with(&prefix)) {
+        let labels = ["shoal.dev/per-machine", "shoal.dev/placeholder-for"];
+        let waits = labels.iter().any(|key| pod.labels().contains_key(*key))
+            && pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none());
+        if waits || idle.is_some_and(|prefix| name.starts_with(&prefix)) {
             return false;
         }
         let image = pod.spec.as_ref().and_then(|spec| spec.containers[0].image.clone());

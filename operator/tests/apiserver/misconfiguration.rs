@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod, Secret};
+use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
+use k8s_openapi::api::rbac::v1::Role;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use shoal_operator::crd::{CacheCluster, CachePool, CacheSite};
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, eventually, grant};
+use crate::plane::{ControlPlane, eventually};
 
 const SPACE: &str = "bad";
 
@@ -54,7 +55,8 @@ async fn mistakes_are_reported_and_serving_members_are_left_alone() {
     an_unknown_storage_class(&fixture).await;
     an_origin_without_an_address(&fixture).await;
     a_missing_client_certificate(&fixture).await;
-    a_missing_permission_to_list_machines(&fixture).await;
+    a_missing_permission_for_daemon_sets(&fixture).await;
+    a_namespace_that_refuses_placeholders(&fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -96,6 +98,8 @@ async fn an_image_that_never_starts(fixture: &OperatorFixture) {
     })
     .await;
     assert_eq!(degraded.reason, "Image", "{degraded:?}");
+    fixture.wait_for_condition::<CachePool>("edge", "Ready", "False").await;
+    fixture.wait_for_condition::<CachePool>("edge", "Stalled", "True").await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let runs = running(fixture).await;
     let left = supers.iter().filter(|name| runs.contains(name)).count();
@@ -162,69 +166,39 @@ async fn a_missing_client_certificate(fixture: &OperatorFixture) {
     assert_eq!(running(fixture).await, before);
 }
 
-/// A `perMachine` pool, first without and then with the operator's permission to list Kubernetes
-/// nodes.
-async fn a_missing_permission_to_list_machines(fixture: &OperatorFixture) {
-    let machines: Api<Node> = Api::all(fixture.client.clone());
-    let machine = |name: &str| {
-        // The taint keeps the scheduler from using this Kubernetes node, so no pod waits for its
-        // kubelet.
-        let taint = json!({ "key": "bad", "effect": "NoSchedule" });
-        serde_json::from_value::<Node>(json!({
-            "metadata": { "name": name, "labels": { "for": "bad" } },
-            "spec": { "taints": [taint] },
-        }))
-        .unwrap()
-    };
-    for name in ["bad-1", "bad-2"] {
-        machines.create(&PostParams::default(), &machine(name)).await.unwrap();
-    }
+/// A `perMachine` pool, first without and then with the operator's permissions for DaemonSets, as
+/// when only the operator's image was upgraded.
+async fn a_missing_permission_for_daemon_sets(fixture: &OperatorFixture) {
+    let (roles, by) = (fixture.api::<Role>(), PostParams::default());
+    let mut role = roles.get("shoal-operator").await.unwrap();
+    let rules = role.rules.clone();
+    role.rules.as_mut().unwrap().retain(|rule| !json!(rule).to_string().contains("daemonsets"));
+    role = roles.replace("shoal-operator", &by, &role).await.unwrap();
     let before = running(fixture).await;
-    let options = json!({
-        "nodeSelector": { "for": "bad" }, "tolerations": [{ "operator": "Exists" }],
-    });
-    let pool = with_cluster_ref(json!({ "perMachine": true, "pod": options }));
+    let pool = with_cluster_ref(json!({ "perMachine": true, "pod": fixture.on_own_machines() }));
     fixture.create::<CachePool>(object(SPACE, "CachePool", "every", pool)).await;
-    let reported = eventually("the report of the missing permission", || async {
-        let pool = fixture.api::<CachePool>().get("every").await.unwrap().status?;
-        pool.conditions.into_iter().find(|c| c.type_ == "Degraded" && c.status == "True")
-    })
-    .await;
-    assert_eq!(reported.reason, "Forbidden", "{reported:?}");
-    assert!(
-        reported.message.contains("nodes") && reported.message.contains("chart"),
-        "{reported:?}"
-    );
+    let reported = fixture.wait_for_condition::<CachePool>("every", "Degraded", "True").await;
+    assert_eq!(reported["reason"], "Forbidden", "{reported}");
+    let message = text(&reported);
+    assert!(message.contains("daemonsets") && message.contains("chart"), "{message}");
     assert_eq!(running(fixture).await, before);
-
-    let list = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["list"] });
-    grant(&fixture.client, SPACE, list).await;
-    wait_for_pool_size(fixture, 2).await;
-    machines.create(&PostParams::default(), &machine("bad-3")).await.unwrap();
-    wait_for_pool_size(fixture, 3).await;
-    let cordon = Patch::Merge(json!({ "spec": { "unschedulable": true } }));
-    machines.patch("bad-3", &PatchParams::default(), &cordon).await.unwrap();
-    wait_for_pool_size(fixture, 2).await;
-    let pods = fixture.api::<Pod>();
-    let selector = ListParams::default().labels("shoal.dev/pool=every");
-    for pod in pods.list(&selector).await.unwrap() {
-        let affinity = pod.spec.unwrap().affinity.unwrap().pod_anti_affinity.unwrap();
-        let apart = affinity.required_during_scheduling_ignored_during_execution.unwrap();
-        assert_eq!(apart[0].topology_key, "kubernetes.io/hostname");
-    }
+    roles.replace("shoal-operator", &by, &Role { rules, ..role }).await.unwrap();
+    fixture.wait_for_condition::<CachePool>("every", "Ready", "True").await;
 }
 
-async fn wait_for_pool_size(fixture: &OperatorFixture, wanted: usize) {
-    let selector = ListParams::default().labels("shoal.dev/pool=every");
-    eventually(&format!("{wanted} nodes"), || async {
-        let round = json!({ "round": format!("{:?}", crate::plane::now()) });
-        let touch = Patch::Merge(json!({ "metadata": { "annotations": round } }));
-        let pools = fixture.api::<CachePool>();
-        pools.patch("every", &PatchParams::default(), &touch).await.unwrap();
-        let pods = fixture.api::<Pod>().list(&selector).await.unwrap().items;
-        let status = pools.get("every").await.unwrap().status?;
-        let reported = usize::try_from(status.desired_replicas) == Ok(wanted);
-        (reported && pods.len() == wanted && status.plan.is_empty()).then_some(())
-    })
-    .await;
+/// A mirror's pods need the Pod Security level `privileged`. Only the DaemonSet meets the refusal.
+async fn a_namespace_that_refuses_placeholders(fixture: &OperatorFixture) {
+    let (spaces, by) = (Api::<Namespace>::all(fixture.client.clone()), PatchParams::default());
+    let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
+    let restrict = Patch::Merge(json!({ "metadata": { "labels": labels } }));
+    spaces.patch(SPACE, &by, &restrict).await.unwrap();
+    let mirror = json!({ "spec": { "registryMirror": { "registries": ["docker.io"] } } });
+    let pools = fixture.api::<CachePool>();
+    pools.patch("every", &by, &Patch::Merge(mirror)).await.unwrap();
+    fixture.wait_for_condition::<CachePool>("every", "Ready", "True").await;
+    fixture.add_machine("a", 9).await;
+    // No pod changes, so the operator would notice only at its next idle pass.
+    pools.patch("every", &by, &Patch::Merge(json!({ "spec": { "replicas": 3 } }))).await.unwrap();
+    let reported = fixture.wait_for_condition::<CachePool>("every", "Stalled", "True").await;
+    assert!(text(&reported).contains("violates PodSecurity"), "{reported}");
 }

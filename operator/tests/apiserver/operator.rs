@@ -39,6 +39,7 @@ impl Operator {
     ) -> Self {
         let port = free_port();
         let log = plane.file(&format!("{name}.log"));
+        let log_level = ["--log-level", "info,shoal_operator=debug"];
         let child = Command::new(env!("CARGO_BIN_EXE_shoal-operator"))
             .args([
                 "run",
@@ -51,7 +52,7 @@ impl Operator {
             ])
             .args(["--listen", &format!("127.0.0.1:{port}")])
             .args(["--admin-port", &operator_env.admin_port.to_string()])
-            .args(["--log-level", "info,shoal_operator=debug"])
+            .args(log_level.iter().filter(|_| !more.contains(&log_level[0])))
             .args(more)
             .env("KUBECONFIG", &operator_env.kubeconfig)
             .stdin(Stdio::null())

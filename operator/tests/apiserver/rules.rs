@@ -135,6 +135,8 @@ fn bad_pools() -> Vec<InvalidObject> {
         ("CachePool", "x".repeat(41), pool(json!({})), "choose another name"),
         one(pool(json!({ "storage": { "type": "HostPath" } })), "supported values"),
         one(pool(update), "maxSurge or maxUnavailable above 0"),
+        one(pool(json!({ "updateStrategy": { "maxUnavailable": "101%" } })), "should match"),
+        one(pool(json!({ "updateStrategy": { "maxSurge": -1 } })), "greater than or equal to 0"),
         one(scaled(crossed), "must not be above autoscaling.maxReplicas"),
         one(scaled(json!({ "minReplicas": 1, "maxReplicas": 2 })), "autoscaling needs a target"),
         one(pool(json!({ "storage": { "size": "10Mi" } })), "must be at least 20Mi"),
@@ -150,7 +152,8 @@ fn bad_pools() -> Vec<InvalidObject> {
         one(mirror(json!({ "registries": [] })), "should have at least 1 items"),
         one(mirror(json!({ "registries": ["https://docker.io"] })), "should match"),
         one(mirror(json!({ "registries": ["../x"] })), "should match"),
-        one(mirror(json!({ "registries": ["a"], "hostsDir": "/etc/cron.d" })), "should match"),
+        one(mirror(json!({ "registries": ["a"], "hostsDir": "/" })), "should match"),
+        one(mirror(json!({ "registries": ["a"], "runtime": "Docker" })), "supported values"),
         one(mirror(json!({ "registries": ["a"], "hostsDir": "/a/../certs.d" })), "should match"),
     ]
 }

@@ -81,8 +81,6 @@ fn pods_get_affinity_and_spread_constraints() {
         );
         assert!(spec.affinity.as_ref().unwrap().node_affinity.is_some());
     }
-    let node = pods[1].spec.as_ref().unwrap().affinity.as_ref().unwrap();
-    assert!(node.pod_anti_affinity.is_some(), "still one per Kubernetes node");
 }
 
 /// Pods without any request are the first to be evicted. The memory limit is the sum of the node's
@@ -90,7 +88,10 @@ fn pods_get_affinity_and_spread_constraints() {
 #[test]
 fn pods_have_requests_and_a_limit_that_fits() {
     let effective = |resources: serde_json::Value| {
-        let pool = pool(json!({ "clusterRef": { "name": "demo" }, "resources": resources }));
+        let pool = pool(json!({
+            "clusterRef": { "name": "demo" }, "resources": resources,
+            "storage": { "request": false },
+        }));
         let pod = pods::node(&cluster(json!({})), &pool, "edge-x");
         let resources = pod.spec.unwrap().containers[0].resources.clone().unwrap();
         [resources.requests, resources.limits].map(|it| serde_json::to_value(it).unwrap())

@@ -7,6 +7,8 @@ mod additions;
 mod health;
 mod identities;
 mod mirror;
+mod mirror_check;
+mod storage;
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;

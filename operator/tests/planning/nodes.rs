@@ -63,6 +63,8 @@ impl PoolModel {
         ObservedPool {
             now_s: self.now,
             nodes: self.nodes.iter().map(|it| self.node_of(it)).collect(),
+            // Another pool has a node, so a pool that shrinks to zero must hand over too.
+            other_nodes: 1,
         }
     }
 

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 
 use crate::nodes::PoolModel;
-use shoal_operator::plan::pool::{DesiredPool, ObservedPool, plan};
+use shoal_operator::plan::pool::{DesiredPool, plan};
 use shoal_operator::plan::{Gate, Op, Plan};
 
 const ROUNDS_MAX: usize = 600;
@@ -131,10 +131,10 @@ fn cancelled_scale_in_keeps_the_draining_node() {
 fn a_silent_node_is_not_deleted_while_it_runs() {
     let (pool, mut wanted) = converged_pool(3);
     wanted.size = 2;
-    let ObservedPool { now_s, mut nodes } = pool.observe();
-    nodes[2].leaving = true;
-    nodes[2].drain = None;
-    let plan = plan(&ObservedPool { now_s, nodes }, &wanted);
+    let mut observed = pool.observe();
+    observed.nodes[2].leaving = true;
+    observed.nodes[2].drain = None;
+    let plan = plan(&observed, &wanted);
     assert_eq!(plan.ready().count(), 0, "{plan:?}");
     assert_eq!(plan.steps[0].blocked.as_ref().map(|b| b.by), Some(Gate::HandOff));
 }

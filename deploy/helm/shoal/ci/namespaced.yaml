@@ -9,7 +9,7 @@ cluster:
   enabled: true
   name: cdn
 pools:
-  # Nor may the operator list machines: how many nodes there are is said here.
+  # The pool of nodeLocal may have a fixed number of nodes.
   main: {replicas: 3, perMachine: false}
 nodeLocal:
   enabled: true

@@ -59,7 +59,8 @@ subjects:
 {{- end }}
 {{- if or (not .Values.operator.namespaces) .Values.operator.machines }}
 ---
-# The operator reads Kubernetes nodes to run a pool on each of them, and to give Shoal nodes their zones.
+# The operator reads Kubernetes nodes to give Shoal nodes their zones, and to check registry mirrors.
+# Only operators of version 0.1 list them, as after a rollback of the image alone.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

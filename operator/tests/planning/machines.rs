@@ -1,0 +1,193 @@
+//! Tests the plan for `perMachine` against a model of a DaemonSet: a roll loses no last copy, stays
+//! within its budget, and ends although Kubernetes nodes are full.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+use shoal_operator::plan::machines::{ObservedMachines, plan};
+use shoal_operator::plan::pool::{
+    DesiredPool, DrainReport, DrainState, ObservedPool, PoolNodeFacts,
+};
+use shoal_operator::plan::{Op, Plan};
+
+const ROUNDS_MAX: usize = 400;
+
+/// A Kubernetes node. It has a placeholder unless the DaemonSet controls its pod.
+#[derive(Clone, Debug, Default)]
+struct ModelMachine {
+    full: bool,
+    pod: Option<ModelPod>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct ModelPod {
+    version: u32,
+    scheduled: bool,
+    adopted: bool,
+    leaving: bool,
+    last_copies: u64,
+}
+
+#[derive(Debug, Default)]
+struct MachinesModel {
+    machines: Vec<ModelMachine>,
+    version: u32,
+    /// Pods of this version fit on no Kubernetes node.
+    too_large: Option<u32>,
+    max_unavailable: usize,
+    replacing: BTreeSet<String>,
+}
+
+impl MachinesModel {
+    /// A pool in which every Kubernetes node that is not full has a node.
+    fn converged(full: &[bool], max_unavailable: usize) -> Self {
+        let machines = full.iter().map(|full| ModelMachine { full: *full, pod: None }).collect();
+        let mut model = Self { machines, max_unavailable, ..Self::default() };
+        model.converge();
+        model
+    }
+
+    fn plan(&mut self) -> Plan {
+        let (mut observed, mut machines) = (ObservedPool::default(), ObservedMachines::default());
+        for (number, machine) in self.machines.iter().enumerate() {
+            if machine.pod.as_ref().is_none_or(|pod| !pod.adopted) {
+                machines.placeholders.insert(number.to_string());
+            }
+            observed.nodes.extend(machine.pod.as_ref().map(|pod| self.facts(number, pod)));
+        }
+        machines.replacing = self.replacing.clone();
+        let (size, max_unavailable) = (self.machines.len(), self.max_unavailable);
+        let wanted = DesiredPool { size, max_unavailable, ..DesiredPool::default() };
+        let planned = plan(&observed, &machines, &wanted);
+        self.replacing = planned.replacing;
+        planned.plan
+    }
+
+    fn facts(&self, number: usize, pod: &ModelPod) -> PoolNodeFacts {
+        let state = if pod.last_copies == 0 { DrainState::Drained } else { DrainState::Draining };
+        PoolNodeFacts {
+            name: number.to_string(),
+            machine: Some(number.to_string()),
+            pod: true,
+            scheduled: pod.scheduled,
+            running: pod.scheduled,
+            ready_since_s: (pod.scheduled && !pod.leaving).then_some(0),
+            adopted: pod.adopted,
+            leaving: pod.leaving,
+            current: pod.version == self.version,
+            drain: pod.leaving.then_some(DrainReport { state, ..DrainReport::default() }),
+            ..PoolNodeFacts::default()
+        }
+    }
+
+    /// Carries out a plan, of which a crash may leave only some steps, and lets time pass.
+    fn round(&mut self, steps_before_crash: usize) -> Plan {
+        let plan = self.plan();
+        for step in plan.ready().take(steps_before_crash) {
+            let slot = &mut self.machines[step.op.target().parse::<usize>().unwrap()].pod;
+            match (&step.op, slot.as_mut()) {
+                (Op::CreateNodeOn { .. }, None) => {
+                    *slot = Some(ModelPod { version: self.version, ..ModelPod::default() });
+                }
+                (Op::AdoptNode { .. }, Some(pod)) if pod.scheduled => pod.adopted = true,
+                (Op::DrainNode { .. }, Some(pod)) => pod.leaving = true,
+                (Op::KeepNode { .. }, Some(pod)) => pod.leaving = false,
+                (Op::DeleteNode { .. } | Op::DeletePod { .. }, Some(pod)) => {
+                    assert_eq!(pod.last_copies, 0, "{step:?} loses last copies");
+                    *slot = None;
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        let has_takers = self.serving() > 0;
+        for machine in &mut self.machines {
+            let Some(pod) = &mut machine.pod else { continue };
+            pod.scheduled |= !machine.full && self.too_large != Some(pod.version);
+            if pod.scheduled && !pod.leaving {
+                pod.last_copies = 9;
+            } else if has_takers {
+                pod.last_copies /= 3;
+            }
+        }
+        plan
+    }
+
+    fn serving(&self) -> usize {
+        let pods = self.machines.iter().filter_map(|machine| machine.pod.as_ref());
+        pods.filter(|pod| pod.scheduled && !pod.leaving).count()
+    }
+
+    /// Returns the number of rounds until every pod is current and the plan is empty.
+    fn converge(&mut self) -> usize {
+        let rounds = (0..ROUNDS_MAX).find(|_| self.round(usize::MAX).is_done());
+        let is_good = |machine: &ModelMachine| {
+            let pod = machine.pod.as_ref();
+            pod.is_some_and(|pod| pod.version == self.version && pod.adopted != machine.full)
+        };
+        assert!(self.machines.iter().all(is_good) && self.replacing.is_empty(), "{self:?}");
+        rounds.unwrap()
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(200))]
+
+    #[test]
+    fn any_roll_keeps_its_budget_and_ends(
+        mut full in prop::collection::vec(prop::bool::weighted(0.3), 0..12),
+        max_unavailable in 0usize..14,
+        history in prop::collection::vec((0u8..12, 0usize..6), 0..60),
+    ) {
+        // A single node has nobody to hand over to.
+        full.extend([false, false]);
+        let mut model = MachinesModel::converged(&full, max_unavailable);
+        let before = model.serving();
+        for (event, steps_before_crash) in history {
+            match event {
+                0 => model.version += 1,
+                1 => (model.version, model.too_large) = (model.version + 1, Some(model.version + 1)),
+                2 => model.version = model.version.saturating_sub(1),
+                3 => model.machines.push(ModelMachine { full: true, pod: None }),
+                _ => {}
+            }
+            model.round(steps_before_crash);
+            let least = before.saturating_sub(max_unavailable.max(1)).max(before.div_ceil(2));
+            prop_assert!(model.serving() >= least, "fewer than {least} serve: {model:?}");
+        }
+        model.version += 100;
+        model.converge();
+    }
+}
+
+#[test]
+fn a_tenth_at_a_time_takes_as_long_for_any_size() {
+    let rounds = |size: usize| {
+        let mut model = MachinesModel::converged(&vec![false; size], size / 10);
+        model.version += 1;
+        model.converge()
+    };
+    assert_eq!(rounds(1_000), rounds(10));
+}
+
+/// Its node could never drain, and would take the only place in the roll.
+#[test]
+fn an_unreachable_machine_stays_out_of_the_roll() {
+    let model = MachinesModel { version: 1, ..MachinesModel::default() };
+    let pod = ModelPod { scheduled: true, adopted: true, ..ModelPod::default() };
+    let down = PoolNodeFacts { unreachable: true, ready_since_s: None, ..model.facts(0, &pod) };
+    let observed = ObservedPool { nodes: vec![down], ..ObservedPool::default() };
+    let wanted = DesiredPool { size: 1, ..DesiredPool::default() };
+    let planned = plan(&observed, &ObservedMachines::default(), &wanted);
+    assert!(planned.plan.is_done() && planned.replacing.is_empty(), "{planned:?}");
+}
+
+/// A mistake in `pod.nodeSelector` must not drain the whole pool.
+#[test]
+fn no_node_leaves_if_no_machine_matches() {
+    let model = MachinesModel { version: 1, ..MachinesModel::default() };
+    let pod = ModelPod { scheduled: true, ..ModelPod::default() };
+    let nodes = (0..3).map(|number| model.facts(number, &pod)).collect();
+    let observed = ObservedPool { nodes, ..ObservedPool::default() };
+    let plan = plan(&observed, &ObservedMachines::default(), &DesiredPool::default()).plan;
+    assert_eq!((plan.ready().count(), plan.blocked().count()), (0, 1), "{plan:?}");
+}
