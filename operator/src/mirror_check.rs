@@ -2,8 +2,8 @@
 //!
 //! A runtime does not report which configuration it reads, so the check looks at the result: a
 //! Kubernetes node lists a new image of a mirrored registry, although its node has never had a
-//! request for the site. Only [`WATCHED_MAX`] nodes are watched at a time, in turn, so that the cost
-//! does not grow with the pool.
+//! request for the site. Only [`WATCHED_MAX`] nodes are watched at a time, in turn, so that the
+//! cost does not grow with the pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -196,7 +196,8 @@ pub fn describe_ignored(mirror: &RegistryMirror, machine: &str, image: &str) -> 
     let (folder, port) = (mirror.folder(), mirror.port);
     let remedy = match mirror.runtime() {
         MirrorRuntime::Containerd => format!(
-            "containerd's config_path must be exactly registryMirror.hostsDir ({folder}), not a list"
+            "containerd's config_path must be exactly registryMirror.hostsDir ({folder}), and \
+             not a list"
         ),
         MirrorRuntime::CriO => format!("CRI-O must read {folder}, with auto_reload_registries"),
         MirrorRuntime::Manual => "configure the container runtime to use the mirror".to_owned(),
