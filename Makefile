@@ -37,7 +37,7 @@ run: ## Build one program, and run a local cluster under gentle load until Ctrl-
 demo: build ## Kill the leader and a node under load, and judge the result
 	@. ci/env.sh && deploy/demo/demo.sh
 
-.PHONY: test-system test-all upgrade soak advisories
+.PHONY: test-system test-all upgrade soak operator-bench advisories
 
 # What tests leave to look at is in target/artefacts, whether they pass or not.
 TESTS = ci/artefacts.sh begin && trap ci/artefacts.sh EXIT && ci/tests.sh
@@ -63,6 +63,10 @@ upgrade: deps ## Upgrade a cluster from the last release under load, with purges
 # FLAGS="--minutes 120 --json" passes flags; `ci/soak.py --help` lists them.
 soak: build ## Load a cluster for an hour, and check that memory and descriptors level off
 	@. ci/env.sh && ci/soak.py $(FLAGS)
+
+# FLAGS="--machines 100 --json" passes flags; `operator/tests/benchmark/main.py --help` lists them.
+operator-bench: build ## Measure the operator with a real API server and 1,000 and 5,000 simulated machines
+	@. ci/env.sh && operator/tests/benchmark/main.py $(FLAGS)
 
 advisories: ## Look up the dependencies in the RustSec database; needs the network
 	@ci/deny.sh advisories

@@ -36,7 +36,7 @@ OPEN = {"spec": {"versions": [{
 class Plane:
     """The control plane."""
 
-    def __init__(self, lab):
+    def __init__(self, lab, api_flags=(), controller_flags=()):
         self.lab, self.folder = lab, lab.folder / "plane"
         self.folder.mkdir()
         built = subprocess.run([ROOT / "operator/tests/control-plane/build.sh"],
@@ -58,14 +58,15 @@ class Plane:
             "--service-cluster-ip-range=10.96.0.0/16", "--authorization-mode=RBAC",
             f"--token-auth-file={self.folder / 'tokens.csv'}", "--allow-privileged=true",
             "--service-account-issuer=https://kubernetes.default.svc",
-            f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}")
+            f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
+            *api_flags)
         self.admin = self.kubeconfig("admin", ADMIN)
         eventually("the API server", lambda: "ok" in self.kubectl("get", "--raw", "/readyz"))
         self.run("kube-controller-manager", f"--kubeconfig={self.admin}", "--leader-elect=false",
                  "--bind-address=127.0.0.1", f"--secure-port={free_port()}",
                  "--use-service-account-credentials=true",
                  f"--root-ca-file={self.folder / 'api/apiserver.crt'}",
-                 f"--service-account-private-key-file={key}")
+                 f"--service-account-private-key-file={key}", *controller_flags)
 
     def run(self, program, *arguments):
         process = Process([f"{self.bin}/{program}", *arguments], self.folder / f"{program}.log",
