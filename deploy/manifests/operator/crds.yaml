@@ -2176,8 +2176,8 @@ spec:
                 default: false
                 description: |-
                   Whether to run one node on each Kubernetes node that `pod` allows, instead of `replicas`
-                  nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns their
-                  pods, and they are replaced without a surge.
+                  nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns
+                  their pods, and they are replaced without a surge.
                 type: boolean
               pod:
                 default: {}

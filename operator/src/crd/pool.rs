@@ -65,8 +65,8 @@ pub struct CachePoolSpec {
     #[schemars(range(min = 0, max = 1_000))]
     pub replicas: i32,
     /// Whether to run one node on each Kubernetes node that `pod` allows, instead of `replicas`
-    /// nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns their
-    /// pods, and they are replaced without a surge.
+    /// nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns
+    /// their pods, and they are replaced without a surge.
     #[serde(default)]
     pub per_machine: bool,
     /// The nodes' image; the cluster's by default.

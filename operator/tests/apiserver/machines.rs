@@ -42,7 +42,8 @@ impl OperatorFixture {
 
     /// The pod options that select exactly the Kubernetes nodes of [`Self::add_machine`].
     pub(crate) fn on_own_machines(&self) -> Value {
-        json!({ "nodeSelector": { RESERVED: self.space }, "tolerations": [{ "operator": "Exists" }] })
+        let tolerations = json!([{ "operator": "Exists" }]);
+        json!({ "nodeSelector": { RESERVED: self.space }, "tolerations": tolerations })
     }
 
     fn machines(&self) -> Api<Node> {

@@ -145,7 +145,10 @@ proptest! {
         for (event, steps_before_crash) in history {
             match event {
                 0 => model.version += 1,
-                1 => (model.version, model.too_large) = (model.version + 1, Some(model.version + 1)),
+                1 => {
+                    model.version += 1;
+                    model.too_large = Some(model.version);
+                }
                 2 => model.version = model.version.saturating_sub(1),
                 3 => model.machines.push(ModelMachine { full: true, pod: None }),
                 _ => {}
