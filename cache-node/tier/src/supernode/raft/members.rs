@@ -72,10 +72,12 @@ impl Raft {
         let heartbeats = self.state().heartbeats;
         let heard = heartbeats.iter().filter(|(_, at)| at.as_ref().is_some_and(is_recent));
         let lag = matched.iter().map(|(id, upto)| (*id, last_position.saturating_sub(*upto)));
+        let lack_membership = matched.iter().filter(|(_, upto)| **upto < index(since));
         let facts = LeaderFacts {
             leader: self.me,
             up: heard.map(|(id, _)| *id).chain([self.me]).collect(),
             lag: lag.collect(),
+            lack_membership: lack_membership.map(|(id, _)| *id).collect(),
             retired: self.state.index.retired().into_keys().collect(),
             position: index(since),
             in_flight: index(since) > index(metrics.last_applied),

@@ -131,6 +131,8 @@ pub(crate) struct LeaderFacts {
     pub(crate) up: BTreeSet<NodeId>,
     /// How many entries each super-node lacks, if known.
     pub(crate) lag: BTreeMap<NodeId, u64>,
+    /// The super-nodes whose log lacks the membership's entry.
+    pub(crate) lack_membership: BTreeSet<NodeId>,
     /// The removed ids.
     pub(crate) retired: BTreeSet<NodeId>,
     /// The position of the membership's entry.
@@ -403,7 +405,13 @@ impl ChangePlanner<'_> {
         if !self.now.learners.contains_key(&id) {
             return Err(RefusalReason::Unknown(id));
         }
-        self.check_up_to_date(id)
+        self.check_up_to_date(id)?;
+        // In a short log, even an empty learner lacks few entries. But it knows only the leader
+        // that added it, and would refuse the calls of the next one.
+        match self.facts.lag.get(&id).filter(|_| self.facts.lack_membership.contains(&id)) {
+            Some(entries) => Err(RefusalReason::Behind { id, entries: *entries }),
+            None => Ok(()),
+        }
     }
 
     fn check_up_to_date(&self, id: NodeId) -> Result<(), RefusalReason> {

@@ -29,8 +29,8 @@ pub(crate) enum RefusalReason {
     Retired(NodeId),
     /// A new voter must have caught up with the log.
     #[error(
-        "super-node {id} is {entries} entries behind, at most 1024 are allowed; try again when \
-         it has caught up"
+        "super-node {id} is {entries} entries behind; it needs the current membership and may \
+         lack at most 1024 entries; try again when it has caught up"
     )]
     Behind {
         /// The super-node.

@@ -15,6 +15,7 @@ fn tier() -> (Configuration, LeaderFacts) {
         leader: NodeId(1),
         up: ids([1, 2, 3, 4, 5]),
         lag: (1..=5).map(|id| (NodeId(id), id)).collect(),
+        lack_membership: ids([]),
         retired: ids([9]),
         position: 40,
         in_flight: false,
@@ -174,6 +175,18 @@ fn each_rule_refuses_the_changes_that_break_it() {
     facts.up.remove(&NodeId(4));
     let promote = plan(&now, &facts, RequestedChange::Promote(NodeId(4)), None);
     assert_eq!(promote, Err(RefusalReason::Down(NodeId(4))));
+}
+
+#[test]
+fn a_learner_without_the_membership_gets_no_vote() {
+    let (now, mut facts) = tier();
+    let new = NodeId(4);
+    facts.lack_membership.insert(new);
+    for change in [RequestedChange::Promote(new), RequestedChange::Replace { old: NodeId(2), new }]
+    {
+        let behind = RefusalReason::Behind { id: new, entries: 4 };
+        assert_eq!(plan(&now, &facts, change, None), Err(behind));
+    }
 }
 
 #[test]

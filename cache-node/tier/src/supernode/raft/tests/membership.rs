@@ -96,10 +96,7 @@ async fn every_change_is_made_under_load_and_nothing_is_lost() {
             (voters(&initial), initial.leader_node_id, initial.joint),
             (vec![1, 2, 3], 1, false)
         );
-        let added = change(&two, Change::Add(four.info.clone())).await;
-        // In a log this short, even an empty learner counts as caught up. Until it has the
-        // membership it knows only the first leader, and a later one cannot reach it.
-        four.raft.wait_applied(added, TEST_TIMEOUT).await.unwrap();
+        change(&two, Change::Add(four.info.clone())).await;
         // The earlier version is now stale, and the refusal names the current one.
         let stale = request_change(&two, &initial, Change::Remove(2)).await.unwrap_err();
         let now = members(&two).await;
