@@ -20,6 +20,8 @@ use crate::ms;
 
 /// Pause between attempts to fetch another voter's state, in milliseconds.
 const FETCH_STATE_PAUSE_MS: u64 = 500;
+/// Most attempts to transfer leadership. Stopping the process ends it too, by an election.
+const TRANSFER_ATTEMPTS_MAX: usize = 10;
 
 /// Compares digests regularly.
 pub(super) async fn run(node: Arc<SuperNode>) {
@@ -103,7 +105,8 @@ async fn replace_diverged_index(node: &SuperNode, position: u64, majority: &[Nod
     node.diverged.store(position, Ordering::Relaxed);
     node.sessions.end_all();
     // A leader would go on answering commands from its wrong index.
-    while let Err(error) = node.raft.transfer_leader_away().await {
+    for _ in 0..TRANSFER_ATTEMPTS_MAX {
+        let Err(error) = node.raft.transfer_leader_away().await else { break };
         tracing::warn!(%error, "could not transfer leadership yet");
         tokio::time::sleep(ms(FETCH_STATE_PAUSE_MS)).await;
     }
