@@ -143,15 +143,16 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
 
     // Under load, the figures update in place.
     browser.run("document.querySelector('#node-rows tr').seen = true", json!([]));
-    until("the page has drawn its charts", LOSS_DEADLINE, || {
+    // Members report at different moments, so each figure may appear in another update.
+    until("the page has its charts, tiles and cached bytes", LOSS_DEADLINE, || {
         generate_traffic(&cluster);
         let drawn = ["#requests path", "#bytes path", "#waits path"]
             .map(|selector| browser.count(selector));
-        (drawn == [5, 3, 2]).then_some(())
+        let tiles = browser.text("#tiles");
+        let has_figures = !tiles.contains('–') && tiles.contains(" ms");
+        let has_bytes = row(&mut browser, "node-1").contains("KiB");
+        (drawn == [5, 3, 2] && has_figures && has_bytes).then_some(())
     });
-    let tiles = browser.text("#tiles");
-    assert!(!tiles.contains('–') && tiles.contains(" ms"), "{tiles}");
-    assert!(row(&mut browser, "node-1").contains("KiB"), "{}", row(&mut browser, "node-1"));
     let kept = "return document.querySelector('#node-rows tr').seen === true";
     assert_eq!(browser.run(kept, json!([])), true, "rows must be updated in place");
     click(&mut browser, "#node-head [value=requests]");
