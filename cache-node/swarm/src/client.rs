@@ -17,6 +17,7 @@ use shoal_proto::{
 };
 
 use super::lane::Lanes;
+use super::live::FillPiece;
 use super::members::{Follower, OtherFollowers};
 use super::sealed::{Sealer, Source};
 use super::server::CopyRequest;
@@ -60,8 +61,8 @@ pub struct ChunkTarget {
 pub enum FillEvent {
     /// The response head; always the first event.
     Head(Box<ObjectHead>),
-    /// A chunk that matches the hash sent with it. The data is empty if the chunk must be
-    /// requested.
+    /// A chunk that matches the hash sent with it. The data is empty if the chunk was sent in
+    /// pieces, or must be requested.
     Chunk {
         /// The chunk's index.
         index: u32,
@@ -70,6 +71,8 @@ pub enum FillEvent {
         /// The chunk's data.
         data: Bytes,
     },
+    /// The next bytes of the chunk whose hash is not known yet.
+    Piece(FillPiece),
     /// The other followers, and the number of the growing object.
     Members {
         /// The other followers.
@@ -236,7 +239,8 @@ impl Peers {
         (key, lease): (ObjectKey, LeaseId),
         (me, copy): (Follower, bool),
     ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
-        let request = v1::FollowRequest { lease_id: lease.0, copy, ..follow_request(key, me) };
+        let request =
+            v1::FollowRequest { lease_id: lease.0, copy, pieces: true, ..follow_request(key, me) };
         self.follow_as(peer, request).await
     }
 
@@ -349,6 +353,15 @@ fn read_event(
             }
             peers.received(peer, chunk.data.len() as u64);
             Ok(FillEvent::Chunk { index: chunk.index, hash, data: chunk.data })
+        }
+        Some(Event::Piece(v1::FollowPiece { index, offset, hash, data })) => {
+            let hash: ChunkHash = shoal_proto::wire::id_from("hash", &hash)?;
+            if data.is_empty() || ChunkHash::from_chunk(&data) != hash {
+                peers.metrics.bad_chunks.inc();
+                return Err(corrupt(peer, "sent a piece that does not match its hash"));
+            }
+            peers.received(peer, data.len() as u64);
+            Ok(FillEvent::Piece(FillPiece { index, offset: offset as usize, data }))
         }
         Some(Event::Members(members)) => {
             let nodes = members.node_ids.into_iter().map(NodeId).collect();

@@ -1,9 +1,14 @@
 //! Streams a fill to a follower: the head, the hash of each chunk, the manifest at the end, and the
 //! other followers. Objects with few chunks are sent with their data; chunks of other objects are
 //! requested one by one from any node that has them.
+//!
+//! Small objects, and slow responses of unknown length, are also sent in [`pieces`] while a chunk
+//! is incomplete. A larger object of known length is a download, which gains nothing from that.
+
+mod pieces;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -13,6 +18,7 @@ use shoal_proto::{ChunkHash, LeaseId, Manifest, ObjectKey};
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use self::pieces::PieceSchedule;
 use super::live::{Live, LiveEnd};
 use super::members::{OtherFollowers, SwarmMembership};
 use super::produce::produce;
@@ -31,11 +37,19 @@ pub(super) type FollowContext = (Arc<Store>, Arc<Fills>, TransferMetrics);
 
 /// What to follow.
 pub(super) enum FollowTarget {
-    /// A running fill, or the object that resulted from it. `copy` means that the follower has no
-    /// reader.
-    Fill { key: ObjectKey, lease: LeaseId, copy: bool },
+    /// A running fill, or the object that resulted from it.
+    Fill { key: ObjectKey, lease: LeaseId, needs: FollowerNeeds },
     /// An object that is stored here: only other followers are reported.
     Stored,
+}
+
+/// What a follower has stated about itself.
+#[derive(Clone, Copy)]
+pub(super) struct FollowerNeeds {
+    /// It has no reader.
+    pub(super) copy: bool,
+    /// It accepts pieces, unlike members of earlier versions.
+    pub(super) pieces: bool,
 }
 
 enum FollowSource {
@@ -47,6 +61,9 @@ struct FollowerStream {
     messages: mpsc::Sender<Message>,
     membership: SwarmMembership,
     growth: u64,
+    started: Instant,
+    /// `None` if the follower gets no pieces.
+    schedule: Option<PieceSchedule>,
     metrics: TransferMetrics,
 }
 
@@ -71,15 +88,17 @@ pub(super) fn stream(
     (store, fills, metrics): FollowContext,
 ) -> BoxStream<'static, Message> {
     produce(|messages| async move {
-        let mut follower = FollowerStream { messages, membership, growth: 0, metrics };
+        let started = clock::monotonic();
+        let mut follower =
+            FollowerStream { messages, membership, growth: 0, started, schedule: None, metrics };
         let ended = match find {
             FollowTarget::Stored => {
                 follower.send_members().await;
                 follower.report_members().await
             }
-            FollowTarget::Fill { key, lease, copy } => {
+            FollowTarget::Fill { key, lease, needs } => {
                 match find_fill(&store, &fills, key, lease).await {
-                    Ok(source) => follower.follow(source, lease, copy).await,
+                    Ok(source) => follower.follow(source, lease, needs).await,
                     Err((reason, message)) => Err(FollowError::Failed(reason, message)),
                 }
             }
@@ -127,19 +146,27 @@ fn is_result(fills: &Fills, lease: LeaseId, stored: &StoredObject) -> bool {
         || fills.grown_object(&head.key, lease.0) == Some(stored.object_id())
 }
 
+/// Waits until `due`; forever without it.
+async fn sleep_until(due: Option<Instant>) {
+    match due {
+        Some(due) => tokio::time::sleep_until(due.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
 impl FollowerStream {
     /// Sends everything about an object, and then changes among its followers.
     async fn follow(
         &mut self,
         source: FollowSource,
         lease: LeaseId,
-        copy: bool,
+        needs: FollowerNeeds,
     ) -> Result<(), FollowError> {
         let (head, reading) = match &source {
             FollowSource::Growing(live) => {
                 live.add_follower();
                 self.growth = live.growth();
-                (&**live.head(), (!copy).then(|| live.read()))
+                (&**live.head(), (!needs.copy).then(|| live.read()))
             }
             FollowSource::Stored(stored) => {
                 self.growth = lease.0;
@@ -151,7 +178,16 @@ impl FollowerStream {
         self.send(Event::Head(head.into())).await;
         self.send_members().await;
         let manifest = match source {
-            FollowSource::Growing(live) => self.send_growth(&live, whole).await?,
+            FollowSource::Growing(live) => {
+                // A copy of unknown length follows again when it gains a reader.
+                let is_live = needs.pieces && !needs.copy && live.head().length.is_none();
+                let permit = is_live.then(|| live.admit_direct_follower()).flatten();
+                self.schedule = match permit {
+                    Some(_) => Some(PieceSchedule::paced()),
+                    None => (whole && needs.pieces).then(PieceSchedule::default),
+                };
+                self.send_growth(&live, whole).await?
+            }
             FollowSource::Stored(stored) => {
                 let manifest = stored.manifest();
                 for index in (0..manifest.chunk_count()).filter(|_| whole) {
@@ -179,10 +215,10 @@ impl FollowerStream {
             // Read the end first, so that the loop below sees everything that led to it.
             let end = progress.borrow_and_update().end.clone();
             while let Some(hash) = if whole { live.hash(next) } else { live.known_hash(next) } {
-                let data = if whole { live.send_chunk(next).await? } else { Bytes::new() };
-                self.send_chunk(next, hash, data).await;
+                self.send_completed(live, (next, hash), whole).await?;
                 next += 1;
             }
+            let piece_due = self.plan_piece(live, next);
             match end {
                 Some(LiveEnd::Done(stored)) => return Ok(stored.manifest().clone()),
                 Some(LiveEnd::Passed(manifest)) => return Ok(manifest),
@@ -193,6 +229,7 @@ impl FollowerStream {
                 None => tokio::select! {
                     biased;
                     () = self.membership.changed() => self.send_members().await,
+                    () = sleep_until(piece_due) => self.send_tail(live, next).await,
                     changed = progress.changed() => if changed.is_err() {
                         let message = "the fill was abandoned".to_owned();
                         return Err(FollowError::Failed(Reason::Gone, message));
@@ -200,6 +237,54 @@ impl FollowerStream {
                 },
             }
         }
+    }
+
+    /// Sends a complete chunk's hash, and the data that the follower gets from this node.
+    async fn send_completed(
+        &mut self,
+        live: &Live,
+        (index, hash): (u32, ChunkHash),
+        whole: bool,
+    ) -> Result<(), FollowError> {
+        let now_ms = self.elapsed_ms();
+        let from = self.schedule.as_mut().and_then(|schedule| schedule.complete_chunk(now_ms));
+        let mut data = match (whole, from) {
+            (true, _) => live.send_chunk(index).await?,
+            // A node that took over a fill may lack the chunk. The follower then requests it.
+            (false, Some(_)) => live.send_chunk(index).await.unwrap_or_default(),
+            (false, None) => Bytes::new(),
+        };
+        if let Some(from) = from.filter(|from| *from > 0) {
+            let rest = std::mem::take(&mut data);
+            if from < rest.len() {
+                self.send_piece(index, from, rest.slice(from..)).await;
+            }
+        }
+        self.send_chunk(index, hash, data).await;
+        Ok(())
+    }
+
+    /// When the follower gets the next piece of an incomplete chunk.
+    fn plan_piece(&mut self, live: &Live, index: u32) -> Option<Instant> {
+        let now_ms = self.elapsed_ms();
+        let due_ms = self.schedule.as_mut()?.plan_piece(now_ms, live.tail_length(index))?;
+        Some(self.started + Duration::from_millis(due_ms))
+    }
+
+    /// Sends the bytes of an incomplete chunk that the follower lacks.
+    async fn send_tail(&mut self, live: &Live, index: u32) {
+        let arrived = live.tail_length(index);
+        while let Some(schedule) = self.schedule.as_mut().filter(|it| it.sent() < arrived)
+            && let Some(data) = live.tail_from(index, schedule.sent())
+        {
+            let offset = schedule.sent();
+            schedule.record_piece(data.len());
+            self.send_piece(index, offset, data).await;
+        }
+    }
+
+    fn elapsed_ms(&self) -> u64 {
+        clock::since(self.started).as_millis() as u64
     }
 
     /// Reports the other followers whenever they change.
@@ -221,6 +306,12 @@ impl FollowerStream {
     async fn send_chunk(&self, index: u32, hash: ChunkHash, data: Bytes) {
         self.metrics.bytes_out.inc_by(data.len() as u64);
         self.send(Event::Chunk(v1::FollowChunk { index, hash: hash.to_wire(), data })).await;
+    }
+
+    async fn send_piece(&self, index: u32, offset: usize, data: Bytes) {
+        self.metrics.bytes_out.inc_by(data.len() as u64);
+        let (offset, hash) = (offset as u32, ChunkHash::from_chunk(&data).to_wire());
+        self.send(Event::Piece(v1::FollowPiece { index, offset, hash, data })).await;
     }
 
     async fn send(&self, event: Event) {

@@ -3,6 +3,7 @@
 //! matches its hash from the manifest or from the filling node.
 
 mod calls;
+mod control;
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -148,6 +149,7 @@ impl Gatherer {
         control: FillEventStream<'_>,
     ) -> Result<Manifest, GatherError> {
         let mut run = GatherRun::for_growing(self, live);
+        run.filler = Some(filler.id);
         run.add_peer(filler, false);
         run.update_others(others);
         run.run(control).await?.ok_or(GatherError::OtherVersion)
@@ -171,6 +173,8 @@ struct GatherRun<'a> {
     gatherer: &'a Gatherer,
     live: &'a Live,
     wanted: ChunkTarget,
+    /// The node whose fill is followed.
+    filler: Option<NodeId>,
     swarm: Swarm,
     started: Instant,
     /// The number of chunks whose hashes are known.
@@ -214,6 +218,7 @@ impl<'a> GatherRun<'a> {
             gatherer,
             live,
             wanted,
+            filler: None,
             swarm,
             started: clock::monotonic(),
             known: 0,
@@ -256,7 +261,7 @@ impl<'a> GatherRun<'a> {
                 event = control.next(), if controlled => {
                     let ended = || Err(RpcError::new(ErrorKind::Retry, "the stream ended"));
                     match event.unwrap_or_else(ended) {
-                        Ok(event) => self.on_control(event)?,
+                        Ok(event) => self.on_control(event).await?,
                         // Without the filling node, only chunks with known hashes can be fetched.
                         Err(_) if self.manifest.is_some() => controlled = false,
                         Err(error) => return Err(GatherError::FillerLost(error)),
@@ -306,31 +311,6 @@ impl<'a> GatherRun<'a> {
             }
         }
         Ok(false)
-    }
-
-    fn on_control(&mut self, event: FillEvent) -> Result<(), GatherError> {
-        match event {
-            FillEvent::Head(_) => {}
-            FillEvent::Chunk { index, hash, .. } => {
-                if !self.live.announce(index, hash) {
-                    return Err(GatherError::OtherVersion);
-                }
-                self.set_known_chunks(index + 1, false);
-            }
-            FillEvent::Members { others, .. } => self.update_others(others),
-            FillEvent::Done(manifest) => {
-                if !(0..self.known).all(|index| manifest.hash(index) == self.hash(index)) {
-                    return Err(GatherError::OtherVersion);
-                }
-                let count = manifest.chunk_count();
-                self.manifest = Some(*manifest);
-                self.set_known_chunks(count, true);
-            }
-            FillEvent::Failed(reason, message) => {
-                return Err(GatherError::FillFailed(reason, message));
-            }
-        }
-        Ok(())
     }
 
     fn hash(&self, index: u32) -> Option<ChunkHash> {

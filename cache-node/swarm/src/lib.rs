@@ -44,7 +44,7 @@ pub use client::{ChunkTarget, FillEvent, Peers};
 pub use follow::FOLLOWED_WHOLE_CHUNKS;
 pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};
-pub use live::{Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
+pub use live::{FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
 pub use members::{Follower, OtherFollowers};
 pub use pace::Pace;
 pub use registry::{FillEntry, FillState, Fills};

@@ -5,6 +5,7 @@
 //! order and never beyond the end. If the object fails, the streams of all readers end with an
 //! error.
 
+mod pieces;
 mod tail;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,12 +16,18 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectId};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
+use self::pieces::ChunkStarts;
+pub use self::pieces::FillPiece;
 use self::tail::IncompleteChunk;
 pub use self::tail::Tail;
 use super::survey::Sources;
 use crate::store::{PartialObject, StoreError, StoredObject};
+
+/// Most followers that get a response of unknown length from the filling node itself. Further ones
+/// exchange whole chunks.
+const DIRECT_FOLLOWERS_MAX: usize = 64;
 
 /// The final state of a growing object.
 #[derive(Clone)]
@@ -63,6 +70,9 @@ pub struct Live {
     reading: AtomicU32,
     tails: Mutex<BTreeMap<u64, IncompleteChunk>>,
     next_tail: AtomicU64,
+    /// Pieces from the filling node, until their chunks are here. Locked after `tails`.
+    chunk_starts: Mutex<ChunkStarts>,
+    direct_followers: Semaphore,
     progress: watch::Sender<LiveProgress>,
     followers: AtomicU32,
     readers: watch::Sender<u32>,
@@ -93,6 +103,8 @@ impl Live {
             reading: AtomicU32::new(0),
             tails: Mutex::default(),
             next_tail: AtomicU64::new(0),
+            chunk_starts: Mutex::default(),
+            direct_followers: Semaphore::new(DIRECT_FOLLOWERS_MAX),
             progress: watch::Sender::default(),
             followers: AtomicU32::new(0),
             readers: watch::Sender::default(),
@@ -198,13 +210,14 @@ impl Live {
     /// Stores a chunk with its verified hash.
     ///
     /// # Errors
-    /// When there is no room or the disk fails.
+    /// When there is no room, the disk fails, or the chunk does not begin with its pieces.
     pub async fn put_chunk(
         &self,
         index: u32,
         data: Bytes,
         hash: ChunkHash,
     ) -> Result<(), StoreError> {
+        self.check_pieces(index, &data)?;
         let is_new = self.partial.put_chunk(index, data, hash).await?;
         self.on_chunk(index, is_new);
         Ok(())
@@ -221,12 +234,14 @@ impl Live {
         data: Bytes,
         hash: ChunkHash,
     ) -> Result<(), StoreError> {
+        self.check_pieces(index, &data)?;
         let is_new = self.partial.pass_chunk(index, data, hash, self.followers() > 0).await?;
         self.on_chunk(index, is_new);
         Ok(())
     }
 
     fn on_chunk(&self, index: u32, is_new: bool) {
+        self.chunk_starts.lock().remove(&index);
         if is_new {
             self.arrivals.lock().push(index);
             self.sources.count_chunk();
@@ -253,6 +268,7 @@ impl Live {
     /// When chunks are missing, in which case readers get the error; when the disk fails, in which
     /// case they get the rest from memory.
     pub async fn finish(&self, length: u64) -> Result<Arc<StoredObject>, StoreError> {
+        self.check_no_pieces_remain()?;
         let finished = self.partial.finish(length).await;
         match &finished {
             Ok(stored) => self.close(LiveEnd::Done(stored.clone())),
@@ -288,6 +304,11 @@ impl Live {
     /// Counts a reader on another node.
     pub fn add_follower(&self) {
         self.followers.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a follower that gets its bytes from this node itself; `None` if there are too many.
+    pub(super) fn admit_direct_follower(&self) -> Option<SemaphorePermit<'_>> {
+        self.direct_followers.try_acquire().ok()
     }
 
     /// The number of readers on other nodes so far.

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
 use super::availability;
-use super::follow::{self, FollowTarget};
+use super::follow::{self, FollowTarget, FollowerNeeds};
 use super::lane::LaneService;
 use super::members::{Follower, Swarms};
 use super::registry::Fills;
@@ -261,7 +261,8 @@ impl Peer for PeerService {
         let membership =
             self.swarms.join(key, Follower { id: NodeId(request.node_id), zone: request.zone });
         let find = if request.object_id.is_empty() {
-            FollowTarget::Fill { key, lease: LeaseId(request.lease_id), copy: request.copy }
+            let needs = FollowerNeeds { copy: request.copy, pieces: request.pieces };
+            FollowTarget::Fill { key, lease: LeaseId(request.lease_id), needs }
         } else {
             self.stored(key, id_from("object_id", &request.object_id)?).await?;
             FollowTarget::Stored

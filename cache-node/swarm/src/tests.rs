@@ -2,6 +2,7 @@
 
 mod bad_peers;
 mod liar;
+mod pieces;
 mod refused;
 pub(super) mod transports;
 

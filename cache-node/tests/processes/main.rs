@@ -29,6 +29,7 @@ mod encodings;
 mod examples;
 mod failures;
 mod faults;
+mod growing_responses;
 mod guide;
 mod hub_revisions;
 mod indexes;

@@ -51,19 +51,29 @@ impl Live {
 
     /// Returns the received bytes of `chunk` from offset `from`, at most [`TAIL_COPY_BYTES_MAX`].
     pub fn tail_from(&self, chunk: u32, from: usize) -> Option<Bytes> {
+        self.with_tail(chunk, |arrived| {
+            let end = arrived.len().min(from.saturating_add(TAIL_COPY_BYTES_MAX));
+            (from < end).then(|| Bytes::copy_from_slice(&arrived[from..end]))
+        })
+    }
+
+    /// How many bytes of an incomplete chunk readers may get.
+    pub(crate) fn tail_length(&self, chunk: u32) -> usize {
+        self.with_tail(chunk, <[u8]>::len)
+    }
+
+    /// Calls `read` with the longest readable beginning of a chunk, from the origin or from pieces.
+    fn with_tail<T>(&self, chunk: u32, read: impl FnOnce(&[u8]) -> T) -> T {
         let tails = self.tails.lock();
-        let has = |tail: &&IncompleteChunk| {
-            tail.is_readable && tail.chunk == chunk && tail.arrived().len() > from
-        };
-        let copied = |tail: &IncompleteChunk| {
-            let end = tail.arrived().len().min(from.saturating_add(TAIL_COPY_BYTES_MAX));
-            Bytes::copy_from_slice(&tail.arrived()[from..end])
-        };
-        tails.values().find(has).map(copied)
+        let starts = self.chunk_starts.lock();
+        let readable = tails.values().filter(|tail| tail.is_readable && tail.chunk == chunk);
+        let all =
+            readable.map(IncompleteChunk::arrived).chain(starts.get(&chunk).map(Vec::as_slice));
+        read(all.max_by_key(|arrived| arrived.len()).unwrap_or_default())
     }
 
     /// The length of a chunk in bytes; 0 while the object's length is unknown.
-    fn known_length(&self, chunk: u32) -> usize {
+    pub(super) fn known_length(&self, chunk: u32) -> usize {
         let head = self.head();
         head.length.map_or(0, |length| chunk_length(length, head.chunk_size, chunk) as usize)
     }
@@ -71,7 +81,7 @@ impl Live {
 
 impl Tail {
     /// Appends received bytes to a chunk. Readers get them at once, unless the chunk's hash is
-    /// known: then they get the chunk after it was verified.
+    /// known or they contradict its pieces: then readers get the chunk only if it is verified.
     pub fn push(&self, chunk: u32, piece: &[u8]) {
         let shown = self.live.known_hash(chunk).is_none();
         {
@@ -84,8 +94,8 @@ impl Tail {
             if !tail.whole.is_empty() {
                 tail.bytes = BytesMut::from(&*std::mem::take(&mut tail.whole));
             }
-            tail.is_readable = shown;
             tail.bytes.extend_from_slice(piece);
+            tail.is_readable = shown && self.live.agrees_with_pieces(chunk, &tail.bytes);
         }
         self.live.wake_readers();
     }

@@ -116,7 +116,15 @@ impl Peer for Liar {
             hash: ChunkHash::from_chunk(b"truth").to_wire(),
             data: Bytes::from_static(b"lie"),
         };
-        let event = v1::FollowEvent { event: Some(v1::follow_event::Event::Chunk(lie)) };
+        let event = match self.1 {
+            PeerLie::Cut => {
+                let piece =
+                    v1::FollowPiece { index: 0, offset: 0, hash: lie.hash, data: "trut".into() };
+                v1::follow_event::Event::Piece(piece)
+            }
+            _ => v1::follow_event::Event::Chunk(lie),
+        };
+        let event = v1::FollowEvent { event: Some(event) };
         Ok(Response::new(futures::stream::iter([Ok(event)]).boxed()))
     }
 

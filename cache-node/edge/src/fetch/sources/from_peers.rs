@@ -11,6 +11,7 @@ use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectHead, ObjectKey};
 use shoal_swarm::{FOLLOWED_WHOLE_CHUNKS, FillEvent, GatherError, Live, LiveEnd};
 
+use super::followed_bytes::OTHER_VERSION;
 use crate::clock;
 use crate::directory::FenceVerdict;
 use crate::fetch::flights::flight::FlightOutcome;
@@ -22,9 +23,6 @@ use crate::membership::{Member, placement};
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 use crate::store::{StoreError, StoredObject};
-
-/// The error of a growing object whose new source has different bytes.
-const OTHER_VERSION: &str = "the object has another version now";
 
 /// How often a follower queries the home again while a fill that stored nothing, or an outdated
 /// version, still has its lease.
@@ -305,6 +303,7 @@ impl FlightJob {
                     };
                     return Ok(Some(self.finish_pull(&live, manifest.length()).await));
                 }
+                FillEvent::Piece(piece) => self.follow_piece(&piece),
                 FillEvent::Chunk { index, hash, data } => {
                     self.follow_chunk(index, hash, data).await
                 }
@@ -372,21 +371,6 @@ impl FlightJob {
         let Some(live) = self.begin(head).await else { return Some(FlightStep::Landed) };
         self.expose_to_readers(live, ResponseSource::Peer);
         None
-    }
-
-    async fn follow_chunk(
-        &mut self,
-        index: u32,
-        hash: ChunkHash,
-        data: Bytes,
-    ) -> Option<FlightStep> {
-        let live = self.live.clone()?;
-        if data.is_empty() {
-            let same = live.hash(index) == Some(hash);
-            return (!same).then(|| self.abort(OTHER_VERSION));
-        }
-        let passed = live.pass_chunk(index, data, hash).await;
-        passed.err().map(|error| self.abort(&error.to_string()))
     }
 
     /// Whether to query the key's home again after the fill under `lease` stored nothing that this

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `from_store` | objects on this node, including variants and stale ones |
 //! | `from_peers` | whole objects on other nodes, and fills that run there |
+//! | `followed_bytes` | the chunks and pieces of a small object that another node fills |
 //! | `stale_copies` | stale objects on other nodes, for validations and outages |
 //! | `slow_peers` | leaves holders that are silent or slow |
 //! | `copies` | requests, takes and hands off copies |
@@ -18,6 +19,7 @@
 pub(super) mod copies;
 pub(super) mod failure;
 pub(super) mod fill_body;
+pub(super) mod followed_bytes;
 pub(super) mod from_origin;
 pub(super) mod from_peers;
 pub(super) mod from_store;

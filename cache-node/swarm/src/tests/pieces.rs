@@ -1,0 +1,122 @@
+//! Pieces of incomplete chunks: who gets them, and what may follow them.
+
+use futures::stream::BoxStream;
+use shoal_proto::RpcError;
+use shoal_proto::wire::v1::follow_event::Event;
+use shoal_proto::wire::v1::peer_server::Peer;
+
+use super::*;
+use crate::{FillEntry, FillPiece};
+
+const LEASE: LeaseId = LeaseId(9);
+const CHUNK_BYTES: usize = CHUNK_BYTES_MIN as usize;
+
+fn piece(index: u32, offset: usize, data: &'static str) -> FillPiece {
+    FillPiece { index, offset, data: data.into() }
+}
+
+async fn begin_fill(filler: &TestPeer, length: Option<usize>) -> (FillEntry, Arc<Live>) {
+    let (entry, live) = (filler.fills.expect(KEY), filler.begin(length, Some(LEASE)).await);
+    entry.begin(Some(LEASE));
+    filler.fills.register_growing(&live);
+    entry.live(live.clone());
+    (entry, live)
+}
+
+async fn follow_fill(
+    taker: &TestPeer,
+    filler: &Member,
+) -> BoxStream<'static, Result<FillEvent, RpcError>> {
+    taker.peers.follow(filler, (KEY, LEASE), (follower(taker), false)).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_receives_each_byte_of_a_slow_response_once() {
+    let (filler, taker) = (node(1).await, node(2).await);
+    let ((_entry, filled), live) = (begin_fill(&filler, None).await, taker.begin(None, None).await);
+    let (body, gatherer) = (body(2 * CHUNK_BYTES + 500), taker.gatherer(&[]));
+    let events = follow_fill(&taker, &filler.me).await;
+    let fill = async {
+        let tail = filled.open_tail();
+        for (index, chunk) in (0..).zip(body.chunks(CHUNK_BYTES)) {
+            tail.push(index, &chunk[..100]);
+            live.watch().wait_for(|_| live.tail_length(index) == 100).await.unwrap();
+            assert_eq!(live.tail_from(index, 0).unwrap(), chunk[..100]);
+            put(&filled, &body, index as usize..index as usize + 1).await;
+        }
+        filled.finish(body.len() as u64).await.unwrap();
+    };
+    let following = gatherer.follow(&filler.me, &live, crate::OtherFollowers::default(), events);
+    let both =
+        tokio::time::timeout(Duration::from_secs(20), async { tokio::join!(following, fill) });
+    both.await.unwrap().0.unwrap();
+    live.finish(body.len() as u64).await.unwrap();
+    taker.assert_holds(&body).await;
+    assert_eq!(filler.metrics.bytes_out.get(), body.len() as u64);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn earlier_versions_copies_and_downloads_get_only_hashes() {
+    for (pieces, copy, length, is_direct) in [
+        (true, false, None, true),
+        (false, false, None, false),
+        (true, true, None, false),
+        (true, false, Some(LENGTH), false),
+    ] {
+        let filler = node(1).await;
+        let (_entry, live) = begin_fill(&filler, length).await;
+        put(&live, &body(LENGTH), 0..1).await;
+        let (key, lease_id) = (KEY.to_wire(), LEASE.0);
+        let request = v1::FollowRequest { key, lease_id, copy, pieces, ..Default::default() };
+        let events = filler.service.follow(tonic::Request::new(request)).await.unwrap();
+        let mut events = events.into_inner().skip(2);
+        let Some(Event::Chunk(chunk)) = events.next().await.unwrap().unwrap().event else {
+            panic!("the third event is not the first chunk")
+        };
+        assert_eq!(!chunk.data.is_empty(), is_direct);
+        let tail = live.open_tail();
+        tail.push(1, b"more");
+        let wait = Duration::from_millis(if is_direct { 20_000 } else { 200 });
+        assert_eq!(tokio::time::timeout(wait, events.next()).await.is_ok(), is_direct);
+    }
+}
+
+#[tokio::test]
+async fn repeated_pieces_must_agree_and_fit_into_their_chunk() {
+    let live = node(1).await.begin(Some(8), None).await;
+    assert!(live.add_piece(&piece(0, 0, "abc")) && live.add_piece(&piece(0, 0, "ab")));
+    assert!(live.add_piece(&piece(0, 2, "cde")) && live.add_piece(&piece(0, 6, "g")));
+    for wrong in [piece(0, 4, "xf"), piece(0, 5, "fghi"), piece(1, 0, "a")] {
+        assert!(!live.add_piece(&wrong), "{wrong:?}");
+    }
+    assert_eq!(live.tail_from(0, 0).unwrap(), "abcde");
+    assert_eq!(live.join_pieces(0, ChunkHash::from_chunk(b"abcdefgh")), None);
+}
+
+#[tokio::test]
+async fn another_version_never_follows_pieces() {
+    let node = node(1).await;
+    for other in ["abx-longer", "ab", ""] {
+        let live = node.begin(None, None).await;
+        assert!(live.add_piece(&piece(0, 0, "abc")));
+        let tail = live.open_tail();
+        other.as_bytes().chunks(2).for_each(|bytes| tail.push(0, bytes));
+        assert_eq!(live.tail_from(0, 3), None, "{other}");
+        let hash = ChunkHash::from_chunk(other.as_bytes());
+        let ended = match other {
+            "" => live.finish(0).await.map(drop),
+            _ => live.pass_chunk(0, other.into(), hash).await,
+        };
+        assert!(ended.is_err() && !live.has_chunk(0), "{other}");
+        assert!(matches!(live.end(), Some(LiveEnd::Failed(_))), "{other}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn piece_that_does_not_match_its_hash_is_refused() {
+    let node = node(1).await;
+    let liar = liar(TestTransport::Grpc, (Bytes::new(), PeerLie::Cut), &node.tasks).await;
+    let error = follow_fill(&node, &liar).await.next().await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("a piece that does not match"), "{error}");
+    assert_eq!(node.metrics.bad_chunks.get(), 1);
+}
