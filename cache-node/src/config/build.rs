@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use shoal_http::config::client_features::IpRange;
 use shoal_http::site::SiteConfig;
 use shoal_proto::levels::LEVEL_EXPECTED;
 
@@ -17,7 +18,7 @@ use super::settings::SettingsReader;
 use super::values::{self, choice, count};
 use super::{
     AccessLogConfig, AdminConfig, CacheConfig, ClusterConfig, ClusterSecret, Config, EdgeConfig,
-    EdgeTlsConfig, LogConfig, LogFormat, NodeConfig, StoreConfig,
+    LogConfig, LogFormat, NodeConfig, StoreConfig,
 };
 use crate::admin::Trust;
 use crate::admin::tokens::Tokens;
@@ -33,6 +34,8 @@ use crate::tls::{HTTP1, Security, ServedError, ServedTls, TlsFiles};
 
 /// Most addresses in `cluster.super_nodes`.
 const SUPER_NODES_MAX: usize = 64;
+/// Most ranges in `edge.proxy_protocol_from`.
+const PROXY_RANGES_MAX: usize = 64;
 /// Smallest memory cache.
 const MEMORY_BYTES_MIN: u64 = 1024 * 1024;
 
@@ -267,6 +270,9 @@ impl SettingsReader<'_> {
             unknown_host: self.value("edge.unknown_host", "421 or 404", choice(&hosts)),
             health_path: self.value("edge.health_path", HEALTH_EXPECTED, values::parse_health_path),
             connections_max: self.value("edge.connections_max", "1 to 1000000", connections),
+            idle_timeout: self.value("edge.idle_timeout", "a duration of 1s to 1h", |text| {
+                duration(text, 1..=3_600)
+            }),
             buffer_bytes: self.value("edge.buffer_memory", SIZE_EXPECTED, parse_size),
             stop_wait: self
                 .value("edge.stop_wait", "a duration of 0s to 10m", |text| duration(text, 0..=600)),
@@ -274,19 +280,24 @@ impl SettingsReader<'_> {
                 duration(text, 0..=3_600)
             }),
             tls: self.edge_tls(),
+            proxy_protocol_from: self.proxy_protocol_from(),
             access_log: self.access_log(),
         }
     }
 
     fn access_log(&mut self) -> Option<AccessLogConfig> {
         const KEY: &str = "edge.access_log";
-        let formats = [("json", AccessFormat::Json), ("common", AccessFormat::Common)];
+        let formats = [
+            ("json", AccessFormat::Json),
+            ("common", AccessFormat::Common),
+            ("combined", AccessFormat::Combined),
+        ];
         let amounts = [
             ("none", AccessAddresses::None),
             ("truncated", AccessAddresses::Truncated),
             ("full", AccessAddresses::Full),
         ];
-        let expected = "\"json\" or \"common\"";
+        let expected = "\"json\", \"common\" or \"combined\"";
         let format = self.value("edge.access_log_format", expected, choice(&formats));
         let expected = "\"none\", \"truncated\" or \"full\"";
         let addresses = self.value("edge.access_log_addresses", expected, choice(&amounts));
@@ -296,14 +307,15 @@ impl SettingsReader<'_> {
         Some(AccessLogConfig { path: self.path(KEY)?, format, addresses })
     }
 
-    fn edge_tls(&mut self) -> Option<EdgeTlsConfig> {
-        const KEYS: [&str; 2] = ["edge.tls.cert", "edge.tls.key"];
-        if !KEYS.iter().any(|key| self.is_set(key)) {
-            return None;
+    fn proxy_protocol_from(&mut self) -> Vec<IpRange> {
+        const KEY: &str = "edge.proxy_protocol_from";
+        const EXPECTED: &str = "an address, or a range such as 10.0.0.0/8 without bits beyond it";
+        let ranges = self.list(KEY, EXPECTED, IpRange::parse);
+        if ranges.len() > PROXY_RANGES_MAX {
+            let count = format!("{} ranges", ranges.len());
+            self.report_invalid(KEY, &count, &format!("at most {PROXY_RANGES_MAX}"));
         }
-        let listen = self.listen("edge.tls.listen");
-        self.check_distinct("edge.listen", "edge.tls.listen");
-        Some(EdgeTlsConfig { listen, certificate: self.served_tls(KEYS, ServedTls::load)? })
+        ranges
     }
 
     fn admin(&mut self, tokens: Tokens) -> AdminConfig {
@@ -320,7 +332,7 @@ impl SettingsReader<'_> {
     }
 
     /// The certificate of a listener for clients, if one is configured.
-    fn served_tls(
+    pub(super) fn served_tls(
         &mut self,
         keys: [&'static str; 2],
         load: fn(&Path, &Path) -> Result<ServedTls, ServedError>,
@@ -374,7 +386,7 @@ impl SettingsReader<'_> {
         StoreConfig { budget_bytes, disk_nodes, keep_free_percent, memory_bytes, objects_max }
     }
 
-    fn listen(&mut self, path: &'static str) -> SocketAddr {
+    pub(super) fn listen(&mut self, path: &'static str) -> SocketAddr {
         let expected = "an address and a port such as \"0.0.0.0:8080\"";
         let address = self.optional(path, expected, |text| text.parse().ok());
         address.unwrap_or_else(|| SocketAddr::from(([0; 4], 0)))
@@ -388,7 +400,7 @@ impl SettingsReader<'_> {
         }
     }
 
-    fn check_distinct(&mut self, left: &'static str, right: &'static str) {
+    pub(super) fn check_distinct(&mut self, left: &'static str, right: &'static str) {
         if let (Some(one), Some(other)) = (self.peek_listen(left), self.peek_listen(right))
             && values::collide(one, other)
         {
@@ -413,7 +425,7 @@ impl SettingsReader<'_> {
 
     /// Reads a path. A relative path is resolved against the configuration file's folder if it was
     /// set there, and otherwise against the working directory.
-    fn path(&mut self, path: &'static str) -> Option<PathBuf> {
+    pub(super) fn path(&mut self, path: &'static str) -> Option<PathBuf> {
         let text = self.optional(path, FILE_EXPECTED, |text| {
             (!text.is_empty()).then(|| PathBuf::from(text))
         })?;

@@ -89,16 +89,23 @@ keys! {
     "edge.listen", "edge-listen", "SHOAL_EDGE_LISTEN", "IP:PORT", "0.0.0.0:8080";
     /// Address for clients that use TLS; needs a certificate
     "edge.tls.listen", "edge-tls-listen", "SHOAL_EDGE_TLS_LISTEN", "IP:PORT", "0.0.0.0:8443";
-    /// Certificate chain for clients, PEM; reloaded when it changes
+    /// Default certificate chain for clients, PEM; reloaded when it changes
     "edge.tls.cert", "edge-tls-cert", "SHOAL_EDGE_TLS_CERT", "FILE", "";
     /// Private key for edge.tls.cert, PEM
     "edge.tls.key", "edge-tls-key", "SHOAL_EDGE_TLS_KEY", "FILE", "";
+    /// Directory with certificates that clients select by host name; reloaded when it changes
+    "edge.tls.dir", "edge-tls-dir", "SHOAL_EDGE_TLS_DIR", "DIR", "";
+    /// Addresses or ranges of load balancers whose connections begin with a PROXY protocol header
+    "edge.proxy_protocol_from", "proxy-protocol-from", "SHOAL_PROXY_PROTOCOL_FROM", "RANGE,..", "";
     /// Response status for a host that matches no site
     "edge.unknown_host", "unknown-host", "SHOAL_UNKNOWN_HOST", "421|404", "421";
     /// Path for load balancers, on all hosts: 200 while the node serves clients, else 503
     "edge.health_path", "health-path", "SHOAL_HEALTH_PATH", "PATH|off", "/.well-known/shoal/health";
     /// Maximum client connections at a time, 1 to 1000000
     "edge.connections_max", "connections-max", "SHOAL_CONNECTIONS_MAX", "COUNT", "8192";
+    /// How long a client's connection stays open without a request, 1s to 1h; keep it longer than
+    /// the load balancer's
+    "edge.idle_timeout", "idle-timeout", "SHOAL_IDLE_TIMEOUT", "DURATION", "75s";
     /// Memory for buffering the uploads and uncached responses of slow clients, for all sites
     "edge.buffer_memory", "buffer-memory", "SHOAL_BUFFER_MEMORY", "SIZE", "64MiB";
     /// How long a node keeps serving after a stop signal, 0s to 10m
@@ -108,7 +115,8 @@ keys! {
     /// Access log file, with one line per response; the lines contain URLs [default: none]
     "edge.access_log", "access-log", "SHOAL_ACCESS_LOG", "FILE", "";
     /// Format of the access log
-    "edge.access_log_format", "access-log-format", "SHOAL_ACCESS_LOG_FORMAT", "json|common", "json";
+    "edge.access_log_format", "access-log-format", "SHOAL_ACCESS_LOG_FORMAT",
+        "json|common|combined", "json";
     /// Client addresses in the access log; truncated: only their networks
     "edge.access_log_addresses", "access-log-addresses", "SHOAL_ACCESS_LOG_ADDRESSES",
         "none|truncated|full", "truncated";

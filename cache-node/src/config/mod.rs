@@ -7,6 +7,7 @@
 pub mod assignment;
 mod build;
 pub mod definition;
+mod edge_tls;
 mod egress;
 mod file;
 mod identity;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use shoal_http::config::client_features::IpRange;
 use shoal_http::config::egress::Egress;
 use shoal_http::site::SiteConfig;
 use shoal_proto::ClusterId;
@@ -169,12 +171,16 @@ pub struct EdgeConfig {
     pub listen: SocketAddr,
     /// The TLS listener for clients, if enabled.
     pub tls: Option<EdgeTlsConfig>,
+    /// Peers whose connections must begin with a header of the PROXY protocol.
+    pub proxy_protocol_from: Vec<IpRange>,
     /// 421 or 404: the answer for a host that no site serves.
     pub unknown_host: StatusCode,
     /// The path for health checks of load balancers, if enabled.
     pub health_path: Option<String>,
     /// Most client connections at a time.
     pub connections_max: usize,
+    /// How long a client's connection stays open without a request.
+    pub idle_timeout: Duration,
     /// Memory for all buffered uploads and uncached responses together, in bytes.
     pub buffer_bytes: u64,
     /// How long the node keeps serving after a stop signal.
@@ -201,7 +207,7 @@ pub struct AccessLogConfig {
 pub struct EdgeTlsConfig {
     /// The address for TLS clients.
     pub listen: SocketAddr,
-    /// The certificate.
+    /// The certificates.
     pub certificate: Arc<EdgeTls>,
 }
 

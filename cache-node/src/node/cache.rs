@@ -366,7 +366,9 @@ async fn open_edge(
     let config = edge::EdgeConfig {
         unknown_host: cache.edge.unknown_host,
         connections_max: cache.edge.connections_max,
+        idle_ms: u64::try_from(cache.edge.idle_timeout.as_millis()).unwrap_or(u64::MAX),
         buffer_bytes: cache.edge.buffer_bytes,
+        proxy_protocol_from: cache.edge.proxy_protocol_from.clone(),
         drain_ms: u64::try_from(cache.edge.finish_within.as_millis()).unwrap_or(u64::MAX),
         ..edge::EdgeConfig::default()
     };

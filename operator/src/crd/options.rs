@@ -14,7 +14,7 @@ pub type Options = BTreeMap<String, Value>;
 type OptionDefinition = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const SUPPORTED_OPTIONS: [OptionDefinition; 16] = [
+pub const SUPPORTED_OPTIONS: [OptionDefinition; 18] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -31,14 +31,20 @@ pub const SUPPORTED_OPTIONS: [OptionDefinition; 16] = [
     ("edge.connections_max", "SHOAL_CONNECTIONS_MAX", || {
         number((1, 1_000_000), "Maximum client connections at a time")
     }),
+    ("edge.idle_timeout", "SHOAL_IDLE_TIMEOUT", || {
+        text("^[0-9]+(ms|s|m|h)$", "How long a client's connection stays open without a request")
+    }),
     ("edge.buffer_memory", "SHOAL_BUFFER_MEMORY", || {
         text("^[0-9]+(B|KiB|MiB|GiB)$", "Memory for the uploads and responses of slow clients")
+    }),
+    ("edge.proxy_protocol_from", "SHOAL_PROXY_PROTOCOL_FROM", || {
+        text("^[0-9A-Fa-f:./, ]+$", "Ranges that send the PROXY protocol, separated by commas")
     }),
     ("edge.access_log", "SHOAL_ACCESS_LOG", || {
         text("^/[^ ]+$", "File for one line per response, such as /dev/stdout for the pod's log")
     }),
     ("edge.access_log_format", "SHOAL_ACCESS_LOG_FORMAT", || {
-        one_of(&["json", "common"], "Format of its lines")
+        one_of(&["json", "common", "combined"], "Format of its lines")
     }),
     ("edge.access_log_addresses", "SHOAL_ACCESS_LOG_ADDRESSES", || {
         one_of(&["none", "truncated", "full"], "Client addresses in it")

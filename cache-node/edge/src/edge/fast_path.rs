@@ -18,14 +18,16 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use shoal_http::config::forwarded::ClientEndpoint;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Semaphore;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::handlers::health;
 use super::handlers::hit::{self, CONDITIONS};
+use super::request::admission;
 use super::request::route::{RequestRoute, is_host};
 use super::transport::head_scanner::HEADERS_MAX;
 use super::transport::stream::ParkedConnection;
@@ -33,7 +35,7 @@ use super::{Edge, EdgeConfig, ReadPath};
 use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::metrics::ResponseSource;
-use crate::socket::{Socket, tcp};
+use crate::socket::Socket;
 use crate::trace::{self, REQUEST_ID};
 
 /// Bytes per read: most heads fit.
@@ -60,6 +62,7 @@ pub(crate) struct PlainClient {
     sent: usize,
     stall: IdleTimer,
     head_max: Duration,
+    idle_max: Duration,
     park_after: Duration,
     /// Fires at or before the idle deadline.
     timer: Pin<Box<Sleep>>,
@@ -71,11 +74,11 @@ pub(crate) struct PlainClient {
 
 impl PlainClient {
     pub(crate) fn new(parked: ParkedConnection, config: &EdgeConfig) -> Self {
-        let ParkedConnection { socket, since, read } = parked;
+        let ParkedConnection { socket, client, since, read } = parked;
         let (head_max, park_after) =
             (Duration::from_millis(config.head_ms), Duration::from_millis(config.park_ms));
         Self {
-            address: tcp(&socket).peer_addr().ok().map(|address| address.ip()),
+            address: client,
             socket,
             since,
             read,
@@ -84,6 +87,7 @@ impl PlainClient {
             sent: 0,
             stall: IdleTimer::new(Duration::from_millis(config.stall_ms)),
             head_max,
+            idle_max: Duration::from_millis(config.idle_ms),
             park_after,
             timer: Box::pin(tokio::time::sleep(park_after.min(head_max))),
             waker: None,
@@ -105,7 +109,9 @@ impl PlainClient {
                 let Some(body) = self.prepare_response(edge) else {
                     return Some(ParkedConnection {
                         socket: self.socket,
-                        since: self.since,
+                        client: self.address,
+                        // The time for a head does not include the pause before it.
+                        since: if self.is_idle { clock::monotonic() } else { self.since },
                         read: self.read,
                     });
                 };
@@ -119,7 +125,7 @@ impl PlainClient {
                     return None;
                 }
             }
-            if !self.receive(stop, stopped.as_mut()).await {
+            if !self.receive(&edge.slots, stop, stopped.as_mut()).await {
                 return None;
             }
         }
@@ -146,8 +152,16 @@ impl PlainClient {
         let secure = matches!(self.socket, Socket::Right(_));
         let observed = ClientEndpoint { address: self.address, secure, authority: &lines.host };
         let target = || Ok(Cow::Borrowed(target));
-        let address = RequestRoute::find(edge, &lines.headers, observed, target).ok()?;
+        let mut address = RequestRoute::find(edge, &lines.headers, observed, target).ok()?;
+        if edge.signing_keys.is_outdated(&address.site) {
+            return None;
+        }
+        admission::admit(edge, &mut address, &Method::GET, &lines.headers).ok()?;
         let (head, mut body, status) = hit::serialized_response(edge, &address, &lines.headers)?;
+        // This comes last, so that a request that goes to hyper is not charged twice.
+        if !edge.limiter.try_request(&address, &lines.headers) {
+            return None;
+        }
         self.out.clear();
         self.out.extend_from_slice(&head);
         if let Some(id) = &lines.id {
@@ -216,6 +230,7 @@ impl PlainClient {
     /// connection, or it was idle for too long.
     async fn receive(
         &mut self,
+        slots: &Semaphore,
         stop: &CancellationToken,
         mut stopped: Pin<&mut impl Future<Output = ()>>,
     ) -> bool {
@@ -236,25 +251,25 @@ impl PlainClient {
             if stopped.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(false);
             }
-            self.poll_idle(cx).map(|()| false)
+            self.poll_idle(cx, slots).map(|()| false)
         });
         received.await
     }
 
-    /// Waits for the idle timeout, and frees the buffers once the parking time has passed.
-    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Waits for the idle timeout, and frees the buffers once the parking time has passed. An idle
+    /// connection ends early if new clients have to wait for one of the `slots`.
+    fn poll_idle(&mut self, cx: &mut Context<'_>, slots: &Semaphore) -> Poll<()> {
         while self.timer.as_mut().poll(cx).is_ready() {
             let idle = clock::since(self.since);
-            if idle >= self.head_max {
+            if idle >= self.idle_max || (idle >= self.head_max && slots.available_permits() == 0) {
                 return Poll::Ready(());
             }
             self.is_idle = idle >= self.park_after;
-            let next =
-                if self.is_idle { self.head_max } else { self.park_after.min(self.head_max) };
+            let next = if self.is_idle { idle + self.head_max } else { self.park_after };
             if self.is_idle {
                 (self.read, self.lines, self.out) = (BytesMut::new(), None, Vec::new());
             }
-            self.timer.as_mut().reset((self.since + next).into());
+            self.timer.as_mut().reset((self.since + next.min(self.idle_max)).into());
         }
         Poll::Pending
     }

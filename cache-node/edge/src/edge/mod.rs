@@ -39,7 +39,8 @@ mod transport;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
+use shoal_http::config::client_features::IpRange;
 use shoal_http::site::{Site, Sites};
 use shoal_http::uri::raw_target::RawTargetMark;
 use shoal_proto::{ObjectKey, RpcError};
@@ -60,6 +61,8 @@ use crate::trace::RequestIds;
 use handlers::fallback_timeouts::SlowUpstreams;
 use handlers::purge::PurgeRefusals;
 use handlers::tunnel::Tunnels;
+use request::client_limiter::ClientLimiter;
+use request::signing_keys::SigningKeys;
 use response::buffer::BufferPool;
 
 /// The edge's limits. Times are in milliseconds.
@@ -69,19 +72,23 @@ pub struct EdgeConfig {
     pub unknown_host: StatusCode,
     /// Maximum number of concurrent client connections; further ones wait to be accepted.
     pub connections_max: usize,
-    /// Longest wait for a request head, on an idle connection too.
+    /// Longest wait for a connection's first bytes, and for the rest of a request head.
     pub head_ms: u64,
+    /// Longest wait for a connection's next request. While all connection slots are taken, HTTP/1
+    /// connections are closed after `head_ms` instead.
+    pub idle_ms: u64,
     /// Idle time after which an HTTP/1 connection is parked to save memory.
     pub park_ms: u64,
     /// Idle timeout while reading a request body.
     pub upload_silence_ms: u64,
-    /// How long a client may go without reading pending data or, over HTTP/2, without sending a
-    /// request.
+    /// How long a client may go without reading pending data.
     pub stall_ms: u64,
     /// How long requests in flight may take to end when the edge stops.
     pub drain_ms: u64,
     /// Memory for all buffered uploads and uncached responses together, in bytes.
     pub buffer_bytes: u64,
+    /// Peers whose connections must begin with a header of the PROXY protocol.
+    pub proxy_protocol_from: Vec<IpRange>,
 }
 
 impl Default for EdgeConfig {
@@ -90,11 +97,13 @@ impl Default for EdgeConfig {
             unknown_host: StatusCode::MISDIRECTED_REQUEST,
             connections_max: 16_384,
             head_ms: 10_000,
+            idle_ms: 75_000,
             park_ms: 100,
             upload_silence_ms: 30_000,
             stall_ms: 60_000,
             drain_ms: 20_000,
             buffer_bytes: 64 << 20,
+            proxy_protocol_from: Vec::new(),
         }
     }
 }
@@ -104,6 +113,11 @@ pub trait ReadPath: Send + Sync + 'static {
     /// Returns the response for a key if it is available without waiting. On `None`, call
     /// [`ReadPath::get`].
     fn hit(&self, query: &HitQuery<'_>) -> Option<Hit>;
+
+    /// Chooses between a hit and its compressed copy. On `None`, call [`ReadPath::get`].
+    fn select_coding(&self, _site: &Site, _headers: &HeaderMap, original: Hit) -> Option<Hit> {
+        Some(original)
+    }
 
     /// The response for a key, for `GET` and `HEAD`.
     fn get(&self, request: FetchRequest) -> impl Future<Output = Result<Fetched>> + Send;
@@ -127,6 +141,10 @@ pub trait ReadPath: Send + Sync + 'static {
 impl ReadPath for Fetcher {
     fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
         Self::hit(self, query)
+    }
+
+    fn select_coding(&self, site: &Site, headers: &HeaderMap, original: Hit) -> Option<Hit> {
+        Self::select_coding(self, site, headers, original)
     }
 
     async fn get(&self, request: FetchRequest) -> Result<Fetched> {
@@ -171,6 +189,8 @@ pub struct Edge<R> {
     /// Remaining connection slots, shared by all listeners.
     slots: Arc<Semaphore>,
     purge_refusals: PurgeRefusals,
+    signing_keys: SigningKeys,
+    limiter: Arc<ClientLimiter>,
     tunnels: Tunnels,
     buffers: Arc<BufferPool>,
     /// Creates ids for requests whose clients send none.
@@ -203,6 +223,8 @@ impl<R: ReadPath> Edge<R> {
             secret,
             read_path,
             purge_refusals: PurgeRefusals::default(),
+            signing_keys: SigningKeys::default(),
+            limiter: ClientLimiter::new(metrics.clone()),
             tunnels: Tunnels::new(metrics.tunnels.clone()),
             metrics,
             ids: RequestIds::new(clock::random_u64().unwrap_or_else(|_| clock::unix_ms())),

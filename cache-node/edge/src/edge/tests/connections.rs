@@ -55,7 +55,7 @@ async fn parking_loses_no_request() {
 
 #[tokio::test]
 async fn clients_that_never_finish_a_head_are_closed() {
-    let config = EdgeConfig { head_ms: 150, ..EdgeConfig::default() };
+    let config = EdgeConfig { head_ms: 150, idle_ms: 150, ..EdgeConfig::default() };
     let rig = EdgeRig::with_origin("127.0.0.1:1", config).await;
     // The cases: no bytes, half of the HTTP/2 preface, half a head, and an idle connection that
     // gets parked.

@@ -107,9 +107,9 @@ async fn ping_and_settings_floods_close_the_connection() {
     }
 }
 
-/// Connects to an edge with a stall timeout of 200 ms.
+/// Connects to an edge with stall and idle timeouts of 200 ms.
 async fn connect_with_short_timeout(rig: &EdgeRig, settings: &[u8]) -> TcpStream {
-    let config = EdgeConfig { stall_ms: 200, ..EdgeConfig::default() };
+    let config = EdgeConfig { stall_ms: 200, idle_ms: 200, ..EdgeConfig::default() };
     send_preface(TcpStream::connect(rig.add_edge(config).await).await.unwrap(), settings).await
 }
 

@@ -73,7 +73,7 @@ async fn stalled_and_idle_clients_are_disconnected() {
     // Pads the request to 64 bytes, so that no read ends within a request.
     let pad = "x".repeat(22);
     let request = format!("GET /large HTTP/1.1\r\nHost: a.test\r\nX: {pad}\r\n\r\n");
-    let config = EdgeConfig { stall_ms: 200, head_ms: 400, ..EdgeConfig::default() };
+    let config = EdgeConfig { stall_ms: 200, idle_ms: 400, ..EdgeConfig::default() };
     let address = rig.add_edge(config).await;
     let mut greedy = TcpStream::connect(address).await.unwrap();
     greedy.write_all(request.repeat(500).as_bytes()).await.unwrap();

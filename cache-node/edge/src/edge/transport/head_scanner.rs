@@ -99,6 +99,13 @@ impl HeadScanner {
         !self.read.is_empty()
     }
 
+    /// Whether hyper has received whole requests only, with their bodies, and nothing is buffered.
+    pub(crate) fn is_between_requests(&self, next_body: &NextBodyLength) -> bool {
+        let has_body = !matches!(next_body.0.load(Ordering::Relaxed), 0 | NextBodyLength::UNKNOWN);
+        let is_complete = self.at == ScanState::Line || (self.at == ScanState::Next && !has_body);
+        is_complete && self.read.is_empty() && self.ready.is_empty()
+    }
+
     /// Returns how many leading bytes of `read` may go to hyper unchanged. Call this only while
     /// nothing is buffered, and pass the rest to `keep`.
     pub(crate) fn pass(&mut self, read: &[u8], next_body: &NextBodyLength) -> usize {
@@ -113,19 +120,18 @@ impl HeadScanner {
         self.read.extend_from_slice(read);
     }
 
-    /// Reads more bytes from the client, and returns them; none at the end of the connection.
+    /// Reads more bytes from the client.
     pub(crate) fn poll_fill<R: AsyncRead + Unpin>(
         &mut self,
         from: &mut R,
         cx: &mut Context<'_>,
-    ) -> Poll<io::Result<&[u8]>> {
-        let before = self.read.len();
+    ) -> Poll<io::Result<()>> {
         self.read.reserve(READ_BYTES);
         let count = ready!(poll_read_buf(Pin::new(from), cx, &mut self.read))?;
         if count == 0 {
             self.stop_scanning();
         }
-        Poll::Ready(Ok(&self.read[before..]))
+        Poll::Ready(Ok(()))
     }
 
     /// Copies the bytes that hyper may receive into `to`; returns false if there are none.

@@ -82,12 +82,12 @@ pub(crate) struct Http2Stream {
 
 impl Http2Stream {
     pub(crate) fn new(opened: ParkedConnection, config: &EdgeConfig) -> Self {
-        let ParkedConnection { socket, since, read } = opened;
+        let ParkedConnection { socket, client, since, read } = opened;
         let limit = Duration::from_millis(config.stall_ms);
-        let connection = ClientConnection::new(&socket, since, true);
+        let connection = ClientConnection::new(&socket, client, since, true);
         let (batch, stall) = (WriteBatch::default(), IdleTimer::new(limit));
         let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
-        let idle_watchdog = IdleWatchdog::new(since, limit);
+        let idle_watchdog = IdleWatchdog::new(since, limit, Duration::from_millis(config.idle_ms));
         let timer = Box::pin(tokio::time::sleep(idle_watchdog.check_interval()));
         Self { socket: Arc::new(Http2Socket { state, connection }), watchdog: idle_watchdog, timer }
     }

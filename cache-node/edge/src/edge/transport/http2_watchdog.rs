@@ -33,7 +33,10 @@ pub(crate) enum WatchdogAction {
 }
 
 pub(crate) struct IdleWatchdog {
+    /// How long a client may receive nothing, or ignore the request to close.
     limit: Duration,
+    /// How long a client may send no request.
+    idle_max: Duration,
     since: Instant,
     written: u64,
     begun: u32,
@@ -41,13 +44,13 @@ pub(crate) struct IdleWatchdog {
 }
 
 impl IdleWatchdog {
-    pub(crate) fn new(now: Instant, limit: Duration) -> Self {
-        Self { limit, since: now, written: 0, begun: 0, close_requested: false }
+    pub(crate) fn new(now: Instant, limit: Duration, idle_max: Duration) -> Self {
+        Self { limit, idle_max, since: now, written: 0, begun: 0, close_requested: false }
     }
 
     /// Time until the next check.
     pub(crate) fn check_interval(&self) -> Duration {
-        self.limit / 4
+        self.limit.min(self.idle_max) / 4
     }
 
     pub(crate) fn check(&mut self, now: Instant, activity: ConnectionActivity) -> WatchdogAction {
@@ -57,10 +60,12 @@ impl IdleWatchdog {
             (self.written, self.begun, self.since) = (activity.written, activity.begun, now);
             return WatchdogAction::Keep;
         }
-        if now.saturating_duration_since(self.since) < self.limit {
+        let is_stalled = activity.blocked || self.close_requested;
+        let limit = if is_stalled { self.limit } else { self.idle_max };
+        if now.saturating_duration_since(self.since) < limit {
             return WatchdogAction::Keep;
         }
-        if activity.blocked || self.close_requested {
+        if is_stalled {
             return WatchdogAction::Abort;
         }
         (self.close_requested, self.since) = (true, now);
@@ -84,7 +89,8 @@ mod tests {
         seconds: u64,
     ) -> Vec<(u64, WatchdogAction)> {
         let start = clock::monotonic();
-        let mut watchdog = IdleWatchdog::new(start, Duration::from_secs(10));
+        let limit = Duration::from_secs(10);
+        let mut watchdog = IdleWatchdog::new(start, limit, limit);
         let all = (1..=seconds).map(|second| {
             let now = start + Duration::from_secs(second);
             (second, watchdog.check(now, ConnectionActivity { written: second * rate, ..activity }))
@@ -99,6 +105,18 @@ mod tests {
             actions,
             [(11, WatchdogAction::Close), (21, WatchdogAction::Abort), (22, WatchdogAction::Abort)]
         );
+    }
+
+    #[test]
+    fn idle_and_blocked_connections_have_separate_limits() {
+        let find_first_action = |activity| {
+            let (start, seconds) = (clock::monotonic(), Duration::from_secs);
+            let mut watchdog = IdleWatchdog::new(start, seconds(60), seconds(75));
+            (0..100)
+                .find(|it| watchdog.check(start + seconds(*it), activity) != WatchdogAction::Keep)
+        };
+        let blocked = ConnectionActivity { busy: true, blocked: true, ..IDLE };
+        assert_eq!([IDLE, blocked].map(find_first_action), [Some(75), Some(60)]);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //!   incomplete.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,12 +35,12 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FIRST_BYTES: usize = 4 * 1024;
 /// Interval between two checks whether a request is still being answered.
 const BUSY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The end of a request without a body.
-const HEAD_END: &[u8] = b"\r\n\r\n";
 
 /// A connection between two requests, or before the first one.
 pub(crate) struct ParkedConnection {
     pub(crate) socket: Socket,
+    /// The peer's address, or the source in its PROXY header.
+    pub(crate) client: Option<IpAddr>,
     /// When the last request ended.
     pub(crate) since: Instant,
     /// Bytes received since the last request ended.
@@ -51,11 +52,15 @@ impl ParkedConnection {
     ///
     /// # Errors
     /// When the client does not send enough bytes within `limit`.
-    pub(crate) async fn open(mut socket: Socket, limit: Duration) -> io::Result<(Self, bool)> {
+    pub(crate) async fn open(
+        mut socket: Socket,
+        client: Option<IpAddr>,
+        limit: Duration,
+    ) -> io::Result<(Self, bool)> {
         let (since, mut read) = (clock::monotonic(), BytesMut::new());
         let is_http2 = chose_http2(&socket)
             || tokio::time::timeout(limit, begins_http2(&mut socket, &mut read)).await??;
-        Ok((Self { socket, since, read }, is_http2))
+        Ok((Self { socket, client, since, read }, is_http2))
     }
 }
 
@@ -73,9 +78,6 @@ pub(crate) struct ClientStream {
     busy_at: Option<Instant>,
     /// hyper has written something, and a flush has not completed since.
     unflushed: bool,
-    /// Whether the last received bytes completed a head, so that hyper has no partial head left to
-    /// read.
-    at_end: bool,
     /// Runs while the client receives nothing.
     stall: IdleTimer,
 }
@@ -83,11 +85,11 @@ pub(crate) struct ClientStream {
 impl ClientStream {
     /// Continues a connection with hyper.
     pub(crate) fn new(parked: ParkedConnection, config: &EdgeConfig, mark: &RawTargetMark) -> Self {
-        let ParkedConnection { socket, since, read } = parked;
+        let ParkedConnection { socket, client, since, read } = parked;
         let mut heads = HeadScanner::new(mark.clone());
         heads.keep(&read);
         Self {
-            connection: ClientConnection::new(&socket, since, false),
+            connection: ClientConnection::new(&socket, client, since, false),
             socket: Either::Left(socket),
             head_max: Duration::from_millis(config.head_ms),
             park_after: Duration::from_millis(config.park_ms),
@@ -95,7 +97,6 @@ impl ClientStream {
             heads,
             busy_at: None,
             unflushed: false,
-            at_end: read.ends_with(HEAD_END),
             stall: IdleTimer::new(Duration::from_millis(config.stall_ms)),
         }
     }
@@ -109,14 +110,12 @@ impl ClientStream {
             }
             if self.heads.is_waiting() {
                 // The rest of a head that arrives in pieces.
-                let read = ready!(self.heads.poll_fill(&mut self.socket, cx))?;
-                self.at_end = read.ends_with(HEAD_END);
+                ready!(self.heads.poll_fill(&mut self.socket, cx))?;
                 continue;
             }
             let before = buf.filled().len();
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
             let read = &buf.filled()[before..];
-            self.at_end = read.ends_with(HEAD_END);
             let passes = self.heads.pass(read, next_body);
             self.heads.keep(&read[passes..]);
             if passes > 0 || read.is_empty() {
@@ -131,7 +130,7 @@ impl ClientStream {
     /// closed by the client; an incomplete head times out. This must also be polled while a request is
     /// being answered, since hyper does not always poll again afterwards.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let parks = self.at_end && self.park_after < self.head_max;
+        let parks = self.heads.is_between_requests(&self.connection.next_body);
         let limit = if parks { self.park_after } else { self.head_max };
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
         let idle_since = self.connection.idle_since().filter(|_| !self.unflushed);
@@ -157,8 +156,9 @@ impl ClientStream {
             }
             let socket = std::mem::replace(&mut self.socket, Either::Right(tokio::io::empty()));
             if let Either::Left(socket) = socket {
+                let client = self.connection.client;
                 *self.connection.parked.lock() =
-                    Some(ParkedConnection { socket, since, read: BytesMut::new() });
+                    Some(ParkedConnection { socket, client, since, read: BytesMut::new() });
             }
             return Poll::Ready(Ok(()));
         }
