@@ -13,7 +13,7 @@ fn is_from_cluster(client: &ClientExchange) -> bool {
 }
 
 /// Kinds of responses that every batch of seeds must contain.
-const EXPECTED_RESPONSES: [(&str, ResponseTest); 17] = [
+const EXPECTED_RESPONSES: [(&str, ResponseTest); 18] = [
     ("hits in memory on node 0", |_, it| {
         it.response.reports("detail=memory") && it.visit.node == 0
     }),
@@ -39,6 +39,7 @@ const EXPECTED_RESPONSES: [(&str, ResponseTest); 17] = [
         it.response.reports("detail=origin")
             && streams.any(|open| (open.since..open.until).contains(&it.sent))
     }),
+    ("error pages", |_, it| crate::oracle::has_error_page(it)),
     ("cut responses", |_, it| it.response.cut),
     ("reads by the site's account", |history, it| {
         let world = &history.world;

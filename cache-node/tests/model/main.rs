@@ -95,7 +95,8 @@ async fn every_response_is_one_that_the_origin_would_give() {
     let (start, cluster) = (Instant::now(), ModelCluster::start(&binary).await);
     let (mut coverage, mut failed, mut finished) = (CoverageCounts::default(), Vec::new(), 0);
     for batch in seeds.chunks(BATCH_SCENARIOS_MAX) {
-        let scenarios = batch.iter().map(|seed| generate::generate_scenario(*seed)).collect();
+        let scenarios = batch.iter().map(|seed| generate::generate_scenario(*seed));
+        let scenarios = scenarios.map(oracle::add_error_pages).collect();
         for history in run_batch(&cluster, scenarios).await {
             coverage.add(&history);
             if only.is_some() {

@@ -10,17 +10,25 @@
 //! | `lint` | finds valid settings that have no effect |
 //! | `amounts` | times and sizes, with or without a unit |
 //! | `options` | lifetimes, header edits, path rules and health checks |
+//! | `path_rules` | combines a path rule with its site's settings |
+//! | `routing` | maps the paths of clients to those of the origin |
+//! | `cookies` | cookies that bypass the cache, or are removed |
 //! | `rules` | choices where the caching RFCs allow several behaviours |
 //! | `key_rules`, `query` | the parts of a request that belong to its cache key |
 //! | `access` | who decides which clients may read stored content |
 //! | `client_credentials` | the headers and parameters that identify a client |
 //! | `credentials` | a site's own credentials for its origin |
 //! | `client_features` | the method `PURGE`, and protocol upgrades |
+//! | `signed_urls`, `client_limits` | the signatures that requests need, and the rates of each client |
 //! | `forwarded` | tells origins how clients reached a site |
+//! | `forwarded_address` | finds the client's address behind trusted proxies |
+//! | `https` | redirects clients to HTTPS |
 //! | `origins`, `tls` | load balancing, buffers and TLS for a site's origins |
+//! | `compress` | which responses are compressed |
 //! | `budget` | limits for requests to origins, and pauses after `Retry-After` |
 //! | `egress` | the proxy that a request to an origin goes through |
 //! | `registry_routes` | the registries of a mirror, and how clients select one |
+//! | `error_pages` | a site's pages for the errors that Shoal generates |
 //! | `hosts` | lists of host names and wildcards |
 //! | `ownership` | finds the site that loses clients to a new host pattern |
 
@@ -29,20 +37,29 @@ pub(crate) mod amounts;
 pub mod budget;
 pub mod client_credentials;
 pub mod client_features;
+pub mod client_limits;
+pub mod compress;
+pub mod cookies;
 pub mod credentials;
 pub mod egress;
+pub(crate) mod error_pages;
 pub mod errors;
 pub mod forwarded;
+mod forwarded_address;
 pub mod hosts;
+pub mod https;
 pub mod key_rules;
 pub(crate) mod lint;
 pub mod options;
 pub(crate) mod origins;
 pub mod ownership;
+mod path_rules;
 pub mod presets;
 pub(crate) mod query;
 pub(crate) mod registry_routes;
+pub mod routing;
 pub mod rules;
 pub mod schema;
+pub mod signed_urls;
 pub(crate) mod site_config;
 pub(crate) mod tls;

@@ -4,6 +4,8 @@
 //! comments are user documentation: `make docs` copies them to the manual, the OpenAPI document and
 //! the CacheSite CRD. [`super::schema`] explains the `x-` attributes.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shoal_proto::limits::OBJECT_BYTES_MAX;
@@ -12,13 +14,18 @@ use super::access::{Access, RightsConfig};
 use super::amounts;
 use super::budget::BudgetConfig;
 use super::client_features::{PurgeConfig, UpgradeConfig};
+use super::client_limits::ClientLimitsConfig;
+use super::compress::CompressConfig;
+use super::cookies::CookiesConfig;
 use super::credentials::CredentialsConfig;
 use super::forwarded::ForwardedConfig;
+use super::https::HttpsConfig;
 use super::options::{
     HeadersConfig, HealthConfig, InParts, KeyConfig, PathConfig, SetCookie, TtlConfig,
 };
 use super::origins::{self, Balance, BufferConfig};
 use super::rules::{self, ClientDirectives, UnclearAge};
+use super::signed_urls::SignedUrlsConfig;
 use super::tls::OriginTls;
 
 /// The host in `Host` headers for the origin.
@@ -62,6 +69,14 @@ pub struct SiteConfig {
     /// The `Host` sent to the origin: its own (`origin`) or the client's (`client`).
     #[serde(default)]
     pub host_header: HostHeader,
+    /// A fixed `Host` for the origin, instead of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-manual" = "#routing"))]
+    pub origin_host: Option<String>,
+    /// A path that is put before the path of every request to the origin, such as `/bucket/www`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-manual" = "#routing"))]
+    pub origin_path: Option<String>,
     /// Use HTTP/2 with origins that offer it.
     #[serde(default)]
     #[schemars(extend("x-manual" = "#origins"))]
@@ -115,6 +130,10 @@ pub struct SiteConfig {
     /// or shared with them (`store`).
     #[serde(default)]
     pub set_cookie: SetCookie,
+    /// Cookies that make a request bypass the cache, and cookies to remove from requests.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#cookies"))]
+    pub cookies: CookiesConfig,
     /// Response headers that carry tags for purges.
     #[serde(default = "rules::tags")]
     #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
@@ -135,6 +154,14 @@ pub struct SiteConfig {
     /// requests.
     #[serde(default)]
     pub response_headers: HeadersConfig,
+    /// Compression of cached responses; none by default.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#compression"))]
+    pub compress: CompressConfig,
+    /// HTML for the errors that Shoal generates, by status, such as `502` or `5xx`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("x-manual" = "#error-pages"))]
+    pub error_pages: BTreeMap<String, String>,
     /// When one of several origins is marked down.
     #[serde(default)]
     #[schemars(extend("x-manual" = "#origins"))]
@@ -143,7 +170,15 @@ pub struct SiteConfig {
     #[serde(default, skip_serializing_if = "BudgetConfig::is_unset")]
     #[schemars(extend("x-manual" = "#limit-the-load-on-the-origin"))]
     pub budget: BudgetConfig,
-    /// Who may use the method `PURGE`; nobody by default.
+    /// Limits for each client address at each node; requests over a limit get 429.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#limits-per-client"))]
+    pub client_limits: ClientLimitsConfig,
+    /// Serve only requests with a valid signature; others get 403.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#signed-urls", "x-uses-secrets" = true))]
+    pub signed_urls: SignedUrlsConfig,
+    /// Who may use the methods `PURGE` and `BAN`, and who receives tags; nobody by default.
     #[serde(default)]
     #[schemars(extend("x-manual" = "#purge"))]
     pub purge: PurgeConfig,
@@ -159,6 +194,10 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "#what-the-origin-learns-of-clients"))]
     pub forwarded: ForwardedConfig,
+    /// Whether to `redirect` clients to HTTPS, and to which `port`.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#https"))]
+    pub https: HttpsConfig,
     /// Store only what HTTP allows to share (`shared`), or also private content, for which the
     /// origin authorises each client (`origin`).
     #[serde(default)]
@@ -195,8 +234,8 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "#credentials-for-the-origin", "x-uses-secrets" = true))]
     pub credentials: CredentialsConfig,
-    /// Rules with a `prefix` or `glob` that override `bypass`, `ttl` and `key`. The first match
-    /// applies.
+    /// Rules with a `prefix` or `glob` that override `bypass`, `ttl`, `key`, `cookies`, the origin
+    /// and headers. The first match applies.
     #[serde(default)]
     #[schemars(length(max = 64))]
     pub path: Vec<PathConfig>,

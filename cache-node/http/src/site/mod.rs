@@ -8,14 +8,16 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
 use http::uri::{Authority, Scheme};
+use http::{HeaderMap, Method};
 use shoal_proto::limits::{NAME_BYTES_MAX, OBJECT_BYTES_MAX};
 
 use crate::config::access::Access;
 use crate::config::client_credentials::IdentityRules;
 use crate::config::client_features::{self, PurgeRules, UPGRADE_FORM};
+use crate::config::client_limits::{ClientLimitRules, read_client_limits};
 use crate::config::credentials::{self, Credentials};
+use crate::config::error_pages::check_error_pages;
 use crate::config::errors::{SiteError, SiteErrors};
 use crate::config::forwarded::{self, ForwardedRules};
 use crate::config::hosts::{HostList, LinkHosts};
@@ -24,10 +26,13 @@ use crate::config::options::{
     self, HEALTH_FORM, HeaderEdits, InParts, PathConfig, PathPattern, TTL_S_MAX,
 };
 use crate::config::registry_routes;
+use crate::config::routing::OriginRouting;
 use crate::config::rules::{self, CachingRules, LifetimeMode};
+use crate::config::signed_urls::check_signed_urls;
 use crate::uri::address::{canonical, host_is_valid, parse_origin};
 use registries::{MirroredRegistry, SelectedRegistry};
 
+mod references;
 mod registries;
 mod sites;
 
@@ -64,12 +69,16 @@ pub struct Site {
     pub identity: IdentityRules,
     /// The parts of a request that belong to the cache key.
     pub key: KeyRules,
+    /// Changes to the path and `Host` of requests to origins.
+    pub routing: OriginRouting,
     /// Changes to the headers of requests to origins.
     pub request_headers: HeaderEdits,
     /// Changes to the headers of responses to clients.
     pub response_headers: HeaderEdits,
     /// Who may use the method `PURGE`.
     pub purge: PurgeRules,
+    /// The limits for each client.
+    pub limits: ClientLimitRules,
     /// How origins are told about clients.
     pub forwarded: ForwardedRules,
     /// Timeout for a connection to the origin.
@@ -152,8 +161,9 @@ impl Site {
             immutable: None,
             is_other_host: true,
             by_registry: Vec::new(),
+            routing: OriginRouting::default(),
             request_headers: HeaderEdits::default(),
-            forwarded: ForwardedRules::default(),
+            forwarded: self.forwarded.for_other_hosts(),
             credentials: Credentials::default(),
             tls: self.tls.for_other_hosts(),
             ..self.clone()
@@ -177,6 +187,11 @@ impl Site {
         self.methods.is_empty() || self.methods.iter().any(is_same)
     }
 
+    /// Whether a request with these headers bypasses the cache.
+    pub fn bypasses(&self, headers: &HeaderMap) -> bool {
+        self.bypass || self.cookies.has_bypass_cookie(headers)
+    }
+
     /// The host in `Host` headers for the origin.
     pub fn host_header(&self) -> HostHeader {
         self.host_header
@@ -192,8 +207,13 @@ impl Site {
     pub fn host_for<'a>(&'a self, client_authority: &'a str) -> Cow<'a, str> {
         match self.host_header {
             HostHeader::Client if !client_authority.is_empty() => canonical(client_authority),
-            HostHeader::Origin | HostHeader::Client => Cow::Borrowed(self.first.authority.as_str()),
+            HostHeader::Origin | HostHeader::Client => Cow::Borrowed(self.own_host(&self.first)),
         }
+    }
+
+    /// The value of `Host` for one of the origins, unless the client's is sent.
+    pub fn own_host<'a>(&'a self, origin: &'a OriginUrl) -> &'a str {
+        self.routing.host.as_deref().unwrap_or(origin.authority.as_str())
     }
 
     /// The host in cache keys: the client's host if that is sent to the origin.
@@ -218,7 +238,10 @@ fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
     for pattern in config.hosts.iter().filter(|pattern| !host_is_valid(pattern)) {
         faults.add("hosts", pattern, "write a host name without port, \"*.example.com\", or \"*\"");
     }
-    let built = build(&config, faults);
+    check_signed_urls(&config, faults);
+    check_error_pages(&config.error_pages, faults);
+    config.compress.check(config.access, faults);
+    let built = build(&config, None, faults);
     let paths = path_rules(&config, faults);
     let site = built.filter(|_| faults.errors.len() == before)?;
     let paths = paths.into_iter().map(|(paths, site)| (paths, Arc::new(site))).collect();
@@ -296,14 +319,16 @@ fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
     }
 }
 
-/// Validates the site without its path rules.
-fn build(config: &SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
+/// Validates the site without its path rules, or the settings that result from `rule`.
+fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors) -> Option<Site> {
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
     faults.unwrap_or_record("health", options::check_health(&config.health));
     faults.unwrap_or_record("budget", config.budget.check());
+    faults.unwrap_or_record("cookies", config.cookies.check());
     config.buffer.check(faults);
     config.origin_tls.check(faults);
+    config.https.check(faults);
     let edits = options::read_edits;
     let request_headers =
         faults.unwrap_or_record("request_headers", edits(&config.request_headers));
@@ -316,6 +341,7 @@ fn build(config: &SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
         faults.unwrap_or_record("forwarded", forwarded::read_forwarded(&config.forwarded));
     let mut key = faults.unwrap_or_record("key", key_rules::read_key(&config.key));
     key.scheme |= forwarded.is_enabled();
+    key.ignore.extend(config.signed_urls.ignored_parameters());
     let identity = faults.unwrap_or_record("rights", IdentityRules::read(&config.rights));
     key.bare = (config.access == Access::Origin).then(|| identity.clone());
     let follow = faults.unwrap_or_record("follow", HostList::read(&config.follow));
@@ -346,9 +372,11 @@ fn build(config: &SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
         registry: None,
         identity,
         key,
+        routing: OriginRouting::read(config, rule, faults),
         request_headers,
         response_headers,
         purge,
+        limits: faults.unwrap_or_record("client_limits", read_client_limits(&config.client_limits)),
         forwarded,
         connect_timeout: Duration::from_millis(config.connect_timeout_ms),
         first_byte_timeout: Duration::from_millis(config.first_byte_timeout_ms),
@@ -378,28 +406,18 @@ fn path_rules(config: &SiteConfig, faults: &mut SiteErrors) -> Vec<(PathPattern,
                 continue;
             }
         };
-        let PathConfig { bypass, ttl, key, .. } = rule.clone();
-        let ttl = match config.preset {
-            Some(_) => ttl.map(|ttl| ttl.with_stale_settings(&config.ttl)),
-            None => ttl,
-        };
-        let rule_config = SiteConfig {
-            path: Vec::new(),
-            bypass: bypass.unwrap_or(config.bypass),
-            ttl: ttl.unwrap_or_else(|| config.ttl.clone()),
-            key: key.unwrap_or_else(|| config.key.clone()),
-            ..config.clone()
-        };
         let mut rule_errors = SiteErrors { site: config.name.clone(), errors: Vec::new() };
-        let site = build(&rule_config, &mut rule_errors);
+        let site = build(&rule.apply_to(config), Some(rule), &mut rule_errors);
         // Report errors in the site itself only once.
-        let own = |fault: &SiteError| ["ttl", "key"].contains(&fault.field);
-        let own = rule_errors.errors.into_iter().filter(own);
+        rule_errors.errors.retain(|fault| !faults.errors.contains(fault));
+        let own = rule_errors.errors.into_iter();
         faults.errors.extend(own.map(|fault| SiteError { field: "path", ..fault }));
         read.extend(site.map(|site| (paths, site)));
     }
     read
 }
 
+#[cfg(test)]
+mod routing_tests;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 //! It shares no code with Shoal, and never assumes that anything is fast. To add a rule, write a
 //! function from a history to violations, and list it in [`RULES`].
 
+mod error_pages;
 mod failover;
 mod failures;
 mod lifetime;
@@ -16,6 +17,7 @@ mod site;
 mod tests;
 mod upstreams;
 
+pub(crate) use error_pages::{add_error_pages, has_error_page};
 pub(crate) use failures::count_stalled_crowds;
 pub(crate) use sharing::count_shared_reads;
 pub(crate) use upstreams::count_missing_in_outage;
@@ -42,7 +44,7 @@ impl RuleViolation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 16] = [
+const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 17] = [
     responses::check_responses,
     secrets::check_secrets_at_hosts,
     secrets::check_site_credentials,
@@ -55,6 +57,7 @@ const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 16] = [
     failures::check_site_lifetimes_ignore_age,
     failures::check_refreshes_have_no_cookies,
     failover::check_posts_are_sent_once,
+    error_pages::check_error_pages,
     limits::check_refusals,
     limits::check_concurrent_requests,
     upstreams::check_references_keep_their_registry,

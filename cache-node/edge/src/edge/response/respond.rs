@@ -66,14 +66,18 @@ impl Reply {
         Self { site: Some(site), ..self }
     }
 
-    /// Replaces the text of a locally generated error with the JSON that the site's clients expect.
+    /// Replaces the text of a locally generated error with the JSON that the site's clients expect,
+    /// or else with the site's error page.
     pub(crate) fn describe_error(&mut self, site: &Site) {
         let status = self.response.status();
-        let describe = |detail| upstream::describe_error(site, status, detail);
-        let Some(document) = self.detail.and_then(describe) else { return };
+        let Some(detail) = self.detail else { return };
+        let json =
+            upstream::describe_error(site, status, detail).map(|it| (it, "application/json"));
+        let page = || Some((site.find_error_page(status)?.to_owned(), "text/html; charset=utf-8"));
+        let Some((document, content_type)) = json.or_else(page) else { return };
         let headers = self.response.headers_mut();
         headers.insert(CONTENT_LENGTH, HeaderValue::from(document.len()));
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         *self.response.body_mut() = ClientBody::whole(document);
     }
 

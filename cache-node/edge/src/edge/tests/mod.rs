@@ -4,11 +4,13 @@
 mod buffers;
 mod connections;
 mod documents;
+mod error_pages;
 mod failures;
 mod floods;
 mod forwarding;
 mod health;
 mod hostile;
+mod idle;
 mod interim;
 mod metrics_cost;
 mod plain;
