@@ -8,10 +8,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::ObjectKey;
 
 use super::client_credentials::IdentityRules;
+use super::cookies::{set_cookies, split_cookies};
 use super::options::{InvalidSetting, KeyConfig, LIST_MAX, header_name, read_list};
 use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
-use crate::message::hop;
 use crate::uri::glob::glob_matches;
 use crate::uri::target;
 
@@ -31,8 +31,8 @@ pub struct KeyRules {
 }
 
 impl KeyRules {
-    /// Removes query parameters that are not part of the key. The origin is requested with the same
-    /// target, so these parameters cannot change what other clients receive.
+    /// Removes query parameters that are not part of the key. Shared responses are requested with the
+    /// same target, so these parameters cannot change what other clients receive.
     pub fn target<'a>(&self, target: &'a str) -> Cow<'a, str> {
         match self.bare.as_ref().map(|rules| rules.resource(target)) {
             Some(Cow::Owned(bare)) => Cow::Owned(self.filter_query(&bare).into_owned()),
@@ -41,9 +41,13 @@ impl KeyRules {
         }
     }
 
+    /// Whether the site's `key` removes or reorders query parameters.
+    pub fn changes_query(&self) -> bool {
+        self.query.is_some() || !self.ignore.is_empty() || self.sort
+    }
+
     fn filter_query<'a>(&self, target: &'a str) -> Cow<'a, str> {
-        let plain = self.query.is_none() && self.ignore.is_empty() && !self.sort;
-        let Some((path, query)) = target.split_once('?').filter(|_| !plain) else {
+        let Some((path, query)) = target.split_once('?').filter(|_| self.changes_query()) else {
             return Cow::Borrowed(target);
         };
         let is_in_key = |pair: &&str| {
@@ -65,10 +69,7 @@ impl KeyRules {
         }
         let pair = |name: &String| Some([name.as_bytes(), b"=", cookie(headers, name)?].concat());
         let kept = self.cookies.iter().filter_map(pair).collect::<Vec<_>>().join(&b"; "[..]);
-        match kept.is_empty() {
-            true => drop(headers.remove(COOKIE)),
-            false => hop::set(headers, COOKIE, kept),
-        }
+        set_cookies(headers, kept);
     }
 
     /// Whether all requests for a URL have the same key.
@@ -115,9 +116,7 @@ fn parameter(pair: &str) -> Cow<'_, str> {
 
 /// The value of the first cookie with this name.
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
-    let lines = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes);
-    let pairs = lines.flat_map(|line| line.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii);
-    pairs.filter_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"=")).next()
+    split_cookies(headers).find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
 pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub use super::query::{QueryConfig, QueryKeyword};
 
 use super::amounts;
+use super::cookies::CookiesConfig;
+use super::site_config::HostHeader;
 use crate::message::hop::may_change;
 use crate::uri::glob::glob_matches;
 use crate::uri::target;
@@ -141,6 +143,30 @@ pub struct PathConfig {
     /// Replaces the site's `key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyConfig>,
+    /// Replaces the site's `cookies`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cookies: Option<CookiesConfig>,
+    /// Another origin, which gets none of the site's credentials and `request_headers.set`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
+    /// Remove `prefix`, except its final `/`, from the path that the origin gets.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strip_prefix: bool,
+    /// Replaces the site's `origin_path`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_path: Option<String>,
+    /// Replaces the site's `origin_host` and `host_header`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_host: Option<String>,
+    /// Replaces the site's `host_header` and `origin_host`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_header: Option<HostHeader>,
+    /// Applied after the site's `request_headers`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_headers: Option<HeadersConfig>,
+    /// Applied after the site's `response_headers`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub response_headers: Option<HeadersConfig>,
 }
 
 /// When an origin is considered down, if the site has several. Times are in milliseconds.

@@ -29,7 +29,8 @@ pub fn targets(
     let mut targets = vec![target.to_owned()];
     for name in [LOCATION, CONTENT_LOCATION] {
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
-        let found = resolve(value, site, client_authority, target);
+        let Some(value) = site.map_reference(client_authority, value) else { continue };
+        let found = resolve(&value, site, client_authority, target);
         targets.extend(found.filter(|found| found != target));
     }
     targets.dedup();

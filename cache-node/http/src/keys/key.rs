@@ -148,6 +148,11 @@ fn key_for_spelling(
     } else {
         part(site.host_in_keys(client_authority).as_bytes());
         part(target.as_bytes());
+        // Another path at the origin has other content.
+        if site.routing.maps_paths() {
+            part(site.routing.stripped.as_bytes());
+            part(site.routing.added.as_bytes());
+        }
     }
     to_key(&hasher)
 }

@@ -139,6 +139,10 @@ pub fn resolve_redirect(
         let own = from.other_host.is_none().then(|| site.authority().as_str());
         return match own.filter(|own| !follows(site, own, true)) {
             Some(unlisted) => RedirectOutcome::Unlisted(unlisted.to_owned()),
+            None if own.is_some() => {
+                let base = site.routing.map_to_origin(&from.target);
+                follow_at_origin(site, site.origins().next(), relative(path, &base))
+            }
             None => RedirectOutcome::Follow(RequestDestination {
                 other_host: from.other_host.clone(),
                 target: relative(path, &from.target),
@@ -156,10 +160,19 @@ pub fn resolve_redirect(
     }
     let target = target::with_slash(path).into_owned();
     // A path that another host chose gets no credentials, even at the site's own origin.
-    let is_trusted = is_own && from.other_host.is_none();
-    RedirectOutcome::Follow(RequestDestination {
-        other_host: (!is_trusted).then_some(origin),
-        target,
+    if is_own && from.other_host.is_none() {
+        return follow_at_origin(site, Some(&origin), target);
+    }
+    RedirectOutcome::Follow(RequestDestination { other_host: Some(origin), target })
+}
+
+/// Follows a redirect of the origin to its own `target`. Outside of the site's route, the origin is
+/// treated like another host.
+fn follow_at_origin(site: &Site, origin: Option<&OriginUrl>, target: String) -> RedirectOutcome {
+    let mapped = site.routing.map_to_client(&target).map(String::from);
+    RedirectOutcome::Follow(match mapped {
+        Some(target) => RequestDestination { other_host: None, target },
+        None => RequestDestination { other_host: origin.cloned(), target },
     })
 }
 

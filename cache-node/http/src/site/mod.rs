@@ -125,6 +125,11 @@ impl Site {
         &self.first.authority
     }
 
+    /// What distinguishes this variant's requests from others of the cluster in `CDN-Loop`.
+    pub fn chain_route(&self) -> crate::message::chain::ChainRoute<'_> {
+        (self.name(), self.authority().as_str())
+    }
+
     /// All origins, in order of preference.
     pub fn origins(&self) -> impl Iterator<Item = &OriginUrl> {
         std::iter::once(&self.first).chain(&self.more)

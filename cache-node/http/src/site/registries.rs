@@ -55,7 +55,7 @@ impl Site {
     pub fn sent_target<'a>(&self, target: &'a str) -> Cow<'a, str> {
         match self.registry.is_some() && !self.is_other_host {
             true => registry_routes::without_selection(target),
-            false => Cow::Borrowed(target),
+            false => self.routing.map_to_origin(target),
         }
     }
 

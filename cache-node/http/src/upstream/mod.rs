@@ -316,7 +316,8 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
 
 /// What a target stands for. Requests for tokens are recognised at every kind of upstream.
 pub fn resource(site: &Site, target: &str) -> ResourceKind {
-    let (target, lower) = (target::normalize(target), decode_leniently(target));
+    let sent = site.routing.map_to_origin(target);
+    let (target, lower) = (target::normalize(&sent), decode_leniently(&sent));
     if registry::is_token_request(&lower) || hub::is_token_request(&lower) {
         return ResourceKind::Control;
     }
@@ -376,12 +377,12 @@ pub(crate) fn follows_own_redirects(site: &Site) -> bool {
 }
 
 /// Whether a client's next request needs more than a path to reach the same upstream.
-pub(crate) fn routes_by_query(site: &Site) -> bool {
+pub fn routes_by_query(site: &Site) -> bool {
     !site.registries.is_empty()
 }
 
 /// Changes a reference to this cache so that it leads to the upstream that sent it.
-pub(crate) fn keep_route(site: &Site, reference: &str) -> String {
+pub fn keep_route(site: &Site, reference: &str) -> String {
     match site.selected_registry() {
         Some(registry) if registry.is_prefix => {
             registry_routes::with_prefix(reference, &registry.name)

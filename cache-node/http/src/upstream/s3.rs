@@ -92,7 +92,7 @@ fn is_bucket(site: &Site, path: &str) -> bool {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let name = path.trim_matches('/');
     let host_has_bucket =
-        site.host_header() == HostHeader::Origin && site.authority().host().contains(".s3");
+        site.host_header() == HostHeader::Origin && site.host_for("").contains(".s3");
     let is_bucket_name = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     name.is_empty() || (is_bucket_name && !host_has_bucket)
 }

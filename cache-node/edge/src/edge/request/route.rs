@@ -21,7 +21,7 @@ use super::client_request::ClientRequest;
 use crate::edge::Edge;
 use crate::edge::transport::connection::ClientConnection;
 
-/// Number of passes through Shoal at which a request is treated as a loop.
+/// Number of passes through Shoal at which a request is treated as a loop, whatever its `CDN-Loop`.
 const HOPS_MAX: usize = 4;
 /// Longest path and query of a request, in bytes.
 const TARGET_BYTES_MAX: usize = 8 * 1024;
@@ -61,6 +61,12 @@ impl<'a> RequestRoute<'a> {
             return Err(refusal);
         }
         let (site, target) = upstream::route(site, target);
+        if edge.chain_id.is_some_and(|id| id.is_loop(site.chain_route(), headers)) {
+            return Err((StatusCode::LOOP_DETECTED, "loop"));
+        }
+        if site.routing.may_escape(&target) {
+            return Err((StatusCode::BAD_REQUEST, "ambiguous path"));
+        }
         let front = site.forwarded.client_endpoint(headers, observed);
         Ok(Self { site, front, target })
     }
@@ -74,6 +80,7 @@ impl<'a> RequestRoute<'a> {
     ) -> ClientRequest {
         ClientRequest {
             policy: upstream::classify(&self.site, &self.target, request.headers()).into(),
+            client: self.site.forwarded.client_address(request.headers(), connection.client),
             site: self.site,
             authority: self.front.authority.to_owned(),
             target: self.target.into_owned(),

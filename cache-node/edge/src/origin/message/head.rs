@@ -49,7 +49,7 @@ pub(crate) fn build_head(
         .authority(origin.authority.clone())
         .path_and_query(hidden.as_deref().unwrap_or(&target));
     let host = match site.host_header() {
-        HostHeader::Origin => HeaderValue::from_str(origin.authority.as_str()),
+        HostHeader::Origin => HeaderValue::from_str(site.own_host(origin)),
         HostHeader::Client => HeaderValue::from_str(&site.host_for(&request.client_authority)),
     };
     let mut headers = hop::pass_headers(&request.headers);

@@ -5,7 +5,7 @@
 //! use these files as credentials, but cannot read any file. Only read requests get credentials.
 
 mod identity;
-mod paths;
+pub(super) mod paths;
 pub(crate) mod request;
 
 use std::collections::BTreeMap;

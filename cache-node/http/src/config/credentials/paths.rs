@@ -48,7 +48,7 @@ impl AllowedPaths {
 }
 
 /// Whether every server finds the same segments in `path`, however often it decodes the path.
-fn is_unambiguous(path: &str) -> bool {
+pub(crate) fn is_unambiguous(path: &str) -> bool {
     let slashes = path.matches('/').count();
     let mut path = path.to_owned();
     for _ in 0..DECODINGS_MAX {

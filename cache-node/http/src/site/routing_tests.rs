@@ -1,0 +1,196 @@
+//! Tests of routing: what path rules inherit, and how paths and references are mapped.
+
+use std::sync::Arc;
+
+use http::header::LOCATION;
+use http::{HeaderMap, StatusCode};
+
+use super::{Site, SiteConfig, Sites};
+use crate::config::credentials::Scheme;
+use crate::config::forwarded::ClientEndpoint;
+use crate::keys::invalidate;
+use crate::keys::key::object_key;
+use crate::rewrite::follow::{RedirectOutcome, resolve_redirect};
+use crate::rewrite::redirect;
+use crate::upstream;
+use crate::uri::reference::RequestDestination;
+use crate::uri::resource::ResourceKind;
+
+const API: &str = "path = [{ prefix = \"/api/\", strip_prefix = true, origin_path = \"/v2\" }]";
+
+fn parse(keys: &str) -> SiteConfig {
+    let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\n{keys}");
+    toml::from_str(&text).unwrap()
+}
+
+fn route(keys: &str, target: &str) -> Arc<Site> {
+    Sites::new(vec![parse(keys)]).unwrap().get("a").unwrap().for_target(target)
+}
+
+fn redirect_to(location: &str) -> HeaderMap {
+    [(LOCATION, location.parse().unwrap())].into_iter().collect()
+}
+
+#[test]
+fn paths_are_mapped_in_the_spelling_of_the_client() {
+    let strips = "path = [{ prefix = \"/a/b/\", strip_prefix = true }]";
+    for (keys, target, sent) in [
+        ("", "/a?b", "/a?b"),
+        ("origin_path = \"/\"", "/a", "/a"),
+        ("origin_path = \"/bucket/www/\"", "/?x=/y", "/bucket/www/?x=/y"),
+        (API, "/api/%61/?x", "/v2/%61/?x"),
+        (API, "/%61pi/", "/v2/"),
+        (API, "/api", "/api"),
+        (strips, "/a/b/?q", "/?q"),
+        (strips, "/a/b/a/b/c", "/a/b/c"),
+    ] {
+        assert_eq!(route(keys, target).sent_target(target), sent, "{keys} {target}");
+    }
+}
+
+#[test]
+fn paths_that_may_leave_their_route_are_refused() {
+    let own_origin = "path = [{ prefix = \"/api/\", origin = \"http://api.test\" }]";
+    for keys in [API, own_origin, "origin_path = \"/www\""] {
+        let escapes = |rest: &str| {
+            let target = format!("/api/{rest}");
+            route(keys, &target).routing.may_escape(&target)
+        };
+        for rest in ["..", "../x", "%2e%2E/x", "..%2fx", "..;/x", "%252e%252e/x", "a\\..\\..\\x"] {
+            assert!(escapes(rest), "{keys} {rest}");
+        }
+        for rest in ["", "a..b", "caf%C3%A9", "a%2Fb", "a;b", "C%23.pdf", "a//b", "x?next=/../y"] {
+            assert!(!escapes(rest), "{keys} {rest}");
+        }
+    }
+    assert!(!route(API, "/x/../y").routing.may_escape("/x/../y"));
+}
+
+#[test]
+fn rule_with_an_origin_inherits_no_secret() {
+    let keys = "more_origins = [\"http://p.test\"]\norigin_path = \"/www\"\n\
+        origin_host = \"www.test\"\norigin_tls = { ca = \"ca\", client_cert = \"me\" }\n\
+        credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }\n\
+        request_headers = { set = { x-secret = \"1\" }, remove = [\"x-internal\"] }\n\
+        path = [{ prefix = \"/api/\", origin = \"https://api.test\" }, { prefix = \"/own/\" }]";
+    let (api, own) = (route(keys, "/api/"), route(keys, "/own/"));
+    assert_eq!(api.origins().map(ToString::to_string).collect::<Vec<_>>(), ["https://api.test"]);
+    assert_eq!((&*api.sent_target("/api/"), &*api.host_for("c")), ("/api/", "api.test"));
+    assert_eq!((api.credentials.scheme, own.credentials.scheme), (Scheme::None, Scheme::Bearer));
+    assert_eq!((api.tls.ca.as_deref(), api.tls.client_cert.as_deref()), (Some("ca"), None));
+    let mut headers = HeaderMap::new();
+    headers.insert("x-internal", "1".parse().unwrap());
+    api.request_headers.apply(&mut headers);
+    assert!(headers.is_empty(), "{headers:?}");
+    assert_eq!((&*own.sent_target("/own/"), &*own.host_for("c")), ("/www/own/", "www.test"));
+    let other = own.for_other_host(api.origins().next().unwrap().clone());
+    assert_eq!((&*other.sent_target("/x"), &*other.host_for("c")), ("/x", "api.test"));
+}
+
+#[test]
+fn headers_of_a_rule_are_added_to_those_of_the_site() {
+    let keys = "response_headers.set = { X-A = \"site\", X-B = \"site\", X-C = \"site\" }\n\
+        [[path]]\nprefix = \"/\"\nresponse_headers = { set = { x-b = \"rule\" }, remove = [\"x-c\"] }";
+    let mut headers = HeaderMap::new();
+    route(keys, "/").response_headers.apply(&mut headers);
+    assert!(headers["x-a"] == "site" && headers["x-b"] == "rule" && headers.len() == 2);
+}
+
+#[test]
+fn references_to_the_origin_get_the_paths_of_clients() {
+    let front = ClientEndpoint { address: None, secure: true, authority: "edge.test" };
+    let (named, client) = (format!("origin_host = \"in.test\"\n{API}"), "host_header = \"client\"");
+    let client = format!("{client}\n{API}");
+    for (keys, location, expected) in [
+        (API, "/v2/a?b#c", "/api/a?b#c"),
+        (API, "/v2", "/api/"),
+        (API, "http://o.test/v2/a", "https://edge.test/api/a"),
+        (API, "http://o.test/v20", "http://o.test/v20"),
+        (API, "http://other.test/v2/a", "http://other.test/v2/a"),
+        (API, "v2/a", "v2/a"),
+        (&named, "http://in.test/v2/a", "https://edge.test/api/a"),
+        (&client, "https://edge.test/v2/a", "https://edge.test/api/a"),
+        ("origin_host = \"in.test\"", "http://IN.test:80/a", "https://edge.test/a"),
+        ("origin_host = \"in.test\"", "https://in.test/a", "https://in.test/a"),
+        ("origin_path = \"/www\"", "/www//other.test/", "/www//other.test/"),
+    ] {
+        let mut headers = redirect_to(location);
+        redirect::rewrite(&route(keys, "/api/x"), front, &mut headers);
+        assert_eq!(headers[LOCATION], expected, "{keys} {location}");
+    }
+}
+
+#[test]
+fn writes_invalidate_the_paths_of_clients() {
+    let site = route(API, "/api/x");
+    let invalidated = |location| {
+        invalidate::targets(&site, "e", "/api/x", StatusCode::CREATED, &redirect_to(location))
+    };
+    assert_eq!(invalidated("http://o.test/v2/new"), ["/api/x", "/api/new"]);
+    assert_eq!(invalidated("/elsewhere"), ["/api/x"]);
+}
+
+#[test]
+fn followed_redirects_are_mapped_once_and_leave_the_route_without_credentials() {
+    let site = route(&format!("follow = [\"o.test\"]\n{API}"), "/api/x");
+    let from = RequestDestination { other_host: None, target: "/api/x".to_owned() };
+    for (location, is_own, target) in [
+        ("/v2/y", true, "/api/y"),
+        ("y", true, "/api/y"),
+        ("http://o.test/v2/y", true, "/api/y"),
+        ("../y", false, "/y"),
+        ("http://o.test/api/y", false, "/api/y"),
+    ] {
+        let outcome = resolve_redirect(&site, &from, StatusCode::FOUND, &redirect_to(location));
+        let RedirectOutcome::Follow(next) = outcome else { panic!("{location}: {outcome:?}") };
+        assert_eq!((next.other_host.is_none(), &*next.target), (is_own, target), "{location}");
+    }
+}
+
+#[test]
+fn another_route_has_other_keys() {
+    let key = |keys: &str| object_key(&[7; 32], &route(keys, "/api/x"), "edge", "/api/x");
+    let keys = ["", "origin_path = \"/v2\"", "origin_path = \"/v3\"", API, "origin_host = \"b\""];
+    let distinct: std::collections::HashSet<_> = keys.into_iter().map(key).collect();
+    assert_eq!(distinct.len(), keys.len());
+    assert_eq!(key("origin_path = \"/\""), key(""));
+}
+
+#[test]
+fn listings_are_recognised_by_the_path_at_the_origin() {
+    let keys = "credentials = { scheme = \"s3\", secret = \"s\", everyone_may_read = true }\n\
+        path = [{ prefix = \"/a/b/\", strip_prefix = true, origin_path = \"/bucket\" }]";
+    let resource = |target| upstream::resource(&route(keys, target), target);
+    assert_eq!(resource("/a/b/"), ResourceKind::Listing);
+    assert_eq!(resource("/a/b/index"), ResourceKind::Content);
+}
+
+#[test]
+fn invalid_routing_is_reported_once() {
+    for (keys, field, remedy) in [
+        ("origin_path = \"www\"\npath = [{ prefix = \"/a\" }]", "origin_path", "/bucket/www"),
+        ("origin_path = \"/a/../b\"", "origin_path", "/bucket/www"),
+        ("origin_path = \"/a?b\"", "origin_path", "/bucket/www"),
+        ("origin_path = \"/a\"\nlinks = [\"b.test\"]", "origin_path", "links"),
+        ("origin_host = \"http://a\"", "origin_host", "host name"),
+        ("origin_host = \"a\"\nhost_header = \"client\"", "origin_host", "either"),
+        ("path = [{ prefix = \"/a\", strip_prefix = true }]", "path", "ends in '/'"),
+        ("path = [{ glob = \"/a/*\", strip_prefix = true }]", "path", "ends in '/'"),
+        ("path = [{ prefix = \"/\", origin = \"http://169.254.169.254\" }]", "path", "metadata"),
+        ("path = [{ prefix = \"/\", cookies.drop = [\"a=b\"] }]", "path", "cookies"),
+        ("path = [{ prefix = \"/\", request_headers.remove = [\"range\"] }]", "path", "range"),
+    ] {
+        let errors = Sites::new(vec![parse(keys)]).unwrap_err();
+        let is_expected = errors[0].field == field && errors[0].remedy.contains(remedy);
+        assert!(errors.len() == 1 && is_expected, "{keys}: {errors:?}");
+    }
+}
+
+#[test]
+fn unset_keys_are_not_serialised() {
+    let written = serde_json::to_value(parse("path = [{ prefix = \"/\" }]")).unwrap();
+    assert_eq!(written["path"], serde_json::json!([{ "prefix": "/" }]));
+    assert!(["cookies", "origin_path", "origin_host"].iter().all(|key| written.get(key).is_none()));
+    let set = parse(&format!("cookies.keep = []\n{API}"));
+    assert_eq!(toml::from_str::<SiteConfig>(&toml::to_string(&set).unwrap()).unwrap(), set);
+}
