@@ -12,10 +12,14 @@
 //! | `check` | PURE: finds reasons why other members would refuse an identity |
 //! | `refused` | PURE: explains why one side of a connection refused the other's certificate |
 //! | `served` | TLS for clients without certificates |
+//! | `served_files` | finds and reads the certificates that such clients get |
+//! | `sni` | PURE: selects one of them by host name |
 
 mod check;
 mod refused;
 mod served;
+mod served_files;
+mod sni;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +33,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 pub use refused::{CertificateFault, CertificateRefusal};
-pub use served::{HTTP1, ServedError, ServedTls};
+pub use served::{HTTP1, ServedTls};
+pub use served_files::ServedError;
 
 use crate::current::Current;
 use crate::secrets::{SecretError, SecretFile};

@@ -168,12 +168,18 @@ async fn follow_reloads(
 /// Fails if other members or clients would refuse the certificates. A running member only logs this
 /// problem.
 fn check_certificates(config: &Config) -> Result<(), CliError> {
+    const NO_CERTIFICATE: &str = "has no certificate; expected NAME.crt and NAME.key, or \
+                                  subdirectories with tls.crt and tls.key";
     let now = Duration::from_millis(clock::wall_ms());
     let mut faults = config.cluster.security.faults(&config.node.name, now);
     let edge = config.cache.as_ref().and_then(|cache| cache.edge.tls.as_ref());
-    faults.extend(
-        edge.and_then(|tls| tls.certificate.fault(now)).map(|at| format!("edge.tls.cert {at}")),
-    );
+    if let Some(tls) = edge.map(|edge| &edge.certificate) {
+        faults.extend(tls.fault(now).map(|at| format!("edge.tls.cert {at}")));
+        let unusable = tls.reload().err().map(|error| error.to_string());
+        let empty = tls.lifetime().is_none().then(|| NO_CERTIFICATE.to_owned());
+        let listed = tls.directory_faults(now).into_iter().chain(unusable.or(empty));
+        faults.extend(listed.map(|at| format!("edge.tls.dir {at}")));
+    }
     let admin = config.admin.tls.as_ref().and_then(|shown| shown.fault(now));
     faults.extend(admin.map(|at| format!("admin.tls.cert {at}")));
     match faults.is_empty() {

@@ -33,7 +33,10 @@ pub(super) fn follow_served(
     running: &RunningMember,
 ) -> impl Future<Output = ()> + Send + use<> {
     let (shown, reloaded) = (Arc::clone(tls), Arc::clone(tls));
-    let state = move || (shown.lifetime(), shown.fault(now()).into_iter().collect());
+    let state = move || {
+        let faults = shown.fault(now()).into_iter().chain(shown.directory_faults(now()));
+        (shown.lifetime(), faults.collect())
+    };
     follow((listener, listener), running, move || reloaded.reload(), state)
 }
 

@@ -102,12 +102,18 @@ fn issuer_kind() -> String {
     "Issuer".to_owned()
 }
 
-/// The certificate for clients.
+/// The certificates for clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientTls {
-    /// A Secret of the type `kubernetes.io/tls` in the cluster's namespace, whose certificate
-    /// contains the sites' host names. Nodes use a new certificate without a restart.
+    /// A Secret of the type `kubernetes.io/tls` in the cluster's namespace, with the default
+    /// certificate. Nodes use a new certificate without a restart.
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
+    /// Further such Secrets, whose certificates clients select by host name. They may be created
+    /// later. If this list changes, the nodes are restarted one by one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256))]
+    #[schemars(inner(length(max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$")))]
+    pub more_secret_names: Vec<String>,
 }

@@ -15,6 +15,8 @@ pub const CONFIG_DIR: &str = "/etc/shoal/config";
 pub const TLS_DIR: &str = "/etc/shoal/tls";
 /// The folder with the certificate that nodes show to clients.
 pub const CLIENT_TLS_DIR: &str = "/etc/shoal/client-tls";
+/// The folder with further certificates for clients, in one subfolder per Secret.
+pub const MORE_CLIENT_TLS_DIR: &str = "/etc/shoal/more-client-tls";
 /// The folder with the secrets that all members share.
 pub const SHARED_DIR: &str = "/etc/shoal/shared";
 /// The configuration file.

@@ -4,7 +4,7 @@
 //! The *readiness* probe succeeds while the member can do its work. The *liveness* probe only needs
 //! a response, because a tier without a quorum is not a reason to restart members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -12,7 +12,9 @@ use kube::ResourceExt;
 use kube::api::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::config::{CLIENT_TLS_DIR, CONFIG_DIR, CONFIG_FILE, DATA_DIR, SHARED_DIR, TLS_DIR};
+use super::config::{
+    CLIENT_TLS_DIR, CONFIG_DIR, CONFIG_FILE, DATA_DIR, MORE_CLIENT_TLS_DIR, SHARED_DIR, TLS_DIR,
+};
 use super::manifest::{object, unless_empty};
 use super::sizes::{MemoryNeed, STORE_BUDGET, memory, share_machine_disk, store_budget};
 use super::template::{node_template, super_template};
@@ -117,6 +119,11 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
         parts.ports.push(port("https", 8443));
         parts.set("SHOAL_EDGE_TLS_CERT", &format!("{CLIENT_TLS_DIR}/tls.crt"));
         parts.set("SHOAL_EDGE_TLS_KEY", &format!("{CLIENT_TLS_DIR}/tls.key"));
+        if !tls.more_secret_names.is_empty() {
+            let source = project_certificates(&tls.more_secret_names);
+            parts.mount("more-client-tls", source, MORE_CLIENT_TLS_DIR, true);
+            parts.set("SHOAL_EDGE_TLS_DIR", MORE_CLIENT_TLS_DIR);
+        }
     }
     let image = spec.image.as_ref().unwrap_or(&cluster.spec.image);
     let memory = MemoryNeed::for_node(cluster, pool);
@@ -365,6 +372,17 @@ pub fn speaks_https(pod: &Pod) -> bool {
 /// The source of a volume with the files of a secret.
 pub(super) fn secret(name: &str) -> Value {
     json!({ "secret": { "secretName": name, "defaultMode": 0o440 } })
+}
+
+/// The source of a volume with one subfolder per TLS Secret. The Secrets are optional, because an
+/// ACME challenge for a new certificate needs running nodes.
+fn project_certificates(secret_names: &[String]) -> Value {
+    let sources = BTreeSet::from_iter(secret_names).into_iter().map(|name| {
+        let items = ["tls.crt", "tls.key"]
+            .map(|key| json!({ "key": key, "path": format!("{name}/{key}") }));
+        json!({ "secret": { "name": name, "items": items, "optional": true } })
+    });
+    json!({ "projected": { "sources": sources.collect::<Vec<_>>(), "defaultMode": 0o440 } })
 }
 
 fn volume_claim(member: &str) -> Value {

@@ -163,6 +163,35 @@ fn client_tls_enables_https_on_nodes() {
     assert_eq!(template::super_template(&plain), template::super_template(&with));
 }
 
+/// Nodes find each further Secret in a subfolder of `edge.tls.dir`, and start without it.
+#[test]
+fn more_client_certificates_are_mounted_in_one_directory() {
+    let with = |names: &[&str]| {
+        cluster(json!({ "clientTls": { "secretName": "web-tls", "moreSecretNames": names } }))
+    };
+    let [super_node, node] = both(&with(&["shop", "blog", "shop"]));
+    assert_eq!(variable(&super_node, "SHOAL_EDGE_TLS_DIR"), None);
+    assert_eq!(variable(&both(&with(&[]))[1], "SHOAL_EDGE_TLS_DIR"), None);
+    let (folder, spec) = (variable(&node, "SHOAL_EDGE_TLS_DIR").unwrap(), node.spec.unwrap());
+    let mounts = spec.containers[0].volume_mounts.as_ref().unwrap();
+    let mount = mounts.iter().find(|mount| mount.mount_path == folder).unwrap();
+    let volume = spec.volumes.iter().flatten().find(|volume| volume.name == mount.name).unwrap();
+    let sources = &json!(volume)["projected"]["sources"];
+    assert_eq!(sources.as_array().unwrap().len(), 2, "Kubernetes refuses a path twice");
+    assert_eq!(
+        sources[0]["secret"],
+        json!({ "name": "blog", "optional": true, "items": [
+            { "key": "tls.crt", "path": "blog/tls.crt" },
+            { "key": "tls.key", "path": "blog/tls.key" },
+        ] })
+    );
+
+    let pool = pool(json!({ "clusterRef": { "name": "demo" } }));
+    let hash = |names: &[&str]| template::node_template(&with(names), &pool);
+    assert_ne!(hash(&["blog"]), hash(&["blog", "shop"]));
+    assert_eq!(hash(&["shop", "blog"]), hash(&["blog", "shop"]), "the order restarts nothing");
+}
+
 /// Each pod declares its admin listener's scheme to the member, the kubelet, Prometheus and the
 /// operator. The pods of a cluster without the setting are unchanged.
 #[test]

@@ -41,6 +41,15 @@ async fn connect(
     trusted: &CertificateDer<'static>,
     protocols: &[&[u8]],
 ) -> std::io::Result<TlsStream<TcpStream>> {
+    connect_to_host(address, "a.test", trusted, protocols).await
+}
+
+async fn connect_to_host(
+    address: std::net::SocketAddr,
+    host: &'static str,
+    trusted: &CertificateDer<'static>,
+    protocols: &[&[u8]],
+) -> std::io::Result<TlsStream<TcpStream>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -49,7 +58,7 @@ async fn connect(
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     let tcp = TcpStream::connect(address).await?;
-    let name = ServerName::try_from("a.test").unwrap();
+    let name = ServerName::try_from(host).unwrap();
     TlsConnector::from(Arc::new(config)).connect(name, tcp).await
 }
 
@@ -126,6 +135,75 @@ async fn reload_applies_a_new_certificate_unless_half_written() {
     let mut answer = String::new();
     open.read_to_string(&mut answer).await.unwrap();
     assert!(answer.ends_with("hello"), "open connections keep working");
+}
+
+/// Writes a certificate for `host` and its key to these paths under `folder`.
+fn write_files(folder: &Path, host: &str, [cert, key]: [&str; 2]) -> CertificateDer<'static> {
+    let made = rcgen::generate_simple_self_signed(vec![host.to_owned()]).unwrap();
+    std::fs::create_dir_all(folder.join(cert).parent().unwrap()).unwrap();
+    std::fs::write(folder.join(cert), made.cert.pem()).unwrap();
+    std::fs::write(folder.join(key), made.signing_key.serialize_pem()).unwrap();
+    made.cert.der().clone()
+}
+
+#[tokio::test]
+async fn each_host_gets_its_certificate_from_the_directory() {
+    let folder = tempfile::tempdir().unwrap();
+    let (default, path) = (write_certificate(folder.path()), folder.path().join("more"));
+    let pair = write_files(&path, "b.test", ["b.test.crt", "b.test.key"]);
+    let certbot = write_files(&path, "*.c.test", ["c/fullchain.pem", "c/privkey.pem"]);
+    // Kubernetes links each Secret's folder to a hidden one.
+    let secret = write_files(&path, "d.test", ["..data/d/tls.crt", "..data/d/tls.key"]);
+    std::os::unix::fs::symlink("..data/d", path.join("d")).unwrap();
+    let hidden = write_files(&path, "e.test", [".old/tls.crt", ".old/tls.key"]);
+    std::fs::write(path.join("ca.crt"), "has no key").unwrap();
+    let tls = Arc::new(EdgeTls::load_directory(&path, Some(&load(folder.path()))).unwrap());
+    assert!(!tls.reload().unwrap());
+    let (rig, _) = EdgeRig::new(origin).await;
+    let address = listen_tls(&rig, tls).await;
+    for (host, trusted) in
+        [("a.test", &default), ("b.test", &pair), ("www.c.test", &certbot), ("d.test", &secret)]
+    {
+        let stream = connect_to_host(address, host, trusted, &[b"h2"]).await.expect(host);
+        assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
+    }
+    assert!(connect_to_host(address, "e.test", &hidden, &[]).await.is_err());
+    assert!(EdgeTls::load_directory(&path.join("missing"), None).is_err());
+}
+
+#[tokio::test]
+async fn a_broken_certificate_delays_no_other() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("more");
+    let kept = write_files(&path, "a.test", ["a.crt", "a.key"]);
+    let removed = write_files(&path, "b.test", ["b.crt", "b.key"]);
+    let replaced = write_files(&path, "c.test", ["c.crt", "c.key"]);
+    let tls = Arc::new(EdgeTls::load_directory(&path, None).unwrap());
+    let (rig, _) = EdgeRig::new(origin).await;
+    let address = listen_tls(&rig, tls.clone()).await;
+
+    write_files(&path, "a.test", ["a.crt", "a.key.new"]);
+    std::fs::remove_file(path.join("b.key")).unwrap();
+    let renewed = write_files(&path, "c.test", ["c.crt", "c.key"]);
+    let added = write_files(&path, "d.test", ["d.crt", "d.key"]);
+    write_files(&path, "127.0.0.1", ["nameless.crt", "nameless.key"]);
+    assert!(tls.reload().unwrap());
+    let refused = tls.reload().unwrap_err().to_string();
+    assert!(refused.contains("a.key do not belong together"), "{refused}");
+    assert!(refused.contains("nameless.crt has no DNS name"), "{refused}");
+
+    std::fs::remove_dir_all(&path).unwrap();
+    assert!(tls.reload().is_err(), "a lost directory removes no certificate");
+    for (host, trusted, is_served) in [
+        ("a.test", &kept, true),
+        ("b.test", &removed, false),
+        ("c.test", &replaced, false),
+        ("c.test", &renewed, true),
+        ("d.test", &added, true),
+    ] {
+        assert_eq!(connect_to_host(address, host, trusted, &[]).await.is_ok(), is_served, "{host}");
+    }
+    assert_eq!(tls.directory_faults(std::time::Duration::ZERO).len(), 3, "none was valid in 1970");
 }
 
 #[test]

@@ -1,0 +1,118 @@
+//! PURE. Selects a certificate by the host name in a client's handshake (SNI).
+//!
+//! Decided: the names inside the certificates decide, so that no list of hosts can disagree with
+//! them. A host without a certificate gets the default one, never that of another host.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::SignatureScheme;
+
+use super::served_files::ServedCertificate;
+
+/// All certificates of a listener.
+#[derive(Debug)]
+pub(super) struct CertificateSet {
+    pub(super) default: Option<Arc<ServedCertificate>>,
+    /// The directory's certificates, by the paths of their chains.
+    pub(super) listed: BTreeMap<PathBuf, Arc<ServedCertificate>>,
+    /// The certificates for each name or wildcard; the one that expires last comes first.
+    by_name: HashMap<String, Vec<Arc<ServedCertificate>>>,
+}
+
+impl CertificateSet {
+    pub(super) fn new(
+        default: Option<Arc<ServedCertificate>>,
+        listed: BTreeMap<PathBuf, Arc<ServedCertificate>>,
+    ) -> Self {
+        let mut all: Vec<_> = listed.values().chain(&default).collect();
+        all.sort_by_key(|certificate| Reverse(certificate.lifetime.map(|(_, to_s)| to_s)));
+        let mut by_name = HashMap::<String, Vec<_>>::new();
+        for certificate in all {
+            for name in &certificate.names {
+                by_name.entry(name.clone()).or_default().push(Arc::clone(certificate));
+            }
+        }
+        Self { default, listed, by_name }
+    }
+
+    /// Selects the certificate for `host`. An exact name takes precedence over a wildcard, which
+    /// covers one label. Certificates that the client would refuse come last: those that are not
+    /// valid at `now`, and those whose keys have none of its signature `schemes`.
+    pub(super) fn select(
+        &self,
+        host: Option<&str>,
+        schemes: &[SignatureScheme],
+        now: Duration,
+    ) -> Option<&Arc<ServedCertificate>> {
+        let Some(host) = host.filter(|_| !self.listed.is_empty()) else {
+            return self.default.as_ref();
+        };
+        let host = host.trim_end_matches('.').to_ascii_lowercase();
+        let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        let named = [self.by_name.get(&host), wildcard.and_then(|name| self.by_name.get(&name))];
+        let candidates = || named.into_iter().flatten().flatten();
+        let accepted = candidates().find(|certificate| {
+            certificate.is_valid_at(now)
+                && certificate.certified.key.choose_scheme(schemes).is_some()
+        });
+        accepted.or_else(|| candidates().next()).or(self.default.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::secrets::SecretFile;
+
+    /// A moment in 2033.
+    const NOW: Duration = Duration::from_secs(2_000_000_000);
+
+    fn issue(file: &str, name: &str, (from, to): (i32, i32)) -> Arc<ServedCertificate> {
+        let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(from, 1, 1);
+        params.not_after = rcgen::date_time_ymd(to, 1, 1);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let pems = [params.self_signed(&key).unwrap().pem(), key.serialize_pem()];
+        let [cert, key] = pems.map(|pem| SecretFile::from_bytes(Path::new(file), pem.into_bytes()));
+        Arc::new(ServedCertificate::parse(cert, key).unwrap())
+    }
+
+    #[test]
+    fn exact_and_valid_certificates_take_precedence() {
+        let listed = [
+            issue("wildcard", "*.a.test", (2030, 2050)),
+            issue("exact", "WWW.a.test", (2030, 2040)),
+            issue("expired", "old.a.test", (2030, 2031)),
+            issue("b-earlier", "b.test", (2030, 2035)),
+            issue("b-renewed", "b.test", (2030, 2040)),
+            issue("b-future", "b.test", (2039, 2050)),
+            issue("c-expired", "c.test", (2030, 2031)),
+        ];
+        let listed = BTreeMap::from(listed.map(|it| (it.files().cert, it)));
+        let set = CertificateSet::new(Some(issue("default", "d.a.test", (2030, 2040))), listed);
+        let schemes = [SignatureScheme::ECDSA_NISTP256_SHA256];
+        for (host, file) in [
+            (Some("www.A.test."), "exact"),
+            (Some("x.a.test"), "wildcard"),
+            (Some("old.a.test"), "wildcard"),
+            (Some("d.a.test"), "default"),
+            (Some("x.y.a.test"), "default"),
+            (Some("a.test"), "default"),
+            (Some("b.test"), "b-renewed"),
+            (Some("c.test"), "c-expired"),
+            (None, "default"),
+        ] {
+            let selected = set.select(host, &schemes, NOW).unwrap();
+            assert_eq!(selected.files().cert, Path::new(file), "{host:?}");
+        }
+        let without_default = CertificateSet::new(None, set.listed);
+        assert!(without_default.select(Some("a.test"), &schemes, NOW).is_none());
+        assert!(without_default.select(None, &schemes, NOW).is_none());
+    }
+}
