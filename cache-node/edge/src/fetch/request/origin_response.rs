@@ -119,7 +119,8 @@ impl FetchRequest {
         if !self.conditions.is_empty() && conditional_errors.contains(&response.status) {
             return Err(NotStorable::Status);
         }
-        is_for_all_spellings(&self.target, response.status, response.headers)?;
+        let sent = self.site.routing.map_to_origin(&self.target);
+        is_for_all_spellings(&sent, response.status, response.headers)?;
         let cookies = self.headers.contains_key(COOKIE);
         let request = RequestFacts { method: &Method::GET, authorized: self.authorized, cookies };
         storable(request, response, &self.site)
@@ -148,7 +149,7 @@ impl FetchRequest {
     }
 
     /// Whether a response may be stored, and whether the next requests for its key can share a response.
-    fn classify_sharing(
+    pub(super) fn classify_sharing(
         &self,
         response: &OriginResponse,
         times: ExchangeTimes,

@@ -37,7 +37,11 @@ impl Fetcher {
             // Parts are usable only if they can be shared.
             return Err(FetchError::OtherVersion { origin: request.site.origin() });
         }
+        request.charge_miss()?;
         let known = known.filter(|known| self.inner.is_usable(known.head(), request));
+        if self.prefers_own_url(request, known.is_some()) {
+            return self.pass_request(request).await.map(LookupResult::Origin);
+        }
         let head = known.as_ref().map(|known| parts::whole(known.head()));
         let validation = Validation::new(&request.conditions, head.as_ref());
         let headers = validation.headers.clone();
@@ -96,6 +100,10 @@ impl Fetcher {
     pub(crate) async fn pass_request(&self, request: &FetchRequest) -> Result<OriginResponse> {
         if let Some(answer) = request.take_probe_response() {
             return Ok(answer.response);
+        }
+        request.charge_miss()?;
+        if let Some(own) = request.usable_own_url() {
+            return Box::pin(self.pass_own_url(request, own)).await;
         }
         self.inner.send_as_client(request.method.clone(), request, request.conditions.clone()).await
     }

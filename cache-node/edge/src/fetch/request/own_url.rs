@@ -1,0 +1,154 @@
+//! Fetches responses that are not shared with the client's own URL, including the parameters that
+//! the cache key ignores.
+//!
+//! Only the response shows whether it can be shared, so the first request for a key may use the
+//! wrong URL, and is then repeated with the other one. A page load tries its own URL first, since it
+//! may open a link that works only once. All other requests try the key's URL first, so that a fill
+//! costs the origin one request.
+//!
+//! Invariant: a response to the client's own URL is never stored and never grants a permission, so
+//! ignored parameters cannot change what other clients receive.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use http::header::ACCEPT;
+use http::{Method, StatusCode};
+use shoal_http::caching::freshness::ExchangeTimes;
+use shoal_http::caching::storable::NotStorable;
+use shoal_http::message::resume::is_transient;
+
+use super::sharing_history::Sharing;
+use super::types::{FetchRequest, OriginResponse, Result};
+use crate::clock;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::{Fetched, Fetcher};
+
+/// A client's path and query, if they differ from those in the cache key.
+#[derive(Debug)]
+pub(crate) struct OwnUrl {
+    target: String,
+    /// A browser loads the URL as a page.
+    is_page_load: bool,
+    /// The client's response has been fetched with this URL.
+    is_answered: AtomicBool,
+}
+
+impl FetchRequest {
+    /// Records the client's path and query, if the site's `key` has changed them.
+    pub(crate) fn set_own_url(&mut self, target: &str) {
+        // A signed request is always sent as it is. The site's secret must not be used with
+        // parameters that the site removes.
+        if !self.site.key.changes_query()
+            || target == self.own_target()
+            || self.site.credentials.is_open_to_all()
+        {
+            return;
+        }
+        let accept = self.headers.get(ACCEPT);
+        self.own_url = Some(Arc::new(OwnUrl {
+            target: target.to_owned(),
+            is_page_load: accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html")),
+            is_answered: AtomicBool::new(false),
+        }));
+    }
+
+    /// The client's own URL, if it may be requested now. While an origin authorises the client, its
+    /// responses update a permission, which is for the key's URL.
+    pub(crate) fn usable_own_url(&self) -> Option<&Arc<OwnUrl>> {
+        self.own_url.as_ref().filter(|_| self.authorization.is_none() && self.part().is_none())
+    }
+
+    fn with_own_url(&self, own: &OwnUrl) -> Self {
+        Self { signed: Some(own.target.clone()), ..self.clone() }
+    }
+
+    /// Whether no other client could get this response, and it may depend on the URL. A failing
+    /// origin is not sent a second request.
+    fn is_for_one_client(&self, response: &OriginResponse) -> bool {
+        let now_ms = clock::unix_ms();
+        let times = ExchangeTimes { request_ms: now_ms, response_ms: now_ms };
+        let is_about_conditions = matches!(
+            response.status,
+            StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE
+        );
+        match self.classify_sharing(response, times) {
+            (storable, Some(Sharing::Shared)) => storable == Err(NotStorable::Spelling),
+            (_, Some(Sharing::Unshared | Sharing::Personal(_))) => true,
+            (storable, None) => {
+                storable.is_err() && !is_transient(response.status) && !is_about_conditions
+            }
+        }
+    }
+}
+
+impl Fetcher {
+    /// Like [`Fetcher::get_by_key`], but replaces a response for one client that was fetched with
+    /// the key's URL.
+    pub(crate) async fn get_for_own_url(
+        &self,
+        request: FetchRequest,
+        own: Arc<OwnUrl>,
+    ) -> Result<Fetched> {
+        own.is_answered.store(false, Ordering::Relaxed);
+        match self.get_by_key(request.clone()).await? {
+            Fetched::Pass(response)
+                if !own.is_answered.load(Ordering::Relaxed)
+                    && request.is_for_one_client(&response) =>
+            {
+                // Release its budget permit before sending another request.
+                drop(response);
+                self.pass_request(&request).await.map(Fetched::Pass)
+            }
+            fetched => Ok(fetched),
+        }
+    }
+
+    /// Sends the client's request with its own URL.
+    pub(crate) async fn pass_own_url(
+        &self,
+        request: &FetchRequest,
+        own: &OwnUrl,
+    ) -> Result<OriginResponse> {
+        own.is_answered.store(true, Ordering::Relaxed);
+        let (sent, conditions) = (request.with_own_url(own), request.conditions.clone());
+        let answer = self.inner.fetch_as_client(sent.method.clone(), &sent, conditions).await?;
+        // The next request fills the key. An unshared response proves nothing about the key,
+        // since the parameters may have caused it.
+        if answer.sharing == Some(Sharing::Shared) {
+            self.inner.record_sharing(request, answer.response.status, answer.sharing);
+        }
+        Ok(answer.response)
+    }
+
+    /// Whether a request that waits for no other one is sent with its own URL at once.
+    pub(crate) fn prefers_own_url(&self, request: &FetchRequest, has_copy: bool) -> bool {
+        request
+            .usable_own_url()
+            .is_some_and(|own| (own.is_page_load && !has_copy) || self.inner.is_unshared(request))
+    }
+}
+
+impl FlightJob {
+    /// Requests a page with the URL of the client that started the flight. Returns `None` if the
+    /// key's URL is needed after all.
+    pub(crate) async fn try_own_url(&mut self) -> Option<FlightStep> {
+        let is_first =
+            self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
+        let own =
+            self.request.usable_own_url().filter(|own| is_first && own.is_page_load).cloned()?;
+        let sent = self.prioritised_request().with_own_url(&own);
+        let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) => return Some(self.end_with_origin_error(error)),
+        };
+        if !sent.is_for_one_client(&answer.response) {
+            return None;
+        }
+        own.is_answered.store(true, Ordering::Relaxed);
+        self.inner.record_sharing(&self.request, answer.response.status, answer.sharing);
+        let reason = "the response to the client's own URL is not shared";
+        Some(self.pass_response(answer.response, answer.sharing, reason).await)
+    }
+}

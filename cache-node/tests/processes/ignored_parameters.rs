@@ -1,0 +1,78 @@
+//! Tests query parameters that the cache key ignores: a response for one client is fetched with
+//! them, and a shared response without.
+
+use std::io::Write;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::common::{AfterReply, ScriptedOrigin, Site, share_cluster, until};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+/// What a browser sends when it loads a page.
+const PAGE_LOAD: &[(&str, &str)] = &[("accept", "text/html,*/*;q=0.8")];
+
+/// Starts an origin whose body is the target. The first segment of the path selects the response.
+fn start_origin() -> ScriptedOrigin {
+    ScriptedOrigin::start(|request, out| {
+        let target = &request.target;
+        let (status, line) = match target.split(['/', '?']).nth(1).unwrap() {
+            "public" => (200, "Cache-Control: max-age=600"),
+            "missing" => (404, "Cache-Control: no-store"),
+            "failing" => (503, "Cache-Control: no-store"),
+            "locked" if !target.contains("utm_key") => (403, "Cache-Control: no-store"),
+            "locked" => (200, "Cache-Control: private, max-age=600\r\nETag: \"1\""),
+            _ => (200, "Cache-Control: private"),
+        };
+        let length = target.len();
+        write!(out, "HTTP/1.1 {status} X\r\n{line}\r\nContent-Length: {length}\r\n\r\n{target}")?;
+        Ok(AfterReply::Keep)
+    })
+}
+
+fn get_text(site: &Site, node: usize, target: &str, headers: &[(&str, &str)]) -> String {
+    String::from_utf8(site.edge(node).request("GET", target, headers).unwrap().body).unwrap()
+}
+
+#[test]
+fn unshared_response_answers_the_clients_own_url() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({ "key": { "ignore": ["utm_*"] } }));
+    for (visitor, node) in [0, 0, 1, 1].into_iter().enumerate() {
+        for path in ["/account", "/missing"] {
+            let target = format!("{path}?utm_id={visitor}");
+            assert_eq!(get_text(&site, node, &target, &[]), target);
+        }
+    }
+    assert!(origin.requests_for("/account").len() <= 2, "each node remembers that it is unshared");
+
+    // A link that works only once must reach the origin once.
+    let (link, before) = ("/confirm?token=1&utm_id=mail", origin.requests());
+    assert_eq!(get_text(&site, 0, link, PAGE_LOAD), link);
+    assert_eq!(get_text(&site, 0, "/failing?utm_id=1", &[]), "/failing");
+    assert_eq!(origin.requests(), before + 2);
+
+    let keys = json!({ "key": { "ignore": ["utm_*"] }, "access": "origin" });
+    let private = cluster.add_site_with(origin.url(), keys);
+    assert_eq!(get_text(&private, 0, "/locked?utm_key=1", &[]), "/locked?utm_key=1");
+    assert_eq!(private.edge(0).get("/locked").unwrap().head.status, 403, "it grants nothing");
+}
+
+#[test]
+fn shared_response_is_never_fetched_with_ignored_parameters() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({ "key": { "ignore": ["utm_*"] } }));
+    for (path, headers, extra_requests) in
+        [("/public/a.js", &[][..], 0), ("/public/", PAGE_LOAD, 1)]
+    {
+        let target = format!("{path}?utm_id=poison");
+        assert_eq!(get_text(&site, 0, &target, headers), path);
+        until("the response is stored", DEADLINE, || {
+            let only_cached = [("cache-control", "only-if-cached")];
+            (get_text(&site, 0, &target, &only_cached) == path).then_some(())
+        });
+        assert_eq!(get_text(&site, 0, &format!("{path}?utm_id=2"), headers), path);
+        assert_eq!(origin.requests_for(path).len(), 1);
+        assert_eq!(origin.requests_for(&target).len(), extra_requests);
+    }
+}
