@@ -56,7 +56,13 @@ impl Hit {
         self.described.note.get_or_init(|| Box::new(make(head))).downcast_ref()
     }
 
-    /// Creates a hit without a store, for tests and measurements of servers.
+    /// A hit with the same manifest and note, and with `body`, which must match the manifest.
+    #[must_use]
+    pub fn with_body(&self, body: Bytes) -> Self {
+        Self { described: Arc::clone(&self.described), body }
+    }
+
+    /// Creates a hit without a store.
     pub fn new(manifest: Manifest, body: Bytes) -> Self {
         Self { described: CachedManifest::new(manifest), body }
     }

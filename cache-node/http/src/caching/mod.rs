@@ -12,8 +12,10 @@
 //! | `validation` | validates a stored response with a client's own request |
 //! | `version` | identifies a version of the content |
 //! | `vary` | selects among the variants of a response |
+//! | `compression` | chooses between a response and its compressed copies |
 //! | `parts` | large objects that are stored in parts |
 
+pub mod compression;
 pub mod conditional;
 pub mod directives;
 pub mod explain;

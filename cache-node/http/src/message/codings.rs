@@ -19,6 +19,11 @@ pub(crate) fn names_gzip(request: &HeaderMap) -> bool {
     weight(request, GZIP) == Some(true)
 }
 
+/// Whether the request explicitly accepts the coding `name`.
+pub(crate) fn names_coding(request: &HeaderMap, name: &str) -> bool {
+    weight(request, name.as_bytes()) == Some(true)
+}
+
 /// The codings in a `Content-Encoding` value, without `identity`.
 pub(crate) fn codings(content_encoding: &[u8]) -> impl Iterator<Item = &[u8]> {
     let names = content_encoding.split(|byte| *byte == b',').map(canonical);

@@ -17,6 +17,7 @@ use http::header::{
 use http::{HeaderMap, Method, Request};
 use http_body::Body;
 use parking_lot::RwLock;
+use shoal_http::message::chain::ChainId;
 use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 
@@ -72,7 +73,8 @@ pub(crate) fn serialized_response<R: ReadPath>(
 ) -> Option<(Bytes, Bytes, u16)> {
     let now_ms = clock::unix_ms();
     let hit = find(edge, address, (&Method::GET, headers), now_ms).ok()?;
-    let head = hit.note(|_| CachedHeaders::default())?.text(address, &hit, now_ms)?;
+    let head =
+        hit.note(|_| CachedHeaders::default())?.text(address, &hit, edge.chain_id, now_ms)?;
     Some((head, hit.body().clone(), hit.manifest().head().status))
 }
 
@@ -86,14 +88,19 @@ fn find<'a, R: ReadPath>(
     now_ms: u64,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
     let RequestRoute { site, front, target } = address;
-    if site.bypass || site.origin_authorizes() || !site.allows(method) {
+    if site.bypasses(headers) || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
+    let headers = &*site.cookies.filter_for_cache(headers);
     // Only private content is stored by its digest.
     let cached = CacheRequest::new(&edge.secret, site, *front, (target, None), headers);
     let query = HitQuery { key: cached.key, headers, client: &cached.client, now_ms };
     let hit = edge.read_path.hit(&query);
-    hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())).ok_or(Some(cached))
+    let hit = match hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())) {
+        Some(hit) if site.compress.is_enabled() => edge.read_path.select_coding(site, headers, hit),
+        hit => hit,
+    };
+    hit.ok_or(Some(cached))
 }
 
 /// The age and the remaining lifetime that headers contain, in seconds.
@@ -127,7 +134,13 @@ impl CachedHeaders {
     }
 
     /// Returns the serialised HTTP/1.1 head, after the site's filters.
-    fn text(&self, address: &RequestRoute<'_>, hit: &Hit, now_ms: u64) -> Option<Bytes> {
+    fn text(
+        &self,
+        address: &RequestRoute<'_>,
+        hit: &Hit,
+        chain_id: Option<ChainId>,
+        now_ms: u64,
+    ) -> Option<Bytes> {
         let RequestRoute { site, front, .. } = address;
         let head = hit.manifest().head();
         let ages = ages(head, now_ms);
@@ -137,7 +150,8 @@ impl CachedHeaders {
         {
             return Some(text.clone());
         }
-        let text = respond::serialize_hit_head((site, *front), head, hit.body().len(), now_ms)?;
+        let text =
+            respond::serialize_hit_head((site, *front), head, hit.body().len(), chain_id, now_ms)?;
         *self.text.write() = Some((ages, Arc::downgrade(site), text.clone()));
         Some(text)
     }

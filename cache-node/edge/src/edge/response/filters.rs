@@ -13,7 +13,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::HeaderMap;
+use shoal_http::caching::compression;
 use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::keys::tags;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::rewrite::links::{self, LinkRewriter};
 use shoal_http::rewrite::redirect;
@@ -23,7 +25,8 @@ use shoal_proto::ObjectHead;
 use crate::fetch::{BodyStream, Fetched, FetchedObject, OriginResponse};
 
 /// All filters, in the order in which they apply.
-const FILTERS: [&dyn Filter; 4] = [&DocumentLinks, &RedirectHeaders, &StripPurgeTags, &SiteHeaders];
+const FILTERS: [&dyn Filter; 5] =
+    [&DocumentLinks, &RedirectHeaders, &StripPurgeTags, &SiteHeaders, &VaryByCoding];
 
 /// Turns a body into the one that is sent.
 type Transform = Box<dyn Fn(BodyStream) -> BodyStream + Send + Sync>;
@@ -103,14 +106,16 @@ impl Filter for RedirectHeaders {
     }
 }
 
-/// Removes the headers that carry tags for purges.
+/// Removes the headers that carry tags for purges, except for child caches that the site trusts.
 struct StripPurgeTags;
 
 impl Filter for StripPurgeTags {
-    fn edit(&self, site: &Site, _: ClientEndpoint<'_>, headers: &mut HeaderMap) {
-        for name in &site.rules.tags {
-            headers.remove(name);
-        }
+    fn edit(&self, site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
+        tags::edit_response(site, front.address, headers);
+    }
+
+    fn edits_per_client(&self, site: &Site, head: &ObjectHead) -> bool {
+        site.purge.passes_tags() && head.header(hop::TAGS_HEADER).is_some()
     }
 }
 
@@ -120,6 +125,15 @@ struct SiteHeaders;
 impl Filter for SiteHeaders {
     fn edit(&self, site: &Site, _: ClientEndpoint<'_>, headers: &mut HeaderMap) {
         site.response_headers.apply(headers);
+    }
+}
+
+/// Tells other caches that the site compresses. It follows [`SiteHeaders`], which may set `Vary`.
+struct VaryByCoding;
+
+impl Filter for VaryByCoding {
+    fn edit(&self, site: &Site, _: ClientEndpoint<'_>, headers: &mut HeaderMap) {
+        compression::add_vary(site, headers);
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) struct FoundObject {
     pub(crate) tier: ResponseSource,
     /// How it was found.
     pub(crate) lookup: Lookup,
-    /// The revalidated head, which replaces the object's own for one request.
+    /// A revalidated or composed head, which replaces the object's own for one request.
     confirmed: Option<Arc<ObjectHead>>,
 }
 
@@ -67,6 +67,13 @@ impl FoundObject {
     /// Marks the object as revalidated. `head`, if given, applies to this request only.
     pub(crate) fn confirmed(self, head: Option<ObjectHead>) -> Self {
         Self { lookup: Lookup::Revalidated, confirmed: head.map(Arc::new), ..self }
+    }
+
+    /// The same lookup result with the body of `object`, which is served with `head`.
+    pub(crate) fn replaced_by(&self, object: Arc<StoredObject>, head: ObjectHead) -> Self {
+        let is_local = matches!(self.tier, ResponseSource::Memory | ResponseSource::Disk);
+        let tier = if is_local { object.tier() } else { self.tier };
+        Self { tier, confirmed: Some(Arc::new(head)), ..Self::stored(object, self.lookup) }
     }
 
     /// The object's head.

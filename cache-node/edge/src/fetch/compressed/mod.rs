@@ -1,0 +1,13 @@
+//! Compressed copies of stored responses. [`shoal_http::caching::compression`] has the rules.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `serve` | replaces an original that may be served by its copy |
+//! | `obtain` | takes a missing copy from a peer or makes it, in the background |
+//! | `encode` | the encoders |
+//!
+//! Invariants: no request waits for a copy, and no copy causes a request to the origin.
+
+mod encode;
+pub(super) mod obtain;
+mod serve;

@@ -1,0 +1,241 @@
+//! Obtains a missing compressed copy in the background. The copy's key has a fill lease like any
+//! other, so one node compresses and the others pull the result.
+//!
+//! Decided: a copy gets no second holder in advance, since losing it costs the origin nothing. A
+//! copy is kept even if it is no smaller than its original, so that no body is compressed twice.
+//! Without a session lease a node makes no copies.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream;
+use parking_lot::Mutex;
+use shoal_http::caching::compression;
+use shoal_http::config::compress::Coding;
+use shoal_http::keys::label;
+use shoal_proto::manifest::chunk_size_for;
+use shoal_proto::{ObjectHead, ObjectId};
+use shoal_swarm::Live;
+use tokio::sync::Mutex as AsyncMutex;
+
+use super::encode::compress_body;
+use crate::directory::{AcquireOutcome, GrantedLease};
+use crate::fetch::FetcherState;
+use crate::fetch::flights::holders::ObjectHolders;
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::types::FetchRequest;
+use crate::store::StoredObject;
+use crate::{clock, tasks};
+
+/// Most copies that a node obtains at a time. Further ones are left to later requests.
+const PENDING_COPIES_MAX: usize = 64;
+/// Most queries of the key's home for one copy.
+const ROUNDS_MAX: u32 = 8;
+/// Pause while another node compresses; doubled in each round.
+const PAUSE: Duration = Duration::from_millis(25);
+/// How long a copy is not attempted again after a failure, such as a full disk.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
+
+/// The copies that this node is obtaining.
+#[derive(Default)]
+pub(crate) struct PendingCopies {
+    /// By the original's id.
+    running: Mutex<HashSet<(ObjectId, Coding)>>,
+    /// Held while a body is read and compressed: compression takes at most one core, and the
+    /// memory for one body.
+    encoder: AsyncMutex<()>,
+}
+
+/// The result of one query of the key's home.
+enum CopyRound {
+    /// The store may have the copy now.
+    LookAgain,
+    /// Another node or flight works on the key.
+    Wait,
+}
+
+impl FetcherState {
+    /// The copy of this version of the original, if this node has all of it.
+    pub(crate) async fn find_copy(
+        &self,
+        original: &StoredObject,
+        coding: Coding,
+    ) -> Option<Arc<StoredObject>> {
+        let key = compression::copy_key(&original.manifest().head().key, coding);
+        self.store.get(&key).await.filter(|copy| is_whole_copy(copy, original))
+    }
+
+    /// Begins to obtain a copy, unless that is under way already or too many others are.
+    pub(crate) fn start_obtaining(
+        self: &Arc<Self>,
+        original: Arc<StoredObject>,
+        coding: Coding,
+        cause: &FetchRequest,
+    ) {
+        let id = (original.object_id(), coding);
+        let is_new = self.may_compress(&original) && {
+            let mut running = self.pending_copies.running.lock();
+            running.len() < PENDING_COPIES_MAX && running.insert(id)
+        };
+        if !is_new {
+            return;
+        }
+        let key = compression::copy_key(&original.manifest().head().key, coding);
+        let rules = (Arc::clone(&cause.site), Arc::clone(&cause.policy));
+        // It has no URL: nothing is requested from the origin.
+        let request = FetchRequest::new(rules, key, String::new(), String::new()).in_background();
+        let inner = Arc::clone(self);
+        self.tasks.spawn_until_stopped("compress", async move {
+            let obtained = Box::pin(inner.obtain_copy(&original, coding, request)).await;
+            if let Err(reason) = obtained {
+                tracing::info!(reason, "a response was not compressed");
+                drop(original);
+                tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+            }
+            inner.pending_copies.running.lock().remove(&id);
+        });
+    }
+
+    /// Whether the original is still stored, whole, fresh and not purged.
+    fn may_compress(&self, original: &StoredObject) -> bool {
+        self.may_serve(original)
+            && original.is_whole()
+            && self.store.locate(&original.manifest().head().key) == Some(original.object_id())
+    }
+
+    /// Returns once the store has the copy, or the copy is no longer needed.
+    async fn obtain_copy(
+        self: &Arc<Self>,
+        original: &Arc<StoredObject>,
+        coding: Coding,
+        request: FetchRequest,
+    ) -> Result<(), String> {
+        let mut failed_holders = Vec::new();
+        for round in 0..ROUNDS_MAX {
+            let local = self.store.get(&request.key).await;
+            let is_done = local.as_ref().is_some_and(|copy| is_whole_copy(copy, original));
+            if is_done || !self.may_compress(original) {
+                return Ok(());
+            }
+            let mut next = CopyRound::Wait;
+            if let (_, Some(flight)) = self.flights.join(request.key, true) {
+                let mut job = FlightJob::new(self, request.clone(), flight);
+                // The home grants the lease if the holders have this copy of another version.
+                job.known.stale = local.map(|outdated| outdated.manifest_id());
+                job.known.failed = failed_holders;
+                let result = job.pull_or_compress(original, coding).await;
+                if let Some(live) = &job.live {
+                    live.fail("the copy was not completed");
+                }
+                next = result?;
+                failed_holders = std::mem::take(&mut job.known.failed);
+            }
+            if matches!(next, CopyRound::Wait) {
+                tokio::time::sleep(PAUSE * (1 << round)).await;
+            }
+        }
+        Err("no other node provided the copy, and this node got no lease for it".to_owned())
+    }
+}
+
+fn is_whole_copy(copy: &StoredObject, original: &StoredObject) -> bool {
+    copy.is_whole() && compression::is_copy_of(copy.manifest().head(), original.object_id())
+}
+
+impl FlightJob {
+    /// Queries the key's home, and pulls its holders' copy or makes one.
+    async fn pull_or_compress(
+        &mut self,
+        original: &StoredObject,
+        coding: Coding,
+    ) -> Result<CopyRound, String> {
+        let (directory, key) = (Arc::clone(&self.inner.directory), self.key());
+        let acquired = directory.acquire(key, self.request.site.name(), &self.known).await;
+        match acquired.map_err(|error| error.to_string())? {
+            AcquireOutcome::Have { head, holders, fence_position } => {
+                self.checked_position = fence_position;
+                let Some(holders) = ObjectHolders::new(&head, holders) else {
+                    return Ok(CopyRound::Wait);
+                };
+                // Whatever step it suggests, the next round begins with the store.
+                let _ = self.pull(holders).await;
+            }
+            AcquireOutcome::Fill(lease) => {
+                let result = self.compress(original, coding, lease).await;
+                if directory.holds_lease(key, lease) {
+                    directory.release(key, Some(lease), 0).await;
+                }
+                result?;
+            }
+            AcquireOutcome::Follow { .. } | AcquireOutcome::Pass => return Ok(CopyRound::Wait),
+        }
+        Ok(CopyRound::LookAgain)
+    }
+
+    /// Compresses the original, and stores and publishes the copy.
+    async fn compress(
+        &mut self,
+        original: &StoredObject,
+        coding: Coding,
+        lease: GrantedLease,
+    ) -> Result<(), String> {
+        let inner = Arc::clone(&self.inner);
+        let encoder = inner.pending_copies.encoder.lock().await;
+        // Read before the check: only later fences can cover the copy.
+        let fence_position = inner.directory.fence_position();
+        if !inner.may_compress(original) {
+            return Ok(());
+        }
+        let packed = read_and_compress(original, coding).await?;
+        inner.metrics.compressions.inc();
+        let length = packed.len() as u64;
+        let head = self.build_copy_head(original, length, fence_position);
+        let partial = inner.store.begin(head).await.map_err(|error| error.to_string())?;
+        let live = Live::new(partial, None);
+        (self.live, self.lease) = (Some(Arc::clone(&live)), Some(lease));
+        self.write_body(&live, Box::pin(stream::iter([Ok(packed)])), 0..length).await?;
+        drop(encoder);
+        if let Some(stored) = self.store_whole(&live, length, 0).await {
+            let stored = stored.map_err(|error| error.to_string())?;
+            self.publish(stored.manifest()).await;
+        }
+        Ok(())
+    }
+
+    /// The head under which a copy is stored. Every purge that removes the original removes it too.
+    fn build_copy_head(
+        &self,
+        original: &StoredObject,
+        length: u64,
+        fence_position: u64,
+    ) -> ObjectHead {
+        let source = original.manifest().head();
+        let (headers, freshness) =
+            compression::describe_copy((source, original.object_id()), clock::unix_ms());
+        let (secret, site) = (&self.inner.secret, &source.site);
+        ObjectHead {
+            key: self.key(),
+            site: site.clone(),
+            status: source.status,
+            headers,
+            length: Some(length),
+            chunk_size: chunk_size_for(Some(length)),
+            freshness,
+            fence_position,
+            labels: label::add_aliases(source.labels.clone(), secret, site, ("/", &[source.key])),
+        }
+    }
+}
+
+async fn read_and_compress(original: &StoredObject, coding: Coding) -> Result<Bytes, String> {
+    let mut body = Vec::with_capacity(original.manifest().length() as usize);
+    for index in 0..original.manifest().chunk_count() {
+        let (chunk, _) = original.read_chunk(index).await.map_err(|error| error.to_string())?;
+        body.extend_from_slice(&chunk);
+    }
+    let packed = tasks::blocking("compress", move || compress_body(coding, &body)).await;
+    let packed = packed.map_err(|error| error.to_string())?;
+    packed.map(Bytes::from).map_err(|error| error.to_string())
+}

@@ -1,0 +1,108 @@
+//! Replaces an original that may be served by its compressed copy.
+//!
+//! The copy's own freshness and fences do not matter here: its bytes are those of the original,
+//! which the caller has just found servable.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http::header::IF_MATCH;
+use parking_lot::RwLock;
+use shoal_http::caching::compression;
+use shoal_http::config::compress::Coding;
+use shoal_http::site::Site;
+use shoal_proto::Manifest;
+
+use crate::fetch::request::types::{ATTEMPTS_MAX, FetchRequest};
+use crate::fetch::response::fetched::Fetched;
+use crate::fetch::response::found::{FoundObject, LookupResult};
+use crate::fetch::{Fetcher, Hit};
+use crate::metrics::ResponseSource;
+
+impl Fetcher {
+    /// The hit that a request with these headers gets for `original`: its copy, or the original
+    /// itself. `None` if the copy is not in memory; [`Fetcher::get`] then loads or obtains it.
+    pub fn select_coding(&self, site: &Site, headers: &HeaderMap, original: Hit) -> Option<Hit> {
+        let head = original.manifest().head();
+        let Some(coding) = compression::choose_coding(site, (headers, headers), head) else {
+            return Some(original);
+        };
+        let copy = self.inner.store.hit(&compression::copy_key(&head.key, coding), |_| true)?;
+        let served = copy.note(|_| ServedHead::default())?.attach(&original, coding, &copy)?;
+        let fits = compression::fits_conditions(headers, served.manifest().head());
+        Some(if fits { served } else { original })
+    }
+
+    /// The copy that the request gets instead of `found`, if it wants one and this node has it. A
+    /// missing copy is obtained for later requests.
+    pub(crate) async fn find_compressed(
+        &self,
+        found: &FoundObject,
+        request: &FetchRequest,
+    ) -> Option<Fetched> {
+        let wishes = (&request.headers, &request.conditions);
+        let coding = compression::choose_coding(&request.site, wishes, found.head())?;
+        // An object that is still growing may never be requested again.
+        let original = found.clone().into_stored()?;
+        let Some(copy) = self.inner.find_copy(&original, coding).await else {
+            self.inner.start_obtaining(original, coding, request);
+            return None;
+        };
+        let stored = (copy.manifest().head(), copy.object_id());
+        let head = compression::served_head(found.head(), coding, stored);
+        if !compression::fits_conditions(&request.conditions, &head) {
+            return None;
+        }
+        // The fast paths need the original in memory too, and nobody else may read it.
+        if copy.tier() == ResponseSource::Memory
+            && original.tier() == ResponseSource::Disk
+            && original.manifest().chunk_count() == 1
+        {
+            original.read_chunk(0).await.ok()?;
+        }
+        // The origin cannot replace damaged chunks of a copy.
+        let served = found.replaced_by(copy, head).with_body(&self.inner, request.clone(), false);
+        Some(Fetched::Object(served))
+    }
+
+    /// The copy that a request names in `If-Match`. Neither the original nor the origin would
+    /// satisfy that condition.
+    pub(crate) async fn find_named_copy(&self, request: &FetchRequest) -> Option<Fetched> {
+        if !compression::names_any_copy(&request.conditions, &IF_MATCH) {
+            return None;
+        }
+        let mut lookup = FetchRequest { range: None, ..request.clone().without_client() };
+        match Box::pin(self.find(&mut lookup, &mut (0..ATTEMPTS_MAX))).await.ok()? {
+            LookupResult::Object(found) => self.find_compressed(&found, request).await,
+            LookupResult::Origin(_) => None,
+        }
+    }
+}
+
+/// The head with which a copy was last served, as a hit without a body, and the original's manifest
+/// from which it was composed.
+#[derive(Default)]
+struct ServedHead(RwLock<Option<(Weak<Manifest>, Hit)>>);
+
+impl ServedHead {
+    /// The copy's body with its served head; `None` if it is the copy of another version.
+    fn attach(&self, original: &Hit, coding: Coding, copy: &Hit) -> Option<Hit> {
+        let (source, stored) = (original.manifest(), copy.manifest());
+        if let Some((composed_from, served)) = &*self.0.read()
+            && composed_from.as_ptr() == Arc::as_ptr(source)
+        {
+            return Some(served.with_body(copy.body().clone()));
+        }
+        if !compression::is_copy_of(stored.head(), source.object_id()) {
+            return None;
+        }
+        let head =
+            compression::served_head(source.head(), coding, (stored.head(), stored.object_id()));
+        let manifest = Manifest::new(head, stored.length(), stored.hashes().to_vec()).ok()?;
+        let served = Hit::new(manifest, copy.body().clone());
+        // The store alone decides how long the body stays in memory.
+        *self.0.write() = Some((Arc::downgrade(source), served.with_body(Bytes::new())));
+        Some(served)
+    }
+}

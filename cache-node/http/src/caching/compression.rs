@@ -1,0 +1,233 @@
+//! PURE. Decides which clients get a compressed *copy* of a stored response, the *original*, and
+//! composes the copy's head.
+//!
+//! A copy is an object of its own, one per original and coding. It contributes only bytes: it is
+//! served only while its original may be served, and with the original's current headers and age.
+//! A revalidation therefore keeps the copy, and a new version replaces it.
+//!
+//! Invariants: a copy has its own strong entity-tag, derived from its bytes, since encoders differ
+//! between versions. A range counts the copy's bytes only if the request names that tag, so a
+//! resumed download never mixes codings. Responses that are stored per user are not compressed:
+//! their compressed length could reveal secrets (BREACH).
+
+use bytes::Bytes;
+use http::header::{
+    AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, COOKIE, IF_MATCH, IF_MODIFIED_SINCE,
+    IF_NONE_MATCH, IF_RANGE, RANGE, VARY,
+};
+use http::{HeaderMap, HeaderName, Method};
+use shoal_proto::{Freshness, Header, ObjectHead, ObjectId, ObjectKey};
+
+use super::conditional::{self, EntityTag, Preconditions};
+use super::directives::split_unquoted;
+use super::{serve, vary};
+use crate::config::compress::Coding;
+use crate::keys::invalidate;
+use crate::message::codings;
+use crate::message::hop::{self, PARTS_HEADER};
+use crate::rewrite::links;
+use crate::site::{Site, SiteConfig};
+
+/// The stored header of a copy, with the object id of its original. Clients never get it.
+const ORIGINAL_HEADER: &str = "shoal-original";
+/// How long other nodes may take a copy instead of compressing its original again, in milliseconds.
+const COPY_LIFETIME_MS: u64 = 365 * 24 * 3_600_000;
+/// Hexadecimal digits of a copy's object id in its entity-tag.
+const TAG_DIGITS: usize = 16;
+
+/// A request's end-to-end headers, and its conditions and range. Both may be the same map.
+pub type HeadersAndConditions<'a> = (&'a HeaderMap, &'a HeaderMap);
+
+/// The coding of the copy that a request should get instead of `original`, if any.
+/// [`fits_conditions`] must also hold once that copy is found.
+pub fn choose_coding(
+    site: &Site,
+    (headers, conditions): HeadersAndConditions<'_>,
+    original: &ObjectHead,
+) -> Option<Coding> {
+    let mut offered = site.compress.codings.iter().copied();
+    let coding = offered.find(|coding| codings::names_coding(headers, coding.name()))?;
+    let is_wanted = is_compressible(site, original)
+        && !is_personal(site, headers, original)
+        && !needs_original(conditions, original);
+    is_wanted.then_some(coding)
+}
+
+fn is_compressible(site: &Site, original: &ObjectHead) -> bool {
+    let config = &site.compress;
+    let sizes = config.min_bytes..=config.max_bytes;
+    original.status == 200
+        && original.length.is_some_and(|length| sizes.contains(&length))
+        && serve::is_ever_fresh(&original.freshness)
+        && original.header("content-type").is_some_and(|named| config.lists_type(named))
+        && !original.headers.iter().any(forbids_compression)
+        && !links::is_document(site, original.status, original)
+        && !hides_coding(site)
+}
+
+/// Whether the site's `response_headers` change the headers that tell a copy from its original.
+fn hides_coding(site: &SiteConfig) -> bool {
+    let edits = &site.response_headers;
+    let mut names = edits.set.keys().chain(&edits.remove);
+    names.any(|it| it.eq_ignore_ascii_case("etag") || it.eq_ignore_ascii_case("content-encoding"))
+}
+
+fn forbids_compression(header: &Header) -> bool {
+    match header.name.as_str() {
+        "cache-control" => split_unquoted(&header.value, b',')
+            .any(|(directive, _)| directive.trim_ascii().eq_ignore_ascii_case(b"no-transform")),
+        "content-encoding" => codings::codings(&header.value).next().is_some(),
+        // Clients compare these with the bytes that they receive.
+        "content-digest" | "content-md5" | "digest" | "repr-digest" => true,
+        "docker-content-digest" | "x-linked-etag" | "x-goog-hash" => true,
+        name => name == PARTS_HEADER || name.starts_with("x-amz-checksum-"),
+    }
+}
+
+/// Whether credentials that browsers send by themselves select the response.
+fn is_personal(site: &SiteConfig, headers: &HeaderMap, original: &ObjectHead) -> bool {
+    let selects = |name: &HeaderName| {
+        (*name == COOKIE && !site.key.cookies.is_empty())
+            || site.key.headers.iter().any(|keyed| keyed.eq_ignore_ascii_case(name.as_str()))
+            || vary::varies_by(original, name)
+    };
+    [COOKIE, AUTHORIZATION].iter().any(|name| headers.contains_key(name) && selects(name))
+}
+
+/// Whether the client has the original already, or asks for bytes or a version of it.
+fn needs_original(conditions: &HeaderMap, original: &ObjectHead) -> bool {
+    if is_pinned(conditions) {
+        return !names_any_copy(conditions, &IF_RANGE) && !names_any_copy(conditions, &IF_MATCH);
+    }
+    (conditions.contains_key(IF_NONE_MATCH) || conditions.contains_key(IF_MODIFIED_SINCE))
+        && conditional::preconditions(conditions, original) == Preconditions::NotModified
+}
+
+/// Whether the request is about particular bytes, so that it cannot take just any coding.
+fn is_pinned(conditions: &HeaderMap) -> bool {
+    conditions.contains_key(RANGE) || conditions.contains_key(IF_MATCH)
+}
+
+/// Whether a request for particular bytes names this copy, given its [`served_head`]. True for all
+/// other requests.
+pub fn fits_conditions(conditions: &HeaderMap, served: &ObjectHead) -> bool {
+    let is_own = |tag: EntityTag<'_>| Some(tag) == conditional::stored_tag(served);
+    !is_pinned(conditions)
+        || [IF_RANGE, IF_MATCH].iter().any(|name| conditional::any_tag(conditions, name, is_own))
+}
+
+/// Whether a condition has an entity-tag of the form that copies have.
+pub fn names_any_copy(conditions: &HeaderMap, name: &HeaderName) -> bool {
+    let is_copy = |tag: EntityTag<'_>| match tag {
+        EntityTag::Strong(opaque) => strip_copy_suffix(opaque).is_some(),
+        EntityTag::Any | EntityTag::Weak(_) => false,
+    };
+    conditional::any_tag(conditions, name, is_copy)
+}
+
+/// The key of an original's copy. Keys are secret hashes, so no URL leads to the result, and a hit
+/// needs no second hash.
+pub fn copy_key(original: &ObjectKey, coding: Coding) -> ObjectKey {
+    let mask = match coding {
+        Coding::Br => 0xb1,
+        Coding::Zstd => 0x2d,
+        Coding::Gzip => 0x67,
+    };
+    let mut bytes = *original.as_bytes();
+    for byte in &mut bytes {
+        *byte ^= mask;
+    }
+    ObjectKey::new(bytes)
+}
+
+/// The headers and freshness under which a copy of the object `id` is stored. The original's
+/// headers are not served from here; they make the copy's memory charge cover its served head.
+pub fn describe_copy(
+    (original, id): (&ObjectHead, ObjectId),
+    now_ms: u64,
+) -> (Vec<Header>, Freshness) {
+    let mut headers = vec![header(ORIGINAL_HEADER, id.to_string())];
+    // One header fewer, so that the count stays within the limit.
+    headers.extend(original.headers.iter().filter(|it| it.name != "content-type").cloned());
+    let lifetime_ms = COPY_LIFETIME_MS;
+    (headers, Freshness { response_time_ms: now_ms, lifetime_ms, ..Freshness::default() })
+}
+
+/// Whether a stored copy was made from the object `original`.
+pub fn is_copy_of(copy: &ObjectHead, original: ObjectId) -> bool {
+    copy.header(ORIGINAL_HEADER).is_some_and(|id| *id == original.to_string())
+}
+
+/// The head with which the copy `id` is served.
+pub fn served_head(
+    original: &ObjectHead,
+    coding: Coding,
+    (copy, id): (&ObjectHead, ObjectId),
+) -> ObjectHead {
+    // A strong tag is kept as a prefix for `restore_origin_tag`.
+    let prefix = match conditional::stored_tag(original) {
+        Some(EntityTag::Strong(opaque)) => opaque,
+        _ => &[],
+    };
+    let suffix = format!("-{}-{:.TAG_DIGITS$}\"", coding.name(), id.to_string());
+    let is_replaced = |name: &str| matches!(name, "etag" | "content-encoding");
+    let mut head =
+        ObjectHead { length: copy.length, chunk_size: copy.chunk_size, ..original.clone() };
+    head.headers.retain(|header| !is_replaced(&header.name));
+    head.headers.push(header("etag", [b"\"", prefix, suffix.as_bytes()].concat()));
+    head.headers.push(header("content-encoding", coding.name()));
+    head
+}
+
+fn header(name: &str, value: impl Into<Bytes>) -> Header {
+    Header { name: name.to_owned(), value: value.into() }
+}
+
+/// The original's part of a copy's entity-tag; `None` for other tags.
+fn strip_copy_suffix(opaque: &[u8]) -> Option<&[u8]> {
+    let (rest, digits) = opaque.split_at(opaque.len().checked_sub(TAG_DIGITS)?);
+    let rest = rest.strip_suffix(b"-").filter(|_| digits.iter().all(u8::is_ascii_hexdigit))?;
+    let mut names = Coding::ALL.iter().map(|coding| coding.name().as_bytes());
+    names.find_map(|name| rest.strip_suffix(name))?.strip_suffix(b"-")
+}
+
+/// Replaces a copy's entity-tag in the `If-Match` of an unsafe request by the origin's own, so that
+/// a client can update a resource that it has read compressed.
+pub fn restore_origin_tag(site: &Site, method: &Method, headers: &mut HeaderMap) {
+    if !site.compress.is_enabled() || !invalidate::is_unsafe(method) {
+        return;
+    }
+    let mut lines = headers.get_all(IF_MATCH).iter();
+    let line = lines.next().filter(|_| lines.next().is_none());
+    if let Some(EntityTag::Strong(opaque)) =
+        line.and_then(|it| conditional::only_tag(it.as_bytes()))
+        && let Some(own) = strip_copy_suffix(opaque).filter(|own| !own.is_empty())
+    {
+        let restored = [b"\"", own, b"\""].concat();
+        hop::set(headers, IF_MATCH, restored);
+    }
+}
+
+/// Adds `Accept-Encoding` to the `Vary` of a response that other clients may get in another coding.
+/// A `304` and a response with several ranges do not show their media type, so they always get it.
+pub fn add_vary(site: &Site, headers: &mut HeaderMap) {
+    if !site.compress.is_enabled() || site.bypass {
+        return;
+    }
+    let may_differ = headers.contains_key(CONTENT_ENCODING)
+        || headers.get(CONTENT_TYPE).map(|named| named.as_bytes()).is_none_or(|named| {
+            site.compress.lists_type(named) || named.starts_with(b"multipart/byteranges")
+        });
+    let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
+    if !may_differ || hop::members(headers, &VARY).any(covers) {
+        return;
+    }
+    let mut names: Vec<&[u8]> = hop::members(headers, &VARY).filter(|it| !it.is_empty()).collect();
+    names.push(b"Accept-Encoding");
+    let joined = names.join(&b", "[..]);
+    hop::set(headers, VARY, joined);
+}
+
+#[cfg(test)]
+#[path = "compression_tests.rs"]
+mod tests;
