@@ -6,6 +6,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -22,8 +23,10 @@ use tokio_util::sync::CancellationToken;
 use super::fast_path::PlainClient;
 use super::transport::head_scanner::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::transport::http2::Http2Stream;
+use super::transport::proxy_protocol::read_proxy_header;
 use super::transport::stream::{ClientStream, ParkedConnection};
 use super::{Edge, EdgeTls, ReadPath, pipeline};
+use crate::refusals::LoggedRefusals;
 use crate::socket::Socket;
 use crate::tasks::Tasks;
 /// Longest header list of a request over HTTP/2, in bytes.
@@ -51,7 +54,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ClientListener {
     /// The listener.
     pub listener: TcpListener,
-    /// The certificate, if clients use TLS.
+    /// The certificates, if clients use TLS.
     pub tls: Option<Arc<EdgeTls>>,
 }
 
@@ -72,7 +75,7 @@ pub async fn serve<R: ReadPath>(
     let connections = Tasks::new();
     let server = ConnectionServer::new(edge.clone(), &connections);
     loop {
-        let (stream, slot) = tokio::select! {
+        let (stream, peer, slot) = tokio::select! {
             biased;
             () = tasks.stopped() => break,
             // A connection's task panicked.
@@ -87,7 +90,7 @@ pub async fn serve<R: ReadPath>(
         };
         let tls = tls.as_ref().map(|tls| tls.acceptor());
         // Boxed, because each enclosing future would otherwise reserve space for it twice.
-        let served = Box::pin(Arc::clone(&server).serve(stream, tls));
+        let served = Box::pin(Arc::clone(&server).serve(stream, peer, tls));
         connections.spawn("edge-connection", async move {
             served.await;
             drop(slot);
@@ -105,10 +108,10 @@ pub async fn serve<R: ReadPath>(
 async fn accept(
     listener: &TcpListener,
     slots: &Arc<Semaphore>,
-) -> Option<(TcpStream, OwnedSemaphorePermit)> {
+) -> Option<(TcpStream, IpAddr, OwnedSemaphorePermit)> {
     let slot = Arc::clone(slots).acquire_owned().await.ok()?;
     match listener.accept().await {
-        Ok((stream, _)) => Some((stream, slot)),
+        Ok((stream, peer)) => Some((stream, peer.ip(), slot)),
         Err(error) => {
             tracing::warn!(%error, "a connection could not be accepted");
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -140,6 +143,8 @@ struct ConnectionServer<R> {
     stop: CancellationToken,
     /// Aborts connections immediately.
     abort: CancellationToken,
+    /// Listed peers that were logged for sending no PROXY header.
+    proxy_refusals: LoggedRefusals<IpAddr, ()>,
 }
 
 /// Drives a hyper connection to its end. It closes gracefully when the server stops or the
@@ -188,17 +193,44 @@ impl<R: ReadPath> ConnectionServer<R> {
             .keep_alive_interval(PING)
             .keep_alive_timeout(PING);
         let (stop, abort) = (connections.token(), CancellationToken::new());
-        Arc::new(Self { edge, http1, http2, stop, abort })
+        Arc::new(Self {
+            edge,
+            http1,
+            http2,
+            stop,
+            abort,
+            proxy_refusals: LoggedRefusals::default(),
+        })
+    }
+
+    /// Returns the client's address: the peer's own, or the source in a listed peer's PROXY header.
+    async fn identify_client(&self, stream: &mut TcpStream, peer: IpAddr) -> io::Result<IpAddr> {
+        if !self.edge.config.proxy_protocol_from.iter().any(|range| range.contains(peer)) {
+            return Ok(peer);
+        }
+        let source = read_proxy_header(stream).await.inspect_err(|error| {
+            if error.kind() == io::ErrorKind::InvalidData && self.proxy_refusals.is_first(peer, ())
+            {
+                tracing::warn!(
+                    %peer,
+                    "closed a connection without a valid PROXY header; enable the protocol at this \
+                     peer, or remove its address from edge.proxy_protocol_from"
+                );
+            }
+        })?;
+        Ok(source.unwrap_or(peer))
     }
 
     /// Serves a client until its connection ends.
-    async fn serve(self: Arc<Self>, stream: TcpStream, tls: Option<TlsAcceptor>) {
+    async fn serve(self: Arc<Self>, mut stream: TcpStream, peer: IpAddr, tls: Option<TlsAcceptor>) {
         let Edge { config, mark, metrics, .. } = &*self.edge;
         let _open = ConnectionGaugeGuard::new(metrics.connections.clone());
         let limit = Duration::from_millis(config.head_ms);
         let opened = Box::pin(async {
+            let client =
+                tokio::time::timeout(limit, self.identify_client(&mut stream, peer)).await??;
             let socket = tokio::time::timeout(limit, tls_handshake(stream, tls)).await??;
-            ParkedConnection::open(socket, limit).await
+            ParkedConnection::open(socket, Some(client), limit).await
         });
         let opened = tokio::select! {
             opened = opened => opened,

@@ -1,9 +1,12 @@
 //! PURE. Optional headers that tell origins how clients reached a site: `X-Forwarded-For`, `-Proto`
-//! and `-Host`, or `Forwarded` (RFC 7239).
+//! and `-Host`, or `Forwarded` (RFC 7239). Also decides which of these facts proxies may state.
 //!
 //! Invariants: disabled by default. Scheme and host are those of the client's own connection,
 //! whatever its headers claim, unless the site trusts its address as a proxy. Requests whose
 //! response may be shared do not contain the client's address, unless the site enables that.
+//!
+//! Decided: trusting a proxy does not imply an `address_header`. Many proxies pass on a client's own
+//! `X-Forwarded-For`, and that client could then purge.
 
 use std::net::IpAddr;
 
@@ -13,6 +16,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::client_features::{IpRange, read_ranges};
+use super::forwarded_address::find_client_address;
 use super::options::InvalidSetting;
 use crate::message::hop;
 
@@ -20,6 +24,8 @@ const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED: HeaderName = http::header::FORWARDED;
+/// Longest name in `address_header`, in bytes.
+const NAME_BYTES_MAX: usize = 64;
 
 /// The headers that tell an origin how clients reached the site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
@@ -42,6 +48,11 @@ pub struct ForwardedConfig {
     pub send: ForwardedHeaders,
     /// Address ranges of trusted proxies, whose `X-Forwarded-Proto` and `-Host` are honoured.
     pub trust: Vec<String>,
+    /// The header in which trusted proxies state the client's address, such as `x-forwarded-for`,
+    /// `forwarded` or `x-real-ip`; none by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64))]
+    pub address_header: Option<String>,
     /// Whether requests with a shareable response contain the client's address too.
     pub shared_address: bool,
 }
@@ -51,18 +62,30 @@ pub struct ForwardedConfig {
 pub struct ForwardedRules {
     send: ForwardedHeaders,
     trust: Vec<IpRange>,
+    address_header: Option<HeaderName>,
     shared_address: bool,
 }
 
 pub(crate) fn read_forwarded(config: &ForwardedConfig) -> Result<ForwardedRules, InvalidSetting> {
     let trust = read_ranges(&config.trust)?;
-    Ok(ForwardedRules { send: config.send, trust, shared_address: config.shared_address })
+    let read_name = |name: &String| {
+        let remedy = match HeaderName::from_bytes(name.as_bytes()) {
+            Ok(_) if trust.is_empty() => "list the proxies that set address_header in trust",
+            Ok(parsed) if name.len() <= NAME_BYTES_MAX => return Ok(parsed),
+            _ => "write address_header as a header's name, such as \"x-forwarded-for\"",
+        };
+        Err((name.clone(), remedy))
+    };
+    let address_header = config.address_header.as_ref().map(read_name).transpose()?;
+    let (send, shared_address) = (config.send, config.shared_address);
+    Ok(ForwardedRules { send, trust, address_header, shared_address })
 }
 
 /// How a client reached a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientEndpoint<'a> {
-    /// The address of the client's connection.
+    /// The address of the client's connection, or the source in its PROXY header. The client behind
+    /// a trusted proxy is [`ForwardedRules::client_address`].
     pub address: Option<IpAddr>,
     /// The client used `https`.
     pub secure: bool,
@@ -84,6 +107,31 @@ impl ForwardedRules {
         self.send != ForwardedHeaders::None
     }
 
+    /// The rules for hosts other than the site's own origins: they get no headers, and the same
+    /// proxies are trusted.
+    #[must_use]
+    pub fn for_other_hosts(&self) -> Self {
+        Self { send: ForwardedHeaders::None, ..self.clone() }
+    }
+
+    /// The client's address for logs, purges and limits: that of its `connection`, or the one that
+    /// trusted proxies state in the site's `address_header`. `None` if they state an invalid one.
+    pub fn client_address(
+        &self,
+        headers: &HeaderMap,
+        connection: Option<IpAddr>,
+    ) -> Option<IpAddr> {
+        let address = match &self.address_header {
+            Some(name) => find_client_address(headers, name, connection?, |it| self.trusts(it)),
+            None => connection,
+        };
+        address.map(|address| address.to_canonical())
+    }
+
+    fn trusts(&self, address: IpAddr) -> bool {
+        self.trust.iter().any(|range| range.contains(address))
+    }
+
     /// How the client reached the site: as observed on its connection, or as stated by a trusted
     /// proxy.
     pub fn client_endpoint<'a>(
@@ -91,8 +139,7 @@ impl ForwardedRules {
         headers: &'a HeaderMap,
         observed: ClientEndpoint<'a>,
     ) -> ClientEndpoint<'a> {
-        let trusts = |address| self.trust.iter().any(|range| range.contains(address));
-        if self.trust.is_empty() || !observed.address.is_some_and(trusts) {
+        if self.trust.is_empty() || !observed.address.is_some_and(|it| self.trusts(it)) {
             return observed;
         }
         let secure = match first(headers, &PROTO) {

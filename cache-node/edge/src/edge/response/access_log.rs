@@ -1,4 +1,4 @@
-//! The access log: one line per response, as JSON or in the Common Log Format, written when the
+//! The access log: one line per response, as JSON or in a format of web servers, written when the
 //! last byte was handed to the connection or the client has disconnected.
 //!
 //! Invariants: there is no log unless a file is configured. Client addresses are truncated unless
@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::header::HOST;
-use http::{HeaderValue, Method, Request, StatusCode, Version};
+use http::header::{HOST, REFERER, USER_AGENT};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
 use prometheus::IntCounter;
 use serde_json::json;
 use shoal_http::message::date;
-use shoal_http::site::Sites;
+use shoal_http::site::{Site, Sites};
 use shoal_http::uri::raw_target::RawTargetMark;
 use shoal_http::uri::redact::{redact_authority, redact_quoted, redact_target};
 use tokio::fs::File;
@@ -29,6 +29,8 @@ use crate::clock;
 const LINES_MAX: usize = 8_192;
 /// Bytes collected before they are written.
 const BUFFER_BYTES: usize = 64 * 1024;
+/// Longest `Referer` or `User-Agent` that is logged, in bytes; longer ones are logged as absent.
+const HEADER_BYTES_MAX: usize = 4 * 1024;
 
 /// Format of the lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,6 +40,8 @@ pub enum AccessFormat {
     Json,
     /// The Common Log Format of web servers.
     Common,
+    /// The Common Log Format, followed by `Referer` and `User-Agent`.
+    Combined,
 }
 
 /// How much of a client's address is logged.
@@ -91,6 +95,7 @@ impl AccessLog {
         let line = match self.format {
             AccessFormat::Json => entry.json(self.addresses),
             AccessFormat::Common => entry.common(self.addresses),
+            AccessFormat::Combined => entry.combined(self.addresses),
         };
         if self.lines.try_send(line).is_err() {
             self.lost.inc();
@@ -140,6 +145,9 @@ pub(crate) struct AccessEntry {
     host: String,
     target: String,
     version: Version,
+    /// Captured only for the combined format, like `user_agent`.
+    referer: Option<String>,
+    user_agent: Option<String>,
     pub(crate) status: StatusCode,
     /// The whole `Cache-Status`, including this cache's part.
     pub(crate) cache: String,
@@ -187,6 +195,12 @@ impl AccessEntry {
              \"{method} {target} {version:?}\" {status} {bytes}\n"
         )
     }
+
+    fn combined(&self, addresses: AccessAddresses) -> String {
+        let [referer, user_agent] =
+            [&self.referer, &self.user_agent].map(|value| escaped(value.as_deref().unwrap_or("-")));
+        format!("{} \"{referer}\" \"{user_agent}\"\n", self.common(addresses).trim_end())
+    }
 }
 
 fn escaped(text: &str) -> String {
@@ -232,6 +246,11 @@ impl PendingAccessEntry {
         let host = request.headers().get(HOST).map(|host| String::from_utf8_lossy(host.as_bytes()));
         let named = uri.authority().map(|authority| authority.as_str().into()).or(host);
         let target = uri.path_and_query().map_or("", |target| target.as_str());
+        let read_header = |name: HeaderName| {
+            let headers = (log.format == AccessFormat::Combined).then_some(request.headers())?;
+            let value = headers.get(name).filter(|value| value.len() <= HEADER_BYTES_MAX)?;
+            Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
+        };
         let entry = AccessEntry {
             at_ms: clock::wall_ms(),
             client,
@@ -239,6 +258,8 @@ impl PendingAccessEntry {
             host: redact_authority(&named.unwrap_or_default()).into_owned(),
             target: redact_target(&mark.decode(target), &[]),
             version: request.version(),
+            referer: read_header(REFERER).map(|url| redact_target(&url, &[])),
+            user_agent: read_header(USER_AGENT),
             status: StatusCode::OK,
             cache: String::new(),
             tier: "",
@@ -251,14 +272,27 @@ impl PendingAccessEntry {
         Self { entry, log: Arc::clone(log), start }
     }
 
-    /// Also redacts the parameters that the request's site lists as credentials.
-    pub(crate) fn redact_for_site(&mut self, sites: &Sites) {
-        let host = self.entry.host.rsplit('@').next().unwrap_or_default();
-        let site = sites.find(host).filter(|site| !site.rights.credential_parameters.is_empty());
-        if let Some(site) = site {
-            self.entry.target =
-                redact_target(&self.entry.target, &site.rights.credential_parameters);
+    /// Applies what depends on sites: the client's address behind trusted proxies, and the
+    /// parameters that the sites of the request and of its `Referer` list as credentials.
+    pub(crate) fn apply_sites(&mut self, sites: &Sites, headers: &HeaderMap) {
+        let entry = &mut self.entry;
+        let find_site = |authority: &str| sites.find(authority.rsplit('@').next()?);
+        if let Some(site) = find_site(&entry.host) {
+            entry.client = site.forwarded.client_address(headers, entry.client);
+            redact_for_site(&mut entry.target, &site);
+            entry.referer.iter_mut().for_each(|referer| redact_for_site(referer, &site));
         }
+        if let Some(referer) = &mut entry.referer
+            && let Some(site) = referer.split(['/', '?']).nth(2).and_then(find_site)
+        {
+            redact_for_site(referer, &site);
+        }
+    }
+}
+
+fn redact_for_site(url: &mut String, site: &Site) {
+    if !site.rights.credential_parameters.is_empty() {
+        *url = redact_target(url, &site.rights.credential_parameters);
     }
 }
 
@@ -286,6 +320,8 @@ mod tests {
             host: "a.test".into(),
             target: target.into(),
             version: Version::HTTP_11,
+            referer: None,
+            user_agent: Some("b \"c\"".into()),
             status: StatusCode::OK,
             cache: "shoal; hit".into(),
             tier: "memory",
@@ -308,6 +344,15 @@ mod tests {
     }
 
     #[test]
+    fn combined_format_adds_referer_and_user_agent() {
+        assert_eq!(
+            entry("/a", "192.0.2.77").combined(AccessAddresses::Full),
+            "192.0.2.77 - - [06/Nov/1994:08:49:37 +0000] \
+             \"GET /a HTTP/1.1\" 200 10 \"-\" \"b \\x22c\\x22\"\n"
+        );
+    }
+
+    #[test]
     fn json_format_is_one_object_per_line() {
         let line = entry("/a\"\n", "192.0.2.77").json(AccessAddresses::Full);
         assert_eq!(line.matches('\n').count(), 1);
@@ -321,7 +366,7 @@ mod tests {
     async fn client_secrets_are_redacted() {
         let folder = tempfile::tempdir().unwrap();
         let (path, mark) = (folder.path().join("access.log"), RawTargetMark::generate(|_| Ok(())));
-        for format in [AccessFormat::Json, AccessFormat::Common] {
+        for format in [AccessFormat::Json, AccessFormat::Common, AccessFormat::Combined] {
             let lost = IntCounter::new("lost", "lost").unwrap();
             let opened = AccessLog::open(&path, (format, AccessAddresses::None), lost).await;
             let (log, mut lines) = opened.map(|(log, lines)| (Arc::new(log), lines)).unwrap();

@@ -15,12 +15,12 @@ use super::http2_watchdog::ConnectionActivity;
 use super::interim::InterimWriter;
 use super::stream::ParkedConnection;
 use crate::clock;
-use crate::socket::{Socket, tcp};
+use crate::socket::Socket;
 use crate::splice::PartQueue;
 
 /// A client's connection. The request counters wrap around.
 pub(crate) struct ClientConnection {
-    /// The client's address.
+    /// The peer's address, or the source in its PROXY header.
     pub(crate) client: Option<IpAddr>,
     /// Whether the client uses TLS.
     pub(crate) secure: bool,
@@ -49,9 +49,14 @@ pub(crate) struct ClientConnection {
 
 impl ClientConnection {
     /// Creates the state of a connection that has been idle since `created`.
-    pub(crate) fn new(socket: &Socket, born: Instant, is_http2: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        socket: &Socket,
+        client: Option<IpAddr>,
+        born: Instant,
+        is_http2: bool,
+    ) -> Arc<Self> {
         Arc::new(Self {
-            client: tcp(socket).peer_addr().ok().map(|address| address.ip()),
+            client,
             secure: matches!(socket, Socket::Right(_)),
             is_http2,
             interim_writer: InterimWriter::default(),

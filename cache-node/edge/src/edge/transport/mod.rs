@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `connection` | the state that requests share with their connection |
+//! | `proxy_protocol` | reads the client's address from a load balancer's PROXY header |
 //! | `stream` | a connection over HTTP/1 |
 //! | `head_scanner` | passes HTTP/1 requests to hyper one head at a time |
 //! | `interim` | writes informational responses |
@@ -16,4 +17,5 @@ pub(super) mod head_scanner;
 pub(super) mod http2;
 pub(super) mod http2_watchdog;
 pub(super) mod interim;
+pub(super) mod proxy_protocol;
 pub(super) mod stream;
