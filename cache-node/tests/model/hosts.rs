@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::credentials::run_address;
 use crate::history::{HostExchange, RunEvents};
+use crate::routes::normalise_arrival;
 use crate::scenario::{MockHost, OriginFault, Quirk, Scenario, StreamKind, Trouble, User};
 use crate::wire::{NO_RESPONSE, WireRequest};
 use crate::world::World;
@@ -123,7 +124,7 @@ async fn serve_connection(
     stream.set_nodelay(true)?;
     let (world, mut stream) = (&running.world, BufReader::new(stream));
     loop {
-        let request = read_request(&mut stream).await?;
+        let request = normalise_arrival(read_request(&mut stream).await?);
         if host == MockHost::Broken {
             return serve_fault(&running, request, stream.get_mut()).await;
         }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::reference::{UpstreamOutcome, strip_credentials};
+use super::routes::bypasses_by_cookie;
 use super::site::{SiteRules, read_seconds};
 use crate::wire::{WireRequest, WireResponse};
 use crate::world::COMMIT;
@@ -81,6 +82,7 @@ pub(super) fn find_reuse_limits(
         || authorised && !states(&["public", "s-maxage", "must-revalidate"]);
 
     if site.bypasses(path)
+        || bypasses_by_cookie(site, request)
         || request.method != "GET"
         || (states(&["no-store"]) && !overridden)
         || (!site.origin_authorises() && (sets_cookie || unpublished))

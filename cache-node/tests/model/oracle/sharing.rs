@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::RuleViolation;
 use super::lifetime::find_reuse_limits;
 use super::reference::{find_requested_resource, forward_request, list_outcomes};
+use super::routes::is_passed_for_own_url;
 use super::site::SiteRules;
 use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
@@ -174,6 +175,7 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
                 && it.visit.resource == client.visit.resource
                 && it.request.is_plain()
         });
+        let earlier = earlier.filter(|it| !is_passed_for_own_url(history, it));
         let mut firsts = earlier.filter_map(|it| find_shared_read(history, it));
         let first = firsts.find(|it| it.edition == second.edition && it.key == second.key);
         if let Some(first) =
@@ -215,6 +217,7 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<RuleViolation> 
         };
         let is_alike = |client: &ClientExchange| {
             client.request.is_plain()
+                && !is_passed_for_own_url(history, client)
                 && find_shared_read(history, client)
                     .is_some_and(|it| it.key == first.key && it.edition == first.edition)
         };
