@@ -59,7 +59,9 @@ use std::time::Duration;
 use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 pub use index::IndexMetrics;
-pub use labels::{AdminRefusal, PerRefusal, PerSource, ResponseSource, StaleReason, StatusClass};
+pub use labels::{
+    AdminRefusal, ClientLimit, PerRefusal, PerSource, ResponseSource, StaleReason, StatusClass,
+};
 pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
 pub use registry::Metrics;
 pub use sites::{SiteCounters, SiteMetrics};
@@ -138,6 +140,13 @@ impl EdgeMetrics {
         BodyByteCounters { all: self.response_bytes.get(tier).clone(), site: site_bytes }
     }
 
+    /// Calls `count` with the counters of a site, if it has any.
+    pub fn count_for_site(&self, site: &str, count: impl FnOnce(&SiteCounters)) {
+        if let Some(sites) = &self.sites {
+            sites.with(site, count);
+        }
+    }
+
     /// Counts a stale response, in addition to [`EdgeMetrics::record_response`].
     pub fn count_stale(&self, site: &str, reason: StaleReason) {
         self.stale_responses.inc();
@@ -193,6 +202,8 @@ metrics! {
         fills: IntCounter = counter("shoal_fills_total");
         /// Fills continued after their node or the connection to the origin was lost.
         fills_resumed: IntCounter = counter("shoal_fills_resumed_total");
+        /// Compressed copies that this node has made.
+        compressions: IntCounter = counter("shoal_compressions_total");
         /// Seconds that requests to origins waited for their site's budget, refused ones included.
         budget_wait_seconds: Histogram = histogram("shoal_origin_budget_wait_seconds", &LATENCY_S);
         /// Requests that Shoal did not send to an origin, by the limit that refused them: `node`, `budget` or `pause`.

@@ -106,6 +106,16 @@ impl From<u16> for StatusClass {
 }
 
 named! {
+    /// A limit that a site sets for each client.
+    pub enum ClientLimit {
+        /// All requests.
+        Requests = "requests",
+        /// Requests that need the origin.
+        Misses = "misses",
+    }
+}
+
+named! {
     /// Why a stale response was served.
     pub enum StaleReason {
         /// It is within `stale-while-revalidate`, and is refreshed in the background.

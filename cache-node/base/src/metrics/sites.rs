@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use prometheus::{IntCounter, IntCounterVec};
 
-use super::{Metrics, PerSource, ResponseSource, StaleReason, StatusClass};
+use super::{ClientLimit, Metrics, PerSource, ResponseSource, StaleReason, StatusClass};
 
 /// The counters of one site.
 #[derive(Debug)]
@@ -34,6 +34,10 @@ pub struct SiteCounters {
     pub unfollowed_redirects: IntCounter,
     /// Responses 429 from the site's origins.
     pub origin_throttled: IntCounter,
+    /// Requests over a limit for clients, indexed by [`ClientLimit`].
+    pub limited: [IntCounter; ClientLimit::ALL.len()],
+    /// Requests without a valid signature.
+    pub signature_refusals: IntCounter,
 }
 
 metrics! {
@@ -61,6 +65,10 @@ metrics! {
             counters("shoal_site_unfollowed_redirects_total", "site");
         /// Responses 429 Too Many Requests from the site's origins.
         origin_throttled: IntCounterVec = counters("shoal_site_origin_throttled_total", "site");
+        /// Requests over one of the site's `client_limits`: `requests` or `misses`. With `count_only` they were served.
+        limited: IntCounterVec = counters("shoal_site_limited_total", "site limit");
+        /// Requests that got 403 because their signature was missing, invalid or expired.
+        signature_refusals: IntCounterVec = counters("shoal_site_signature_refusals_total", "site");
     } and {
         known: Arc<RwLock<HashMap<String, Arc<SiteCounters>>>>,
     }
@@ -112,6 +120,9 @@ impl SiteMetrics {
             origin_failures: self.origin_failures.with_label_values(&[site]),
             unfollowed_redirects: self.unfollowed_redirects.with_label_values(&[site]),
             origin_throttled: self.origin_throttled.with_label_values(&[site]),
+            limited: ClientLimit::ALL
+                .map(|limit| self.limited.with_label_values(&[site, limit.name()])),
+            signature_refusals: self.signature_refusals.with_label_values(&[site]),
         }
     }
 
@@ -126,6 +137,9 @@ impl SiteMetrics {
         for reason in StaleReason::ALL {
             let _ = self.stale.remove_label_values(&[site, reason.name()]);
         }
+        for limit in ClientLimit::ALL {
+            let _ = self.limited.remove_label_values(&[site, limit.name()]);
+        }
         for tier in ResponseSource::ALL {
             let _ = self.requests.remove_label_values(&[site, tier.name()]);
             let _ = self.response_bytes.remove_label_values(&[site, tier.name()]);
@@ -136,6 +150,7 @@ impl SiteMetrics {
             &self.origin_bytes,
             &self.origin_failures,
             &self.origin_throttled,
+            &self.signature_refusals,
         ] {
             let _ = counters.remove_label_values(&[site]);
         }

@@ -17,7 +17,8 @@ const EXACT_FLOAT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Whether the setting with this name is a time or a size, and therefore accepts a unit.
 pub(crate) fn takes_unit(key: &str) -> bool {
-    key != "requests_per_s" && ["_s", "_ms", "_bytes"].iter().any(|end| key.ends_with(end))
+    let is_count = ["requests_per_s", "misses_per_s"].contains(&key);
+    !is_count && ["_s", "_ms", "_bytes"].iter().any(|end| key.ends_with(end))
 }
 
 /// The unit of a setting.
