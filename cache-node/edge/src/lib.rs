@@ -5,6 +5,7 @@
 //! | [`edge`] | the HTTP server for clients |
 //! | [`fetch`] | the read path: store, peers, origin; start at `fetch/read.rs` |
 //! | [`origin`] | the HTTP client for origins |
+//! | [`signed_url`] | creates and verifies the signatures of URLs |
 //! | `splice` | zero-copy sending of bodies |
 //! | `generations`, `locks` | a bounded map; per-key locks |
 //! | `idle_timer`, `socket` | an idle timeout; TCP connections with or without TLS |
@@ -12,6 +13,7 @@
 pub mod edge;
 pub mod fetch;
 pub mod origin;
+pub mod signed_url;
 
 mod generations;
 mod idle_timer;

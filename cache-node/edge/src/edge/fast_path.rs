@@ -20,6 +20,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::message::chain;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
@@ -308,7 +309,8 @@ impl ParsedHeaders {
             headers.append(name, value);
         }
         let host = headers.get(HOST)?.to_str().ok().filter(|host| is_host(host))?.to_owned();
-        if headers.get_all(HOST).iter().nth(1).is_some() {
+        // A child cluster gets another `Cache-Status` than other clients.
+        if headers.get_all(HOST).iter().nth(1).is_some() || chain::is_from_child(&headers) {
             return None;
         }
         let (text, id) =

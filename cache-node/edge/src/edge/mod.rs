@@ -41,6 +41,7 @@ use std::sync::atomic::AtomicBool;
 
 use http::{HeaderMap, StatusCode};
 use shoal_http::config::client_features::IpRange;
+use shoal_http::message::chain::ChainId;
 use shoal_http::site::{Site, Sites};
 use shoal_http::uri::raw_target::RawTargetMark;
 use shoal_proto::{ObjectKey, RpcError};
@@ -54,6 +55,7 @@ pub use response::access_log::{AccessAddresses, AccessFormat, AccessLog};
 
 use crate::clock;
 use crate::current::Current;
+use crate::directory::Matcher;
 use crate::fetch::{FetchRequest, Fetched, Fetcher, Hit, HitQuery, PurgeResult, Result};
 use crate::metrics::EdgeMetrics;
 use crate::origin::OriginClient;
@@ -133,6 +135,13 @@ pub trait ReadPath: Send + Sync + 'static {
         soft: bool,
     ) -> impl Future<Output = Result<PurgeResult, RpcError>> + Send;
 
+    /// Purges the objects that match. No node serves them after this returns.
+    fn purge_matching(
+        &self,
+        matcher: Matcher,
+        soft: bool,
+    ) -> impl Future<Output = Result<PurgeResult, RpcError>> + Send;
+
     /// Invalidates the URL's object and its variants on all nodes, after a successful unsafe
     /// request.
     fn invalidate(&self, site: &Site, key: ObjectKey) -> impl Future<Output = ()> + Send;
@@ -164,6 +173,10 @@ impl ReadPath for Fetcher {
         Self::purge(self, site, key, soft).await
     }
 
+    async fn purge_matching(&self, matcher: Matcher, soft: bool) -> Result<PurgeResult, RpcError> {
+        Self::purge_matching(self, matcher, soft).await
+    }
+
     async fn invalidate(&self, site: &Site, key: ObjectKey) {
         Self::invalidate(self, site, key).await;
     }
@@ -184,6 +197,8 @@ pub struct Edge<R> {
     config: EdgeConfig,
     sites: Arc<Current<Sites>>,
     secret: [u8; 32],
+    /// The id with which the origin client marks this cluster's requests.
+    chain_id: Option<ChainId>,
     read_path: R,
     metrics: EdgeMetrics,
     /// Remaining connection slots, shared by all listeners.
@@ -215,6 +230,7 @@ impl<R: ReadPath> Edge<R> {
             access: None,
             token_purges: None,
             health: None,
+            chain_id: read_path.origin().chain_id(),
             leaving: Arc::default(),
             slots: Arc::new(Semaphore::new(config.connections_max)),
             buffers: BufferPool::new(config.buffer_bytes, metrics.buffered_bytes.clone()),

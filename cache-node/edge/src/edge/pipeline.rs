@@ -1,9 +1,10 @@
-//! Handles a client request, with one function per step: receive, look up, pass to the origin,
+//! Handles a client request, with one function per step: receive, admit, look up, pass to the origin,
 //! respond.
 //!
 //! Invariants: site, authority and target are known before any lookup; path and query stay as they
 //! arrived; only `GET` and `HEAD` without a body use the cache.
 
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::pin::pin;
@@ -12,22 +13,25 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, Either, join_all};
-use http::header::{AUTHORIZATION, CONNECTION, IF_RANGE, RANGE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    AUTHORIZATION, CONNECTION, IF_RANGE, LOCATION, RANGE, TRANSFER_ENCODING, UPGRADE,
+};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::serve;
+use shoal_http::caching::{compression, serve};
 use shoal_http::keys::invalidate;
-use shoal_http::message::hop;
+use shoal_http::message::{chain, hop};
 use shoal_http::rewrite::links;
 use shoal_http::upstream;
 
 use super::handlers::fallback_timeouts::FallbackDeadline;
 use super::handlers::{health, hit, legacy_keys, purge, tunnel};
+use super::request::admission;
 use super::request::client_request::ClientRequest;
 use super::request::request_trace::RequestTrace;
-use super::request::route::{self, CacheRequest};
+use super::request::route::{self, CacheRequest, RequestRoute};
 use super::response::access_log::{PendingAccessEntry, millis};
 use super::response::body::{self, ClientBody};
 use super::response::filters;
@@ -37,6 +41,7 @@ use super::{Edge, ReadPath};
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched, OriginRequest};
 use crate::origin::OriginError;
+use crate::signed_url::remove_signature_cookies;
 
 type ServiceResult = Result<Response<ClientBody>, Infallible>;
 /// A ready or pending response. Ready responses are stored inline, without allocation.
@@ -48,13 +53,38 @@ pub(crate) fn handle<R: ReadPath>(
     request: Request<Incoming>,
     connection: &Arc<ClientConnection>,
 ) -> ResponseFuture {
-    let mut finisher = ResponseFinisher::new(edge, &request, connection);
+    let finisher = ResponseFinisher::new(edge, &request, connection);
+    route_and_answer(edge, request, connection, finisher, false)
+}
+
+/// Routes and answers a request. If its site's signing keys are outdated, reloads them and starts
+/// again, once.
+fn route_and_answer<R: ReadPath>(
+    edge: &Arc<Edge<R>>,
+    request: Request<Incoming>,
+    connection: &Arc<ClientConnection>,
+    mut finisher: ResponseFinisher,
+    has_reloaded: bool,
+) -> ResponseFuture {
     let address = match health::reply(edge, &request) {
         Some(reply) => return Either::Left(ready(finisher.finish(edge, reply))),
         None => route::route_request(edge, &request, connection),
     };
     let found = match address {
-        Ok(address) => hit::reply(edge, &request, connection, address),
+        Ok(address) if edge.signing_keys.is_outdated(&address.site) && !has_reloaded => {
+            let (edge, site, connection) = (Arc::clone(edge), address.site, Arc::clone(connection));
+            return Either::Right(Box::pin(async move {
+                edge.signing_keys.reload(&site, edge.read_path.origin().secrets_folder()).await;
+                route_and_answer(&edge, request, &connection, finisher, true).await
+            }));
+        }
+        Ok(mut address) => match admit_request(edge, &request, &mut address) {
+            None => hit::reply(edge, &request, connection, address),
+            Some(refusal) => {
+                finisher.request_trace.ensure_span(edge, &request, connection.secure);
+                Either::Left(refusal)
+            }
+        },
         Err((status, detail)) => {
             finisher.request_trace.ensure_span(edge, &request, connection.secure);
             let mut reply = Reply::refused(status, detail);
@@ -76,10 +106,29 @@ pub(crate) fn handle<R: ReadPath>(
     }))
 }
 
+/// Counts a request against its client's limit and admits it, or returns the response that refuses it.
+fn admit_request<R>(
+    edge: &Edge<R>,
+    request: &Request<Incoming>,
+    route: &mut RequestRoute<'_>,
+) -> Option<Reply> {
+    let (method, headers) = (request.method(), request.headers());
+    let charged = edge.limiter.charge_request(route, method, headers);
+    let refusal = charged.and_then(|()| admission::admit(edge, route, method, headers)).err()?;
+    let mut reply = refusal.into_reply(&route.site, &edge.metrics);
+    // The filters would take it for the origin's, and could lead it back to HTTP.
+    let location = reply.response.headers_mut().remove(LOCATION);
+    let mut reply = reply.filtered(Arc::clone(&route.site), route.front);
+    reply.response.headers_mut().extend(location.map(|location| (LOCATION, location)));
+    Some(reply)
+}
+
 /// Per-request state needed to finish the response.
 struct ResponseFinisher {
     start: Instant,
     is_head: bool,
+    /// The request has passed through a Shoal cluster.
+    is_from_child: bool,
     version: Version,
     /// Whether to close the connection after this request. RFC 9112 section 6.1: a `Content-Length`
     /// next to `Transfer-Encoding`, which hyper removes, may be an attempt at request smuggling.
@@ -103,13 +152,14 @@ impl ResponseFinisher {
         Self {
             start,
             is_head: *request.method() == Method::HEAD,
+            is_from_child: chain::is_from_child(request.headers()),
             version,
             closes: request.headers().contains_key(TRANSFER_ENCODING),
             request_trace: RequestTrace::new(edge, request, connection.secure),
             log: log.map(|log| {
                 let mut pending =
                     PendingAccessEntry::new(log, start, request, &edge.mark, connection.client);
-                edge.sites.with(|sites| pending.redact_for_site(sites));
+                edge.sites.with(|sites| pending.apply_sites(sites, request.headers()));
                 Box::new(pending)
             }),
             in_flight: connection.begin_request(),
@@ -129,6 +179,9 @@ impl ResponseFinisher {
             edge.metrics.count_stale(label, reason);
         }
         self.request_trace.record_response(&mut response, tier);
+        if let Some(id) = edge.chain_id {
+            id.name_in_response(self.is_from_child, response.headers_mut());
+        }
         let is_leaving = self.version < Version::HTTP_2 && edge.leaving.load(Ordering::Relaxed);
         if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || is_leaving) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -170,8 +223,14 @@ async fn prepare_request<R: ReadPath>(
         upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
     let (parts, body) = incoming.into_parts();
     request.headers = parts.headers;
+    if request.site.signed_urls.is_enabled() && remove_signature_cookies(&mut request.headers) {
+        // The key may depend on the cookies.
+        request.cached = None;
+    }
     links::withhold_credentials(&request.site, &request.target, &mut request.headers);
     upstream::withhold_credentials(&request.site, &mut request.headers);
+    request.site.cookies.remove_dropped(&mut request.headers);
+    compression::restore_origin_tag(&request.site, &request.method, &mut request.headers);
     if request.version == Version::HTTP_2 && body.is_end_stream() {
         hop::add_zero_length(&request.method, &mut request.headers);
     }
@@ -197,13 +256,22 @@ async fn dispatch<R: ReadPath>(
     if let Some(upgrade) = upgrade
         && let Some(protocol) = tunnel::requested_protocol(request, &body)
     {
+        if let Err(refusal) = edge.limiter.charge_pass(request) {
+            return refusal.into_reply(&request.site, &edge.metrics);
+        }
         return tunnel::open(edge, request, protocol, upgrade).await;
     }
     // Only the origin can interpret a `GET` with a body.
     let reads = request.method == Method::GET || request.method == Method::HEAD;
-    if reads && !request.site.bypass && body.is_end_stream() {
+    if reads && !request.site.bypasses(&request.headers) && body.is_end_stream() {
+        if let Cow::Owned(headers) = request.site.cookies.filter_for_cache(&request.headers) {
+            request.headers = headers;
+        }
         let cached = request.cached.take();
         return look_up(edge, request, cached).await;
+    }
+    if let Err(refusal) = edge.limiter.charge_pass(request) {
+        return refusal.into_reply(&request.site, &edge.metrics);
     }
     pass(edge, request, body).await
 }
@@ -250,15 +318,22 @@ async fn look_up<R: ReadPath>(
         signed: is_signed.then(|| request.target.clone()),
         ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
     };
+    fetch.set_own_url(&request.target);
     let forwarded = if serve::wants_origin(&fetch.client) { "request" } else { "uri-miss" };
     if let Some(key) = legacy_keys::find_legacy_key(edge, request, &fetch).await {
         fetch.key = key;
     }
+    let miss_gate = edge.limiter.create_gate(request);
+    fetch.miss_gate.clone_from(&miss_gate);
     let deadline = FallbackDeadline::for_request(edge, request, fetch.key);
     let fetched = {
         let answer = read(edge, fetch);
         deadline.with_timeout(pin!(connection.interim_writer.relay(interims, answer))).await
     };
+    let settled = edge.limiter.settle_gate(request, miss_gate.as_deref(), fetched.as_ref().ok());
+    if let Err(refusal) = settled {
+        return refusal.into_reply(site, &edge.metrics);
+    }
     let reply = match fetched {
         Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
@@ -288,7 +363,7 @@ async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Resu
 async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Incoming) -> Reply {
     let ClientRequest { site, method, headers, .. } = request;
     let forwarded = match *method {
-        _ if site.bypass => "bypass",
+        _ if site.bypasses(headers) => "bypass",
         Method::GET | Method::HEAD => "request",
         _ => "method",
     };

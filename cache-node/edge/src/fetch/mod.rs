@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `prefetch` | fetches objects that nobody has requested yet |
 //! | `purges` | decides what may be served, what may enter the store, and what must leave it |
+//! | `compressed` | compressed copies of stored responses |
 //! | `private` | sites whose origin authorises each client |
 //! | `ranges` | large objects that are fetched and stored in parts |
 //! | `read` | the states of a request, and the steps of the flight that it waits for |
@@ -19,6 +20,7 @@
 //! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
 //! home.
 
+mod compressed;
 mod flights;
 mod prefetch;
 mod private;
@@ -41,6 +43,7 @@ use shoal_swarm::{Fills, Gatherer, Peers};
 pub use crate::store::Hit;
 pub use prefetch::PREFETCH_QUEUE_MAX;
 pub use purges::PurgeResult;
+pub(crate) use request::miss_gate::{MissCharge, MissGate};
 pub use request::types::{
     BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest, HitQuery, Interim,
     Interims, Lookup, OriginRequest, OriginResponse, ReadProgress, RequestBody, Result,
@@ -56,6 +59,7 @@ use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
 use crate::store::Store;
 use crate::tasks::Tasks;
+use compressed::obtain::PendingCopies;
 use flights::flight::Flights;
 use private::authorization::SharedProbe;
 use private::permissions::Permissions;
@@ -107,6 +111,7 @@ pub(crate) struct FetcherState {
     probes: Locks<PermissionKey, SharedProbe>,
     recorder: FindingRecorder,
     slow_origins: SlowOrigins,
+    pending_copies: PendingCopies,
     tasks: Tasks,
     admission_lock: AdmissionLock,
 }
@@ -133,6 +138,7 @@ impl Fetcher {
             probes: Locks::default(),
             recorder: FindingRecorder::default(),
             slow_origins: SlowOrigins::default(),
+            pending_copies: PendingCopies::default(),
             tasks,
             admission_lock: AdmissionLock::default(),
         };

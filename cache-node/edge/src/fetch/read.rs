@@ -68,10 +68,9 @@ impl Fetcher {
     pub async fn get(&self, request: FetchRequest) -> Result<Fetched> {
         let (site, policy) = (Arc::clone(&request.site), Arc::clone(&request.policy));
         let has_body = request.method == Method::GET;
-        let fetched = match site.origin_authorizes() {
-            // Boxed, because both futures together would overflow the stack.
-            true => Box::pin(self.get_authorized(request)).await?,
-            false => self.read(request).await?,
+        let fetched = match request.own_url.clone() {
+            Some(own) => Box::pin(self.get_for_own_url(request, own)).await?,
+            None => self.get_by_key(request).await?,
         };
         Ok(match fetched {
             Fetched::Pass(response) if has_body => {
@@ -81,16 +80,32 @@ impl Fetcher {
         })
     }
 
+    /// Reads the response for the request's key, with a permission if the site needs one.
+    pub(crate) async fn get_by_key(&self, request: FetchRequest) -> Result<Fetched> {
+        match request.site.origin_authorizes() {
+            // Boxed, because both futures together would overflow the stack.
+            true => Box::pin(self.get_authorized(request)).await,
+            false => self.read(request).await,
+        }
+    }
+
     /// Reads the response for a key without checking permissions. Switches to a variant's key if
     /// the URL's key holds another variant.
     pub(crate) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
-        let url = request.key;
+        let (url, compresses) = (request.key, request.site.compress.is_enabled());
+        if compresses && let Some(copy) = Box::pin(self.find_named_copy(&request)).await {
+            return Ok(copy);
+        }
         let mut attempts = 0..ATTEMPTS_MAX;
         loop {
             let found = match self.find(&mut request, &mut attempts).await? {
                 LookupResult::Object(found) => found,
                 LookupResult::Origin(response) => return Ok(Fetched::Pass(response)),
             };
+            if compresses && let Some(copy) = Box::pin(self.find_compressed(&found, &request)).await
+            {
+                return Ok(copy);
+            }
             if !found.is_outline() && request.is_within_reach(found.growing()).await {
                 return Ok(Fetched::Object(found.with_body(&self.inner, request, true)));
             }
@@ -163,6 +178,9 @@ impl Fetcher {
                     LocalLookup::Nothing => ReadState::Join,
                 },
                 ReadState::Join => {
+                    if !self.inner.flights.has(&request.key) {
+                        request.charge_miss()?;
+                    }
                     let is_first = joined.replace(request.key) != Some(request.key);
                     self.join(request, is_first && request.wants_stale_copies()).await?
                 }

@@ -1,5 +1,6 @@
 //! A client's request with its site, as the handlers receive it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::{HeaderMap, Method, Version};
@@ -27,6 +28,8 @@ pub(crate) struct ClientRequest {
     /// Whether the client used `https`, either on this connection or according to a proxy that the
     /// site trusts.
     pub(crate) secure: bool,
+    /// Determined on arrival, because the header that states it may be removed later.
+    pub(super) client: Option<IpAddr>,
     pub(crate) connection: Arc<ClientConnection>,
     /// The cache request, if the fast path has already computed it.
     pub(crate) cached: Option<CacheRequest<'static>>,
@@ -39,6 +42,11 @@ impl ClientRequest {
             secure: self.secure,
             authority: &self.authority,
         }
+    }
+
+    /// The client's address, as far as the site trusts the proxies in between.
+    pub(crate) fn client_address(&self) -> Option<IpAddr> {
+        self.client
     }
 
     /// Builds an origin request with the client's headers and the site's forwarding headers.

@@ -2,10 +2,16 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `client_limiter` | limits the rates of each client |
+//! | `admission` | refuses requests before any lookup |
+//! | `signing_keys` | the keys that verify signed URLs |
 //! | `client_request` | the request, as the handlers receive it |
 //! | `route` | finds its site, target and cache key |
 //! | `request_trace` | its id and its span |
 
+pub(super) mod admission;
+pub(super) mod client_limiter;
 pub(super) mod client_request;
 pub(super) mod request_trace;
 pub(super) mod route;
+pub(super) mod signing_keys;

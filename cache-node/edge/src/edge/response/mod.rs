@@ -2,6 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `refusal` | responses to requests that were not admitted |
 //! | `respond` | composes responses |
 //! | `filters` | the ordered list of changes to every response |
 //! | `multipart` | several ranges in one body |
@@ -14,4 +15,5 @@ pub(super) mod body;
 pub(super) mod buffer;
 pub(super) mod filters;
 pub(super) mod multipart;
+mod refusal;
 pub(super) mod respond;

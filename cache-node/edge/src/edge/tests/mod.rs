@@ -1,8 +1,11 @@
 //! Tests of the edge over real sockets, with raw and HTTP/2 clients and real origins. The read path
 //! is a minimal fake: a map of whole objects on top of the origin client.
 
+mod admission;
 mod buffers;
+mod chains;
 mod connections;
+mod cookies;
 mod documents;
 mod error_pages;
 mod failures;
@@ -15,9 +18,11 @@ mod interim;
 mod metrics_cost;
 mod plain;
 mod poison;
+mod proxies;
 mod purge;
 mod responses;
 mod rig;
+mod routing;
 mod secure;
 mod statuses;
 mod trailers;

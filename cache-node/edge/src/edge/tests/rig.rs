@@ -17,9 +17,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::storable::{RequestFacts, ResponseFacts, is_for_all_spellings, storable};
+use shoal_http::keys::{label, tags};
 use shoal_http::message::hop;
 use shoal_http::site::SiteConfig;
-use shoal_proto::{ChunkHash, Labels, Manifest, ObjectHead, ObjectKey};
+use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectKey};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -78,13 +79,13 @@ impl ReadPath for Arc<FakeReadPath> {
         if request.client.only_if_cached {
             return Err(FetchError::NotCached);
         }
+        request.charge_miss()?;
         let request_ms = clock::unix_ms();
         let origin_request = OriginRequest {
             method: request.method.clone(),
             target: request.target.clone(),
             client_authority: request.client_authority,
             headers: request.headers,
-            body: None,
             interims: request.interims,
             ..OriginRequest::default()
         };
@@ -102,19 +103,20 @@ impl ReadPath for Arc<FakeReadPath> {
         if !is_shared || storable(request_facts, facts, &request.site).is_err() {
             return Ok(Fetched::Pass(response));
         }
+        let tagged = (&response.headers, &request.site.rules.tags[..]);
+        let labels = label::labels(&[7; 32], request.site.name(), &request.target, tagged);
         let head = Arc::new(ObjectHead {
             key: request.key,
             site: request.site.name().to_owned(),
             status: response.status.as_u16(),
-            headers: hop::to_stored(&response.headers),
+            headers: tags::store_tags(&request.site, hop::to_stored(&response.headers)),
             length: response.length,
             chunk_size: shoal_proto::limits::CHUNK_BYTES_MIN,
             freshness: freshness(&response.headers, times, &request.site.rules),
             fence_position: 0,
-            labels: Labels::default(),
+            labels,
         });
-        let (this, filled) = (Arc::clone(self), Arc::clone(&head));
-        let body = Mutex::new(Some((response.body, this, filled)));
+        let body = Mutex::new(Some((response.body, Arc::clone(self), Arc::clone(&head))));
         Ok(Fetched::Object(FetchedObject::new(
             head,
             ResponseSource::Origin,
@@ -132,8 +134,7 @@ impl ReadPath for Arc<FakeReadPath> {
                         }
                         drop(send.send(piece).await);
                     }
-                    let mut head = (*filled).clone();
-                    head.length = Some(whole.len() as u64);
+                    let head = ObjectHead { length: Some(whole.len() as u64), ..(*filled).clone() };
                     let entry = (Arc::new(head), Bytes::from(whole));
                     this.stored.lock().unwrap().insert(filled.key, entry);
                 });
@@ -149,6 +150,14 @@ impl ReadPath for Arc<FakeReadPath> {
     async fn purge(&self, _: &Site, key: ObjectKey, _: bool) -> Result<PurgeResult, RpcError> {
         let found = self.stored.lock().unwrap().remove(&key).is_some();
         Ok(PurgeResult { found, position: 7, nodes_acknowledged: 1, nodes_expired: 0 })
+    }
+
+    async fn purge_matching(&self, matcher: Matcher, _: bool) -> Result<PurgeResult, RpcError> {
+        let (Matcher::Prefix(_, label) | Matcher::Tag(_, label)) = matcher else {
+            panic!("the edge purges only by label");
+        };
+        self.stored.lock().unwrap().retain(|_, (head, _)| !head.labels.hashes.contains(&label));
+        Ok(PurgeResult { found: true, position: 7, nodes_acknowledged: 1, nodes_expired: 0 })
     }
 
     async fn invalidate(&self, _: &Site, key: ObjectKey) {
@@ -169,6 +178,8 @@ pub(super) struct EdgeRig {
     pub(super) edge: Arc<Edge<Arc<FakeReadPath>>>,
     pub(super) tasks: Tasks,
     pub(super) metrics: Metrics,
+    /// The node's directory of secrets.
+    pub(super) secrets: tempfile::TempDir,
     origins: Tasks,
 }
 
@@ -272,6 +283,8 @@ impl EdgeRig {
         let text =
             format!("name = \"a\"\nhosts = [\"a.test\"]\norigin = \"http://{origin}\"\n{keys}");
         let site: SiteConfig = toml::from_str(&text).unwrap();
+        // Edges with different origins are different clusters.
+        let origin_name = origin.to_owned();
         let sites = Arc::new(Sites::new(vec![site]).unwrap().into());
         let metrics = Metrics::new().unwrap();
         let tasks = Tasks::new();
@@ -279,6 +292,9 @@ impl EdgeRig {
         by_site.set_sites(["a"]);
         let origin_metrics = OriginMetrics::new(&metrics).unwrap().by_site(by_site.clone());
         let origin = OriginClient::new(origin_metrics, origins.clone()).unwrap();
+        let origin = origin.with_chain_id(ChainId::new(&[7; 32], &origin_name));
+        let secrets = tempfile::tempdir().unwrap();
+        let origin = origin.with_secrets(Some(secrets.path().to_owned()));
         let direct = Arc::new(FakeReadPath { origin, stored: Mutex::default() });
         let edge_metrics = EdgeMetrics::new(&metrics).unwrap().by_site(by_site);
         let mut edge = Edge::new(config, sites, [7; 32], direct, edge_metrics);
@@ -289,7 +305,7 @@ impl EdgeRig {
         let edge = Arc::new(edge);
         let (listener, address) = bind().await;
         tasks.spawn("edge", serve(listener, Arc::clone(&edge), tasks.clone()));
-        Self { address, edge, tasks, origins, metrics }
+        Self { address, edge, tasks, origins, metrics, secrets }
     }
 
     pub(super) async fn connect(&self) -> TcpStream {

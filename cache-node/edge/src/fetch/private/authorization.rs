@@ -114,6 +114,7 @@ impl FetcherState {
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Result<Option<OriginResponse>> {
+        request.charge_miss()?;
         // If the request already holds a permission, that was a remembered one and proved
         // insufficient.
         let may_remember = authorization.grant().is_none() && request.site.rights.remember_s > 0;

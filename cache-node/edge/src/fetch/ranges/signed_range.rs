@@ -85,6 +85,7 @@ impl Fetcher {
     /// # Errors
     /// When the origin gives no usable response.
     pub(crate) async fn get_signed_range(&self, mut request: FetchRequest) -> Result<Fetched> {
+        request.charge_miss()?;
         request.signed_range = Some(Arc::new(request.conditions.clone()));
         let url = request.key;
         let mut known = self.find_in_cluster(&request).await;

@@ -4,12 +4,16 @@
 //! |---|---|
 //! | `types` | the request, the result of its lookup, and errors |
 //! | `grant` | the permission that the request holds |
+//! | `miss_gate` | applies the client's limit for misses |
 //! | `origin_response` | sends the request to the origin, and decides how the response may be used |
+//! | `own_url` | fetches unshared responses with the parameters that the key ignores |
 //! | `remaining_range` | requests the rest of an interrupted body |
 //! | `sharing_history` | the keys whose responses could not be shared recently |
 
 pub(super) mod grant;
+pub(super) mod miss_gate;
 pub(super) mod origin_response;
+pub(super) mod own_url;
 pub(super) mod remaining_range;
 pub(super) mod sharing_history;
 pub(super) mod types;

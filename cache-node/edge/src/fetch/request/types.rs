@@ -20,6 +20,8 @@ pub use crate::origin::{
 };
 
 use super::grant::Authorization;
+use super::miss_gate::MissGate;
+use super::own_url::OwnUrl;
 use crate::origin::{OriginError, PrioritySource};
 
 /// Maximum store lookups and flight waits per request, across all variants and versions, before it
@@ -37,7 +39,7 @@ pub struct FetchRequest {
     pub key: ObjectKey,
     /// `GET` or `HEAD`.
     pub method: Method,
-    /// Path and query, exactly as the client sent them.
+    /// Path and query as the client spelled them, without the parameters that the key ignores.
     pub target: String,
     /// The authority in the client's request, for `Host` where the site passes it on.
     pub client_authority: String,
@@ -61,6 +63,8 @@ pub struct FetchRequest {
     /// Path and query as the client sent them, if it signed them or added a token. They are only
     /// sent to the origin.
     pub signed: Option<String>,
+    /// The client's URL for responses that are not shared, if the site's `key` changes it.
+    pub(crate) own_url: Option<Arc<OwnUrl>>,
     /// The client's authorisation state, if the origin authorises each client.
     pub(crate) authorization: Option<Arc<Authorization>>,
     /// The content locator that the key was derived from. Only content with this locator is stored
@@ -73,6 +77,8 @@ pub struct FetchRequest {
     pub(crate) signed_range: Option<Arc<HeaderMap>>,
     /// Its priority while it waits for the site's budget.
     pub(crate) priority: PrioritySource,
+    /// Applies the client's limit for misses, if it has one.
+    pub(crate) miss_gate: Option<Arc<MissGate>>,
 }
 
 /// How much of an object a request fetches.
@@ -116,23 +122,26 @@ impl FetchRequest {
             avoid: None,
             interims: None,
             signed: None,
+            own_url: None,
             authorization: None,
             locator: None,
             is_probe: false,
             signed_range: None,
             priority: PrioritySource::default(),
+            miss_gate: None,
         }
     }
 
-    /// The same request without the client's conditions and informational responses.
+    /// The same request without the client's conditions, own URL and informational responses.
     pub(crate) fn without_client(self) -> Self {
-        Self { conditions: HeaderMap::new(), interims: None, ..self }
+        Self { conditions: HeaderMap::new(), interims: None, own_url: None, ..self }
     }
 
     /// The request that refreshes `stored` in the background. The visitor who happened to cause it must
     /// not make the response private, so it has only the cookies that select `stored`.
     pub(crate) fn for_refresh(&self, stored: &ObjectHead) -> Self {
         let mut request = self.clone().without_client();
+        request.miss_gate = None;
         if !self.site.origin_authorizes() && !vary::varies_by(stored, &COOKIE) {
             self.site.key.keep_keyed_cookies(&mut request.headers);
         }

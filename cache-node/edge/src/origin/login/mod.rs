@@ -119,6 +119,11 @@ impl OriginRequest {
 }
 
 impl OriginClient {
+    /// The directory with the node's secrets.
+    pub(crate) fn secrets_folder(&self) -> Option<&Path> {
+        self.logins.folder()
+    }
+
     /// Reads the secrets of sites from `folder`; without one, sites can have none.
     #[must_use]
     pub fn with_secrets(self, folder: Option<PathBuf>) -> Self {

@@ -1,0 +1,51 @@
+//! The responses to requests that were not admitted.
+
+use http::header::{LOCATION, RETRY_AFTER};
+use http::{HeaderValue, StatusCode};
+use shoal_http::site::Site;
+
+use super::respond::Reply;
+use crate::edge::request::admission::Refusal;
+use crate::metrics::{ClientLimit, EdgeMetrics};
+use crate::signed_url::SignatureFault;
+
+/// Every limit allows at least one request per second, so a client has a token again by then.
+const RETRY_AFTER_S: u16 = 1;
+
+impl Refusal {
+    /// Builds the response, before the site's filters, and counts a refused signature.
+    pub(crate) fn into_reply(self, site: &Site, metrics: &EdgeMetrics) -> Reply {
+        let (mut reply, header) = match self {
+            Self::Status(status, detail) => (Reply::refused(status, detail), None),
+            Self::Redirect(status, location) => {
+                (Reply::refused(status, "redirect"), Some((LOCATION, location)))
+            }
+            Self::Signature(fault) => {
+                let (status, detail) = describe_fault(fault);
+                if status == StatusCode::FORBIDDEN {
+                    metrics.count_for_site(site.label(), |it| it.signature_refusals.inc());
+                }
+                (Reply::refused(status, detail), None)
+            }
+            Self::Limited(limit) => {
+                let detail = match limit {
+                    ClientLimit::Requests => "too many requests",
+                    ClientLimit::Misses => "too many misses",
+                };
+                let header = (RETRY_AFTER, HeaderValue::from(RETRY_AFTER_S));
+                (Reply::refused(StatusCode::TOO_MANY_REQUESTS, detail), Some(header))
+            }
+        };
+        reply.response.headers_mut().extend(header);
+        reply
+    }
+}
+
+fn describe_fault(fault: SignatureFault) -> (StatusCode, &'static str) {
+    match fault {
+        SignatureFault::Missing => (StatusCode::FORBIDDEN, "signature missing"),
+        SignatureFault::Invalid => (StatusCode::FORBIDDEN, "signature invalid"),
+        SignatureFault::Expired => (StatusCode::FORBIDDEN, "signature expired"),
+        SignatureFault::KeyUnusable => (StatusCode::SERVICE_UNAVAILABLE, "signing key unusable"),
+    }
+}
