@@ -20,6 +20,7 @@ mod prefetch;
 mod purge;
 mod recover;
 pub mod reports;
+mod sign;
 mod site;
 mod status;
 mod top;
@@ -66,6 +67,8 @@ enum Command {
     Prefetch(prefetch::PrefetchArgs),
     /// Shows and changes the cluster's sites: hosts, origins and rules
     Site(site::SiteArgs),
+    /// Creates a signed URL or cookie for a site with signed_urls
+    Sign(sign::SignArgs),
     /// Shows and changes the membership of the super-node tier
     Members(members::MembersArgs),
     /// Hands off the objects that only this node has, so that it can be stopped
@@ -125,6 +128,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Purge(args) => purge::run(&args),
         Command::Prefetch(args) => prefetch::run(&args),
         Command::Site(args) => site::run(args),
+        Command::Sign(args) => sign::run(&args),
         Command::Members(args) => members::run(args),
         Command::Drain(args) => drain::run(&args),
         Command::Certs(args) => certs::run(&args),

@@ -49,7 +49,7 @@ keys! {
     "node.zone", "zone", "SHOAL_ZONE", "ZONE", "";
     /// Host name or address at which other members reach this one [default: cluster.listen's]
     "node.advertise", "advertise", "SHOAL_ADVERTISE", "HOST", "";
-    /// Directory with the secrets that sites may name as credentials for their origins
+    /// Directory with the secrets that sites may name: credentials for origins, and signing keys
     "node.secrets_dir", "secrets-dir", "SHOAL_SECRETS_DIR", "DIR", "";
     /// The cluster's ID; data of another cluster is refused
     "cluster.id", "cluster-id", "SHOAL_CLUSTER_ID", "ID", "";
