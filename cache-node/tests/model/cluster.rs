@@ -16,6 +16,7 @@ use tempfile::TempDir;
 
 use crate::client::{ConnectionParams, send_request};
 use crate::credentials::SECRET_MARK;
+use crate::guards::list_key_files;
 use crate::wire::{WireRequest, WireResponse};
 
 const MEMBERS: [&str; 3] = ["node-0", "node-1", "super-0"];
@@ -47,6 +48,9 @@ impl ModelCluster {
         let mut cluster = Self { members: Vec::new(), address, folder };
         let folder = cluster.folder.path().to_owned();
         fs::create_dir(folder.join("secrets")).unwrap();
+        for (name, key) in list_key_files() {
+            cluster.write_secret(name, &key);
+        }
         write_private(&folder.join("secret"), &ADMIN_TOKEN.repeat(2));
         write_private(&folder.join("admin-token"), ADMIN_TOKEN);
         for (index, name) in MEMBERS.into_iter().enumerate() {

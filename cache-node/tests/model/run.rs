@@ -15,9 +15,14 @@ use crate::client::{
     ConnectionParams, compose_follow_up, compose_request, open_stream, send_request, site_target,
 };
 use crate::cluster::ModelCluster;
+use crate::compression::decode_response;
+use crate::guards::{forge_request, record_exchange, sign_request};
 use crate::history::{ClientExchange, OpenStream, PurgeCall, RunHistory};
 use crate::hosts::{RunningWorld, start_hosts};
+use crate::plugin_purges::purge_as_plugin;
 use crate::prefixes::resolve_exchange;
+use crate::proxies::visit_edge;
+use crate::routes::add_tracking_cookie;
 use crate::scenario::{PurgeScope, Scenario, Step, StreamKind, Visit};
 use crate::world::World;
 
@@ -135,6 +140,7 @@ impl ScenarioRunner<'_> {
     async fn perform(&self, step: &Step) {
         match step {
             Step::Visit(visit) => self.visit(visit).await,
+            Step::EdgeOnly(visit) => visit_edge(self.cluster, self.running, visit).await,
             Step::Change(change) => {
                 let mut events = self.running.events.lock();
                 events.change(&self.running.world, *change, self.running.start.elapsed());
@@ -180,11 +186,17 @@ impl ScenarioRunner<'_> {
         for _ in 0..=FOLLOW_UPS_MAX {
             let Some(request) = next else { return };
             let sent = start.elapsed();
-            let response = send_request(&dial, &request, String::new()).await;
+            let tracked = add_tracking_cookie(world, &request);
+            let signed = sign_request(world, &tracked, sent.as_micros());
+            let response = decode_response(send_request(&dial, &signed, String::new()).await);
             let (visit, done) = (visit.clone(), start.elapsed());
             next = compose_follow_up(world, &request, &response);
             let exchange = ClientExchange { visit, request, response, sent, done };
-            events.lock().clients.push(resolve_exchange(exchange));
+            record_exchange(world, &mut events.lock(), resolve_exchange(exchange.clone()));
+            if let Some(request) = forge_request(world, &exchange.request, done.as_micros()) {
+                let response = send_request(&dial, &request, String::new()).await;
+                events.lock().forged.push(ClientExchange { request, response, ..exchange });
+            }
         }
     }
 
@@ -200,7 +212,9 @@ impl ScenarioRunner<'_> {
             PurgeScope::Site => json!({ "site": self.site["name"] }),
         };
         let sent = start.elapsed();
-        self.cluster.purge(purge, soft).await;
+        if !purge_as_plugin(self.cluster, world, (scope, soft)).await {
+            self.cluster.purge(purge, soft).await;
+        }
         events.lock().purges.push(PurgeCall { scope, soft, sent, done: start.elapsed() });
     }
 }

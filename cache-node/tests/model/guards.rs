@@ -1,0 +1,121 @@
+//! Sites with `signed_urls` or `client_limits`.
+//!
+//! A client of a signed site signs each request, and repeats it with a forged signature. The history
+//! records the signed request without its signature, so all rules of the oracle apply to it. Forged and
+//! limited requests are recorded apart, because they must have no effect on any other.
+
+use data_encoding::BASE64URL;
+use ring::hmac;
+
+use crate::credentials::SECRET_MARK;
+use crate::history::{ClientExchange, RunEvents};
+use crate::scenario::{Scenario, UpstreamKind};
+use crate::wire::WireRequest;
+use crate::world::World;
+
+/// The names of the keys that sites list, and of one that they do not.
+const KEY_NAMES: [&str; 3] = ["signing-a", "signing-b", "signing-unlisted"];
+/// A time in the year 2100.
+const FUTURE_S: u128 = 4_102_444_800;
+
+/// Adds the settings to some scenarios. It draws no random number, so the steps of a seed stay the same.
+pub(crate) fn add_guards(scenario: &mut Scenario) {
+    // Registries cannot have `signed_urls`, and their histories lose the sender of some requests.
+    if scenario.kind == UpstreamKind::Registry {
+        return;
+    }
+    let line = match scenario.seed % 23 {
+        1..=3 => {
+            "signed_urls = { keys = ['signing-a', 'signing-b'], unsigned_prefixes = ['/streams/'] }"
+        }
+        4 => "client_limits = { requests_per_s = 1, burst_s = 3 }",
+        5 => "client_limits = { misses_per_s = 1, burst_s = 2 }",
+        6 => "client_limits = { requests_per_s = 1, burst_s = 1, count_only = true }",
+        7 => "client_limits = { requests_per_s = 1, burst_s = 1, exempt = ['127.0.0.0/8'] }",
+        _ => return,
+    };
+    scenario.settings.push(line.to_owned());
+}
+
+/// The name and content of each key's file.
+pub(crate) fn list_key_files() -> [(&'static str, String); 3] {
+    KEY_NAMES.map(|name| (name, BASE64URL.encode(derive_key(name).as_bytes())))
+}
+
+fn derive_key(name: &str) -> String {
+    format!("the key named {name}")
+}
+
+/// Signs a request if its site needs that. `serial` selects the form and the key, and makes the
+/// signature unique.
+pub(crate) fn sign_request(world: &World, request: &WireRequest, serial: u128) -> WireRequest {
+    if !world.scenario.sets("signed_urls") {
+        return request.clone();
+    }
+    let key = KEY_NAMES[(serial / 3 % 2) as usize];
+    add_signature(&world.site_host(), request, serial, (key, FUTURE_S + serial))
+}
+
+/// The request with a signature that must be refused, if its site needs signatures.
+pub(crate) fn forge_request(
+    world: &World,
+    request: &WireRequest,
+    serial: u128,
+) -> Option<WireRequest> {
+    let (host, valid) = (world.site_host(), (KEY_NAMES[0], FUTURE_S));
+    world.scenario.sets("signed_urls").then(|| match serial / 3 % 5 {
+        0 => request.clone(),
+        1 => add_signature(&host, request, serial, (KEY_NAMES[0], 1_000)),
+        2 => add_signature(&host, request, serial, (KEY_NAMES[2], FUTURE_S)),
+        3 => add_signature("other.test", request, serial, valid),
+        _ => {
+            // The access log must hide the signature.
+            let mut forged = request.clone();
+            let key = KEY_NAMES[0];
+            forged.add_parameter(&format!("Expires=9&KeyName={key}&Signature={SECRET_MARK}"));
+            forged
+        }
+    })
+}
+
+fn add_signature(
+    host: &str,
+    request: &WireRequest,
+    serial: u128,
+    (key_name, expires_s): (&str, u128),
+) -> WireRequest {
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, derive_key(key_name).as_bytes());
+    let sign = |text: &str| BASE64URL.encode(hmac::sign(&key, text.as_bytes()).as_ref());
+    let directory = request.path().rsplit_once('/').unwrap().0;
+    let prefix = BASE64URL.encode(format!("http://{host}{directory}/").as_bytes());
+    let fields = format!("Expires={expires_s}&KeyName={key_name}");
+    let (policy, mut signed) = (format!("URLPrefix={prefix}&{fields}"), request.clone());
+    match serial % 3 {
+        0 => {
+            signed.add_parameter(&fields);
+            let signature = sign(&format!("http://{host}{}", signed.target));
+            signed.add_parameter(&format!("Signature={signature}"));
+        }
+        1 => signed.add_parameter(&format!("{policy}&Signature={}", sign(&policy))),
+        _ => {
+            let policy = policy.replace('&', ":");
+            let own = format!("Cloud-CDN-Cookie={policy}:Signature={}", sign(&policy));
+            let cookies: Vec<_> =
+                request.headers.get("cookie").into_iter().chain([&*own]).collect();
+            signed.headers.set("cookie", cookies.join("; "));
+        }
+    }
+    signed
+}
+
+/// Adds an exchange to the list by whose rules it is judged. A signature allows no write.
+pub(crate) fn record_exchange(world: &World, events: &mut RunEvents, exchange: ClientExchange) {
+    let ClientExchange { request, response, .. } = &exchange;
+    if response.reports("too many requests") || response.reports("too many misses") {
+        events.limited.push(exchange);
+    } else if world.scenario.sets("signed_urls") && request.method == "POST" {
+        events.forged.push(exchange);
+    } else {
+        events.clients.push(exchange);
+    }
+}
