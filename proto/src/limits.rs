@@ -33,9 +33,12 @@ pub const HEADERS_MAX: usize = 256;
 pub const PATH_LEVELS_MAX: usize = 16;
 /// Maximum number of tags of an object that purges can match. An object with more tags matches
 /// every tag purge.
-pub const TAGS_MAX: usize = 32;
-/// Maximum number of labels of an object: path prefixes, the path itself, tags.
-pub const LABELS_MAX: usize = PATH_LEVELS_MAX + 1 + TAGS_MAX;
+pub const TAGS_MAX: usize = 1_024;
+/// Maximum number of labels that every version reads. The labels of an object's path and URL are
+/// among its first so many.
+pub const PORTABLE_LABELS_MAX: usize = 49;
+/// Maximum number of labels of an object: those of its path and URL, and then its tags.
+pub const LABELS_MAX: usize = PORTABLE_LABELS_MAX + TAGS_MAX;
 
 /// Longest site name, node name or zone, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;

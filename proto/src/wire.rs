@@ -146,7 +146,7 @@ pub fn labels_to_wire(labels: &Labels) -> Option<Labels> {
 pub fn check_labels(labels: Option<&Labels>) -> Result<(), WireError> {
     match labels.map_or(0, |labels| labels.hashes.len()) {
         count if count > limits::LABELS_MAX => {
-            Err(WireError::field("labels", count, "at most 49 hashes"))
+            Err(WireError::field("labels", count, "at most 1,073 hashes"))
         }
         _ => Ok(()),
     }

@@ -58,6 +58,7 @@ impl CachedManifest {
         let text = |h: &shoal_proto::Header| (h.name.len() + h.value.len()) as u64 + HEADER_BYTES;
         size_of::<Manifest>() as u64
             + size_of_val(self.manifest.hashes()) as u64
+            + size_of_val(&self.manifest.head().labels.hashes[..]) as u64
             + headers.iter().map(text).sum::<u64>()
     }
 }

@@ -12,7 +12,7 @@ pub(crate) mod table;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
-use std::hash::Hash;
+use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher};
 
 use shoal_proto::limits::NAME_BYTES_MAX;
 use shoal_proto::wire::v1::{self, fence_matcher::Matcher as Wire};
@@ -138,10 +138,29 @@ impl NewestPositions {
     }
 }
 
+/// Uses a label as its own hash. Labels are keyed hashes already, and every hit looks up all labels
+/// of its object, which may be hundreds.
+#[derive(Default)]
+struct LabelHasher(u64);
+
+impl Hasher for LabelHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().fold(self.0, |hash, byte| hash.rotate_left(8) ^ u64::from(*byte));
+    }
+
+    fn write_u64(&mut self, label: u64) {
+        self.0 = label;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 /// The fences of one site's labels, of one kind.
 #[derive(Clone, Debug, Default)]
 struct LabelFences {
-    by_label: HashMap<u64, NewestPositions>,
+    by_label: HashMap<u64, NewestPositions, BuildHasherDefault<LabelHasher>>,
     newest: NewestPositions,
 }
 
@@ -176,7 +195,12 @@ struct SiteFences {
 }
 
 /// Sets the position at `key`, or removes it with position 0.
-fn set<K: Eq + Hash>(map: &mut HashMap<K, NewestPositions>, key: K, soft: bool, position: u64) {
+fn set<K: Eq + Hash>(
+    map: &mut HashMap<K, NewestPositions, impl BuildHasher>,
+    key: K,
+    soft: bool,
+    position: u64,
+) {
     let mut entry = match map.entry(key) {
         Entry::Occupied(entry) => entry,
         Entry::Vacant(_) if position == 0 => return,

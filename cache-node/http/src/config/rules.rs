@@ -18,7 +18,7 @@ const TARGETED_MAX: usize = 8;
 /// standard CDN field, and the field of the W3C's Edge Architecture, which many origins still send.
 const TARGETED: [&str; 3] = ["shoal-cache-control", "cdn-cache-control", SURROGATE_CONTROL];
 
-/// The default headers with tags; the first separates them with spaces, the second with commas.
+/// The default headers with tags.
 const TAGS: [&str; 2] = ["surrogate-key", "cache-tag"];
 
 /// The header with a surrogate's cache directives.

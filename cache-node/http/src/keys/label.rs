@@ -12,9 +12,10 @@
 use std::borrow::Cow;
 
 use http::{HeaderMap, HeaderName};
-use shoal_proto::limits::{LABELS_MAX, PATH_LEVELS_MAX};
-use shoal_proto::{Header, Labels, ObjectKey};
+use shoal_proto::limits::{LABELS_MAX, PATH_LEVELS_MAX, PORTABLE_LABELS_MAX};
+use shoal_proto::{Labels, ObjectKey};
 
+use super::tags::{compound_tags, split_tags};
 use crate::hash::add_part;
 use crate::uri::target;
 
@@ -68,14 +69,12 @@ pub fn add_aliases(
         let earlier = paths.map(|path| label(secret, PATH, site, path));
         aliases.extend(earlier.filter(|label| !labels.hashes.contains(label)));
     }
-    // The labels of the path come first, and are never displaced.
-    aliases.truncate(LABELS_MAX - PATH_LEVELS_MAX - 1);
-    if labels.hashes.len() + aliases.len() > LABELS_MAX {
-        labels.hashes.truncate(LABELS_MAX - aliases.len());
-        labels.every_tag = true;
-    }
-    labels.hashes.extend(aliases);
-    labels
+    // Tags come last, because only tags can be dropped: `every_tag` replaces them.
+    aliases.truncate(PORTABLE_LABELS_MAX - PATH_LEVELS_MAX - 1);
+    aliases.append(&mut labels.hashes);
+    labels.every_tag |= aliases.len() > LABELS_MAX;
+    aliases.truncate(LABELS_MAX);
+    Labels { hashes: aliases, ..labels }
 }
 
 /// The label shared by all variants of a URL that have their own keys.
@@ -83,11 +82,13 @@ pub fn variants_label(secret: &[u8; 32], site: &str, url: &ObjectKey) -> u64 {
     label(secret, VARIANT, site, &url.to_string())
 }
 
-/// Removes the headers that contain tags. Clients do not need them, and they would reveal what
-/// labels hide.
-pub fn without_tags(mut headers: Vec<Header>, tags: &[HeaderName]) -> Vec<Header> {
-    headers.retain(|header| !tags.iter().any(|name| *name == *header.name));
-    headers
+/// The labels by which a purge matches a path with any query, and all paths below it.
+pub fn prefix_labels(secret: &[u8; 32], site: &str, path: &str) -> Vec<u64> {
+    let mut labels = path_labels(secret, site, path);
+    if !path.ends_with('/') {
+        labels.extend(path_labels(secret, site, &format!("{path}/")));
+    }
+    labels
 }
 
 /// The labels by which a purge matches a path, or all paths below it if it ends in `/`. There may
@@ -120,14 +121,14 @@ fn prefixes(path: &str) -> impl Iterator<Item = &str> {
 
 fn add_tags(labels: &mut Labels, secret: &[u8; 32], site: &str, (headers, tags): Tagged<'_>) {
     for name in tags {
-        // `Surrogate-Key` separates tags with spaces, all other headers with commas.
-        let separator = if name == "surrogate-key" { ' ' } else { ',' };
         for line in headers.get_all(name) {
-            let Ok(line) = line.to_str() else {
+            let Ok(line) = str::from_utf8(line.as_bytes()) else {
                 labels.every_tag = true;
                 continue;
             };
-            for tag in line.split(separator).map(str::trim).filter(|tag| !tag.is_empty()) {
+            // A long list with the other separator is not one tag.
+            let compound = compound_tags(name, line).filter(|tag| tag.len() <= TAG_BYTES_MAX);
+            for tag in split_tags(line).chain(compound) {
                 add_tag(labels, tag, tag_label(secret, site, tag));
             }
         }
@@ -232,15 +233,42 @@ mod tests {
     fn tags_come_from_both_headers() {
         let lines = [("surrogate-key", "one two"), ("cache-tag", "three, four five,,three")];
         let found = labels(&SECRET, "docs", "/", (&headers(&lines), &tags()));
-        for tag in ["one", "two", "three", "four five"] {
+        for tag in ["one", "two", "three", "four five", "four", "five"] {
             assert!(found.hashes.contains(&tag_label(&SECRET, "docs", tag)), "{tag}");
         }
-        assert_eq!((found.hashes.len(), found.every_tag), (5, false));
+        assert_eq!((found.hashes.len(), found.every_tag), (7, false));
         let before = labels(&SECRET, "docs", "/", (&headers(&lines[..1]), &tags()));
         let after = validated(&before, &SECRET, "docs", (&headers(&lines[1..]), &tags()));
         assert_eq!(after, found);
         let unknown = Labels::default();
         assert_eq!(validated(&unknown, &SECRET, "docs", (&headers(&lines), &tags())), unknown);
+    }
+
+    #[test]
+    fn hundreds_of_tags_are_found_with_any_separator() {
+        let all: Vec<_> = (0..500).map(|number| format!("caf\u{e9}:{number}")).collect();
+        for name in ["surrogate-key", "cache-tag"] {
+            for separator in [" ", ",", ", ", " ,\t"] {
+                let response = headers(&[(name, &all.join(separator))]);
+                let found = labels(&SECRET, "docs", "/", (&response, &tags()));
+                let expected: Vec<_> =
+                    all.iter().map(|it| tag_label(&SECRET, "docs", it)).collect();
+                assert!(found.hashes[1..] == expected && !found.every_tag, "{name}: {separator:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn labels_of_path_and_url_precede_all_tags() {
+        let line: String = (0..500).map(|number| format!("t{number} ")).collect();
+        let (target, urls) = ("/caf%C3%A9".repeat(20), [ObjectKey::new([1; 32])]);
+        let all_labels = |response: &HeaderMap| {
+            let found = labels(&SECRET, "docs", &target, (response, &tags()));
+            add_aliases(found, &SECRET, "docs", (&target, &urls)).hashes
+        };
+        let untagged = all_labels(&HeaderMap::new());
+        assert!(untagged.len() <= PORTABLE_LABELS_MAX);
+        assert!(all_labels(&headers(&[("cache-tag", &line)])).starts_with(&untagged));
     }
 
     #[test]

@@ -4,10 +4,15 @@
 //! |---|---|
 //! | `key` | cache keys |
 //! | `label` | labels for purges by prefix and by tag |
+//! | `tags` | reads tags in headers, and keeps them for child caches |
+//! | `purge_request`, `purge_pattern` | find what a `PURGE` or `BAN` request names |
 //! | `invalidate` | finds the targets that an unsafe request invalidates |
 //! | `resolved_url` | finds the site and the key of a URL that an operator gives |
 
 pub mod invalidate;
 pub mod key;
 pub mod label;
+mod purge_pattern;
+pub mod purge_request;
 pub mod resolved_url;
+pub mod tags;

@@ -100,6 +100,10 @@ pub const PARTS_HEADER: &str = "shoal-parts";
 /// peers.
 pub const VARIANT_HEADER: &str = "shoal-selected";
 
+/// The stored form of a header with tags: that header's name, a space, and the tags. Only sent to
+/// peers.
+pub const TAGS_HEADER: &str = "shoal-tags";
+
 /// Reads the headers of a stored response and of a received one alike.
 pub trait HeaderLookup {
     /// The first value of a header, by its name in lower case.

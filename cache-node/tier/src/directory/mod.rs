@@ -7,6 +7,7 @@
 //! | `session` | sends heartbeats; receives the view, fences, sites and the session lease |
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
+//! | `labels` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
 //! | `leases` | renews this node's fill leases at two homes |
@@ -22,6 +23,7 @@ mod budget;
 mod followed;
 mod holders;
 mod homes;
+mod labels;
 mod leases;
 mod purge;
 mod session;
@@ -336,10 +338,12 @@ impl Directory {
         manifest: &Manifest,
     ) -> Result<bool, RpcError> {
         let key = manifest.head().key;
+        let mut head = index_head(manifest, self.node_id());
+        head.labels = head.labels.map(|labels| self.fit_labels(labels));
         let mut request = v1::PublishRequest {
             node_id: self.config.me.node_id,
             lease_id: lease.map_or(0, |lease| lease.id.0),
-            head: Some(index_head(manifest, self.node_id())),
+            head: Some(head),
         };
         let (node_lease, tier_lease) = match lease {
             Some(lease) if lease.grantor == Grantor::Node => (Some(lease), None),

@@ -9,7 +9,7 @@ use shoal_http::caching::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, want
 use shoal_http::caching::{parts, vary};
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::keys_of_all_versions;
-use shoal_http::keys::label;
+use shoal_http::keys::{label, tags};
 use shoal_http::message::hop;
 use shoal_http::rights;
 use shoal_proto::{Header, Labels, ObjectHead, ObjectKey};
@@ -159,7 +159,7 @@ impl FlightJob {
     /// The headers of a response to this flight's request, as they are stored.
     pub(crate) fn headers_to_store(&self, headers: Vec<Header>) -> Vec<Header> {
         let rules = &self.request.site.rules;
-        let mut headers = parts::marked(label::without_tags(headers, &rules.tags), None);
+        let mut headers = parts::marked(tags::store_tags(&self.request.site, headers), None);
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
         }
@@ -180,7 +180,8 @@ impl FlightJob {
         let labels = label::labels(secret, site.name(), target, (headers, &site.rules.tags));
         let mut urls = keys_of_all_versions(secret, site, &self.request.client_authority, target);
         urls.retain(|url| *url != self.key());
-        label::add_aliases(labels, secret, site.name(), (target, &urls))
+        let labels = label::add_aliases(labels, secret, site.name(), (target, &urls));
+        self.inner.directory.fit_labels(labels)
     }
 
     /// Whether the flight's request selects the object: only then may the rest of it be requested from

@@ -221,11 +221,12 @@ impl FlightJob {
     ) -> Refresh {
         let rules = self.request.rules_of(head);
         let tagged = (&classified.response.headers, &self.request.site.rules.tags[..]);
+        let labels = label::validated(&head.labels, &self.inner.secret, &head.site, tagged);
         Refresh {
             freshness: freshness(&hop::from_stored(&headers), classified.times, &rules),
             headers: parts::marked(self.headers_to_store(headers), parts::total(head)),
             fence_position: classified.position,
-            labels: label::validated(&head.labels, &self.inner.secret, &head.site, tagged),
+            labels: self.inner.directory.fit_labels(labels),
         }
     }
 
