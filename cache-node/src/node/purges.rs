@@ -138,11 +138,7 @@ impl ContentCalls {
             return Err(ControlError::invalid("a prefix with a query", remedy));
         }
         let site = named.site.name().to_owned();
-        let secret = self.secret.as_bytes();
-        let mut labels = label::path_labels(secret, &site, path);
-        if !path.ends_with('/') {
-            labels.extend(label::path_labels(secret, &site, &format!("{path}/")));
-        }
+        let labels = label::prefix_labels(self.secret.as_bytes(), &site, path);
         let matchers = labels.into_iter().map(|label| Matcher::Prefix(site.clone(), label));
         let covered = PurgeCoverage::Matching(matchers.collect());
         Ok(PlannedPurge { site, by: "prefix", covered })

@@ -18,7 +18,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::flights::flight::FlightOutcome;
 use super::{Fetcher, FetcherState};
-use crate::directory::{FenceRule, FenceTable, FenceVerdict, PurgePass, UrlPurge};
+use crate::directory::{FenceRule, FenceTable, FenceVerdict, Matcher, PurgePass, UrlPurge};
 
 /// Number of keys checked per batch in a pass.
 const PASS_BATCH_KEYS: usize = 256;
@@ -219,6 +219,18 @@ impl Fetcher {
         });
         let replies = try_join_all(purges).await?;
         Ok(PurgeResult { found, ..PurgeResult::merge(replies.into_iter().map(PurgeResult::from)) })
+    }
+
+    /// Purges the objects that match; returns when no node serves them any more.
+    ///
+    /// # Errors
+    /// When the tier could not commit it in time.
+    pub async fn purge_matching(
+        &self,
+        matcher: Matcher,
+        soft: bool,
+    ) -> Result<PurgeResult, RpcError> {
+        self.inner.directory.purge(&FenceRule { matcher, soft }).await.map(PurgeResult::from)
     }
 
     /// Invalidates a URL after a successful unsafe request (RFC 9111 section 4.4). Afterwards no

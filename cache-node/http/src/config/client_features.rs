@@ -9,7 +9,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use http::header::{CONNECTION, TE, UPGRADE};
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, Method};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ const PROTOCOL_BYTES_MAX: usize = 64;
 pub(crate) const UPGRADE_FORM: &str = "write at most 8 protocols such as \"websocket\" (never h2c), \
                                        a max of 1 to 16384 and an idle_ms of 1000 to 86400000";
 
-/// Who may use the method `PURGE`; nobody by default.
+/// Who may use the methods `PURGE` and `BAN`, and who receives tags; nobody by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PurgeConfig {
@@ -34,6 +34,9 @@ pub struct PurgeConfig {
     pub from: Vec<String>,
     /// Allows clients with a control token that may purge the URL.
     pub token: bool,
+    /// Address ranges of child caches, which receive the headers with tags.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pass_tags_to: Vec<String>,
 }
 
 /// The protocols to which connections may be upgraded; none by default.
@@ -57,7 +60,7 @@ impl Default for UpgradeConfig {
 
 /// A range of addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct IpRange {
+pub struct IpRange {
     /// The first address; IPv4 addresses are mapped to `::ffff:0:0/96`.
     first: u128,
     mask: u128,
@@ -65,7 +68,7 @@ pub(crate) struct IpRange {
 
 impl IpRange {
     /// Parses `10.0.0.0/8`, `fd00::/8`, or a single address.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (address, Some(bits)),
             None => (text, None),
@@ -86,7 +89,8 @@ impl IpRange {
         (first & mask == first).then_some(Self { first, mask })
     }
 
-    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+    /// Whether the range contains the address; IPv4 addresses also match in their mapped form.
+    pub fn contains(&self, address: IpAddr) -> bool {
         number(address) & self.mask == self.first
     }
 }
@@ -99,10 +103,16 @@ fn number(address: IpAddr) -> u128 {
     address.to_bits()
 }
 
-/// Who may use the method `PURGE`.
+/// Whether the method requests a purge.
+pub fn is_purge_method(method: &Method) -> bool {
+    matches!(method.as_str(), "PURGE" | "BAN" | "PURGEKEYS" | "PURGETAGS")
+}
+
+/// The validated form of [`PurgeConfig`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PurgeRules {
     from: Vec<IpRange>,
+    pass_tags_to: Vec<IpRange>,
     /// Allows clients with a control token that may purge the URL.
     pub token: bool,
 }
@@ -113,15 +123,25 @@ impl PurgeRules {
         self.token || !self.from.is_empty()
     }
 
-    /// Whether a client may purge because of its address. Only the address of its connection
-    /// matters, not what headers claim.
+    /// Whether any client receives tags, which must then be stored.
+    pub fn passes_tags(&self) -> bool {
+        !self.pass_tags_to.is_empty()
+    }
+
+    /// Whether a connection from this address receives tags.
+    pub fn passes_tags_to(&self, address: IpAddr) -> bool {
+        self.pass_tags_to.iter().any(|range| range.contains(address))
+    }
+
+    /// Whether a client may purge because of its trusted address.
     pub fn allows(&self, client: IpAddr) -> bool {
         self.from.iter().any(|range| range.contains(client))
     }
 }
 
 pub(crate) fn read_purge(config: &PurgeConfig) -> Result<PurgeRules, InvalidSetting> {
-    Ok(PurgeRules { from: read_ranges(&config.from)?, token: config.token })
+    let (from, pass_tags_to) = (read_ranges(&config.from)?, read_ranges(&config.pass_tags_to)?);
+    Ok(PurgeRules { from, pass_tags_to, token: config.token })
 }
 
 pub(crate) fn read_ranges(texts: &[String]) -> Result<Vec<IpRange>, InvalidSetting> {
@@ -177,7 +197,7 @@ mod tests {
 
     fn allows(ranges: &[&str], client: &str) -> bool {
         let from = ranges.iter().map(|range| (*range).to_owned()).collect();
-        let rules = read_purge(&PurgeConfig { from, token: false }).unwrap();
+        let rules = read_purge(&PurgeConfig { from, ..Default::default() }).unwrap();
         assert!(rules.is_enabled());
         rules.allows(client.parse().unwrap())
     }
@@ -213,10 +233,11 @@ mod tests {
             "a.test",
             "10.0.0.0/+8",
         ] {
-            let config = PurgeConfig { from: vec![wrong.to_owned()], token: false };
+            let config = PurgeConfig { from: vec![wrong.to_owned()], ..Default::default() };
             assert_eq!(read_purge(&config).unwrap_err().0, wrong);
         }
-        let many = PurgeConfig { from: vec!["::1".to_owned(); RANGES_MAX + 1], token: false };
+        let many =
+            PurgeConfig { from: vec!["::1".to_owned(); RANGES_MAX + 1], ..Default::default() };
         assert!(read_purge(&many).is_err());
         assert!(!read_purge(&PurgeConfig::default()).unwrap().is_enabled(), "nobody by default");
         assert!(

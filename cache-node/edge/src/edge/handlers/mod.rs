@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `hit` | hits in memory |
 //! | `health` | health checks of load balancers |
-//! | `purge` | the method `PURGE` |
+//! | `purge` | the methods `PURGE` and `BAN` |
 //! | `tunnel` | connections that switch to another protocol |
 //! | `fallback_timeouts` | time limits for clients that can fall back to the origin |
 //! | `legacy_keys` | finds objects that release 0.1 stored |

@@ -1,28 +1,36 @@
-//! Handles the `PURGE` method, which removes the requested URL from the cache if the site allows
-//! it.
+//! Handles `PURGE`, `BAN` and related methods, which remove URLs, prefixes or tags from the cache if
+//! the site allows it.
 //!
-//! Invariants: `PURGE` is disabled unless a site configures who may use it. A client is identified
-//! by its connection's address, never by forwarding headers. The response is sent only after all
-//! nodes have stopped serving the URL's object and its variants. Logs contain the name of the
-//! client's token, never its address. `PURGE` never reaches an origin, unless a site lists it among
-//! its methods and does not use it for purges.
+//! Invariants: purges are disabled unless a site configures who may use them. A client is identified
+//! by its trusted address. The response is sent only after all nodes have stopped serving what the
+//! request names. Logs contain the name of the client's token, never its address, a path or a tag.
+//! These methods never reach an origin, unless a site lists them among its methods and does not use
+//! them for purges.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
 use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
+use shoal_http::config::client_features::is_purge_method;
+use shoal_http::keys::label;
+use shoal_http::keys::purge_request::{PurgeRequest, PurgeTarget, UnsupportedPurge};
 use shoal_http::uri::target;
+use shoal_proto::RpcError;
 
+use crate::directory::Matcher;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::response::respond::Reply;
 use crate::edge::{Edge, ReadPath};
 use crate::fetch::PurgeResult;
 use crate::refusals::LoggedRefusals;
 
-const PURGE: &str = "PURGE";
+/// Most targets of one request that are purged at the same time.
+const CONCURRENT_PURGES_MAX: usize = 128;
 /// `hard` (the default), or `soft`: the object becomes stale instead of being removed.
 const KIND: HeaderName = HeaderName::from_static("shoal-purge");
 /// The caller name logged for clients that are allowed by their address.
@@ -52,12 +60,11 @@ pub(crate) type PurgeRefusals = LoggedRefusals<IpAddr, String>;
 
 /// Whether the edge itself answers the request, as a purge.
 pub(crate) fn is_purge(request: &ClientRequest) -> bool {
-    let site = &request.site;
-    let is_listed = || site.methods().iter().any(|method| method.as_str() == PURGE);
-    request.method.as_str() == PURGE && (site.purge.is_enabled() || !is_listed())
+    let ClientRequest { site, method, .. } = request;
+    is_purge_method(method) && (site.purge.is_enabled() || !site.methods().contains(method))
 }
 
-/// Handles a `PURGE` request.
+/// Handles a request for which [`is_purge`] holds.
 pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest) -> Reply {
     let (site, name) = (&request.site, request.site.name());
     if !site.purge.is_enabled() {
@@ -66,7 +73,12 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
             methods => Reply::not_allowed(methods),
         };
     }
-    let Some(caller) = authorized_caller(edge, request) else {
+    let targets = list_targets(edge, request);
+    let scopes = match &targets {
+        Ok(targets) => targets.iter().map(PurgeTarget::scope).collect(),
+        Err(_) => BTreeSet::from([request.target.as_str()]),
+    };
+    let Some(caller) = authorized_caller(edge, request, &scopes) else {
         if let Some(client) = request.connection.client
             && edge.purge_refusals.is_first(client, name.to_owned())
         {
@@ -79,17 +91,47 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
     if !soft && !kind.eq_ignore_ascii_case(b"hard") {
         return Reply::refused(StatusCode::BAD_REQUEST, "shoal-purge: hard or soft");
     }
-    let keys = request.purged_keys(edge, &request.target).into_iter();
-    let purges = keys.map(|key| edge.read_path.purge(site, key, soft));
-    let purged = match try_join_all(purges).await {
+    match targets {
+        Ok(targets) => purge_all(edge, request, (targets, soft), &caller).await,
+        Err(error) => {
+            // Few plug-ins show the response to their users.
+            tracing::warn!(caller, site = name, %error, "a PURGE request is not supported");
+            let (text, detail) = (format!("{error}\n"), "detail=\"purge not supported\"");
+            Reply::document(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", text, detail)
+        }
+    }
+}
+
+fn list_targets<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+) -> Result<BTreeSet<PurgeTarget>, UnsupportedPurge> {
+    let ClientRequest { site, method, target, headers, .. } = request;
+    let is_own_host = |host: &str| {
+        edge.sites.with(|sites| sites.find(host)).is_some_and(|found| found.name() == site.name())
+    };
+    let tag_headers = &site.rules.tags;
+    PurgeRequest { method, target, headers, tag_headers, is_own_host: &is_own_host }.list_targets()
+}
+
+async fn purge_all<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    (targets, soft): (BTreeSet<PurgeTarget>, bool),
+    caller: &str,
+) -> Reply {
+    let (site, count) = (request.site.name(), targets.len());
+    let purges = stream::iter(targets).map(|target| purge_target(edge, request, target, soft));
+    let purged = match purges.buffer_unordered(CONCURRENT_PURGES_MAX).try_collect::<Vec<_>>().await
+    {
         Ok(purges) => PurgeResult::merge(purges),
         Err(error) => {
-            tracing::warn!(caller, site = name, soft, %error, "a PURGE request failed");
+            tracing::warn!(caller, site, soft, %error, "a PURGE request failed");
             return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "not purged everywhere");
         }
     };
     let PurgeResult { found, position, nodes_acknowledged: nodes, nodes_expired } = purged;
-    tracing::info!(caller, site = name, soft, found, position, nodes, "purged by PURGE");
+    tracing::info!(caller, site, soft, found, position, nodes, targets = count, "purged by PURGE");
     let body = json!({
         "purged": found,
         "position": position,
@@ -101,10 +143,39 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
     Reply::document(status, "application/json", format!("{body}\n"), "detail=purge")
 }
 
-/// Returns the caller's name for the log, if the caller may purge.
-fn authorized_caller<R>(edge: &Edge<R>, request: &ClientRequest) -> Option<String> {
+async fn purge_target<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    target: PurgeTarget,
+    soft: bool,
+) -> Result<PurgeResult, RpcError> {
+    let (site, name) = (&request.site, request.site.name());
+    let matchers = match target {
+        PurgeTarget::Url(url) => {
+            let keys = request.purged_keys(edge, &url).into_iter();
+            let purges = keys.map(|key| edge.read_path.purge(site, key, soft));
+            return try_join_all(purges).await.map(PurgeResult::merge);
+        }
+        PurgeTarget::Prefix(path) => {
+            let labels = label::prefix_labels(&edge.secret, name, &path).into_iter();
+            labels.map(|label| Matcher::Prefix(name.to_owned(), label)).collect()
+        }
+        PurgeTarget::Tag(tag) => {
+            vec![Matcher::Tag(name.to_owned(), label::tag_label(&edge.secret, name, &tag))]
+        }
+    };
+    let purges = matchers.into_iter().map(|matcher| edge.read_path.purge_matching(matcher, soft));
+    try_join_all(purges).await.map(PurgeResult::merge)
+}
+
+/// Returns the caller's name for the log, if the caller may purge all the paths in `scopes`.
+fn authorized_caller<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    scopes: &BTreeSet<&str>,
+) -> Option<String> {
     let site = &request.site;
-    if request.connection.client.is_some_and(|client| site.purge.allows(client)) {
+    if request.client_address().is_some_and(|client| site.purge.allows(client)) {
         return Some(BY_ADDRESS.to_owned());
     }
     let TokenPurges(authorize) = edge.token_purges.as_ref().filter(|_| site.purge.token)?;
@@ -113,6 +184,10 @@ fn authorized_caller<R>(edge: &Edge<R>, request: &ClientRequest) -> Option<Strin
     if !scheme.eq_ignore_ascii_case(BEARER.as_bytes()) {
         return None;
     }
-    let mut paths = target::path_spellings(&request.target).into_iter();
-    paths.find_map(|path| authorize(secret.trim_ascii(), site.name(), &path))
+    let mut caller = None;
+    for scope in scopes {
+        let mut paths = target::path_spellings(scope).into_iter();
+        caller = Some(paths.find_map(|path| authorize(secret.trim_ascii(), site.name(), &path))?);
+    }
+    caller
 }

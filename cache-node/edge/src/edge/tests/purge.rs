@@ -118,3 +118,49 @@ async fn purge_is_forwarded_if_the_site_lists_the_method() {
     let rig = EdgeRig::with_site(&origin().await, "methods = [\"GET\"]\n").await;
     assert_eq!(purge(&rig, "/x", "").await.header("allow"), Some("GET"));
 }
+
+/// An edge that has stored `/mine/a`, `/mine/b` and `/c`, each with its path as a tag.
+async fn start_with_tagged_pages(purge: &str) -> (EdgeRig, EdgeRig) {
+    let (origin, _) = EdgeRig::new(|request| {
+        let response = http::Response::builder()
+            .header("cache-control", "max-age=600")
+            .header("xkey", format!("all, {}", request.uri().path()));
+        std::future::ready(response.body(text("x")).unwrap())
+    })
+    .await;
+    let address = origin.edge.sites.with(|sites| sites.get("a")).unwrap().authority().to_string();
+    let rig = EdgeRig::with_site(&address, &format!("tags = [\"xkey\"]\npurge = {purge}")).await;
+    for path in TAGGED_PAGES {
+        rig.get(path, "").await;
+    }
+    until(|| rig.edge.read_path.stored.lock().unwrap().len() == TAGGED_PAGES.len()).await;
+    (rig, origin)
+}
+
+const TAGGED_PAGES: [&str; 3] = ["/mine/a", "/mine/b", "/c"];
+
+#[tokio::test]
+async fn plug_ins_purge_what_they_name_or_are_refused() {
+    let (by_address, by_token) = ("{ from = [\"127.0.0.0/8\"] }", "{ token = true }");
+    for (allowed, start, header, status, kept) in [
+        (by_address, "PURGE /", "xkey: /mine/a /c", 200, [false, true, false]),
+        (by_address, "BAN /", "xkey: (^|,)(/c)(,|$)", 200, [true, true, false]),
+        (by_address, "PURGEKEYS /", "xkey-purge: all", 200, [false; 3]),
+        (by_address, "PURGE /mine/.*", "X-Purge-Method: regex", 200, [false, false, true]),
+        (by_address, "PURGE /c", "X-Magento-Tags-Pattern: /c", 400, [true; 3]),
+        (by_address, "BAN /", "X-Host: b.test", 400, [true; 3]),
+        (by_token, "PURGE /mine/.*", "Accept: */*", 200, [false, false, true]),
+        (by_token, "PURGE /mine/a", "xkey: all", 403, [true; 3]),
+        (by_token, "BAN /mine/", "X-Url: /c", 403, [true; 3]),
+        (by_token, "BAN /c", "X-Url: (", 403, [true; 3]),
+        ("{}", "BAN /", "xkey: all", 405, [true; 3]),
+    ] {
+        let (rig, _origin) = start_with_tagged_pages(allowed).await;
+        let lines = format!("Host: a.test\r\nAuthorization: Bearer secret\r\n{header}\r\n");
+        let response = rig.send(&format!("{start} HTTP/1.1\r\n{lines}\r\n")).await;
+        assert_eq!(response.status(), status, "{start} {header}: {}", response.body());
+        for (path, is_kept) in TAGGED_PAGES.into_iter().zip(kept) {
+            assert_eq!(is_stored(&rig, path).await, is_kept, "{start} {header}: {path}");
+        }
+    }
+}
