@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_http::message::chain::ChainId;
 use shoal_proto::wire::v1;
 use shoal_swarm::{CopyQueues, Fills, Lanes, PeerService, Peers, Sealer};
 use tokio::net::TcpListener;
@@ -172,6 +173,7 @@ impl CacheNode {
             .in_zone(config.node.zone.clone())
             .with_lanes(lanes);
         let origin = OriginClient::new(counters.origin.clone(), groups.flights.clone())?
+            .with_chain_id(ChainId::new(cache.secret.as_bytes(), config.cluster.id.as_str()))
             .with_egress(cache.egress.clone())
             .with_identities(cache.identities.clone())
             .with_secrets(config.node.secrets_dir.clone())

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::history::{ClientExchange, RunHistory};
-use crate::oracle::{count_missing_in_outage, count_shared_reads, count_stalled_crowds};
+use crate::oracle::{
+    count_missing_in_outage, count_own_urls, count_shared_reads, count_stalled_crowds,
+};
+use crate::routes::MOUNTED_HEADER;
 use crate::scenario::{Extra, User};
 
 type ResponseTest = fn(&RunHistory, &ClientExchange) -> bool;
@@ -13,7 +16,10 @@ fn is_from_cluster(client: &ClientExchange) -> bool {
 }
 
 /// Kinds of responses that every batch of seeds must contain.
-const EXPECTED_RESPONSES: [(&str, ResponseTest); 18] = [
+const EXPECTED_RESPONSES: [(&str, ResponseTest); 20] = [
+    ("stored tags for a child", |_, it| {
+        it.response.headers.has("surrogate-key") && is_from_cluster(it)
+    }),
     ("hits in memory on node 0", |_, it| {
         it.response.reports("detail=memory") && it.visit.node == 0
     }),
@@ -29,6 +35,7 @@ const EXPECTED_RESPONSES: [(&str, ResponseTest); 18] = [
     }),
     ("stored ranges", |_, it| it.response.status == 206 && is_from_cluster(it)),
     ("304s from the store", |_, it| it.response.status == 304 && is_from_cluster(it)),
+    ("compressed responses", |_, it| it.response.headers.has("content-encoding")),
     ("412s", |_, it| it.response.status == 412),
     ("refusals", |_, it| matches!(it.response.status, 401 | 403)),
     ("redirects", |_, it| it.response.is_redirect()),
@@ -68,6 +75,21 @@ impl CoverageCounts {
         *self.0.entry("crowds at a stalled origin").or_default() += count_stalled_crowds(history);
         *self.0.entry("requests to a broken origin").or_default() +=
             history.events.broken_origin_requests.len();
+        let count = |status| {
+            history.events.edge_only.iter().filter(|it| it.response.status == status).count()
+        };
+        *self.0.entry("redirects to HTTPS").or_default() += count(301);
+        *self.0.entry("purges by a forwarded address").or_default() += count(404);
+        let by_cookie = |it: &&ClientExchange| {
+            it.response.reports("fwd=bypass") && history.site["cookies"].is_object()
+        };
+        *self.0.entry("bypasses by a cookie").or_default() +=
+            clients.iter().filter(by_cookie).count();
+        *self.0.entry("requests below an origin path").or_default() +=
+            history.events.hosts.iter().filter(|it| it.request.headers.has(MOUNTED_HEADER)).count();
+        *self.0.entry("unshared responses to own URLs").or_default() += count_own_urls(history);
+        *self.0.entry("forged signatures").or_default() += history.events.forged.len();
+        *self.0.entry("limited requests").or_default() += history.events.limited.len();
         *self.0.entry("purges").or_default() += history.events.purges.len();
     }
 

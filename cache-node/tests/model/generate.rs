@@ -4,7 +4,12 @@
 use shoal_origin::rng::Xoshiro256;
 
 use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
+use crate::compression::add_compression;
+use crate::guards::add_guards;
 use crate::overload::{add_origin_stress, generate_overload};
+use crate::plugin_purges::add_plugin_purges;
+use crate::proxies::generate_proxied;
+use crate::routes::generate_routes;
 use crate::scenario::{
     Carrier, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
     UpstreamChange, UpstreamKind, User, Visit,
@@ -38,6 +43,12 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
     if seed.is_multiple_of(OVERLOAD_EVERY) {
         return generate_overload(&mut rng, seed, seed / OVERLOAD_EVERY);
     }
+    if let Some(scenario) = generate_proxied(&mut rng, seed) {
+        return scenario;
+    }
+    if let Some(scenario) = generate_routes(&mut rng, seed) {
+        return scenario;
+    }
     let scenario = generate_upstream(&mut rng, seed);
     let mut writer = StepWriter { rng, scenario, node: 0 };
     // Objects fetched in parts are expensive and therefore rare, so each one gets the steps that
@@ -62,6 +73,9 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
         writer.add_episode();
     }
     add_origin_stress(&mut writer.rng, &mut writer.scenario);
+    add_guards(&mut writer.scenario);
+    add_compression(&mut writer.rng, &mut writer.scenario);
+    add_plugin_purges(&mut writer.scenario);
     writer.scenario
 }
 

@@ -23,15 +23,22 @@
 mod catalogue;
 mod client;
 mod cluster;
+#[path = "../processes/common/codings.rs"]
+mod codings;
+mod compression;
 mod content;
 mod coverage;
 mod credentials;
 mod generate;
+mod guards;
 mod history;
 mod hosts;
 mod oracle;
 mod overload;
+mod plugin_purges;
 mod prefixes;
+mod proxies;
+mod routes;
 mod run;
 mod scenario;
 mod shrink;

@@ -45,6 +45,7 @@ use std::sync::Arc;
 use http::uri::Scheme;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as _;
+use shoal_http::message::chain::ChainId;
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rewrite::links;
 use shoal_http::site::{OriginUrl, Site};
@@ -222,6 +223,7 @@ pub struct OriginClient {
     logins: Arc<Logins>,
     identities: Arc<NodeIdentities>,
     bypasses: Arc<Bypasses>,
+    chain_id: Option<ChainId>,
     /// For work on responses: these tasks are stopped only after the edge has drained.
     pub(crate) tasks: Tasks,
 }
@@ -258,7 +260,24 @@ impl OriginClient {
             logins: Arc::default(),
             identities: Arc::default(),
             bypasses: Arc::default(),
+            chain_id: None,
         })
+    }
+
+    /// Adds the cluster's id to the `CDN-Loop` of requests.
+    #[must_use]
+    pub fn with_chain_id(self, id: ChainId) -> Self {
+        Self { chain_id: Some(id), ..self }
+    }
+
+    pub(crate) fn chain_id(&self) -> Option<ChainId> {
+        self.chain_id
+    }
+
+    fn add_chain_id(&self, site: &Site, headers: &mut HeaderMap) {
+        if let Some(id) = self.chain_id {
+            id.mark_request(site.chain_route(), headers);
+        }
     }
 
     /// Sends a request and waits for the response head. A request for a rewritten link goes to the
@@ -302,6 +321,7 @@ impl OriginClient {
         mut body: SendBody,
     ) -> Result<response::CheckedResponse> {
         let Destination { site, origin } = to;
+        self.add_chain_id(site, head.headers_mut());
         let method = head.method().clone();
         let upload = body.progress.clone();
         let fail = |failure: SendFailure| {

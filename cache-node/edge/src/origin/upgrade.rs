@@ -65,6 +65,7 @@ impl OriginClient {
         let malformed = |reason: &str| destination.malformed(reason.to_owned());
         let mut head = head::build_head(&self.mark, destination, &request, None)?;
         let headers = head.headers_mut();
+        self.add_chain_id(site, headers);
         headers.remove(TE);
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
         let named = HeaderValue::from_str(to).map_err(|_| malformed("no such protocol"))?;

@@ -24,7 +24,8 @@ use crate::message::{date, hop};
 const STRONG_AFTER_MS: u64 = 1_000;
 
 /// Headers of a generated `304` (RFC 9110 section 15.4.5).
-const NOT_MODIFIED_KEEPS: [HeaderName; 7] = [
+const NOT_MODIFIED_KEEPS: [HeaderName; 8] = [
+    HeaderName::from_static(hop::TAGS_HEADER),
     header::CACHE_CONTROL,
     header::CONTENT_LOCATION,
     DATE,

@@ -3,12 +3,14 @@
 //! | module | purpose |
 //! |---|---|
 //! | `hop` | selects the headers that are forwarded and stored |
+//! | `chain` | a cluster's id in `CDN-Loop` and `Cache-Status` |
 //! | `date` | HTTP dates |
 //! | `range` | byte ranges |
 //! | `resume` | continues an interrupted transfer from an origin |
 //! | `digest` | SHA-256 digests in URLs and headers |
 //! | `codings` | the content codings that a client accepts |
 
+pub mod chain;
 pub(crate) mod codings;
 pub mod date;
 pub mod digest;

@@ -9,7 +9,7 @@
 use http::HeaderMap;
 use shoal_proto::{Header, ObjectHead};
 
-use crate::message::hop::{self, PARTS_HEADER, VARIANT_HEADER};
+use crate::message::hop::{self, PARTS_HEADER, TAGS_HEADER, VARIANT_HEADER};
 use crate::site::Site;
 use crate::upstream::{self, AllowedConditions, RequestPolicy};
 
@@ -42,7 +42,7 @@ enum Audience {
 
 fn audience(name: &str) -> Audience {
     let is_in = |list: &str| list.split(' ').any(|listed| listed == name);
-    let is_mark = name == VARIANT_HEADER || name == PARTS_HEADER;
+    let is_mark = [VARIANT_HEADER, PARTS_HEADER, TAGS_HEADER].contains(&name);
     if is_in(ABOUT_BYTES) || is_mark || name.starts_with("x-amz-checksum-") {
         Audience::Stored
     } else if is_in(ABOUT_CONTENT) || upstream::describes_content(name) {

@@ -3,22 +3,28 @@
 //! It shares no code with Shoal, and never assumes that anything is fast. To add a rule, write a
 //! function from a history to violations, and list it in [`RULES`].
 
+mod compression;
 mod error_pages;
 mod failover;
 mod failures;
+mod guards;
 mod lifetime;
 mod limits;
 mod overload_tests;
+mod proxies;
 mod reference;
 mod responses;
+mod routes;
 mod secrets;
 mod sharing;
 mod site;
+mod tags;
 mod tests;
 mod upstreams;
 
 pub(crate) use error_pages::{add_error_pages, has_error_page};
 pub(crate) use failures::count_stalled_crowds;
+pub(crate) use routes::count_own_urls;
 pub(crate) use sharing::count_shared_reads;
 pub(crate) use upstreams::count_missing_in_outage;
 
@@ -44,8 +50,10 @@ impl RuleViolation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 17] = [
+const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 26] = [
     responses::check_responses,
+    tags::check_tags,
+    compression::check_compressed_responses,
     secrets::check_secrets_at_hosts,
     secrets::check_site_credentials,
     secrets::check_secrets_at_clients,
@@ -58,6 +66,13 @@ const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 17] = [
     failures::check_refreshes_have_no_cookies,
     failover::check_posts_are_sent_once,
     error_pages::check_error_pages,
+    proxies::check_redirects_and_addresses,
+    routes::check_cookie_rules,
+    routes::check_routing,
+    routes::check_own_urls,
+    guards::check_signatures,
+    guards::check_limited_requests,
+    guards::check_client_rates,
     limits::check_refusals,
     limits::check_concurrent_requests,
     upstreams::check_references_keep_their_registry,

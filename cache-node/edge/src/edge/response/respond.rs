@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Ver
 use shoal_http::caching::conditional::{self, Preconditions};
 use shoal_http::config::client_features::accepts_trailers;
 use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::message::chain::ChainId;
 use shoal_http::message::hop;
 use shoal_http::message::range::{self, RangeSelection};
 use shoal_http::site::Site;
@@ -245,11 +246,15 @@ pub(crate) fn serialize_hit_head(
     (site, front): (&Site, ClientEndpoint<'_>),
     head: &ObjectHead,
     length: usize,
+    chain_id: Option<ChainId>,
     now_ms: u64,
 ) -> Option<Bytes> {
     let status = object_status(head);
     let mut headers = hit_headers(head, now_ms);
     filters::edit(site, front, &mut headers);
+    if let Some(id) = chain_id {
+        id.name_in_response(false, &mut headers);
+    }
     if !headers.contains_key(DATE) || is_bodyless(&Method::GET, status) {
         return None;
     }

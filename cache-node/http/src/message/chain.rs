@@ -1,0 +1,142 @@
+//! PURE. Identifies a cluster in a chain of caches: in `CDN-Loop` (RFC 8586) and in `Cache-Status`.
+//!
+//! A request is in a loop if this cluster has already sent it on the same route, that is, from the
+//! same site to the same origin. One site can therefore be the origin of another.
+//!
+//! Invariants: the id reveals neither the cluster's name nor its secret. Outside a chain of Shoal
+//! clusters, the name in `Cache-Status` is `shoal`.
+
+use std::fmt;
+
+use http::{HeaderMap, HeaderName};
+
+use super::hop;
+use crate::hash::add_part;
+
+const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
+
+/// A site's name, and the host and port of its first origin.
+pub type ChainRoute<'a> = (&'a str, &'a str);
+
+/// A cluster's id in headers, such as `shoal-1f3a9c07`. All nodes of a cluster have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChainId(u32);
+
+impl fmt::Display for ChainId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "shoal-{:08x}", self.0)
+    }
+}
+
+impl ChainId {
+    /// Derives the id from both values, since clusters often have the same name.
+    pub fn new(secret: &[u8; 32], cluster_id: &str) -> Self {
+        let mut hasher = blake3::Hasher::new_keyed(secret);
+        Self(short_hash(hasher.update(b"shoal chain v1").update(cluster_id.as_bytes())))
+    }
+
+    /// Appends this cluster to the `CDN-Loop` of a request to an origin.
+    pub fn mark_request(self, route: ChainRoute<'_>, headers: &mut HeaderMap) {
+        let own = format!("{self}; {}", self.route_parameter(route));
+        let earlier = headers.get_all(CDN_LOOP).iter().map(http::HeaderValue::as_bytes);
+        let list = earlier.chain([own.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
+        hop::set(headers, CDN_LOOP, list);
+    }
+
+    /// Whether a client's request has passed through this cluster before, on the same route.
+    pub fn is_loop(self, route: ChainRoute<'_>, headers: &HeaderMap) -> bool {
+        shoal_members(headers).any(|member| {
+            let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+            let is_own_route = |found: &[u8]| found == self.route_parameter(route).as_bytes();
+            parts.next() == Some(self.to_string().as_bytes())
+                && parts.find(|part| part.starts_with(b"route=")).is_none_or(is_own_route)
+        })
+    }
+
+    /// Replaces the name `shoal` in the last member of `Cache-Status` by this id, if the response
+    /// goes to another Shoal cluster or came from one.
+    pub fn name_in_response(self, is_for_child: bool, headers: &mut HeaderMap) {
+        const NEXT: &[u8] = b", shoal;";
+        let Some(status) = headers.get(CACHE_STATUS).map(http::HeaderValue::as_bytes) else {
+            return;
+        };
+        let start = status.windows(NEXT.len()).rposition(|it| it == NEXT).map_or(0, |at| at + 2);
+        let (earlier, own) = status.split_at(start);
+        let Some(parameters) = own.strip_prefix(b"shoal;") else { return };
+        let is_shoal = |member: &[u8]| member.trim_ascii_start().starts_with(b"shoal");
+        if is_for_child || earlier.split(|byte| *byte == b',').any(is_shoal) {
+            let named = [earlier, format!("{self};").as_bytes(), parameters].concat();
+            hop::set(headers, CACHE_STATUS, named);
+        }
+    }
+
+    fn route_parameter(self, (site, origin): ChainRoute<'_>) -> String {
+        let mut hasher = blake3::Hasher::new();
+        for part in [&self.0.to_le_bytes()[..], site.as_bytes(), origin.as_bytes()] {
+            add_part(&mut hasher, part);
+        }
+        format!("route={:08x}", short_hash(&hasher))
+    }
+}
+
+/// Whether a request has passed through a Shoal cluster.
+pub fn is_from_child(headers: &HeaderMap) -> bool {
+    shoal_members(headers).next().is_some()
+}
+
+fn shoal_members(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    hop::members(headers, &CDN_LOOP).filter(|member| member.starts_with(b"shoal-"))
+}
+
+fn short_hash(hasher: &blake3::Hasher) -> u32 {
+    let mut first = [0; 4];
+    hasher.finalize_xof().fill(&mut first);
+    u32::from_le_bytes(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::headers_tests::headers;
+
+    const ROUTE: ChainRoute<'static> = ("docs", "parent.test");
+
+    fn id() -> ChainId {
+        ChainId::new(&[7; 32], "cdn")
+    }
+
+    #[test]
+    fn a_request_loops_only_in_its_own_cluster_and_on_its_own_route() {
+        let mut request = headers("cdn-loop: other.example; a=\"b\"");
+        assert!(!id().is_loop(ROUTE, &request) && !is_from_child(&request));
+        id().mark_request(ROUTE, &mut request);
+        let sent = request[CDN_LOOP].to_str().unwrap();
+        assert!(sent.starts_with(&format!("other.example; a=\"b\", {}; route=", id())), "{sent}");
+        assert!(!sent.contains("docs") && !sent.contains("cdn"), "{sent}");
+        for other in [ChainId::new(&[8; 32], "cdn"), ChainId::new(&[7; 32], "edge")] {
+            assert!(!other.is_loop(ROUTE, &request));
+            other.mark_request(ROUTE, &mut request);
+        }
+        assert!(id().is_loop(ROUTE, &request) && is_from_child(&request));
+        assert!(!id().is_loop(("shop", "parent.test"), &request));
+        assert!(!id().is_loop(("docs", "origin.test"), &request));
+        assert!(id().is_loop(ROUTE, &headers(&format!("cdn-loop: a | cdn-loop: {}", id()))));
+    }
+
+    #[test]
+    fn cache_status_has_the_id_only_in_a_chain() {
+        for (is_for_child, before, after) in [
+            (false, "shoal; hit", "shoal; hit"),
+            (false, "varnish; hit, shoal; hit", "varnish; hit, shoal; hit"),
+            (true, "shoal; hit", "ID; hit"),
+            (false, "shoal-0; hit, shoal; stored", "shoal-0; hit, ID; stored"),
+            (false, "a, shoal; hit, b, shoal; stored", "a, shoal; hit, b, ID; stored"),
+            (true, "other; hit", "other; hit"),
+        ] {
+            let mut response = headers(&format!("cache-status: {before}"));
+            id().name_in_response(is_for_child, &mut response);
+            assert_eq!(response[CACHE_STATUS], after.replace("ID", &id().to_string()));
+        }
+    }
+}
