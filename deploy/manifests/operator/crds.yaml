@@ -125,10 +125,20 @@ spec:
                   secret, the nodes are restarted one by one.
                 nullable: true
                 properties:
+                  moreSecretNames:
+                    description: |-
+                      Further such Secrets, whose certificates clients select by host name. They may be created
+                      later. If this list changes, the nodes are restarted one by one.
+                    items:
+                      maxLength: 253
+                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 256
+                    type: array
                   secretName:
                     description: |-
-                      A Secret of the type `kubernetes.io/tls` in the cluster's namespace, whose certificate
-                      contains the sites' host names. Nodes use a new certificate without a restart.
+                      A Secret of the type `kubernetes.io/tls` in the cluster's namespace, with the default
+                      certificate. Nodes use a new certificate without a restart.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -171,6 +181,7 @@ spec:
                     enum:
                     - json
                     - common
+                    - combined
                     type: string
                   edge.buffer_memory:
                     description: Memory for the uploads and responses of slow clients
@@ -186,6 +197,16 @@ spec:
                     description: Path for load balancers, on all hosts, or off
                     maxLength: 256
                     pattern: ^(/[^ ]*|off)$
+                    type: string
+                  edge.idle_timeout:
+                    description: How long a client's connection stays open without a request
+                    maxLength: 256
+                    pattern: ^[0-9]+(ms|s|m|h)$
+                    type: string
+                  edge.proxy_protocol_from:
+                    description: Ranges that send the PROXY protocol, separated by commas
+                    maxLength: 256
+                    pattern: ^[0-9A-Fa-f:./, ]+$
                     type: string
                   edge.unknown_host:
                     description: Status for a host that no site has
@@ -1992,6 +2013,7 @@ spec:
                     enum:
                     - json
                     - common
+                    - combined
                     type: string
                   edge.buffer_memory:
                     description: Memory for the uploads and responses of slow clients
@@ -2007,6 +2029,16 @@ spec:
                     description: Path for load balancers, on all hosts, or off
                     maxLength: 256
                     pattern: ^(/[^ ]*|off)$
+                    type: string
+                  edge.idle_timeout:
+                    description: How long a client's connection stays open without a request
+                    maxLength: 256
+                    pattern: ^[0-9]+(ms|s|m|h)$
+                    type: string
+                  edge.proxy_protocol_from:
+                    description: Ranges that send the PROXY protocol, separated by commas
+                    maxLength: 256
+                    pattern: ^[0-9A-Fa-f:./, ]+$
                     type: string
                   edge.unknown_host:
                     description: Status for a host that no site has
@@ -4003,6 +4035,36 @@ spec:
                 - safe
                 - all
                 type: string
+              clientLimits:
+                description: Limits for each client address at each node; requests over a limit get 429.
+                nullable: true
+                properties:
+                  burst_s:
+                    description: "How many seconds of each rate a client may use at once, up to 3600. Default: 10."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  count_only:
+                    description: Count requests over a limit in `shoal_site_limited_total`, but serve them.
+                    nullable: true
+                    type: boolean
+                  exempt:
+                    description: Address ranges without limits.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  misses_per_s:
+                    description: Requests per second that need the origin, without a unit.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requests_per_s:
+                    description: Requests per second, without a unit.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
               clusterRef:
                 description: The cluster. It cannot change.
                 properties:
@@ -4022,12 +4084,72 @@ spec:
                 required:
                 - name
                 type: object
+              compress:
+                description: Compression of cached responses; none by default.
+                nullable: true
+                properties:
+                  codings:
+                    description: Any of `br`, `zstd` and `gzip`. A client gets the first that it accepts.
+                    items:
+                      enum:
+                      - br
+                      - zstd
+                      - gzip
+                      type: string
+                    maxItems: 3
+                    nullable: true
+                    type: array
+                  max_bytes:
+                    description: "Largest body that is compressed, up to 32 MiB. Default: 8388608."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  min_bytes:
+                    description: "Smallest body that is compressed. Default: 1024."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  types:
+                    description: "Media types to compress, without parameters. Default: [\"text/html\",\"text/css\",\"text/javascript\",\"text/plain\",\"text/xml\",\"application/javascript\",\"application/json\",\"application/xml\",\"application/atom+xml\",\"application/rss+xml\",\"application/wasm\",\"image/svg+xml\"]."
+                    items:
+                      maxLength: 128
+                      minLength: 3
+                      type: string
+                    maxItems: 64
+                    nullable: true
+                    type: array
+                type: object
               connectTimeoutMs:
                 description: "Timeout for connecting to the origin. Default: 3000."
                 maximum: 600000.0
                 minimum: 1.0
                 nullable: true
                 x-kubernetes-int-or-string: true
+              cookies:
+                description: >-
+                  Cookies that make a request bypass the cache, and cookies to remove from
+                  requests.
+                nullable: true
+                properties:
+                  bypass:
+                    description: Requests with one of these cookies bypass the cache.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  drop:
+                    description: Cookies to remove from all requests.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  keep:
+                    description: The only cookies that stay in requests that use the cache; `[]` removes all.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                type: object
               credentials:
                 description: How the site authenticates to its origin.
                 nullable: true
@@ -4109,6 +4231,12 @@ spec:
                 description: Verify content against the SHA-256 digest in its URL or headers.
                 nullable: true
                 type: boolean
+              errorPages:
+                additionalProperties:
+                  type: string
+                description: HTML for the errors that Shoal generates, by status, such as `502` or `5xx`.
+                nullable: true
+                type: object
               firstByteTimeoutMs:
                 description: "Timeout for the origin's response head. Default: 60000."
                 maximum: 600000.0
@@ -4128,6 +4256,14 @@ spec:
                 description: Forwarding headers for the origin; none by default.
                 nullable: true
                 properties:
+                  address_header:
+                    description: >-
+                      The header in which trusted proxies state the client's address, such as
+                      `x-forwarded-for`, `forwarded` or `x-real-ip`; none by default.
+                    maxLength: 64
+                    minLength: 1
+                    nullable: true
+                    type: string
                   send:
                     allOf:
                     - enum:
@@ -4201,6 +4337,21 @@ spec:
                 description: Use HTTP/2 with origins that offer it.
                 nullable: true
                 type: boolean
+              https:
+                description: Whether to `redirect` clients to HTTPS, and to which `port`.
+                nullable: true
+                properties:
+                  port:
+                    description: "The port in redirects, as clients see it. Default: 443."
+                    maximum: 65535.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  redirect:
+                    description: Redirect requests without TLS to HTTPS.
+                    nullable: true
+                    type: boolean
+                type: object
               key:
                 description: The parts of a request that form the cache key.
                 nullable: true
@@ -4291,6 +4442,16 @@ spec:
                     origin is http:// or https:// with host and port, without user, path and query,
                     as in https://origin.example.com
                   rule: self.matches('^https?://[^/?#@]+/?$')
+              originHost:
+                description: A fixed `Host` for the origin, instead of its own.
+                nullable: true
+                type: string
+              originPath:
+                description: >-
+                  A path that is put before the path of every request to the origin, such as
+                  `/bucket/www`.
+                nullable: true
+                type: string
               originTls:
                 description: >-
                   CA, server name and client certificate for the origin. The files are in
@@ -4325,16 +4486,47 @@ spec:
                 type: string
               path:
                 description: >-
-                  Rules with a `prefix` or `glob` that override `bypass`, `ttl` and `key`. The
-                  first match applies.
+                  Rules with a `prefix` or `glob` that override `bypass`, `ttl`, `key`,
+                  `cookies`, the origin and headers. The first match applies.
                 items:
                   properties:
                     bypass:
                       description: Whether nothing is cached.
                       nullable: true
                       type: boolean
+                    cookies:
+                      description: Replaces the site's `cookies`.
+                      nullable: true
+                      properties:
+                        bypass:
+                          description: Requests with one of these cookies bypass the cache.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        drop:
+                          description: Cookies to remove from all requests.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        keep:
+                          description: The only cookies that stay in requests that use the cache; `[]` removes all.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                      type: object
                     glob:
                       description: Applies to paths that match this pattern, in which `*` matches any text.
+                      nullable: true
+                      type: string
+                    host_header:
+                      allOf:
+                      - enum:
+                        - origin
+                        - client
+                      description: Replaces the site's `host_header` and `origin_host`.
                       nullable: true
                       type: string
                     key:
@@ -4373,10 +4565,62 @@ spec:
                           nullable: true
                           type: boolean
                       type: object
+                    origin:
+                      description: >-
+                        Another origin, which gets none of the site's credentials and
+                        `request_headers.set`.
+                      nullable: true
+                      type: string
+                    origin_host:
+                      description: Replaces the site's `origin_host` and `host_header`.
+                      nullable: true
+                      type: string
+                    origin_path:
+                      description: Replaces the site's `origin_path`.
+                      nullable: true
+                      type: string
                     prefix:
                       description: Applies to paths with this prefix.
                       nullable: true
                       type: string
+                    request_headers:
+                      description: Applied after the site's `request_headers`.
+                      nullable: true
+                      properties:
+                        remove:
+                          description: Headers to remove.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        set:
+                          additionalProperties:
+                            type: string
+                          description: Headers to set, replacing existing ones.
+                          nullable: true
+                          type: object
+                      type: object
+                    response_headers:
+                      description: Applied after the site's `response_headers`.
+                      nullable: true
+                      properties:
+                        remove:
+                          description: Headers to remove.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        set:
+                          additionalProperties:
+                            type: string
+                          description: Headers to set, replacing existing ones.
+                          nullable: true
+                          type: object
+                      type: object
+                    strip_prefix:
+                      description: Remove `prefix`, except its final `/`, from the path that the origin gets.
+                      nullable: true
+                      type: boolean
                     ttl:
                       description: Replaces the site's `ttl`.
                       nullable: true
@@ -4445,11 +4689,19 @@ spec:
                 nullable: true
                 type: string
               purge:
-                description: Who may use the method `PURGE`; nobody by default.
+                description: >-
+                  Who may use the methods `PURGE` and `BAN`, and who receives tags; nobody by
+                  default.
                 nullable: true
                 properties:
                   from:
                     description: Clients from these address ranges.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  pass_tags_to:
+                    description: Address ranges of child caches, which receive the headers with tags.
                     items:
                       type: string
                     nullable: true
@@ -4562,6 +4814,25 @@ spec:
                 - strip
                 - store
                 type: string
+              signedUrls:
+                description: Serve only requests with a valid signature; others get 403.
+                nullable: true
+                properties:
+                  keys:
+                    description: >-
+                      Up to 8 files in `node.secrets_dir`, each with a key in base64url. A
+                      signature's `KeyName` selects the file.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  unsigned_prefixes:
+                    description: Path prefixes that are served without a signature.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                type: object
               tags:
                 description: "Response headers that carry tags for purges. Default: [\"surrogate-key\",\"cache-tag\"]."
                 items:
