@@ -1,4 +1,4 @@
-//! Scenarios with cookie rules and routing, and how the manual says that such a site changes requests.
+//! Scenarios with cookie rules and routing, and what the mock hosts record of them.
 //!
 //! The mock origin serves the same resources below [`ORIGIN_PATH`], and the history records its
 //! requests without that prefix, so that all rules of the oracle apply to them.

@@ -10,8 +10,8 @@ use crate::uri::reference::{split_reference, without_default_port};
 
 impl Site {
     /// Replaces the origin's path in a reference with the client's, and `origin_host` with the
-    /// origin's address. References to other hosts and relative paths stay as they are. `None` if the
-    /// reference leads to a part of the origin that clients cannot request on this route.
+    /// origin's address. References to other hosts and relative paths stay as they are. `None` if
+    /// the reference leads to a part of the origin that clients cannot request on this route.
     pub(crate) fn map_reference<'a>(
         &self,
         client_authority: &str,

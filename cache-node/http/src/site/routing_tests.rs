@@ -90,7 +90,8 @@ fn rule_with_an_origin_inherits_no_secret() {
 #[test]
 fn headers_of_a_rule_are_added_to_those_of_the_site() {
     let keys = "response_headers.set = { X-A = \"site\", X-B = \"site\", X-C = \"site\" }\n\
-        [[path]]\nprefix = \"/\"\nresponse_headers = { set = { x-b = \"rule\" }, remove = [\"x-c\"] }";
+        [[path]]\nprefix = \"/\"\n\
+        response_headers = { set = { x-b = \"rule\" }, remove = [\"x-c\"] }";
     let mut headers = HeaderMap::new();
     route(keys, "/").response_headers.apply(&mut headers);
     assert!(headers["x-a"] == "site" && headers["x-b"] == "rule" && headers.len() == 2);

@@ -29,7 +29,8 @@ async fn path_rules_choose_origin_path_host_and_headers() {
         "origin_path = \"/www\"\nrequest_headers.set.x-key = \"main\"\n\
          response_headers.set.x-site = \"a\"\n\
          [[path]]\nprefix = \"/api/\"\norigin = \"http://{api_address}\"\nstrip_prefix = true\n\
-         origin_path = \"/v2\"\norigin_host = \"api.internal\"\nresponse_headers.set.x-api = \"1\"\n\
+         origin_path = \"/v2\"\norigin_host = \"api.internal\"\n\
+         response_headers.set.x-api = \"1\"\n\
          [[path]]\nglob = \"*.css\"\nhost_header = \"client\"\nrequest_headers.set.x-key = \"css\""
     );
     let rig = EdgeRig::with_site(&main_address, &keys).await;

@@ -2,9 +2,9 @@
 //! the cache key ignores.
 //!
 //! Only the response shows whether it can be shared, so the first request for a key may use the
-//! wrong URL, and is then repeated with the other one. A page load tries its own URL first, since it
-//! may open a link that works only once. All other requests try the key's URL first, so that a fill
-//! costs the origin one request.
+//! wrong URL, and is then repeated with the other one. A page load tries its own URL first, since
+//! it may open a link that works only once. All other requests try the key's URL first, so that a
+//! fill costs the origin one request.
 //!
 //! Invariant: a response to the client's own URL is never stored and never grants a permission, so
 //! ignored parameters cannot change what other clients receive.

@@ -71,6 +71,11 @@ impl FlightJob {
     }
 
     async fn fill_from_start(&mut self) -> FlightStep {
+        if self.request.own_url.is_some()
+            && let Some(step) = Box::pin(self.try_own_url()).await
+        {
+            return step;
+        }
         let classified = match self.pending_response().take() {
             // Keep the fence position from before the origin request, regardless of the lease.
             Some(answer) => answer,
