@@ -1,0 +1,252 @@
+//! Runs the recipes of `docs/sites.md` as written, against origins that send the headers of each
+//! kind of application. `make clients` runs four of them with the real applications.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, OriginGate, Reply, ScriptedOrigin, ScriptedRequest,
+    run, share_cluster, shoal, turn, until,
+};
+use crate::guide::read_fenced_blocks;
+
+const DEADLINE: Duration = Duration::from_secs(30);
+const NODES: usize = 2;
+/// Makes a body long enough to be compressed.
+const PADDING_BYTES: usize = 2000;
+
+/// A recipe's site, reached through a load balancer that terminates TLS.
+struct RecipeSite<'a> {
+    cluster: &'a Cluster,
+    host: String,
+}
+
+impl<'a> RecipeSite<'a> {
+    /// Sets the recipe `name`, with loopback instead of its addresses.
+    fn set(cluster: &'a Cluster, name: &str, origin: &ScriptedOrigin) -> Self {
+        let start = format!("[[site]]\nname = \"{name}\"\n");
+        let blocks = read_fenced_blocks(Path::new("../docs/sites.md"));
+        let recipe = blocks.iter().rfind(|block| block.text.starts_with(&start)).unwrap();
+        let file: Value = toml::from_str(&recipe.text.replace("10.0.0.9", "127.0.0.1")).unwrap();
+        let mut site = file["site"][0].clone();
+        site["origin"] = json!(origin.url());
+        site["forwarded"]["trust"] = json!(["127.0.0.1"]);
+        until(&format!("all nodes serve {name}"), DEADLINE, || {
+            let answer = cluster.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &site);
+            (answer["applied_on"] == NODES).then_some(())
+        });
+        Self { cluster, host: site["hosts"][0].as_str().unwrap().to_owned() }
+    }
+
+    fn send_without_tls(&self, method: &str, target: &str, headers: &[(&str, &str)]) -> Reply {
+        let mut client = Client::for_host(self.cluster.edge_url(0), &self.host);
+        client.request(method, target, headers).unwrap()
+    }
+
+    fn get(&self, target: &str, headers: &[(&str, &str)]) -> Reply {
+        self.send_without_tls("GET", target, &[headers, &[("x-forwarded-proto", "https")]].concat())
+    }
+
+    /// Repeats the request until it is a hit.
+    fn get_hit(&self, target: &str, headers: &[(&str, &str)]) -> Reply {
+        until(&format!("a hit for {target}"), DEADLINE, || {
+            Some(self.get(target, headers)).filter(is_hit)
+        })
+    }
+
+    fn assert_bypassed(&self, target: &str, cookie: &str) {
+        let reply = self.get(target, &[("cookie", cookie)]);
+        assert!(reply.head.header("cache-status").contains("fwd=bypass"), "{:?}", reply.head);
+        assert!(text(&reply).contains(cookie), "{}", text(&reply));
+    }
+
+    fn assert_redirects_to_https(&self) {
+        let reply = self.send_without_tls("GET", "/a?b", &[]);
+        assert_eq!(reply.head.header("location"), format!("https://{}/a?b", self.host));
+    }
+
+    fn await_coding(&self, target: &str, coding: &str) {
+        until(&format!("{target} in {coding}"), DEADLINE, || {
+            let reply = self.get(target, &[("accept-encoding", coding)]);
+            (reply.head.header("content-encoding") == coding).then_some(())
+        });
+    }
+}
+
+fn is_hit(reply: &Reply) -> bool {
+    reply.head.header("cache-status").contains("; hit")
+}
+
+fn text(reply: &Reply) -> &str {
+    std::str::from_utf8(&reply.body).unwrap().trim_end()
+}
+
+/// The seconds for which a hit stays fresh.
+fn remaining_ttl_s(reply: &Reply) -> i64 {
+    let (_, rest) = reply.head.header("cache-status").split_once("ttl=").unwrap();
+    rest.split(';').next().unwrap().parse().unwrap()
+}
+
+/// Responds with a page that shows the request, and how many came before it.
+fn echo(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    (status, lines): (u16, &str),
+) -> std::io::Result<AfterReply> {
+    let padding = " ".repeat(PADDING_BYTES);
+    let body = format!("version {}\n{}{padding}", request.earlier_requests, request.head);
+    let head = format!("content-type: text/html\r\ncontent-length: {}\r\n{lines}", body.len());
+    out.write_all(format!("HTTP/1.1 {status} X\r\n{head}\r\n{body}").as_bytes())?;
+    Ok(AfterReply::Keep)
+}
+
+fn check_static_site(cluster: &Cluster) {
+    let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
+        "/www/down.html" => Ok(AfterReply::Reset),
+        "/www/outage.html" if request.earlier_requests > 0 => echo(request, out, (503, "")),
+        _ => echo(request, out, (200, "")),
+    });
+    let site = RecipeSite::set(cluster, "www", &origin);
+    site.assert_redirects_to_https();
+    let first = site.get("/a.html?from=mail", &[("cookie", "_ga=1")]);
+    assert!(text(&first).contains("get /www/a.html http/1.1"), "{}", text(&first));
+    assert!(!text(&first).contains("_ga"), "{}", text(&first));
+    assert!(remaining_ttl_s(&site.get_hit("/a.html", &[])) <= 300);
+    assert!(remaining_ttl_s(&site.get_hit("/assets/app.1f3c.js", &[])) > 86_400);
+    for coding in ["br", "zstd", "gzip"] {
+        site.await_coding("/a.html", coding);
+    }
+    let failed = site.get("/down.html", &[]);
+    assert_eq!((failed.head.status, text(&failed)), (502, "<h1>We will be back soon</h1>"));
+
+    let (page, before_outage) = (site.get("/a.html", &[]), site.get("/outage.html", &[]));
+    let purged = cluster.control("node-0", &["purge", "--site", "www", "--soft", "--yes"]);
+    assert_eq!(purged.code, Some(0), "{}", purged.errors);
+    assert_ne!(text(&site.get("/a.html", &[])), text(&page));
+    assert_eq!(text(&site.get("/outage.html", &[])), text(&before_outage));
+}
+
+fn check_next_js(cluster: &Cluster) {
+    const VARY: &str = "vary: rsc, next-router-state-tree, next-router-prefetch\r\n";
+    let regenerated = OriginGate::default();
+    let gate = regenerated.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let lifetime = match request.target.as_str() {
+            "/news" => "s-maxage=1, stale-while-revalidate=31535999",
+            "/_next/static/app.js" => "public, max-age=31536000, immutable",
+            _ => "s-maxage=31536000",
+        };
+        if request.target == "/news" && request.earlier_requests > 0 {
+            gate.wait();
+        }
+        echo(request, out, (200, &format!("cache-control: {lifetime}\r\n{VARY}")))
+    });
+    let site = RecipeSite::set(cluster, "next", &origin);
+    site.assert_bypassed("/", "authjs.session-token=1");
+    assert!(text(&site.get_hit("/?_rsc=1x", &[("rsc", "1")])).contains("get /?_rsc=1x "));
+    let page = site.get_hit("/", &[]);
+    assert!(!text(&page).contains("rsc") && !text(&page).contains("session"), "{}", text(&page));
+    site.assert_bypassed("/", "__prerender_bypass=1");
+    site.get_hit("/_next/static/app.js", &[("cookie", "authjs.session-token=1")]);
+
+    // Clients get the expired page while the origin regenerates it.
+    until("the origin is asked again", DEADLINE, || {
+        assert!(text(&site.get("/news", &[])).starts_with("version 0"));
+        (origin.requests_for("/news").len() > 1).then_some(())
+    });
+    regenerated.open();
+    until("the new page", DEADLINE, || {
+        (!text(&site.get("/news", &[])).starts_with("version 0")).then_some(())
+    });
+}
+
+fn check_application(cluster: &Cluster) {
+    let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
+        "/" => echo(request, out, (200, "cache-control: max-age=600\r\nvary: cookie\r\n")),
+        _ => echo(request, out, (200, "")),
+    });
+    let site = RecipeSite::set(cluster, "app", &origin);
+    site.assert_redirects_to_https();
+    let page = site.get_hit("/", &[("cookie", "_ga=1")]);
+    for line in ["\nhost: app.example.com", "\nx-forwarded-proto: https"] {
+        assert!(text(&page).contains(line), "{}", text(&page));
+    }
+    site.assert_bypassed("/", "sessionid=1");
+    assert_eq!(text(&site.get("/", &[("cookie", "_ga=2; _fbp=3")])), text(&page));
+    assert!(text(&site.get("/form", &[("cookie", "csrftoken=4")])).contains("csrftoken=4"));
+    let style = site.get_hit("/static/a.css", &[("cookie", "sessionid=1")]);
+    assert!(!text(&style).contains("sessionid"), "{}", text(&style));
+    site.await_coding("/static/a.css", "br");
+}
+
+fn check_wordpress(cluster: &Cluster) {
+    let origin = ScriptedOrigin::start(|request, out| echo(request, out, (200, "")));
+    let site = RecipeSite::set(cluster, "blog", &origin);
+    let page = site.get_hit("/post/?utm_source=a", &[("cookie", "_ga=1")]);
+    assert!(!text(&page).contains("_ga") && !text(&page).contains("utm_"), "{}", text(&page));
+    for cookie in ["wordpress_logged_in_1f=a", "wp-postpass_1f=b", "comment_author_1f=c"] {
+        site.assert_bypassed("/post/", cookie);
+    }
+    for target in ["/wp-login.php", "/wp-admin/admin-ajax.php", "/wp-json/wp/v2/posts"] {
+        site.assert_bypassed(target, "wordpress_test_cookie=1");
+    }
+    // Plug-ins connect without TLS.
+    for (target, kind) in [("/post/", "default"), ("/.*", "regex")] {
+        let old = site.get_hit("/post/", &[]);
+        let purged = site.send_without_tls("PURGE", target, &[("x-purge-method", kind)]);
+        assert_eq!(purged.head.status, 200, "{target}: {}", text(&purged));
+        assert_ne!(text(&site.get("/post/", &[])), text(&old), "{target}");
+    }
+}
+
+#[test]
+fn recipes_for_a_static_site_and_next_js_work() {
+    let cluster = share_cluster(NODES);
+    check_static_site(&cluster);
+    check_next_js(&cluster);
+}
+
+#[test]
+fn recipes_for_logins_and_wordpress_work() {
+    let cluster = share_cluster(NODES);
+    check_application(&cluster);
+    check_wordpress(&cluster);
+}
+
+#[test]
+fn recipe_for_live_video_works() {
+    let _turn = turn();
+    let (folder, secrets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    fs::write(secrets.path().join("video-1"), "MDEyMzQ1Njc4OWFiY2RlZg==\n").unwrap();
+    let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
+        "/live/2.ts" if request.earlier_requests == 0 => echo(request, out, (404, "")),
+        _ => echo(request, out, (200, "")),
+    });
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES);
+    let cluster = setup.variable("SHOAL_SECRETS_DIR", secrets.path().to_str().unwrap()).start();
+    let site = RecipeSite::set(&cluster, "video", &origin);
+    let blocks = read_fenced_blocks(Path::new("../docs/sites.md"));
+    let command = blocks.iter().find(|block| block.text.starts_with("shoal sign https://video."));
+    let words: Vec<_> = command.unwrap().text.split_whitespace().skip(1).collect();
+    let signed = run(shoal(&words).current_dir(secrets.path()));
+    assert_eq!(signed.code, Some(0), "{}", signed.errors);
+    let viewer = [("cookie", signed.output.trim())];
+
+    let segment = site.get_hit("/live/1.ts", &viewer);
+    assert!(!text(&segment).contains("signature"), "{}", text(&segment));
+    assert_eq!(text(&site.get("/live/1.ts?CMCD=bl%3D100", &viewer)), text(&segment));
+    assert_eq!(site.get("/live/1.ts", &[]).head.status, 403);
+    assert_eq!(site.get("/other/1.ts", &viewer).head.status, 403);
+    assert_eq!(site.get("/live/2.ts", &viewer).head.status, 404);
+    assert_eq!(site.get("/live/2.ts", &viewer).head.status, 200);
+    let playlist = site.get_hit("/live/index.m3u8", &viewer);
+    assert!(remaining_ttl_s(&playlist) <= 1, "{:?}", playlist.head);
+    until("the next playlist", DEADLINE, || {
+        (text(&site.get("/live/index.m3u8", &viewer)) != text(&playlist)).then_some(())
+    });
+}
