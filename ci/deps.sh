@@ -97,6 +97,16 @@ if wants more-clients; then
     need createrepo_c createrepo-c
     need rpmbuild rpm
     need mvn maven
+    # With nginx and php-cgi in the same installation, WordPress does not pull in Apache.
+    need php-cgi php-cgi
+    need php php
+    [ -d /usr/share/wordpress ] || packages+=(wordpress)
+    [ -d /usr/share/wordpress/wp-content/themes/twentytwentyone ] ||
+        packages+=(wordpress-theme-twentytwentyone)
+    need mariadbd mariadb-server-core
+    need django-admin python3-django
+    need certutil libnss3-tools
+    need ffmpeg ffmpeg
 fi
 if wants clients; then
     need skopeo skopeo

@@ -3,6 +3,7 @@
 # own by node 1: clients.sh [--quick] [--json] [ROW...]. Prints what each row cost its origin, and fails
 # when node 1 cost more than 1 % of the content, a file differs, or somebody without rights got a byte.
 # A third run has the upstream stopped, and must still get public content.
+# The rows of web sites and video have checks of their own: see clients/web.py.
 #
 #   CLIENTS  the folder that is left to look at: logs of clients, servers and members
 #

@@ -13,6 +13,7 @@ import images
 import packages
 import registries
 import repositories
+import web
 from bench import Bench, arrived, forget
 from changes import EXPIRY_S
 from lab import Cluster, Trouble
@@ -24,7 +25,7 @@ COLD_SHARE_MAX = 1.2
 # Rows for CI, which take a minute together.
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
-        **repositories.ROWS, **access.ROWS}
+        **repositories.ROWS, **access.ROWS, **web.ROWS}
 
 
 def measure(case, bench, result):
@@ -88,7 +89,10 @@ def judge(name, folder):
     began = time.monotonic()
     bench = Bench(folder / name)
     try:
-        measure(prepare(bench), bench, result)
+        if name in web.ROWS:
+            result["observed"] = web.run_isolated(name, bench.folder)
+        else:
+            measure(prepare(bench), bench, result)
     except (Trouble, OSError) as trouble:
         result["verdict"] = str(trouble)
     finally:
@@ -106,6 +110,8 @@ def line(result):
         verdict = f"ok, {result['slowest_s']} s at most for the client"
     if verdict == "ok" and "seen_after_s" in result:
         verdict = f"ok, a change is seen after {result['seen_after_s']} s"
+    if "observed" in result:
+        verdict = f"ok, {result['observed']}"
     return (f"{result['row']:<20} {result['client']:<34} {result.get('content', 0):>10,} "
             f"{cost('node_0')} {cost('node_1')} {result.get('stopped', ''):>10}  "
             f"{result['seconds']:>5} s  {verdict}")
