@@ -1,5 +1,5 @@
-//! Tests purges by tag on real clusters: pages with many tags, the requests of plug-ins, and a chain
-//! of two clusters.
+//! Tests purges by tag on real clusters: pages with many tags, the requests of plug-ins, and a
+//! chain of two clusters.
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -1,11 +1,11 @@
-//! Handles `PURGE`, `BAN` and related methods, which remove URLs, prefixes or tags from the cache if
-//! the site allows it.
+//! Handles `PURGE`, `BAN` and related methods, which remove URLs, prefixes or tags from the cache
+//! if the site allows it.
 //!
-//! Invariants: purges are disabled unless a site configures who may use them. A client is identified
-//! by its trusted address. The response is sent only after all nodes have stopped serving what the
-//! request names. Logs contain the name of the client's token, never its address, a path or a tag.
-//! These methods never reach an origin, unless a site lists them among its methods and does not use
-//! them for purges.
+//! Invariants: purges are disabled unless a site configures who may use them. A client is
+//! identified by its trusted address. The response is sent only after all nodes have stopped
+//! serving what the request names. Logs contain the name of the client's token, never its address,
+//! a path or a tag. These methods never reach an origin, unless a site lists them among its methods
+//! and does not use them for purges.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
