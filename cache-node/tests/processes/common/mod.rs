@@ -2,6 +2,7 @@
 
 mod browser;
 mod cluster;
+mod codings;
 mod content;
 mod http;
 mod origin;
@@ -20,6 +21,7 @@ use socket2::{Domain, Socket, Type};
 
 pub(crate) use browser::Browser;
 pub(crate) use cluster::{Cluster, ClusterSetup, Site};
+pub(crate) use codings::decode_body;
 pub(crate) use content::{contains_bytes, generate_bytes};
 pub(crate) use http::{Client, Reply, ReplyHead};
 pub(crate) use origin::Origin;
