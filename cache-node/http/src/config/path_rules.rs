@@ -41,6 +41,7 @@ impl PathConfig {
     /// Whether the rule changes where requests go, or what they may do there.
     pub(crate) fn changes_requests(&self) -> bool {
         self.origin.is_some()
+            || self.origin_path.is_some()
             || self.origin_host.is_some()
             || self.host_header.is_some()
             || self.strip_prefix

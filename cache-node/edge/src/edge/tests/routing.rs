@@ -21,6 +21,16 @@ fn origin_address(rig: &EdgeRig) -> String {
 }
 
 #[tokio::test]
+async fn rule_that_removes_the_origin_path_keeps_clients_under_its_prefix() {
+    let (origin, log) = EdgeRig::new(echo_origin).await;
+    let keys = "origin_path = \"/www\"\npath = [{ prefix = \"/media/\", origin_path = \"/\" }]";
+    let rig = EdgeRig::with_site(&origin_address(&origin), keys).await;
+    assert_eq!(rig.get("/media/../private", "").await.status(), 400);
+    assert_eq!(rig.get("/media/a", "").await.status(), 200);
+    assert_eq!(*log.lock().unwrap(), ["GET /media/a"]);
+}
+
+#[tokio::test]
 async fn path_rules_choose_origin_path_host_and_headers() {
     let (main, main_log) = EdgeRig::new(echo_origin).await;
     let (api, api_log) = EdgeRig::new(echo_origin).await;
