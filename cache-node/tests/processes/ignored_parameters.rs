@@ -16,6 +16,9 @@ const PAGE_LOAD: &[(&str, &str)] = &[("accept", "text/html,*/*;q=0.8")];
 fn start_origin() -> ScriptedOrigin {
     ScriptedOrigin::start(|request, out| {
         let target = &request.target;
+        if target.contains("utm_hostile") {
+            return Ok(AfterReply::Reset);
+        }
         let (status, line) = match target.split(['/', '?']).nth(1).unwrap() {
             "public" => (200, "Cache-Control: max-age=600"),
             "missing" => (404, "Cache-Control: no-store"),
@@ -75,4 +78,6 @@ fn shared_response_is_never_fetched_with_ignored_parameters() {
         assert_eq!(origin.requests_for(path).len(), 1);
         assert_eq!(origin.requests_for(&target).len(), extra_requests);
     }
+    // Other clients may wait for this fill, so one client's parameters must not make it fail.
+    assert_eq!(get_text(&site, 0, "/public/b?utm_hostile=1", PAGE_LOAD), "/public/b");
 }

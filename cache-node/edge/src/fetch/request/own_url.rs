@@ -19,10 +19,11 @@ use shoal_http::caching::storable::NotStorable;
 use shoal_http::message::resume::is_transient;
 
 use super::sharing_history::Sharing;
-use super::types::{FetchRequest, OriginResponse, Result};
+use super::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::clock;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::{Fetched, Fetcher};
+use crate::origin::OriginError;
 
 /// A client's path and query, if they differ from those in the cache key.
 #[derive(Debug)]
@@ -141,6 +142,10 @@ impl FlightJob {
         let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
         let answer = match answer {
             Ok(answer) => answer,
+            // The parameters may have caused it, and other clients wait for this flight.
+            Err(FetchError::Origin(
+                OriginError::Unreachable { .. } | OriginError::Malformed { .. },
+            )) => return None,
             Err(error) => return Some(self.end_with_origin_error(error)),
         };
         if !sent.is_for_one_client(&answer.response) {
