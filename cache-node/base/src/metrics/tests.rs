@@ -60,7 +60,7 @@ fn site_series_exist_while_the_site_is_configured() {
     let by_status = 2 * StatusClass::ALL.len() + StaleReason::ALL.len();
     assert_eq!(
         each,
-        by_status + 2 * ResponseSource::ALL.len() + 5,
+        by_status + 2 * ResponseSource::ALL.len() + ClientLimit::ALL.len() + 6,
         "all series exist before the first request"
     );
     edge.record_response(Some("docs"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
