@@ -124,7 +124,8 @@ fn check_static_site(cluster: &Cluster) {
     let failed = site.get("/down.html", &[]);
     assert_eq!((failed.head.status, text(&failed)), (502, "<h1>We will be back soon</h1>"));
 
-    let (page, before_outage) = (site.get("/a.html", &[]), site.get("/outage.html", &[]));
+    // A purge that overtakes the fill would leave no stale copy.
+    let (page, before_outage) = (site.get("/a.html", &[]), site.get_hit("/outage.html", &[]));
     let purged = cluster.control("node-0", &["purge", "--site", "www", "--soft", "--yes"]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
     assert_ne!(text(&site.get("/a.html", &[])), text(&page));
