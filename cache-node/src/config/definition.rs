@@ -332,4 +332,23 @@ mod tests {
         let other = faults(|site| site["name"] = json!("apt"));
         assert!(other[0].remedy.contains("\"docs\""), "{other:?}");
     }
+
+    #[test]
+    fn faults_name_the_key_and_the_remedy() {
+        for (keys, expected) in [
+            ("origin = 'http://o/app/'", "origin is http://o/app/; leave the path out, and write"),
+            ("request_headers.set.Host = 'a'", "write origin_host"),
+            ("https.port = 0", "https.port is 0;"),
+            ("signed_urls.keys = ['/a/b']", "signed_urls.keys is (not shown);"),
+            ("compress.max_bytes = '1GiB'", "compress.max_bytes is 1 GiB;"),
+            ("client_limits.burst_s = 0", "client_limits.burst_s is 0;"),
+            ("cookies.keep = ['a|b']", "cookies.keep is a|b;"),
+        ] {
+            let mut site = minimal_site("a");
+            site.as_object_mut().unwrap().extend(toml::from_str::<Map<_, _>>(keys).unwrap());
+            let SiteFault { field, value, remedy } = read("a", &site).unwrap_err().remove(0);
+            let text = format!("{field} is {value}; {remedy}");
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 }

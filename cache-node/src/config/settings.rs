@@ -95,9 +95,13 @@ impl<'a> SettingsReader<'a> {
         if value.is_none() {
             // The user may have written a secret instead of its file's path.
             let is_file = by_path(path).is_some_and(|key| key.value == "FILE");
+            let text = setting.value.to_string();
+            let lacks_unit = by_path(path).is_some_and(|key| key.value == "DURATION")
+                && text.parse::<u64>().is_ok_and(|number| number > 0);
+            let unit = if lacks_unit { format!(", with a unit: {text}s") } else { String::new() };
             match is_file {
                 true => self.report(path, &format!("is invalid; expected {expected}")),
-                false => self.report_invalid(path, &setting.value.to_string(), expected),
+                false => self.report_invalid(path, &text, &format!("{expected}{unit}")),
             }
         }
         value

@@ -53,7 +53,8 @@ pub(super) fn read(document: &mut ConfigDocument<'_>) -> Vec<SiteConfig> {
     for SiteError { site, field, value, remedy } in errors {
         // If two sites have the same name, the error is reported at the later one.
         let place = offsets.iter().rev().find(|place| place.name == site);
-        let at = place.map_or(0, |place| place.keys.get(field).copied().unwrap_or(place.start));
+        let table = field.split('.').next().unwrap_or(field);
+        let at = place.map_or(0, |place| place.keys.get(table).copied().unwrap_or(place.start));
         let value = without_password(&value);
         let what = format!("is {value:?} (site {site:?}); {remedy}");
         document.report(at, &format!("{SITE}.{field}"), what);

@@ -196,6 +196,11 @@ const FAULTS: &[(&str, &str, &str)] = &[
         "shoal.toml:14: edge.stop_wait is \"11m\"; expected a duration of 0s to 10m",
     ),
     (
+        "[edge]",
+        "[edge]\nidle_timeout = 75",
+        "shoal.toml:14: edge.idle_timeout is \"75\"; expected a duration of 1s to 1h, with a unit: 75s",
+    ),
+    (
         "insecure = true",
         "insecure = true\nrepair_after = \"900ms\"",
         "shoal.toml:12: cluster.repair_after is \"900ms\"; expected 0s, or a duration of 1s to 24h",

@@ -2,12 +2,13 @@
 //! u64".
 
 /// Names of types in messages, and what users call them.
-const TYPES: [(&str, &str); 8] = [
+const TYPES: [(&str, &str); 9] = [
     ("a string", "a text in quotes"),
     ("a borrowed string", "a text in quotes"),
     ("a boolean", "true or false, without quotes"),
     ("a sequence", "a list such as [\"a\", \"b\"]"),
     ("a map", "a table with keys"),
+    ("u16", "a whole number of at most 65535"),
     ("f64", "a number"),
     ("string or map", "one of the allowed values, in quotes"),
     ("path string", "a path in quotes"),
@@ -67,6 +68,7 @@ mod tests {
             ("hosts", json!("a"), "a list such as"),
             ("origin", json!(3), "a text in quotes"),
             ("bypass", json!("yes"), "true or false"),
+            ("https", json!({ "port": 99_999 }), "at most 65535"),
             ("ttl", json!(5), "a table with keys"),
             ("health", json!({ "failures": "three" }), "a whole number"),
             ("health", json!({ "failures": -1 }), "a whole number"),

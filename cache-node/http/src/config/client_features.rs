@@ -140,7 +140,9 @@ impl PurgeRules {
 }
 
 pub(crate) fn read_purge(config: &PurgeConfig) -> Result<PurgeRules, InvalidSetting> {
-    let (from, pass_tags_to) = (read_ranges(&config.from)?, read_ranges(&config.pass_tags_to)?);
+    let from = read_ranges(&config.from)?;
+    let pass_tags_to = read_ranges(&config.pass_tags_to)
+        .map_err(|(value, remedy)| (format!("pass_tags_to = {value}"), remedy))?;
     Ok(PurgeRules { from, pass_tags_to, token: config.token })
 }
 

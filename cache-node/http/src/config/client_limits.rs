@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::amounts;
 use super::client_features::{IpRange, read_ranges};
-use super::options::InvalidSetting;
+use super::errors::InvalidKey;
 
 /// Default of `burst_s`.
 const BURST_S_DEFAULT: u64 = 10;
@@ -91,26 +91,32 @@ impl TokenRate {
 
 pub(crate) fn read_client_limits(
     config: &ClientLimitsConfig,
-) -> Result<ClientLimitRules, InvalidSetting> {
-    for (value, range, remedy) in [
-        (config.requests_per_s, 1..=1_000_000, "write requests_per_s as 1 to 1000000"),
-        (config.misses_per_s, 1..=1_000_000, "write misses_per_s as 1 to 1000000"),
-        (config.burst_s, 1..=3_600, "write burst_s as 1 to 3600 seconds"),
+) -> Result<ClientLimitRules, InvalidKey> {
+    for (field, value, range, remedy) in [
+        (
+            "client_limits.requests_per_s",
+            config.requests_per_s,
+            1..=1_000_000,
+            "write 1 to 1000000",
+        ),
+        ("client_limits.misses_per_s", config.misses_per_s, 1..=1_000_000, "write 1 to 1000000"),
+        ("client_limits.burst_s", config.burst_s, 1..=3_600, "write 1 to 3600 seconds"),
     ] {
         if let Some(value) = value.filter(|value| !range.contains(value)) {
-            return Err((value.to_string(), remedy));
+            return Err((field, (value.to_string(), remedy)));
         }
     }
     let has_rate = config.requests_per_s.or(config.misses_per_s).is_some();
     if !has_rate && *config != ClientLimitsConfig::default() {
-        return Err(("no rate".to_owned(), "write requests_per_s or misses_per_s too"));
+        let remedy = "write it or misses_per_s, or nothing is limited";
+        return Err(("client_limits.requests_per_s", ("missing".to_owned(), remedy)));
     }
     let burst_ns = config.burst_s.unwrap_or(BURST_S_DEFAULT) * NANOS_PER_S;
     let to_rate = |per_s: u64| TokenRate { token_ns: NANOS_PER_S / per_s, burst_ns };
     Ok(ClientLimitRules {
         requests: config.requests_per_s.map(to_rate),
         misses: config.misses_per_s.map(to_rate),
-        exempt: read_ranges(&config.exempt)?,
+        exempt: read_ranges(&config.exempt).map_err(|error| ("client_limits.exempt", error))?,
     })
 }
 
@@ -118,7 +124,7 @@ pub(crate) fn read_client_limits(
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<ClientLimitRules, InvalidSetting> {
+    fn read(text: &str) -> Result<ClientLimitRules, InvalidKey> {
         read_client_limits(&toml::from_str(text).unwrap())
     }
 

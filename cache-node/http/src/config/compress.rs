@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use shoal_proto::units::format_size;
 
 use super::access::Access;
 use super::amounts;
@@ -95,30 +96,32 @@ impl CompressConfig {
 
     /// Reports invalid values.
     pub(crate) fn check(&self, access: Access, faults: &mut SiteErrors) {
-        let mut add = |value: &dyn ToString, remedy| {
-            faults.add("compress", value.to_string(), remedy);
-        };
         for (at, coding) in self.codings.iter().enumerate() {
             if self.codings[..at].contains(coding) {
-                add(&coding.name(), "name each of the codings once");
+                faults.add("compress.codings", coding.name(), "name each of the codings once");
             }
         }
         if let Some(coding) = self.codings.first().filter(|_| access == Access::Origin) {
             let remedy = "remove the codings: with access = \"origin\", compressed lengths could \
                           reveal private content";
-            add(&coding.name(), remedy);
+            faults.add("compress.codings", coding.name(), remedy);
         }
         if self.types.len() > TYPES_MAX {
-            add(&self.types.len(), "write at most 64 types");
+            faults.add(
+                "compress.types",
+                format!("{} types", self.types.len()),
+                "write at most 64 types",
+            );
         }
         for invalid in self.types.iter().filter(|name| !is_media_type(name)) {
-            add(invalid, "write each of the types as \"text/html\", without '*' or parameters");
+            let remedy = "write each of the types as \"text/html\", without '*' or parameters";
+            faults.add("compress.types", invalid, remedy);
         }
         if self.max_bytes > BODY_BYTES_MAX {
-            add(&self.max_bytes, "write max_bytes as at most 32 MiB");
+            faults.add("compress.max_bytes", format_size(self.max_bytes), "write at most 32 MiB");
         }
         if !(1..=self.max_bytes).contains(&self.min_bytes) {
-            add(&self.min_bytes, "write min_bytes as 1 to max_bytes");
+            faults.add("compress.min_bytes", format_size(self.min_bytes), "write 1 B to max_bytes");
         }
     }
 }

@@ -12,7 +12,8 @@ use http::header::COOKIE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::options::{InvalidSetting, LIST_MAX, read_list};
+use super::errors::InvalidKey;
+use super::options::{LIST_MAX, read_list};
 use crate::message::hop;
 use crate::uri::glob::glob_matches;
 
@@ -36,16 +37,27 @@ pub struct CookiesConfig {
 
 impl CookiesConfig {
     /// Checks the patterns.
-    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+    pub(crate) fn check(&self) -> Result<(), InvalidKey> {
         const WRITE: &str = "in cookies.bypass, drop and keep, write at most 64 names each, of up \
                              to 256 bytes and without '=', ';', ',' and spaces";
+        const WRITE_GLOB: &str = "cookie names are not regular expressions, and '*' alone matches \
+                                  any text: write 'name_*' for '^name_.*', and ['a', 'b'] for \
+                                  'a|b'. For a real dot before '*', write two: '.AspNetCore.**'. \
+                                  For another special character in a name, write '*'";
         let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"=;,".contains(&byte);
         let read = |name: &str| {
             let fits = (1..=PATTERN_BYTES_MAX).contains(&name.len());
             (fits && name.bytes().all(is_plain)).then_some(())
         };
-        for list in [&self.bypass, &self.drop].into_iter().chain(&self.keep) {
-            read_list(list, (LIST_MAX, "names"), WRITE, read)?;
+        for (field, list) in [
+            ("cookies.bypass", self.bypass.as_slice()),
+            ("cookies.drop", self.drop.as_slice()),
+            ("cookies.keep", self.keep.as_deref().unwrap_or_default()),
+        ] {
+            if let Some(name) = list.iter().find(|name| is_regular_expression(name)) {
+                return Err((field, (name.clone(), WRITE_GLOB)));
+            }
+            read_list(list, (LIST_MAX, "names"), WRITE, read).map_err(|error| (field, error))?;
         }
         Ok(())
     }
@@ -86,6 +98,14 @@ impl CookiesConfig {
         let kept: Vec<&[u8]> = split_cookies(headers).filter(stays).collect();
         (kept.len() < split_cookies(headers).count()).then(|| kept.join(&b"; "[..]))
     }
+}
+
+/// Whether a pattern was probably meant as a regular expression, and so would never match. `.**` is
+/// not one, and matches a dot and any text.
+fn is_regular_expression(pattern: &str) -> bool {
+    pattern.starts_with('~')
+        || pattern.contains(['^', '$', '|', '\\', '(', ')', '[', ']', '{', '}', '+', '?'])
+        || pattern.replace(".**", "*").contains(".*")
 }
 
 /// The `name=value` pairs of all `Cookie` lines. HTTP/2 clients send one line per cookie.
@@ -157,5 +177,25 @@ mod tests {
         {
             assert!(rules(text).check().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn regular_expressions_are_refused_in_every_list() {
+        for list in ["bypass", "drop", "keep"] {
+            for name in ["wp_.*", "^wp_", "a|b", "a$", "S?ESS", "a[0-9]", "a.+", r"a\d", "~*wp"] {
+                let (field, (_, remedy)) =
+                    rules(&format!("{list} = ['{name}']")).check().unwrap_err();
+                assert_eq!(field, format!("cookies.{list}"));
+                assert!(remedy.contains("'name_*'"), "{name}: {remedy}");
+            }
+        }
+    }
+
+    #[test]
+    fn two_asterisks_can_follow_a_real_dot() {
+        let rules = rules("bypass = ['.AspNetCore.**', '*.sid']");
+        assert!(rules.check().is_ok());
+        assert!(rules.has_bypass_cookie(&headers(&[".AspNetCore.Cookies=1"])));
+        assert!(!rules.has_bypass_cookie(&headers(&[".AspNetCoreX=1"])));
     }
 }

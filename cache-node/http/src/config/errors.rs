@@ -2,6 +2,9 @@
 
 use super::options::InvalidSetting;
 
+/// A key with its table, such as `cookies.keep`, and what is wrong with it.
+pub(crate) type InvalidKey = (&'static str, InvalidSetting);
+
 /// What is wrong with the settings of one site.
 #[derive(Default)]
 pub(crate) struct SiteErrors {
@@ -22,6 +25,11 @@ impl SiteErrors {
         })
     }
 
+    /// As [`SiteErrors::unwrap_or_record`], for a table whose errors name one of its keys.
+    pub(crate) fn unwrap_or_record_key<T: Default>(&mut self, read: Result<T, InvalidKey>) -> T {
+        read.unwrap_or_else(|(field, invalid)| self.unwrap_or_record(field, Err(invalid)))
+    }
+
     /// Records an invalid value of a field, and what to write instead.
     pub(crate) fn add(&mut self, field: &'static str, value: impl ToString, remedy: &'static str) {
         let site = self.site.clone();
@@ -35,7 +43,7 @@ impl SiteErrors {
 pub struct SiteError {
     /// The site's configured name.
     pub site: String,
-    /// The field.
+    /// The field, such as `hosts` or `compress.types`.
     pub field: &'static str,
     /// The value, or its invalid part.
     pub value: String,

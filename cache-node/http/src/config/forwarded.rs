@@ -74,7 +74,7 @@ pub(crate) fn read_forwarded(config: &ForwardedConfig) -> Result<ForwardedRules,
             Ok(parsed) if name.len() <= NAME_BYTES_MAX => return Ok(parsed),
             _ => "write address_header as a header's name, such as \"x-forwarded-for\"",
         };
-        Err((name.clone(), remedy))
+        Err((format!("address_header = {name}"), remedy))
     };
     let address_header = config.address_header.as_ref().map(read_name).transpose()?;
     let (send, shared_address) = (config.send, config.shared_address);

@@ -37,7 +37,7 @@ impl HttpsConfig {
     /// Reports invalid values.
     pub(crate) fn check(self, faults: &mut SiteErrors) {
         if self.port == 0 {
-            faults.add("https", self.port, "write port as 1 to 65535");
+            faults.add("https.port", self.port, "write 1 to 65535");
         }
     }
 

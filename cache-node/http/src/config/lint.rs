@@ -25,6 +25,7 @@ pub fn lint_site(config: &SiteConfig) -> Vec<SiteError> {
 fn key_faults(key: &KeyConfig) -> Vec<Lint> {
     const LIST: &str = "write each name in quotes of its own: [\"v\", \"lang\"]";
     const NAMES: &str = "write whole names; only `ignore` has patterns with '*'";
+    const REGEX: &str = "write whole names of cookies, not regular expressions: [\"a\", \"b\"]";
     const MARK: &str = "write the name without '?'";
     let query = key.query.names();
     let all = [query, &key.ignore, &key.headers, &key.cookies].into_iter().flatten();
@@ -33,7 +34,10 @@ fn key_faults(key: &KeyConfig) -> Vec<Lint> {
     let patterns = exact.filter(|name| name.contains('*')).map(|name| (name, NAMES));
     let parameters = query.iter().chain(&key.ignore);
     let marks = parameters.filter(|name| name.starts_with('?')).map(|name| (name, MARK));
-    let found = lists.chain(patterns).chain(marks);
+    let is_regex =
+        |name: &&String| name.starts_with('^') || name.ends_with('$') || name.contains(['|', '\\']);
+    let regexes = key.cookies.iter().filter(is_regex).map(|name| (name, REGEX));
+    let found = lists.chain(patterns).chain(marks).chain(regexes);
     found.map(|(name, remedy)| (name.clone(), remedy)).collect()
 }
 
@@ -79,6 +83,7 @@ mod tests {
             ("key = { ignore = [\"utm_*,fbclid\"] }", "key", "utm_*,fbclid"),
             ("key = { headers = [\"x-*\"] }", "key", "x-*"),
             ("key = { cookies = [\"a, b\"] }", "key", "a, b"),
+            ("key = { cookies = [\"a|b\"] }", "key", "a|b"),
             ("path = [{ prefix = \"/a\", key = { query = [\"v,w\"] } }]", "path", "v,w"),
             ("path = [{ prefix = \"/o/1*\" }]", "path", "/o/1*"),
             ("path = [{ prefix = \"/\" }, { prefix = \"/private/\" }]", "path", "/private/"),

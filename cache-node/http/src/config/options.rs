@@ -266,11 +266,14 @@ pub(crate) fn header_name(name: &str) -> Option<HeaderName> {
 pub(crate) fn read_edits(config: &HeadersConfig) -> Result<HeaderEdits, InvalidSetting> {
     const WRITE: &str = "write names of headers that neither frame messages, nor belong to one \
                          connection, nor say which range or version is meant, at most 64";
+    const WRITE_HOST: &str =
+        "to choose the Host that the origin gets, write origin_host, or host_header = \"client\"";
     const WRITE_VALUE: &str =
         "write the value of this header without line breaks or other control characters";
     let name = |text: &String| {
         let name = header_name(text).filter(may_change);
-        name.ok_or_else(|| (text.clone(), WRITE))
+        let is_host = text.eq_ignore_ascii_case("host");
+        name.ok_or_else(|| (text.clone(), if is_host { WRITE_HOST } else { WRITE }))
     };
     if config.set.len() + config.remove.len() > LIST_MAX {
         return Err((format!("{} headers", config.set.len() + config.remove.len()), WRITE));

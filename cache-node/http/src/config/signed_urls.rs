@@ -50,15 +50,16 @@ pub fn is_key_name(name: &str) -> bool {
 
 /// Reports invalid values.
 pub(crate) fn check_signed_urls(site: &SiteConfig, faults: &mut SiteErrors) {
-    const FIELD: &str = "signed_urls";
+    const KEYS: &str = "signed_urls.keys";
+    const PREFIXES: &str = "signed_urls.unsigned_prefixes";
     let SignedUrlsConfig { keys, unsigned_prefixes } = &site.signed_urls;
     if keys.len() > KEYS_MAX || !keys.iter().all(|name| is_key_name(name)) {
         // The value is not shown: it may be the key itself.
         let remedy = "write at most 8 names of files in node.secrets_dir, not paths and not keys";
-        faults.add(FIELD, "keys", remedy);
+        faults.add(KEYS, "(not shown)", remedy);
     }
     if unsigned_prefixes.len() > PREFIXES_MAX {
-        faults.add(FIELD, unsigned_prefixes.len(), "write at most 64 unsigned_prefixes");
+        faults.add(PREFIXES, format!("{} prefixes", unsigned_prefixes.len()), "write at most 64");
     }
     let is_path = |prefix: &str| {
         let is_plain = |c: char| c.is_ascii_graphic() && !"?#*".contains(c);
@@ -67,13 +68,14 @@ pub(crate) fn check_signed_urls(site: &SiteConfig, faults: &mut SiteErrors) {
     for prefix in unsigned_prefixes.iter().filter(|prefix| !is_path(prefix)) {
         let remedy = "write unsigned_prefixes as percent-encoded paths below \"/\", such as \
                       \"/player/\", without '*' or a query";
-        faults.add(FIELD, prefix, remedy);
+        faults.add(PREFIXES, prefix, remedy);
     }
     if keys.is_empty() && !unsigned_prefixes.is_empty() {
-        faults.add(FIELD, "unsigned_prefixes", "write keys too, or nothing needs a signature");
+        faults.add(KEYS, "missing", "name a key, or nothing needs a signature");
     }
     if !keys.is_empty() && !site.registries.is_empty() {
-        faults.add(FIELD, "keys", "remove signed_urls or registries: their clients cannot sign");
+        let remedy = "remove signed_urls or registries: their clients cannot sign";
+        faults.add(KEYS, "(not shown)", remedy);
     }
 }
 
@@ -98,7 +100,7 @@ mod tests {
             "{ keys = [\"k\"] }\nregistries = [\"r.test\"]",
         ] {
             let errors = Sites::new(vec![site(&format!("signed_urls = {table}"))]).unwrap_err();
-            assert_eq!(errors[0].field, "signed_urls", "{table}");
+            assert!(errors[0].field.starts_with("signed_urls."), "{table}");
             assert!(!errors[0].to_string().contains("hunter2"), "{}", errors[0]);
         }
     }

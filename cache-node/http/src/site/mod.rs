@@ -292,8 +292,14 @@ fn check_numbers(config: &SiteConfig, faults: &mut SiteErrors) {
 
 /// Parses the URLs of the site's origins.
 fn origins(config: &SiteConfig, faults: &mut SiteErrors) -> Option<(OriginUrl, Vec<OriginUrl>)> {
+    const PATH: &str = "leave the path out, and write it as origin_path, such as \"/app\"";
+    let has_only_path_fault = |text: &str| {
+        let path_at = text.match_indices('/').nth(2).map(|(at, _)| at);
+        !text.contains(['?', '#']) && path_at.is_some_and(|at| parse_origin(&text[..at]).is_ok())
+    };
     let mut read = |field, text: &String| {
-        parse_origin(text).map_err(|remedy| faults.add(field, text, remedy)).ok()
+        let explain = |remedy| if has_only_path_fault(text) { PATH } else { remedy };
+        parse_origin(text).map_err(|remedy| faults.add(field, text, explain(remedy))).ok()
     };
     let first = read("origin", &config.origin);
     let more: Vec<_> =
@@ -330,7 +336,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
     let rules = read_rules(config, faults);
     faults.unwrap_or_record("health", options::check_health(&config.health));
     faults.unwrap_or_record("budget", config.budget.check());
-    faults.unwrap_or_record("cookies", config.cookies.check());
+    faults.unwrap_or_record_key(config.cookies.check());
     config.buffer.check(faults);
     config.origin_tls.check(faults);
     config.https.check(faults);
@@ -381,7 +387,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         request_headers,
         response_headers,
         purge,
-        limits: faults.unwrap_or_record("client_limits", read_client_limits(&config.client_limits)),
+        limits: faults.unwrap_or_record_key(read_client_limits(&config.client_limits)),
         forwarded,
         connect_timeout: Duration::from_millis(config.connect_timeout_ms),
         first_byte_timeout: Duration::from_millis(config.first_byte_timeout_ms),

@@ -4,6 +4,7 @@
 mod site_file;
 mod text;
 mod upgrade;
+mod warnings;
 
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
@@ -14,7 +15,7 @@ use serde_json::{Map, Value, json};
 use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
 use super::origin_check::OriginCheck;
-use super::output::{confirm, json_line, print, print_as};
+use super::output::{confirm, json_line, print, print_as, print_note};
 use crate::config::{assignment, presets};
 
 /// Path of the control calls.
@@ -193,13 +194,13 @@ impl SetArgs {
         let mut given = Map::new();
         for text in &self.keys {
             let (key, value) = assignment::parse(text).map_err(CliError::usage)?;
-            given.insert(key.clone(), value.clone());
+            assignment::insert(&mut given, &key, value.clone());
             assignment::insert(&mut keys, &key, value);
         }
         // The expected revision keeps concurrent changes from being overwritten.
         let expect = self.expect.map_or(revision, |expect| expect.to_string());
         change(control, Method::PUT, (name, Some(expect)), keys.into()).await?;
-        self.check.warn(origins(&given.into())).await;
+        self.warn(&[given.into()]).await;
         Ok(())
     }
 
@@ -212,10 +213,16 @@ impl SetArgs {
     /// Sets every site of a file, in one change.
     async fn set_from_file(&self) -> Result<(), CliError> {
         let sites = site_file::read_sites(&self.what)?;
-        let origins = sites.iter().flat_map(|(_, site)| origins(site)).collect();
+        let given: Vec<_> = sites.iter().map(|(_, site)| site.clone()).collect();
         self.replace(sites).await?;
-        self.check.warn(origins).await;
+        self.warn(&given).await;
         Ok(())
+    }
+
+    /// Warns of probable mistakes in the keys that the user has just given, by site.
+    async fn warn(&self, given: &[Value]) {
+        given.iter().flat_map(warnings::find_variables).for_each(|warning| print_note(&warning));
+        self.check.warn(given.iter().flat_map(warnings::list_origins).collect()).await;
     }
 
     async fn replace(&self, mut sites: Vec<(String, Value)>) -> Result<(), CliError> {
@@ -234,13 +241,6 @@ impl SetArgs {
         let body = json!({ "sites": sites.into_iter().map(with_name).collect::<Vec<_>>() });
         change(&self.control, Method::PUT, ("", None), body).await
     }
-}
-
-/// The origins that these keys of a site name.
-fn origins(keys: &Value) -> Vec<String> {
-    let more = keys["more_origins"].as_array().into_iter().flatten();
-    let all = [&keys["origin"]].into_iter().chain(more);
-    all.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// Makes a change like [`apply`], and prints the report.
