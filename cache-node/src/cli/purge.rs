@@ -71,6 +71,7 @@ pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
     let list = args.list()?;
     list.check(purge_url_fault)?;
     check_prefixes(&args.prefix)?;
+    args.tag.iter().try_for_each(|tag| check_tag(tag))?;
     args.control.run(args.purge(&list, &args.purge_items(&list)))
 }
 
@@ -103,7 +104,8 @@ impl PurgeArgs {
             ..item(&entry.url, json!({ "url": entry.url }))
         });
         let prefixes = self.prefix.iter().map(|url| item(url, json!({ "prefix": url })));
-        let tags = self.tag.iter().map(|tag| item(tag, json!({ "tag": tag, "site": self.site })));
+        let tag_body = |tag: &str| json!({ "tag": tag.replace("\\*", "*"), "site": self.site });
+        let tags = self.tag.iter().map(|tag| item(tag, tag_body(tag)));
         let site = self.whole_site().map(|site| item(site, json!({ "site": site })));
         urls.chain(prefixes).chain(tags).chain(site).collect()
     }
@@ -189,6 +191,17 @@ fn purge_url_fault(url: &str) -> Option<String> {
              it, use --prefix {under}; if the URL has an asterisk, write %2A"
         ))
     })
+}
+
+/// Refuses a pattern, which would match no tag.
+fn check_tag(tag: &str) -> Result<(), CliError> {
+    if !tag.replace("\\*", "").contains('*') {
+        return Ok(());
+    }
+    Err(CliError::usage(format!(
+        "--tag {tag:?} has an asterisk, which is not a wildcard; name each tag, or leave --tag out \
+         to purge the whole site; if the tag has an asterisk, write \\*"
+    )))
 }
 
 fn check_prefixes(prefixes: &[String]) -> Result<(), CliError> {
@@ -279,5 +292,11 @@ mod tests {
         let expected = "no leader\nStopped after 250 of 501 purges. Resume with: \
                         tail -n +251 \"urls.txt\" | shoal purge --file -\n";
         assert_eq!(message, expected);
+    }
+
+    #[test]
+    fn an_asterisk_in_a_tag_must_be_escaped() {
+        assert!(check_tag("t*").is_err() && check_tag("*-7").is_err());
+        assert!(check_tag("t1 t2").is_ok() && check_tag(r"route:/a/\*").is_ok());
     }
 }

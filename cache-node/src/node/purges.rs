@@ -5,6 +5,7 @@
 //! Invariants: a call is checked completely before anything is purged. Purged URLs, prefixes and
 //! tags are never logged.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_http::keys::label::{self, TAG_BYTES_MAX};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
+use shoal_http::keys::tags::split_tags;
 use shoal_http::site::Site;
 use shoal_proto::{ObjectKey, RpcError};
 
@@ -29,6 +31,8 @@ use crate::fetch::PurgeResult;
 
 /// Most purges per call.
 const PURGES_MAX: usize = 1_000;
+/// Most tags in the list of one purge.
+const LISTED_TAGS_MAX: usize = 32;
 /// Most purges that run at the same time.
 const CONCURRENT_PURGES_MAX: usize = 128;
 
@@ -109,13 +113,11 @@ impl ContentCalls {
             }
             RequestedPurge { url: None, prefix: None, tag: Some(tag), site: Some(site) } => {
                 self.allow_site(&site, call)?;
-                let tag = tag.trim();
-                if !(1..=TAG_BYTES_MAX).contains(&tag.len()) {
-                    let message = format!("a tag of {} bytes", tag.len());
-                    return Err(ControlError::invalid(message, "give a tag of 1 to 1024 bytes"));
-                }
-                let label = label::tag_label(self.secret.as_bytes(), &site, tag);
-                let covered = PurgeCoverage::Matching(vec![Matcher::Tag(site.clone(), label)]);
+                let to_matcher = |tag| {
+                    Matcher::Tag(site.clone(), label::tag_label(self.secret.as_bytes(), &site, tag))
+                };
+                let matchers = list_tags(&tag)?.into_iter().map(to_matcher).collect();
+                let covered = PurgeCoverage::Matching(matchers);
                 Ok(PlannedPurge { site, by: "tag", covered })
             }
             RequestedPurge { url: None, prefix: None, tag: None, site: Some(site) } => {
@@ -200,6 +202,23 @@ impl ContentCalls {
     }
 }
 
+/// The tags that a purge names. A text with spaces or commas may be one tag or a list, so both
+/// readings are purged, as for `PURGE`.
+fn list_tags(text: &str) -> Result<BTreeSet<&str>, ControlError> {
+    let text = text.trim();
+    if !(1..=TAG_BYTES_MAX).contains(&text.len()) {
+        let message = format!("a tag of {} bytes", text.len());
+        return Err(ControlError::invalid(message, "give a tag of 1 to 1024 bytes"));
+    }
+    let mut tags: BTreeSet<_> = split_tags(text).collect();
+    if tags.len() > LISTED_TAGS_MAX {
+        let message = format!("a list of {} tags", tags.len());
+        return Err(ControlError::invalid(message, "list at most 32 tags in one purge or --tag"));
+    }
+    tags.insert(text);
+    Ok(tags)
+}
+
 /// Builds the edge's purge check: a token may purge at the edge whatever it may purge through the
 /// control call.
 pub(super) fn token_purges(tokens: Arc<Current<Tokens>>) -> TokenPurges {
@@ -226,5 +245,18 @@ fn log_hash(covered: &PurgeCoverage) -> String {
             }
             _ => String::new(),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_tags_is_purged_whole_and_tag_by_tag() {
+        assert_eq!(list_tags(" a ").ok(), Some(["a"].into()));
+        assert_eq!(list_tags("a b,c").ok(), Some(["a", "b", "c", "a b,c"].into()));
+        let many: String = (0..=LISTED_TAGS_MAX).map(|number| format!("t{number} ")).collect();
+        assert!(list_tags(&many).is_err() && list_tags(" ").is_err());
     }
 }

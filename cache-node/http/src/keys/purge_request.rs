@@ -46,10 +46,21 @@ const SELECTING_WORDS: [&str; 12] = [
     "urls",
     "xkey",
 ];
+/// An unknown header with one of these words is about the purge.
+const PURGING_WORDS: [&str; 3] = ["clear", "flush", "purge"];
+/// Words by which such a header widens the purge.
+const WIDENING_WORDS: [&str; 5] = ["all", "everything", "prefix", "recursive", "wildcard"];
+/// Words by which such a header authenticates, or chooses how to purge.
+const HARMLESS_WORDS: [&str; 8] =
+    ["auth", "authorization", "key", "method", "secret", "shoal", "soft", "token"];
 /// Tracers and proxies add these headers to any request.
 const UNRELATED_HEADERS: [&str; 2] = ["surrogate-capability", "x-datadog-tags"];
 
 const TAGS_REMEDY: &str = "list whole tags, as in \"a b\" or \"(^|,)(a|b)(,|$)\"";
+const SCOPE_REMEDY: &str =
+    "this header is unknown; remove it, and send PURGE /.* for the site or /PATH/.* for a prefix";
+/// Stored objects have only the tags that their site read when they were fetched.
+const PURGE_ONCE: &str = "then purge the whole site once, since stored objects lack these tags";
 const PATH_REMEDY: &str = "write a path, or a path that ends in \".*\"";
 
 /// Something that a request purges, within its site.
@@ -144,12 +155,22 @@ impl PurgeRequest<'_> {
             return Ok(true);
         }
         if let Some(source) = source {
-            return Err(refuse(name, format!("add {source:?} to the site's tags")));
+            return Err(refuse(name, format!("add {source:?} to the site's tags, {PURGE_ONCE}")));
         }
         let mut known = PATH_HEADERS.iter().chain(&HOST_HEADERS).chain(&UNRELATED_HEADERS);
-        let selects = text.split(['-', '_']).any(|word| SELECTING_WORDS.contains(&word));
-        if selects && !known.any(|known| *known == text) {
-            return Err(refuse(name, "if this header has tags, add it to the site's tags"));
+        if known.any(|known| *known == text) {
+            return Ok(false);
+        }
+        let has_word = |words: &[&str]| text.split(['-', '_']).any(|word| words.contains(&word));
+        if has_word(&SELECTING_WORDS) {
+            let remedy =
+                format!("if this header has tags, add it to the site's tags, {PURGE_ONCE}");
+            return Err(refuse(name, remedy));
+        }
+        // Plug-ins send their headers to `/` without naming that page.
+        let may_select = self.path() == "/" && !has_word(&HARMLESS_WORDS);
+        if has_word(&PURGING_WORDS) && (may_select || has_word(&WIDENING_WORDS)) {
+            return Err(refuse(name, SCOPE_REMEDY));
         }
         Ok(false)
     }
@@ -278,6 +299,8 @@ mod tests {
     fn plug_ins_purge_their_paths() {
         for (request, expected) in [
             ("PURGE /", "url /"),
+            ("PURGE /\nShoal-Purge: soft\nX-Purge-Token: t\nX-Forwarded-Prefix: /a", "url /"),
+            ("PURGE /a\nX-Purge-Reason: edit", "url /a"),
             ("PURGE /a(1)?q=*\nX-Purge-Method: default\nX-Purge-Key: k", "url /a(1)?q=*"),
             ("PURGE /a\nX-Datadog-Tags: x\nContent-Length: 0", "url /a"),
             ("PURGE /v1.2/.*\nX-Purge-Method: regex", "prefix /v1.2/"),
@@ -315,6 +338,9 @@ mod tests {
             ("BAN /\nX-Url: .*\nX-Host: ^(a\\.test|b\\.test)$", "x-host"),
             ("PURGE /\nX-Purge-Method: tags", "x-purge-method"),
             ("PURGE /\nX-Purge-Method: all", "x-purge-method"),
+            ("PURGE /\nX-Purge-All: 1", "x-purge-all"),
+            ("PURGE /\nX-Flush-Scope: site", "x-flush-scope"),
+            ("PURGE /a/\nX-Purge-Recursive: 1", "x-purge-recursive"),
             ("PURGEKEYS /", "PURGEKEYS"),
             ("PURGE /\nContent-Length: 9", "a request body"),
             (&format!("PURGE /\nSurrogate-Key: {many}"), "so many tags"),
@@ -332,7 +358,7 @@ mod tests {
             ("PURGE /\nSurrogate-Key: a", "add it to the site's tags"),
         ] {
             let error = list(&["cache-tag"], request).unwrap_err();
-            assert!(error.ends_with(remedy), "{error}");
+            assert!(error.ends_with(&format!("{remedy}, {PURGE_ONCE}")), "{error}");
         }
     }
 }

@@ -16,7 +16,7 @@ const TAGS_HEADER_NAME: HeaderName = HeaderName::from_static(TAGS_HEADER);
 const SEPARATORS: [char; 3] = [' ', '\t', ','];
 
 /// Splits a list of tags at spaces and commas.
-pub(super) fn split_tags(line: &str) -> impl Iterator<Item = &str> {
+pub fn split_tags(line: &str) -> impl Iterator<Item = &str> {
     line.split(SEPARATORS).filter(|tag| !tag.is_empty())
 }
 
