@@ -13,6 +13,9 @@ use super::output::print;
 use crate::clock;
 use crate::secrets::{SecretFile, display_path};
 
+/// Latest `--expires-at`, in the year 5138. Today's time in milliseconds is larger.
+const EXPIRES_S_MAX: u64 = 100_000_000_000;
+
 /// `shoal sign`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct SignArgs {
@@ -31,6 +34,9 @@ pub(super) struct SignArgs {
     /// When the signature expires, in seconds since 1970
     #[arg(long, value_name = "SECONDS", conflicts_with = "expires_in")]
     expires_at: Option<u64>,
+    /// Accept an --expires-at in the past, to test that the URL is refused
+    #[arg(long, requires = "expires_at")]
+    allow_expired: bool,
     /// Make the signature's parameters valid for all URLs that begin with this one
     #[arg(long, value_name = "URL", conflicts_with = "cookie")]
     prefix: Option<String>,
@@ -57,20 +63,41 @@ fn sign(args: &SignArgs, key: &SigningKey, now_s: u64) -> Result<String, CliErro
             "the key's name is invalid; set --key-name to a name in the site's signed_urls.keys",
         ));
     }
-    let after_s = now_s.saturating_add(args.expires_in.as_secs().max(1));
-    let signer = UrlSigner { key, key_name, expires_s: args.expires_at.unwrap_or(after_s) };
+    let signer = UrlSigner { key, key_name, expires_s: choose_expiry(args, now_s)? };
     let url = normalize_url("URL", &args.url)?;
     let prefix = match &args.prefix {
         Some(prefix) => normalize_url("--prefix", prefix)?,
         None if args.cookie => url.clone(),
         None => return Ok(signer.sign_url(&url)),
     };
+    if prefix.ends_with('*') {
+        return Err(CliError::usage(format!(
+            "the prefix {prefix:?} ends in an asterisk, which is not a wildcard; write {}",
+            prefix.trim_end_matches('*').trim_end_matches('.')
+        )));
+    }
     if prefix.contains('?') || !url.starts_with(&prefix) {
         return Err(CliError::usage(format!(
             "the prefix is {prefix:?}; expected the beginning of URL, without a query"
         )));
     }
     Ok(if args.cookie { signer.sign_cookie(&prefix) } else { signer.sign_prefix(&url, &prefix) })
+}
+
+/// When the signature expires, in seconds since 1970.
+fn choose_expiry(args: &SignArgs, now_s: u64) -> Result<u64, CliError> {
+    match args.expires_at {
+        None => Ok(now_s.saturating_add(args.expires_in.as_secs().max(1))),
+        Some(at) if at > EXPIRES_S_MAX => Err(CliError::usage(format!(
+            "--expires-at is {at}, thousands of years from now; expected seconds since 1970, not \
+             milliseconds: it is now {now_s}"
+        ))),
+        Some(at) if at <= now_s && !args.allow_expired => Err(CliError::usage(format!(
+            "--expires-at is {at}, in the past; expected seconds since 1970, after {now_s}. Use \
+             --expires-in for a duration, or add --allow-expired for a test"
+        ))),
+        Some(at) => Ok(at),
+    }
 }
 
 /// Spells a URL as clients send it, because a signature covers its exact bytes: with a lower-case
@@ -117,7 +144,8 @@ mod tests {
         for (line, start) in [
             ("https://A.test:443", "https://a.test/?Expires=4600&KeyName=k1&Signature="),
             ("http://a:443/B?c --expires-in 1min", "http://a:443/B?c&Expires=1060&KeyName=k1&"),
-            ("http://a/b --expires-at 7 --key-name k2", "http://a/b?Expires=7&KeyName=k2&"),
+            ("http://a/b --expires-at 1001 --key-name k2", "http://a/b?Expires=1001&KeyName=k2&"),
+            ("http://a/b --expires-at 7 --allow-expired", "http://a/b?Expires=7&"),
             ("http://a/b --prefix http://a", "http://a/b?URLPrefix=aHR0cDovL2Ev&Expires=4600&"),
             ("http://a/ --cookie", "Cloud-CDN-Cookie=URLPrefix=aHR0cDovL2Ev:Expires=4600:"),
         ] {
@@ -137,6 +165,10 @@ mod tests {
             "http://a/b?Expires=1&KeyName=k1&Signature=x",
             "http://a/b --prefix http://a/c",
             "http://a/b?c --cookie",
+            "http://a/b/* --cookie",
+            "http://a/b/* --prefix http://a/b/*",
+            "http://a/b --expires-at 1000",
+            "http://a/b --expires-at 1800000000000",
             "http://a/b --key-name hunter2==",
         ] {
             assert!(!run_sign(line).unwrap_err().contains("hunter2"), "{line}");

@@ -54,7 +54,7 @@ fn urls_from_shoal_sign_share_one_object_on_all_nodes() {
         (sign("/v/1", &["--prefix", &base]), "a=b".to_owned(), 200),
         ("/v/1".to_owned(), sign("/v/", &["--cookie"]), 200),
         ("/v/1".to_owned(), sign("/w/", &["--cookie"]), 403),
-        (sign("/v/1", &["--expires-at", "1"]), "a=b".to_owned(), 403),
+        (sign("/v/1", &["--expires-at", "1", "--allow-expired"]), "a=b".to_owned(), 403),
     ];
     for node in [0, 1] {
         for (target, cookie, status) in &cases {

@@ -77,7 +77,8 @@ def check_refusals(bench, nodes, key, segment):
     """Every node has the segment in its cache, and must still check each signature."""
     url, other_key = f"http://{HOST}{segment}", bench.new_folder("other") / key.name
     write_key(other_key)
-    expired = run_shoal("sign", url, "--key-file", key, "--expires-at", int(time.time()) - 3600)
+    expired = run_shoal("sign", url, "--key-file", key, "--expires-at", int(time.time()) - 3600,
+                        "--allow-expired")
     cases = {"no signature": (url, {}, 403), "an expired URL": (expired, {}, 403),
              "another key": (sign(other_key, 0, url), {}, 403),
              "another stream's cookie": (url, sign_cookie(key, 0, f"http://{HOST}/other/"), 403),
