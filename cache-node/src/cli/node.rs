@@ -2,12 +2,13 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use rustix::fs::{Access, access};
 
 use super::exit::CliError;
 use super::output::{key_value_table, print};
@@ -106,8 +107,15 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
     config.warnings.extend(misspelt_variables(std::env::vars_os().map(|(name, _)| name)));
     if check {
         check_certificates(&config)?;
+        if let Some(log) = config.cache.as_ref().and_then(|cache| cache.edge.access_log.as_ref()) {
+            let to_error = |source| node::NodeError::AccessLog { path: log.path.clone(), source };
+            check_appendable(&log.path, &config.node.data_dir)
+                .map_err(to_error)
+                .map_err(CliError::usage)?;
+        }
         return print(&format_summary(&config));
     }
+    config.warnings.extend(list_missing_keys(&config));
     let level = logging::start(&config.log);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -180,6 +188,7 @@ fn check_certificates(config: &Config) -> Result<(), CliError> {
         let listed = tls.directory_faults(now).into_iter().chain(unusable.or(empty));
         faults.extend(listed.map(|at| format!("edge.tls.dir {at}")));
     }
+    faults.extend(list_missing_keys(config));
     let admin = config.admin.tls.as_ref().and_then(|shown| shown.fault(now));
     faults.extend(admin.map(|at| format!("admin.tls.cert {at}")));
     match faults.is_empty() {
@@ -188,6 +197,24 @@ fn check_certificates(config: &Config) -> Result<(), CliError> {
             "the configuration is valid, its certificates are not:\n  {}",
             faults.join("\n  ")
         ))),
+    }
+}
+
+fn list_missing_keys(config: &Config) -> Vec<String> {
+    let edge = config.cache.iter().filter_map(|cache| cache.edge.tls.as_ref());
+    edge.flat_map(|edge| &edge.missing_keys).map(|at| format!("edge.tls.dir {at}")).collect()
+}
+
+/// Checks that a node could append to a file. It neither creates the file nor opens it, which would
+/// block on a pipe. The node itself creates `data_dir` and its parents.
+fn check_appendable(path: &Path, data_dir: &Path) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
+    match std::fs::metadata(path) {
+        Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+        Ok(_) => Ok(access(path, Access::WRITE_OK)?),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Err(_) if data_dir.starts_with(directory) && !directory.exists() => Ok(()),
+        Err(_) => Ok(access(Path::new(".").join(directory), Access::WRITE_OK)?),
     }
 }
 
@@ -311,5 +338,14 @@ mod tests {
         let warnings = misspelt_variables(names.into_iter().map(OsString::from));
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].contains("SHOAL_EDGE_LISTEN?"), "{warnings:?}");
+    }
+
+    #[test]
+    fn an_access_log_needs_its_directory() {
+        let folder = tempfile::tempdir().unwrap();
+        let check = |path| check_appendable(&folder.path().join(path), &folder.path().join("data"));
+        assert!(check("a.log").is_ok() && check("data/a.log").is_ok());
+        assert!(check("missing/a.log").is_err() && check(".").is_err());
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }
