@@ -245,6 +245,11 @@ fn recipe_for_live_video_works() {
     assert_eq!(site.get("/other/1.ts", &viewer).head.status, 403);
     assert_eq!(site.get("/live/2.ts", &viewer).head.status, 404);
     assert_eq!(site.get("/live/2.ts", &viewer).head.status, 200);
+    for query in ["_HLS_msn=7&_HLS_part=1", "_HLS_msn=7&_HLS_part=2&_HLS_skip=YES"] {
+        let reload = site.get(&format!("/live/index.m3u8?{query}&CMCD=a"), &viewer);
+        let line = format!("get /live/index.m3u8?{} ", query.to_lowercase());
+        assert!(text(&reload).contains(&line), "{}", text(&reload));
+    }
     let playlist = site.get_hit("/live/index.m3u8", &viewer);
     assert!(remaining_ttl_s(&playlist) <= 1, "{:?}", playlist.head);
     until("the next playlist", DEADLINE, || {
