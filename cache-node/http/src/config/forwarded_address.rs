@@ -106,6 +106,7 @@ mod tests {
         let only_trust = read("trust = [\"10.0.0.0/8\"]").unwrap();
         assert_eq!(find(&only_trust, "x-forwarded-for: 192.0.2.7", "10.0.0.1"), "10.0.0.1");
         assert!(read("address_header = \"x-real-ip\"").unwrap_err().1.contains("trust"));
-        assert_eq!(read("trust = [\"::1\"]\naddress_header = \"a b\"").unwrap_err().0, "a b");
+        let (value, _) = read("trust = [\"::1\"]\naddress_header = \"a b\"").unwrap_err();
+        assert_eq!(value, "address_header = a b");
     }
 }
