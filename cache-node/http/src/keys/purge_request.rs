@@ -228,7 +228,12 @@ fn read_tags(name: &HeaderName, text: &str) -> Option<Vec<PurgeTarget>> {
         return Some(vec![PurgeTarget::Prefix("/".to_owned())]);
     }
     let lists = match text.contains(['(', '[', '*', '\\', '^', '$']) {
-        true => purge_pattern::read_alternatives(text)?,
+        true => {
+            let mut lists = purge_pattern::read_alternatives(text)?;
+            // A tag such as `price$` or `(a)` only looks like a pattern.
+            lists.extend((!text.contains(['[', '*', '\\', '^', '|'])).then(|| text.to_owned()));
+            lists
+        }
         // Drupal separates tags with `|`, which elsewhere may be a part of a tag.
         false => vec![text.replace('|', " "), text.to_owned()],
     };
@@ -278,6 +283,7 @@ mod tests {
             ("PURGE /\nSurrogate-Key: a b", "tag a; tag b"),
             ("PURGE /\nxkey: a, b\nxkey: c", "tag a; tag b; tag c"),
             ("PURGE /page\nxkey: a", "url /page; tag a"),
+            ("PURGE /\nxkey: price$", "tag price; tag price$"),
             ("PURGEKEYS /\nxkey-softpurge: a", "tag a"),
             (
                 "BAN /\nCache-Tags: node:1|config:a.b",
