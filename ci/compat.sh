@@ -6,7 +6,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/env.sh
 
-bin=$(cd "${CARGO_TARGET_DIR:-target}/debug" && pwd)
+bin=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
+[ -x "$bin/shoal" ] || { printf 'ci/compat.sh: %s is missing: run make build\n' "$bin/shoal" >&2 && exit 69; }
 for release in ci/compat/[0-9]*/; do
     printf 'what %s promised:\n' "$(basename "$release")"
     bash "$release/check.sh" "$bin/shoal"
