@@ -1508,6 +1508,8 @@ spec:
                 has(self.clusterId) == has(oldSelf.clusterId) && (!has(self.clusterId) ||
                 self.clusterId == oldSelf.clusterId)
           status:
+            default:
+              observedGeneration: -1
             description: The observed state, and what the operator does.
             nullable: true
             properties:
@@ -3331,6 +3333,8 @@ spec:
             - message: "registryMirror needs perMachine: true, so that every Kubernetes node has a node of its own"
               rule: "!has(self.registryMirror) || self.perMachine"
           status:
+            default:
+              observedGeneration: -1
             description: The observed state, and what the operator does.
             nullable: true
             properties:
@@ -4942,6 +4946,8 @@ spec:
             - message: hosts and origin are required, unless a preset fills them in
               rule: has(self.preset) || has(self.hosts) && has(self.origin)
           status:
+            default:
+              observedGeneration: -1
             description: Which nodes serve the site.
             nullable: true
             properties:

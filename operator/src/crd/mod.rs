@@ -38,8 +38,11 @@ mod site_schema;
 pub mod sites;
 pub mod tls;
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, JSON,
+};
 use kube::CustomResourceExt;
+use serde_json::json;
 
 pub use cluster::CacheCluster;
 pub use member::CacheMember;
@@ -53,13 +56,23 @@ pub const GROUP: &str = "shoal.dev";
 /// All CRDs, in the order in which they are written.
 pub fn all() -> Vec<CustomResourceDefinition> {
     vec![
-        CacheCluster::crd(),
-        CachePool::crd(),
+        with_default_status(CacheCluster::crd()),
+        with_default_status(CachePool::crd()),
         CacheMember::crd(),
-        CacheSite::crd(),
+        with_default_status(CacheSite::crd()),
         CachePurge::crd(),
         CachePrefetch::crd(),
     ]
+}
+
+/// Marks a new object as not yet observed. Helm and Flux take an object without a status for ready.
+fn with_default_status(mut definition: CustomResourceDefinition) -> CustomResourceDefinition {
+    let versions = definition.spec.versions.iter_mut();
+    let schemas = versions.filter_map(|it| it.schema.as_mut()?.open_api_v3_schema.as_mut());
+    for status in schemas.filter_map(|schema| schema.properties.as_mut()?.get_mut("status")) {
+        status.default = Some(JSON(json!({ "observedGeneration": -1 })));
+    }
+    definition
 }
 
 /// A CRD as YAML.

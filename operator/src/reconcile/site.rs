@@ -63,7 +63,7 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
                 waiting_for: answer.waiting_for,
                 conditions: Vec::new(),
             };
-            match waiting == 0 {
+            match waiting == 0 && status.applied_on > 0 {
                 true => (status, condition_update("Ready", true, "Served", message), IDLE_WAIT),
                 false => {
                     (status, condition_update("Ready", false, "Spreading", message), BUSY_WAIT)
@@ -72,7 +72,8 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
         }
         // The previous revision is still served.
         Err((reason, remedy)) => {
-            (before.clone(), condition_update("Ready", false, reason, remedy), BUSY_WAIT)
+            let status = SiteStatus { observed_generation: generation, ..before.clone() };
+            (status, condition_update("Ready", false, reason, remedy), BUSY_WAIT)
         }
     };
     let all = vec![ready, check_origin_dns(site).await];

@@ -309,6 +309,10 @@ async fn defaults_are_filled_in_and_growth_is_allowed() {
     assert_eq!(spec["superNodes"]["replicas"], 3, "{spec}");
     assert_eq!(spec["superNodes"]["storage"]["size"], "10Gi", "{spec}");
     assert_eq!(spec["mode"], "Apply", "{spec}");
+    assert_eq!(
+        made.data["status"]["observedGeneration"], -1,
+        "helm --wait must not take it for ready"
+    );
     assert_eq!(spec["drain"]["graceSeconds"], 60, "{spec}");
     let grown = Patch::Merge(json!({ "spec": { "superNodes": {
         "replicas": 5, "storage": { "size": "20Gi" } } } }));
