@@ -304,14 +304,16 @@ fn may_delete(observed: &ObservedPool, node: &PoolNodeFacts, wanted: &DesiredPoo
     };
     if stalled && state == DrainState::Draining {
         return gate(Gate::Stalled, wanted.force, || {
-            format!(
-                "{name} cannot hand off {objects_left} objects; make room, or set the cluster's \
-                 spec.drain.onStall to Force"
-            )
+            let cause = match objects_left {
+                0 => "begin its drain without the super-nodes; repair them".to_owned(),
+                _ => format!("hand off {objects_left} objects; make room"),
+            };
+            format!("{name} cannot {cause}, or set the cluster's spec.drain.onStall to Force")
         });
     }
-    gate(Gate::HandOff, state == DrainState::Drained, || {
-        format!("{name} has {objects_left} objects with no other copy")
+    gate(Gate::HandOff, state == DrainState::Drained, || match objects_left {
+        0 => format!("{name} has not finished its drain"),
+        _ => format!("{name} has {objects_left} objects with no other copy"),
     })
 }
 

@@ -89,7 +89,7 @@ async fn call_nodes<T: DeserializeOwned>(
     let caller = observe::caller(context, cluster).await?;
     let mut last = CallError::Unreachable {
         address: cluster.name_any(),
-        reason: "the cluster has no running node; create a CachePool".to_owned(),
+        reason: "the cluster has no running node; create a CachePool, or scale one up".to_owned(),
     };
     for host in node_listeners(context, cluster).await? {
         match caller.send(host, &method, path, &body).await {
