@@ -23,15 +23,22 @@
 mod catalogue;
 mod client;
 mod cluster;
+#[path = "../processes/common/codings.rs"]
+mod codings;
+mod compression;
 mod content;
 mod coverage;
 mod credentials;
 mod generate;
+mod guards;
 mod history;
 mod hosts;
 mod oracle;
 mod overload;
+mod plugin_purges;
 mod prefixes;
+mod proxies;
+mod routes;
 mod run;
 mod scenario;
 mod shrink;
@@ -95,7 +102,8 @@ async fn every_response_is_one_that_the_origin_would_give() {
     let (start, cluster) = (Instant::now(), ModelCluster::start(&binary).await);
     let (mut coverage, mut failed, mut finished) = (CoverageCounts::default(), Vec::new(), 0);
     for batch in seeds.chunks(BATCH_SCENARIOS_MAX) {
-        let scenarios = batch.iter().map(|seed| generate::generate_scenario(*seed)).collect();
+        let scenarios = batch.iter().map(|seed| generate::generate_scenario(*seed));
+        let scenarios = scenarios.map(oracle::add_error_pages).collect();
         for history in run_batch(&cluster, scenarios).await {
             coverage.add(&history);
             if only.is_some() {

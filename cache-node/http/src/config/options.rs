@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub use super::query::{QueryConfig, QueryKeyword};
 
 use super::amounts;
+use super::cookies::CookiesConfig;
+use super::site_config::HostHeader;
 use crate::message::hop::may_change;
 use crate::uri::glob::glob_matches;
 use crate::uri::target;
@@ -141,6 +143,30 @@ pub struct PathConfig {
     /// Replaces the site's `key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyConfig>,
+    /// Replaces the site's `cookies`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cookies: Option<CookiesConfig>,
+    /// Another origin, which gets none of the site's credentials and `request_headers.set`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
+    /// Remove `prefix`, except its final `/`, from the path that the origin gets.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strip_prefix: bool,
+    /// Replaces the site's `origin_path`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_path: Option<String>,
+    /// Replaces the site's `origin_host` and `host_header`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_host: Option<String>,
+    /// Replaces the site's `host_header` and `origin_host`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_header: Option<HostHeader>,
+    /// Applied after the site's `request_headers`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_headers: Option<HeadersConfig>,
+    /// Applied after the site's `response_headers`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub response_headers: Option<HeadersConfig>,
 }
 
 /// When an origin is considered down, if the site has several. Times are in milliseconds.
@@ -240,11 +266,14 @@ pub(crate) fn header_name(name: &str) -> Option<HeaderName> {
 pub(crate) fn read_edits(config: &HeadersConfig) -> Result<HeaderEdits, InvalidSetting> {
     const WRITE: &str = "write names of headers that neither frame messages, nor belong to one \
                          connection, nor say which range or version is meant, at most 64";
+    const WRITE_HOST: &str =
+        "to choose the Host that the origin gets, write origin_host, or host_header = \"client\"";
     const WRITE_VALUE: &str =
         "write the value of this header without line breaks or other control characters";
     let name = |text: &String| {
         let name = header_name(text).filter(may_change);
-        name.ok_or_else(|| (text.clone(), WRITE))
+        let is_host = text.eq_ignore_ascii_case("host");
+        name.ok_or_else(|| (text.clone(), if is_host { WRITE_HOST } else { WRITE }))
     };
     if config.set.len() + config.remove.len() > LIST_MAX {
         return Err((format!("{} headers", config.set.len() + config.remove.len()), WRITE));

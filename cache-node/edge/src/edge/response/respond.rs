@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Ver
 use shoal_http::caching::conditional::{self, Preconditions};
 use shoal_http::config::client_features::accepts_trailers;
 use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::message::chain::ChainId;
 use shoal_http::message::hop;
 use shoal_http::message::range::{self, RangeSelection};
 use shoal_http::site::Site;
@@ -66,14 +67,18 @@ impl Reply {
         Self { site: Some(site), ..self }
     }
 
-    /// Replaces the text of a locally generated error with the JSON that the site's clients expect.
+    /// Replaces the text of a locally generated error with the JSON that the site's clients expect,
+    /// or else with the site's error page.
     pub(crate) fn describe_error(&mut self, site: &Site) {
         let status = self.response.status();
-        let describe = |detail| upstream::describe_error(site, status, detail);
-        let Some(document) = self.detail.and_then(describe) else { return };
+        let Some(detail) = self.detail else { return };
+        let json =
+            upstream::describe_error(site, status, detail).map(|it| (it, "application/json"));
+        let page = || Some((site.find_error_page(status)?.to_owned(), "text/html; charset=utf-8"));
+        let Some((document, content_type)) = json.or_else(page) else { return };
         let headers = self.response.headers_mut();
         headers.insert(CONTENT_LENGTH, HeaderValue::from(document.len()));
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         *self.response.body_mut() = ClientBody::whole(document);
     }
 
@@ -241,11 +246,15 @@ pub(crate) fn serialize_hit_head(
     (site, front): (&Site, ClientEndpoint<'_>),
     head: &ObjectHead,
     length: usize,
+    chain_id: Option<ChainId>,
     now_ms: u64,
 ) -> Option<Bytes> {
     let status = object_status(head);
     let mut headers = hit_headers(head, now_ms);
     filters::edit(site, front, &mut headers);
+    if let Some(id) = chain_id {
+        id.name_in_response(false, &mut headers);
+    }
     if !headers.contains_key(DATE) || is_bodyless(&Method::GET, status) {
         return None;
     }

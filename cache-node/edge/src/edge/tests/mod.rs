@@ -1,21 +1,28 @@
 //! Tests of the edge over real sockets, with raw and HTTP/2 clients and real origins. The read path
 //! is a minimal fake: a map of whole objects on top of the origin client.
 
+mod admission;
 mod buffers;
+mod chains;
 mod connections;
+mod cookies;
 mod documents;
+mod error_pages;
 mod failures;
 mod floods;
 mod forwarding;
 mod health;
 mod hostile;
+mod idle;
 mod interim;
 mod metrics_cost;
 mod plain;
 mod poison;
+mod proxies;
 mod purge;
 mod responses;
 mod rig;
+mod routing;
 mod secure;
 mod statuses;
 mod trailers;
