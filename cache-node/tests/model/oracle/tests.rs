@@ -73,11 +73,12 @@ impl HistoryBuilder {
         self.fetch_from(user, MockHost::Origin)
     }
 
-    /// The cache answers by itself.
+    /// The cache answers by itself, without the origin's tags.
     pub(super) fn serve(&mut self, user: User, response: &WireResponse) {
         let (sent, done, visit) = (self.advance(5), self.advance(5), Visit::plain(user, 0, 0));
-        let (request, response) =
+        let (request, mut response) =
             (compose_request(&self.history.world, &visit, 0), response.clone());
+        response.headers.remove(&["surrogate-key"]);
         self.history.events.clients.push(ClientExchange { visit, request, response, sent, done });
     }
 
@@ -89,6 +90,14 @@ impl HistoryBuilder {
     pub(super) fn broken_rules(&self) -> Vec<&'static str> {
         judge_history(&self.history).into_iter().map(|violation| violation.rule).collect()
     }
+}
+
+#[test]
+fn tags_are_not_for_clients() {
+    let mut written = HistoryBuilder::new(&[BY_ORIGIN], "private, max-age=600", &[]);
+    let from_origin = written.fetch(Alice);
+    written.history.events.clients[0].response = from_origin;
+    assert_eq!(written.broken_rules(), ["tags reach a client that is not listed"]);
 }
 
 #[test]
