@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::common::{Cluster, ClusterSetup, Origin, binary, run, shoal, turn};
 
 /// Commands whose examples run.
-const RUN: [&str; 15] = [
+const RUN: [&str; 16] = [
     "status",
     "get",
     "purge",
@@ -16,6 +16,7 @@ const RUN: [&str; 15] = [
     "site get",
     "site list",
     "site delete",
+    "sign",
     "members",
     "members list",
     "verify",
@@ -48,6 +49,7 @@ fn adapt_example(line: &str, cluster: &Cluster) -> String {
         ("super-0:9400", cluster.admin_url("super-0")),
         ("example.com/a.html", "example.com/o/1000/a"),
         ("example.com/big.iso", "example.com/o/1000/big"),
+        ("secrets/key-1", "key-1"),
         ("zone=a", "node-0"),
         ("--expect 7", &format!("--expect {revision}")),
     ] {
@@ -67,6 +69,7 @@ fn examples_in_help_texts_succeed() {
     for (name, text) in [
         ("token", token.as_str()),
         ("docs.toml", &format!("{SITE}origin = \"{}\"\n", origin.url())),
+        ("key-1", "AAECAwQFBgcICQoLDA0ODw==\n"),
         ("urls.txt", urls),
         ("changed-urls.txt", urls),
     ] {
