@@ -13,12 +13,11 @@
 use std::borrow::Cow;
 
 use data_encoding::{BASE64URL, BASE64URL_NOPAD};
-use http::header::COOKIE;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use percent_encoding::percent_decode;
 use ring::hmac;
+use shoal_http::config::cookies::{set_cookies, split_cookies};
 use shoal_http::config::forwarded::ClientEndpoint;
-use shoal_http::message::hop;
 
 use crate::secrets::SecretFile;
 
@@ -188,7 +187,8 @@ impl<'a> RequestedUrl<'a> {
         find_key: impl Fn(&str) -> Result<SigningKey, SignatureFault>,
         now_s: u64,
     ) -> Result<(), SignatureFault> {
-        let values = cookies(headers).filter_map(|it| it.strip_prefix(COOKIE_START.as_bytes()));
+        let values =
+            split_cookies(headers).filter_map(|it| it.strip_prefix(COOKIE_START.as_bytes()));
         let values = values.take(COOKIES_MAX).filter_map(|it| std::str::from_utf8(it).ok());
         // Some frameworks quote a value that contains `=`.
         let in_cookies = values.filter_map(|it| SignatureFields::find(it.trim_matches('"'), ':'));
@@ -234,21 +234,13 @@ impl<'a> RequestedUrl<'a> {
 /// Removes the cookies with signatures from a request, and returns whether it had any.
 pub(crate) fn remove_signature_cookies(headers: &mut HeaderMap) -> bool {
     let is_signature = |cookie: &[u8]| cookie.starts_with(COOKIE_START.as_bytes());
-    if !cookies(headers).any(is_signature) {
+    if !split_cookies(headers).any(is_signature) {
         return false;
     }
-    let kept: Vec<_> = cookies(headers).filter(|it| !it.is_empty() && !is_signature(it)).collect();
+    let kept: Vec<_> = split_cookies(headers).filter(|it| !is_signature(it)).collect();
     let kept = kept.join(&b"; "[..]);
-    headers.remove(COOKIE);
-    if !kept.is_empty() {
-        hop::set(headers, COOKIE, kept);
-    }
+    set_cookies(headers, kept);
     true
-}
-
-fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
-    let lines = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes);
-    lines.flat_map(|line| line.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
 }
 
 /// Players that add a parameter encode the whole query again, and so turn `=` into `%3D`.

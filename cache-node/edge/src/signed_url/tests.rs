@@ -5,6 +5,8 @@ use std::path::Path;
 use proptest::prelude::*;
 
 use super::SignatureFault::{Expired, Invalid, Missing};
+use http::header::COOKIE;
+
 use super::*;
 
 /// `0123456789abcdef`.

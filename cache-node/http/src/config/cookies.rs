@@ -109,14 +109,14 @@ fn is_regular_expression(pattern: &str) -> bool {
 }
 
 /// The `name=value` pairs of all `Cookie` lines. HTTP/2 clients send one line per cookie.
-pub(crate) fn split_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+pub fn split_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     let lines = headers.get_all(COOKIE).into_iter();
     let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     pairs.map(<[u8]>::trim_ascii).filter(|pair| !pair.is_empty())
 }
 
 /// Replaces all `Cookie` lines with one, or removes them if `line` is empty.
-pub(crate) fn set_cookies(headers: &mut HeaderMap, line: Vec<u8>) {
+pub fn set_cookies(headers: &mut HeaderMap, line: Vec<u8>) {
     headers.remove(COOKIE);
     if !line.is_empty() {
         hop::set(headers, COOKIE, line);
