@@ -21,18 +21,7 @@ const TRUST: &str =
 
 /// Starts an edge with these site keys. Its origin's responses are fresh for a minute.
 async fn start_rig(keys: &str) -> EdgeRig {
-    let (listener, origin) = bind().await;
-    let rig = EdgeRig::with_site(&origin.to_string(), keys).await;
-    rig.tasks.spawn_until_stopped("origin", async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let mut head = [0; 4096];
-            let _ = stream.read(&mut head).await;
-            let answer = "HTTP/1.1 200 OK\r\nCache-Control: max-age=60\r\nContent-Length: 1\r\n\
-                          Connection: close\r\n\r\nx";
-            let _ = stream.write_all(answer.as_bytes()).await;
-        }
-    });
-    rig
+    EdgeRig::with_site(&start_fresh_origin().await, keys).await
 }
 
 fn expect_header_from(range: &str) -> EdgeConfig {

@@ -4,23 +4,6 @@ use shoal_http::keys::key::legacy_key;
 
 use super::rig::*;
 
-/// A raw origin whose responses are fresh for a minute.
-async fn origin() -> String {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let (listener, address) = bind().await;
-    let tasks = crate::tasks::Tasks::new();
-    tasks.spawn("origin", async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let mut head = [0; 4096];
-            let _ = stream.read(&mut head).await;
-            let answer = "HTTP/1.1 200 OK\r\nCache-Control: max-age=60\r\nContent-Length: 1\r\n\
-                          Connection: close\r\n\r\nx";
-            let _ = stream.write_all(answer.as_bytes()).await;
-        }
-    });
-    address.to_string()
-}
-
 async fn purge(rig: &EdgeRig, path: &str, lines: &str) -> RawResponse {
     rig.send(&format!("PURGE {path} HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n")).await
 }
@@ -31,7 +14,7 @@ async fn is_stored(rig: &EdgeRig, path: &str) -> bool {
 
 #[tokio::test]
 async fn purge_is_off_by_default() {
-    let rig = EdgeRig::with_site(&origin().await, "").await;
+    let rig = EdgeRig::with_site(&start_fresh_origin().await, "").await;
     rig.get("/x", "").await;
     let refused = purge(&rig, "/x", "Authorization: Bearer secret\r\n").await;
     assert_eq!(refused.status(), 405);
@@ -42,7 +25,7 @@ async fn purge_is_off_by_default() {
 #[tokio::test]
 async fn clients_in_listed_ranges_can_purge() {
     let keys = "purge = { from = [\"127.0.0.0/8\"] }\n";
-    let rig = EdgeRig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&start_fresh_origin().await, keys).await;
     rig.get("/x?q", "").await;
     let done = purge(&rig, "/x?q", "").await;
     assert_eq!(done.status(), 200);
@@ -62,7 +45,7 @@ async fn clients_in_listed_ranges_can_purge() {
 #[tokio::test]
 async fn objects_under_legacy_keys_are_served_and_purged() {
     let keys = "purge = { from = [\"127.0.0.0/8\"] }\n";
-    let rig = EdgeRig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&start_fresh_origin().await, keys).await;
     rig.get("/a%2Fb", "").await;
     let site = rig.edge.sites.with(|sites| sites.get("a")).unwrap();
     let earlier = legacy_key(&[7; 32], &site, "a.test", "/a%2fb").unwrap();
@@ -79,7 +62,7 @@ async fn objects_under_legacy_keys_are_served_and_purged() {
 #[tokio::test]
 async fn unlisted_clients_cannot_purge_with_spoofed_headers() {
     let keys = "purge = { from = [\"10.0.0.0/8\"] }\n";
-    let rig = EdgeRig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&start_fresh_origin().await, keys).await;
     rig.get("/x", "").await;
     for lines in [
         "",
@@ -95,7 +78,7 @@ async fn unlisted_clients_cannot_purge_with_spoofed_headers() {
 #[tokio::test]
 async fn token_purges_only_within_its_scope() {
     let keys = "purge = { token = true }\n";
-    let rig = EdgeRig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&start_fresh_origin().await, keys).await;
     rig.get("/mine/x", "").await;
     for (path, lines, status) in [
         ("/mine/x", "", 403),
@@ -112,10 +95,11 @@ async fn token_purges_only_within_its_scope() {
 
 #[tokio::test]
 async fn purge_is_forwarded_if_the_site_lists_the_method() {
-    let rig = EdgeRig::with_site(&origin().await, "methods = [\"GET\", \"PURGE\"]\n").await;
+    let rig =
+        EdgeRig::with_site(&start_fresh_origin().await, "methods = [\"GET\", \"PURGE\"]\n").await;
     let passed = purge(&rig, "/x", "").await;
     assert_eq!((passed.status(), passed.body()), (200, "x"));
-    let rig = EdgeRig::with_site(&origin().await, "methods = [\"GET\"]\n").await;
+    let rig = EdgeRig::with_site(&start_fresh_origin().await, "methods = [\"GET\"]\n").await;
     assert_eq!(purge(&rig, "/x", "").await.header("allow"), Some("GET"));
 }
 

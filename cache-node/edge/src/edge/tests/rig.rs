@@ -405,3 +405,19 @@ pub(super) async fn until(done: impl Fn() -> bool) {
     }
     panic!("timed out waiting for the condition");
 }
+
+/// Starts a raw origin whose responses are fresh for a minute.
+pub(super) async fn start_fresh_origin() -> String {
+    let (listener, address) = bind().await;
+    let tasks = Tasks::new();
+    tasks.spawn("origin", async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut head = [0; 4096];
+            let _ = stream.read(&mut head).await;
+            let answer = "HTTP/1.1 200 OK\r\nCache-Control: max-age=60\r\nContent-Length: 1\r\n\
+                          Connection: close\r\n\r\nx";
+            let _ = stream.write_all(answer.as_bytes()).await;
+        }
+    });
+    address.to_string()
+}
