@@ -177,6 +177,17 @@ impl Body {
         (index, offset, length): (u32, u64, u32),
         hash: ChunkHash,
     ) -> Result<Bytes, Fault> {
+        let chunk = self.read_uncached((offset, length), hash)?;
+        self.disk.memory.put_chunk(self.id(), index, chunk.clone());
+        Ok(chunk)
+    }
+
+    /// Like [`Body::read`], but leaves the memory cache unchanged.
+    pub(super) fn read_uncached(
+        &self,
+        (offset, length): (u64, u32),
+        hash: ChunkHash,
+    ) -> Result<Bytes, Fault> {
         let missing = || Fault::Damaged("its small body is missing".to_owned());
         let chunk = match (offset, BodyLocation::for_length(length.into())) {
             (0, BodyLocation::Inline) => self.disk.catalog.body(self.id())?.ok_or_else(missing)?,
@@ -185,7 +196,6 @@ impl Body {
         if ChunkHash::from_chunk(&chunk) != hash {
             return Err(Fault::Damaged("its bytes do not match their hash".to_owned()));
         }
-        self.disk.memory.put_chunk(self.id(), index, chunk.clone());
         Ok(chunk)
     }
 }

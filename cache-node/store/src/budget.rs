@@ -1,6 +1,7 @@
 //! The byte budget for everything that is stored.
 //!
-//! Invariants: [`Budget::used`] is the sum of all [`Reservation`]s and never exceeds the limit.
+//! Invariants: [`Budget::used`] is the sum of all [`Reservation`]s and never exceeds the limit,
+//! except through [`Budget::reserve_protected`].
 //! Bytes return when their reservation is dropped, after their space was freed. Pinned bytes (being
 //! read or filled) are part of the used ones and cannot be evicted. This module knows neither files
 //! nor objects.
@@ -46,6 +47,13 @@ impl Budget {
         self.used_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
         self.gauge.add(gauge_value(bytes));
         Some(Reservation { budget: Arc::clone(self), bytes })
+    }
+
+    /// Reserves bytes that are on disk already and must stay, even if they exceed the limit.
+    pub(super) fn reserve_protected(self: &Arc<Self>, bytes: u64) -> Reservation {
+        self.used_bytes.fetch_add(bytes, Ordering::AcqRel);
+        self.gauge.add(gauge_value(bytes));
+        Reservation { budget: Arc::clone(self), bytes }
     }
 
     /// A reservation of no bytes.

@@ -217,9 +217,14 @@ impl Catalog {
     pub(super) fn sync_when_due(&self) -> Result<()> {
         let due = |bytes: u64| (bytes >= SYNC_BYTES).then_some(0);
         match self.unsynced_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, due) {
-            Ok(_) => self.run(|db, _| db.flush_wal(true))?.map_err(|error| self.error(&error)),
+            Ok(_) => self.sync(),
             Err(_) => Ok(()),
         }
+    }
+
+    /// Makes all earlier writes survive a power failure.
+    pub(super) fn sync(&self) -> Result<()> {
+        self.run(|db, _| db.flush_wal(true))?.map_err(|error| self.error(&error))
     }
 
     /// Changes an object's record, together with its manifest if there is a new one.

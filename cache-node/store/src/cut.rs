@@ -80,6 +80,7 @@ mod tests {
             charge_bytes: length,
             absent: bits.bits(),
             chunk_size: MIB as u32,
+            is_protected: false,
         };
         let budget = Budget::new(u64::MAX, prometheus::IntGauge::new("b", "b").unwrap());
         TableEntry::new(&record, budget.reserve(length).unwrap(), Weak::new())

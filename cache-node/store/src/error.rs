@@ -81,6 +81,9 @@ pub enum Full {
     /// Everything that could be evicted was evicted; the rest is being read or filled.
     #[error("of {budget_bytes} bytes of budget, {pinned_bytes} are being read or filled")]
     InUse { budget_bytes: u64, pinned_bytes: u64 },
+    /// Protected objects leave too little of the budget.
+    #[error("of {budget_bytes} bytes of budget, {protected_bytes} are pinned; raise it, or unpin")]
+    Protected { budget_bytes: u64, protected_bytes: u64 },
     /// The file system is full, or as full as it may get, although the budget is not.
     #[error("its file system is full; free space there, or lower the store's budget")]
     Disk,

@@ -29,11 +29,16 @@ pub(super) struct Evictions {
 
 impl Evictions {
     /// Removes the oldest files until their size exceeds the catalog's reserve on the disk of
-    /// `dir`. Returns false if no file was left.
-    pub(super) fn evict(&mut self, dir: &Path, bodies: &Bodies) -> Result<bool> {
+    /// `dir`, except the protected ones. Returns false if no other file was left.
+    pub(super) fn evict(
+        &mut self,
+        dir: &Path,
+        bodies: &Bodies,
+        read_protected: impl FnOnce() -> HashSet<FileId>,
+    ) -> Result<bool> {
         let left = match &mut self.left {
             Some(left) => left,
-            none => none.insert(list_newest_first(bodies)?),
+            none => none.insert(list_newest_first(bodies, &read_protected())?),
         };
         let wanted_bytes =
             space(dir).map_or(UNKNOWN_RESERVE_BYTES, |space| reserve_bytes(space.size_bytes));
@@ -49,10 +54,11 @@ impl Evictions {
     }
 }
 
-fn list_newest_first(bodies: &Bodies) -> Result<Vec<(FileId, u64)>> {
+fn list_newest_first(bodies: &Bodies, protected: &HashSet<FileId>) -> Result<Vec<(FileId, u64)>> {
     let mut files = Vec::new();
     for part in 0..=u8::MAX {
-        for file in bodies.list_with_prefix(part)? {
+        for file in bodies.list_with_prefix(part)?.into_iter().filter(|it| !protected.contains(it))
+        {
             let Ok(metadata) = std::fs::symlink_metadata(bodies.path(file)) else { continue };
             files.push((metadata.modified().ok(), file, metadata.blocks() * BLOCK_BYTES));
         }

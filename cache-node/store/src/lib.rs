@@ -19,6 +19,7 @@
 //! | [`budget`], [`sizing`] | the byte budget; its size on this machine |
 //! | [`absent`], [`pieces`], [`cut`] | missing chunks of an object; adding and evicting chunks |
 //! | [`record`], [`charge`] | the catalog's rows; the budget that an object needs |
+//! | [`protection`] | objects that must not be evicted |
 //! | [`recover`], [`scrub`] | opening the store; checking every file afterwards |
 //! | [`full_start`] | evicting files if the disk is too full to open the catalog |
 //!
@@ -29,7 +30,8 @@
 //!   killed process loses no finished object, and a power failure at most the newest 64 MiB.
 //!   Neither leaves an incomplete one.
 //! - Everything that objects need (bodies, manifests, records) stays within the budget, also while
-//!   they are filled, or read after their removal.
+//!   they are filled, or read after their removal. Only protected objects may exceed a budget that
+//!   was reduced.
 //! - An object is replaced in one step. Readers of the previous version continue.
 //! - All disk work runs on the blocking pool. Lookups in memory never wait.
 //! - An operation completes even if its future is dropped.
@@ -58,6 +60,7 @@ mod pages;
 mod partial;
 mod pass_through;
 mod pieces;
+mod protection;
 mod record;
 mod recover;
 mod removal;
@@ -222,6 +225,13 @@ impl Store {
     /// significant first; no bits if all are present. Never waits, and does not count as a use.
     pub fn holding(&self, key: &ObjectKey) -> Option<(ObjectId, Option<Vec<u8>>)> {
         read(&self.shared.table).get(key).map(|entry| (entry.object_id, entry.held()))
+    }
+
+    /// Returns the length of the object stored under `key`, if all its chunks are present. Never
+    /// waits, and does not count as a use.
+    pub fn whole_length(&self, key: &ObjectKey) -> Option<u64> {
+        let table = read(&self.shared.table);
+        table.get(key).filter(|entry| entry.held().is_none()).map(|entry| entry.length)
     }
 
     /// Returns the number of chunks of the object stored under `key`, and the ranges of present

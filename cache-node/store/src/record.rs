@@ -43,6 +43,8 @@ pub(super) struct ObjectRecord {
     pub(super) absent: Vec<u8>,
     /// 0 in records of an earlier version.
     pub(super) chunk_size: u32,
+    /// See [`super::protection`].
+    pub(super) is_protected: bool,
 }
 
 impl ObjectRecord {
@@ -100,6 +102,8 @@ struct StoredRecord {
     absent: Vec<u8>,
     #[prost(uint32, tag = "9")]
     chunk_size: u32,
+    #[prost(bool, tag = "10")]
+    is_protected: bool,
 }
 
 impl ObjectRecord {
@@ -114,6 +118,7 @@ impl ObjectRecord {
             charge_bytes: self.charge_bytes,
             absent: self.absent.clone(),
             chunk_size: self.chunk_size,
+            is_protected: self.is_protected,
         };
         stored.encode_to_vec()
     }
@@ -138,6 +143,7 @@ impl ObjectRecord {
             },
             absent,
             chunk_size: stored.chunk_size,
+            is_protected: stored.is_protected,
         })
     }
 }
@@ -157,6 +163,7 @@ mod tests {
             charge_bytes: 1 << 37,
             absent: Vec::new(),
             chunk_size: 1 << 20,
+            is_protected: true,
         };
         assert_eq!(ObjectRecord::decode(&record.encode()), Some(record.clone()));
         let some = ObjectRecord { absent: vec![7; 8192], ..record.clone() };

@@ -134,7 +134,7 @@ fn open_catalog_on_any_disk(
     let full = loop {
         match open_catalog(&path, memory, bodies, &evictions.evicted) {
             Err(error) if error.is_disk_full() => {
-                if !evictions.evict(dir, bodies)? {
+                if !evictions.evict(dir, bodies, || read_protected_files(&path, memory, &error))? {
                     break error;
                 }
                 let evicted = evictions.evicted.len();
@@ -146,11 +146,27 @@ fn open_catalog_on_any_disk(
     let Ok(catalog) = Catalog::open_read_only(&path, memory, &full) else { return Err(full) };
     let mut records = Vec::new();
     let visited = catalog.visit_records(|key, record| {
-        let has_body = record.filter(|record| record.body().place == BodyLocation::Inline);
+        let has_body =
+            record.filter(|it| it.is_protected || it.body().place == BodyLocation::Inline);
         records.extend(has_body.map(|record| (key, record)));
     });
     visited.map_err(|fault| fault.into_error(|_| full))?;
     Ok((catalog, (records, evictions.evicted.len(), 0)))
+}
+
+/// The files of protected objects, read without writing to the `full` disk; none if the catalog
+/// is unreadable.
+fn read_protected_files(path: &Path, memory: CatalogMemory, full: &StoreError) -> HashSet<FileId> {
+    let mut files = HashSet::new();
+    let visited = Catalog::open_read_only(path, memory, full).and_then(|catalog| {
+        catalog.visit_records(|_, record| {
+            files.extend(record.filter(|record| record.is_protected).map(|record| record.file));
+        })
+    });
+    if let Err(fault) = visited {
+        tracing::warn!(?fault, "cannot read which objects are pinned; they may be evicted");
+    }
+    files
 }
 
 /// Opens the catalog and frees leftover bodies. A damaged catalog is replaced by an empty one,
@@ -232,18 +248,23 @@ fn free_leftovers(
     Ok(leftovers.len())
 }
 
-/// Returns the newest objects that fit into the budget, newest first, and removes the others.
+/// Returns the protected objects, and then the newest objects that fit into the budget, newest
+/// first. Removes the others.
 fn restore(
     mut records: Vec<(ObjectKey, ObjectRecord)>,
     disk: &Disk,
     budget: &Arc<Budget>,
     objects_max: usize,
 ) -> Result<Vec<(ObjectKey, TableEntry)>> {
-    records.sort_by_key(|(_, record)| std::cmp::Reverse(record.stored_ms));
+    records.sort_by_key(|(_, record)| std::cmp::Reverse((record.is_protected, record.stored_ms)));
     let mut objects = Vec::with_capacity(records.len().min(objects_max));
     for (key, record) in records {
         let fits = objects.len() < objects_max;
-        if let Some(reservation) = fits.then(|| budget.reserve(record.charge_bytes)).flatten() {
+        let reservation = match record.is_protected {
+            true => Some(budget.reserve_protected(record.charge_bytes)),
+            false => fits.then(|| budget.reserve(record.charge_bytes)).flatten(),
+        };
+        if let Some(reservation) = reservation {
             objects.push((key, TableEntry::new(&record, reservation, Weak::new())));
         } else if disk.catalog.health.reason().is_none() {
             let body = record.body();

@@ -16,7 +16,7 @@ use super::record::BodyLocation;
 use super::shared::StoreState;
 use super::sizing::Space;
 use super::table::{Victim, Victims};
-use super::write;
+use super::{read, write};
 
 /// Free space that the catalog's log and compactions need, in bytes; less on small file systems.
 const DISK_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
@@ -72,6 +72,10 @@ impl StoreState {
         let budget_bytes = self.budget.limit();
         if bytes > budget_bytes {
             return Err(self.full(bytes, Full::Budget { budget_bytes }));
+        }
+        let (protected_bytes, _) = read(&self.table).protected_usage();
+        if bytes > budget_bytes.saturating_sub(protected_bytes) {
+            return Err(self.full(bytes, Full::Protected { budget_bytes, protected_bytes }));
         }
         self.run_eviction(move |shared| shared.make_room(bytes)).await
     }

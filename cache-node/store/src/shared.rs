@@ -103,6 +103,7 @@ impl StoreState {
         let manifest = &described.manifest;
         let key = manifest.head().key;
         let turn = self.commit_turn();
+        let is_protected = self.inherits_protection(key, described.object_id, absent.is_none())?;
         self.evict_surplus(&key, &turn)?;
         let record = ObjectRecord {
             file: body.id(),
@@ -113,6 +114,7 @@ impl StoreState {
             charge_bytes: reservation.bytes(),
             absent: absent.as_ref().map(Absent::bits).unwrap_or_default(),
             chunk_size: manifest.head().chunk_size,
+            is_protected,
         };
         let replaced = read(&self.table).get(&key).map(TableEntry::body);
         let inline = inline.filter(|body| !body.is_empty());

@@ -2,11 +2,11 @@
 //! [`super::OBJECT_BYTES`] each. Manifests are in the memory cache instead.
 //!
 //! Invariants: the table has exactly the keys of the catalog, except during a change, which only
-//! the holder of [`super::shared::Turn`] sees. The eviction queues contain exactly these keys with
-//! their charges. This module does not access the disk, and its callers hold its lock for lookups
-//! only.
+//! the holder of [`super::shared::Turn`] sees. The eviction queues contain exactly the unprotected
+//! keys with their charges. This module does not access the disk, and its callers hold its lock for
+//! lookups only.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -70,6 +70,8 @@ pub(super) struct TableEntry {
     pub(super) chunk_size: u32,
     /// The missing chunks; `None` if no chunk was ever missing.
     pub(super) absent: Option<Arc<Absent>>,
+    /// See [`super::protection`].
+    pub(super) is_protected: bool,
     /// Incremented with every new manifest of the same object.
     generation: u32,
     reservation: Reservation,
@@ -92,6 +94,7 @@ impl TableEntry {
             chunks: record.chunks,
             chunk_size: record.chunk_size,
             absent: Absent::read(record.chunks, &record.absent).map(Arc::new),
+            is_protected: record.is_protected,
             generation: 0,
             reservation,
             reader: Mutex::new(reader),
@@ -219,6 +222,9 @@ pub(super) struct ObjectTable {
     eviction: S3Fifo<KeyPrefix>,
     /// The evicted objects that a store with 50 percent more budget would still contain.
     departed: Ghost,
+    /// The keys that are in no eviction queue, and the sum of their charges.
+    protected: BTreeSet<ObjectKey>,
+    protected_bytes: u64,
     metrics: StoreMetrics,
 }
 
@@ -232,11 +238,24 @@ impl ObjectTable {
     ) -> Self {
         let mut eviction = S3Fifo::new(budget_bytes);
         eviction.reserve(objects.len());
+        let (mut protected, mut protected_bytes) = (BTreeSet::new(), 0);
         for (key, entry) in objects.iter().rev() {
-            eviction.on_restore(key_prefix(key), entry.bytes());
+            if entry.is_protected {
+                protected.insert(*key);
+                protected_bytes += entry.bytes();
+            } else {
+                eviction.on_restore(key_prefix(key), entry.bytes());
+            }
         }
         let departed = Ghost::new(budget_bytes / 2, objects_max / 2);
-        Self { entries: objects.into_iter().collect(), eviction, departed, metrics }
+        Self {
+            entries: objects.into_iter().collect(),
+            eviction,
+            departed,
+            protected,
+            protected_bytes,
+            metrics,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -285,9 +304,32 @@ impl ObjectTable {
 
     /// Inserts an object and returns the one that it replaces.
     pub(super) fn insert(&mut self, key: ObjectKey, entry: TableEntry) -> Option<TableEntry> {
-        self.eviction.on_insert(key_prefix(&key), entry.bytes());
         self.departed.recall(&key);
+        if entry.is_protected {
+            let replaced = self.take(&key);
+            self.protected.insert(key);
+            self.protected_bytes += entry.bytes();
+            self.entries.insert(key, entry);
+            return replaced;
+        }
+        self.eviction.on_insert(key_prefix(&key), entry.bytes());
         self.entries.insert(key, entry)
+    }
+
+    /// Takes an object out of the eviction queues, or returns it to them.
+    pub(super) fn set_protected(&mut self, key: &ObjectKey, is_protected: bool) {
+        if let Some(entry) = self.take(key) {
+            self.insert(*key, TableEntry { is_protected, ..entry });
+        }
+    }
+
+    pub(super) fn list_protected(&self) -> Vec<(ObjectKey, ObjectId)> {
+        self.protected.iter().filter_map(|key| Some((*key, self.get(key)?.object_id))).collect()
+    }
+
+    /// The charge and the number of protected objects.
+    pub(super) fn protected_usage(&self) -> (u64, usize) {
+        (self.protected_bytes, self.protected.len())
     }
 
     /// Records that the object has a new manifest.
@@ -301,8 +343,12 @@ impl ObjectTable {
     /// Records that the object has another chunk.
     pub(super) fn grow(&mut self, key: &ObjectKey, growth: Reservation) {
         if let Some(entry) = self.entries.get_mut(key) {
+            let growth_bytes = growth.bytes();
             entry.reservation.merge(growth);
-            self.eviction.on_insert(key_prefix(key), entry.bytes());
+            match entry.is_protected {
+                true => self.protected_bytes += growth_bytes,
+                false => self.eviction.on_insert(key_prefix(key), entry.bytes()),
+            }
         }
     }
 
@@ -327,7 +373,11 @@ impl ObjectTable {
     /// Removes an object.
     pub(super) fn take(&mut self, key: &ObjectKey) -> Option<TableEntry> {
         self.eviction.on_remove(&key_prefix(key));
-        self.entries.remove(key)
+        let entry = self.entries.remove(key)?;
+        if self.protected.remove(key) {
+            self.protected_bytes -= entry.bytes();
+        }
+        Some(entry)
     }
 
     /// Like [`ObjectTable::take_victim`], but evicts only the end of objects with at least
@@ -363,7 +413,7 @@ impl ObjectTable {
 
     /// Removes the next victim; `None` if all are in use.
     pub(super) fn take_victim(&mut self, victims: Victims) -> Option<(ObjectKey, TableEntry)> {
-        let Self { entries, eviction, departed, metrics } = self;
+        let Self { entries, eviction, departed, metrics, .. } = self;
         let (promoted, mut passed) = (eviction.promoted(), 0);
         let victim = eviction.victim_sparing(|shortened, is_next| {
             let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };

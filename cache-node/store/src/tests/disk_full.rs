@@ -247,3 +247,17 @@ async fn a_start_on_a_full_disk_without_files_serves_what_it_has() {
     put(&store, 2, 3 * CHUNK).await;
     assert_stored(&store, 1, 100).await;
 }
+
+#[tokio::test]
+async fn a_start_on_a_full_disk_keeps_protected_files() {
+    let Some(dir) = small_directory("a_start_on_a_full_disk_keeps_protected_files") else { return };
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    protection::put_protected(&store, 0, MIB).await;
+    put(&store, 1, 100 * KIB).await;
+    store.close().await;
+    drop(store);
+    fill(dir.path());
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    assert!(store.locate(&key(1)).is_none(), "the unprotected file is evicted");
+    assert_stored(&store, 0, MIB).await;
+}

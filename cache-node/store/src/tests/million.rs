@@ -26,7 +26,17 @@ fn record(number: u64, length: u64) -> ObjectRecord {
     let (file, chunks, stored_ms) = (FileId::random().unwrap(), 1, number);
     let charge_bytes = length + 600;
     let (absent, chunk_size) = (Vec::new(), CHUNK as u32);
-    ObjectRecord { file, object_id, length, chunks, stored_ms, charge_bytes, absent, chunk_size }
+    ObjectRecord {
+        file,
+        object_id,
+        length,
+        chunks,
+        stored_ms,
+        charge_bytes,
+        absent,
+        chunk_size,
+        is_protected: false,
+    }
 }
 
 /// Distributed like real keys.

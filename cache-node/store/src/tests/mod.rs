@@ -9,6 +9,7 @@ mod last_copies;
 mod million;
 mod missing_chunks;
 mod pass_through;
+mod protection;
 mod replace;
 mod restart;
 mod round_trip;

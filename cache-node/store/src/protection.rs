@@ -1,0 +1,130 @@
+//! Protects objects from eviction, and verifies them on disk.
+//!
+//! Invariants: a protected object is whole. It is never evicted, cut, or replaced by another
+//! version: not when the budget or the disk is full, nor at a start with a smaller budget. Only a
+//! removal or damage deletes it, and ends its protection. The flag is part of the object's record;
+//! earlier releases ignore it.
+
+use std::sync::Arc;
+
+use shoal_proto::{ObjectId, ObjectKey};
+
+use super::error::{Fault, Result, StoreError};
+use super::shared::StoreState;
+use super::{Store, read, write};
+
+impl Store {
+    /// Protects objects. Returns for each whether it is protected now: false if it is not stored,
+    /// or lacks chunks.
+    ///
+    /// # Errors
+    /// When the disk write fails; some objects may have been protected.
+    pub async fn protect(&self, objects: Vec<(ObjectKey, ObjectId)>) -> Result<Vec<bool>> {
+        let protect = move |shared: &Arc<StoreState>| {
+            let set = |(key, object): &(_, _)| shared.set_protected(key, *object, true);
+            let protected = objects.iter().map(set).collect::<Result<Vec<_>>>()?;
+            // Other nodes give up their copies once this node confirms its own.
+            shared.disk.catalog.sync()?;
+            Ok(protected)
+        };
+        self.shared.run("store-protect", protect).await
+    }
+
+    /// Makes objects evictable again.
+    ///
+    /// # Errors
+    /// When the disk write fails. The objects are evictable nevertheless, so that a full disk can
+    /// be freed, but the next process may find them protected.
+    pub async fn unprotect(&self, objects: Vec<(ObjectKey, ObjectId)>) -> Result<()> {
+        let unprotect = move |shared: &Arc<StoreState>| {
+            let mut result = Ok(());
+            for (key, object) in &objects {
+                result = result.and(shared.set_protected(key, *object, false).map(drop));
+            }
+            result
+        };
+        self.shared.run("store-protect", unprotect).await
+    }
+
+    /// Whether this version of the key is stored and protected. Never waits.
+    pub fn is_protected(&self, key: &ObjectKey, object: ObjectId) -> bool {
+        let table = read(&self.shared.table);
+        table.get(key).is_some_and(|entry| entry.is_protected && entry.object_id == object)
+    }
+
+    /// All protected objects, in key order.
+    pub fn list_protected(&self) -> Vec<(ObjectKey, ObjectId)> {
+        read(&self.shared.table).list_protected()
+    }
+
+    /// The bytes of the budget that protected objects use, and their number.
+    pub fn protected_usage(&self) -> (u64, usize) {
+        read(&self.shared.table).protected_usage()
+    }
+
+    /// Reads an object's chunks from disk, bypassing the memory cache, and checks their hashes.
+    /// A damaged object is dropped. Returns the number of intact bytes read.
+    pub async fn verify(&self, key: &ObjectKey) -> u64 {
+        let Some(object) = self.get(key).await else { return 0 };
+        let mut verified_bytes = 0;
+        for index in object.held().into_iter().flatten() {
+            let (object, key) = (Arc::clone(&object), *key);
+            let Some(hash) = object.manifest().hash(index) else { break };
+            let length = object.manifest().chunk_length(index);
+            let verify = move |shared: &Arc<StoreState>| {
+                let read = object.body.read_uncached((object.offset(index), length), hash);
+                if let Err(Fault::Damaged(reason)) = &read {
+                    shared.metrics.corrupt_chunks.inc();
+                    tracing::warn!(%key, chunk = index, reason, "damaged chunk on disk");
+                    shared.drop_damaged(&key, object.body.id());
+                }
+                Ok(read.is_ok())
+            };
+            if !self.shared.run("store-verify", verify).await.unwrap_or(false) {
+                break;
+            }
+            verified_bytes += u64::from(length);
+        }
+        verified_bytes
+    }
+}
+
+impl StoreState {
+    /// Changes an object's protection; false if it is not stored whole. Blocks.
+    fn set_protected(&self, key: &ObjectKey, object: ObjectId, is_protected: bool) -> Result<bool> {
+        let _turn = self.commit_turn();
+        let was_protected = read(&self.table)
+            .get(key)
+            .filter(|entry| entry.object_id == object && entry.held().is_none())
+            .map(|entry| entry.is_protected);
+        if was_protected != Some(!is_protected) {
+            return Ok(was_protected.is_some());
+        }
+        let written = self.disk.catalog.update(key, None, |it| it.is_protected = is_protected);
+        if written.is_ok() || !is_protected {
+            write(&self.table).set_protected(key, is_protected);
+        }
+        written.map(|()| true)
+    }
+
+    /// Whether an object that is about to be stored replaces a protected one, and so inherits its
+    /// protection.
+    ///
+    /// # Errors
+    /// [`StoreError::NotStored`] if it is another version, or lacks chunks.
+    pub(super) fn inherits_protection(
+        &self,
+        key: ObjectKey,
+        object: ObjectId,
+        is_whole: bool,
+    ) -> Result<bool> {
+        match read(&self.table).get(&key).filter(|entry| entry.is_protected) {
+            None => Ok(false),
+            Some(entry) if entry.object_id == object && is_whole => Ok(true),
+            Some(_) => {
+                let reason = "a pinned object has the same key".to_owned();
+                Err(StoreError::NotStored { key, reason })
+            }
+        }
+    }
+}
