@@ -2,12 +2,13 @@
 
 use std::error::Error;
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
     "shoal/v1/common.proto",
     "shoal/v1/peer.proto",
     "shoal/v1/index.proto",
     "shoal/v1/raft.proto",
     "shoal/v1/facts.proto",
+    "shoal/v1/listing.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -56,13 +56,21 @@ impl Sealer {
     /// # Errors
     /// `Bug` when the operating system provides no randomness.
     pub fn seal(&self, key: &ObjectKey, source: Source) -> Result<Bytes, RpcError> {
+        self.seal_message(key, &source)
+    }
+
+    /// Encrypts any message. It opens only with the same `key`, which thus states its purpose.
+    ///
+    /// # Errors
+    /// `Bug` when the operating system provides no randomness.
+    pub fn seal_message(&self, key: &ObjectKey, message: &impl Message) -> Result<Bytes, RpcError> {
         let bug = |_| RpcError::new(ErrorKind::Bug, "cannot get random bytes for encryption");
         let mut salt = [0; SALT_BYTES];
         clock::random(&mut salt).map_err(bug)?;
-        let mut text = source.encode_length_delimited_to_vec();
+        let mut text = message.encode_length_delimited_to_vec();
         text.resize(text.len().next_multiple_of(STEP_BYTES), 0);
         let sealed = self.cipher(&salt)?.seal_in_place_append_tag(nonce(), aad(key), &mut text);
-        sealed.map_err(|_| RpcError::new(ErrorKind::Bug, "cannot encrypt the origin request"))?;
+        sealed.map_err(|_| RpcError::new(ErrorKind::Bug, "cannot encrypt a message"))?;
         Ok([salt.to_vec(), text].concat().into())
     }
 
@@ -73,14 +81,10 @@ impl Sealer {
     /// cluster, or exceeds a limit.
     pub fn open(&self, key: &ObjectKey, sealed: &[u8]) -> Result<Source, RpcError> {
         let bad = || WireError::field("sealed", sealed.len(), "a source sealed by a node");
-        if !(SALT_BYTES + TAG_BYTES..=SEALED_BYTES_MAX).contains(&sealed.len()) {
+        if sealed.len() > SEALED_BYTES_MAX {
             return Err(bad().into());
         }
-        let (salt, text) = sealed.split_at(SALT_BYTES);
-        let mut text = text.to_vec();
-        let opened = self.cipher(salt)?.open_in_place(nonce(), aad(key), &mut text);
-        let opened = opened.map_err(|_| bad())?;
-        let source = v1::CopySource::decode_length_delimited(&*opened).map_err(|_| bad())?;
+        let source: v1::CopySource = self.open_message(key, sealed)?;
         let fields = [
             ("site", source.site.len(), NAME_BYTES_MAX),
             ("authority", source.authority.len(), ADDRESS_BYTES_MAX),
@@ -93,6 +97,23 @@ impl Sealer {
             }
         }
         Ok(source)
+    }
+
+    /// Decrypts the result of [`Sealer::seal_message`].
+    ///
+    /// # Errors
+    /// `Invalid` when the text was not encrypted for this key by a member of this cluster.
+    pub fn open_message<M: Message + Default>(
+        &self,
+        key: &ObjectKey,
+        sealed: &[u8],
+    ) -> Result<M, RpcError> {
+        let bad = || WireError::field("sealed", sealed.len(), "a message sealed by a node");
+        let (salt, text) = sealed.split_at_checked(SALT_BYTES).ok_or_else(bad)?;
+        let mut text = text.to_vec();
+        let opened = self.cipher(salt)?.open_in_place(nonce(), aad(key), &mut text);
+        let opened = opened.map_err(|_| bad())?;
+        Ok(M::decode_length_delimited(&*opened).map_err(|_| bad())?)
     }
 }
 

@@ -230,6 +230,10 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "#a-model-hub"))]
     pub model_hub: bool,
+    /// Keep the names of requested images, models and URLs in the nodes' memory, for `shoal ls`.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("default" = false, "x-manual" = "content.md#seeing-what-is-cached"))]
+    pub record_names: bool,
     /// How the site authenticates to its origin.
     #[serde(default)]
     #[schemars(extend("x-manual" = "#credentials-for-the-origin", "x-uses-secrets" = true))]
