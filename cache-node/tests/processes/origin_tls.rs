@@ -45,7 +45,7 @@ fn each_site_connects_with_its_own_tls_settings() {
         json!({ "ca": ca, "server_name": name, "client_cert": "ann.pem", "client_key": "ann.key" });
     for (site, tls, http2, expected) in [
         ("ann", ann.clone(), false, "origin.test CN=ann HTTP/1.1"),
-        ("http2", ann, true, "origin.test CN=ann HTTP/2.0"),
+        ("http2", ann.clone(), true, "origin.test CN=ann HTTP/2.0"),
         ("nobody", json!({ "ca": ca, "server_name": name }), false, "origin.test  HTTP/1.1"),
         ("no-name", json!({ "ca": ca }), false, refused),
         ("no-ca", json!({ "server_name": name }), false, refused),
@@ -67,6 +67,15 @@ fn each_site_connects_with_its_own_tls_settings() {
             .unwrap();
     }
     until("the new certificate is used", deadline, || get("ann").contains("CN=bob").then_some(()));
+    fs::write(folder.join("ann.key.hosts"), "127.0.0.1").unwrap();
+    until("the server name must be listed", deadline, || (get("ann") == refused).then_some(()));
+    fs::write(folder.join("ann.key.hosts"), "127.0.0.1 origin.test").unwrap();
+    until("the server name is listed", deadline, || get("ann").contains("CN=bob").then_some(()));
+    for (host, expected) in [("origin.test", "origin.test CN=bob HTTP/1.1"), ("b.test", refused)] {
+        let keys = json!({ "name": host, "hosts": [host], "origin": origin, "origin_tls": ann, "origin_host": host });
+        set_site(&cluster, folder, &keys);
+        assert_eq!(get(host), expected, "{host}");
+    }
     fs::write(folder.join("ann.key.hosts"), "other.test").unwrap();
     until("the key is limited to its hosts", deadline, || (get("ann") == refused).then_some(()));
 }

@@ -333,7 +333,7 @@ impl OriginClient {
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
         if site.http2 && origin.scheme == Scheme::HTTPS && !self.has_encoded_target(&head) {
-            let pools = self.select_pools(site, head.uri()).await.map_err(fail)?;
+            let pools = self.select_pools(site, &head).await.map_err(fail)?;
             let sent = pools.http2.send(site, head, body).await;
             if !matches!(sent, Ok(http2::Http2Outcome::WantsHttp1(..))) {
                 self.metrics.for_site(site.label()).count_request();

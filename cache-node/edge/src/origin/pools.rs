@@ -7,7 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::Uri;
+use http::Request;
+use http::header::HOST;
 use http::uri::Scheme;
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
@@ -16,7 +17,7 @@ use shoal_http::site::{OriginTls, OriginUrl, Site};
 use shoal_http::uri::raw_target::RawTargetMark;
 
 use super::OriginClient;
-use super::login::check_hosts_file;
+use super::login::{Recipients, check_hosts_file, check_virtual_host};
 use super::message::failure::SendFailure;
 use super::transport::connect::{self, OriginConnector};
 use super::transport::http1::Http1;
@@ -56,10 +57,13 @@ struct TlsContent {
     ca: Option<SecretFile>,
     /// The certificate chain and its key.
     client: Option<(SecretFile, SecretFile)>,
+    /// The hosts to which the key is limited.
+    recipients: Recipients,
 }
 
 /// When the files were read, and the result.
-type LoadedPools = (Instant, Result<(TlsContent, Arc<Pools>), String>);
+type LoadedPools = (Instant, PoolsResult);
+type PoolsResult = Result<(TlsContent, Arc<Pools>), String>;
 
 /// The pools of sites with TLS settings of their own.
 #[derive(Default)]
@@ -73,12 +77,13 @@ impl OriginClient {
         Self { pools: Pools::new(connector, &self.mark, &self.tasks), ..self }
     }
 
-    /// The pools for a request of `site` to `uri`.
+    /// The pools for a request of `site`.
     pub(crate) async fn select_pools(
         &self,
         site: &Site,
-        uri: &Uri,
+        head: &Request<()>,
     ) -> Result<Arc<Pools>, SendFailure> {
+        let uri = head.uri();
         let has_own = site.tls != OriginTls::default() && uri.scheme() == Some(&Scheme::HTTPS);
         let Some(authority) = uri.authority().filter(|_| has_own) else {
             return Ok(Arc::clone(&self.pools));
@@ -87,17 +92,24 @@ impl OriginClient {
         let tls =
             if site.is_own_origin(&origin) { site.tls.clone() } else { site.tls.for_other_hosts() };
         // Boxed, to keep the future small for all other requests.
-        Box::pin(self.load_pools(tls, origin)).await.map_err(|reason| {
+        let loaded = Box::pin(self.load_pools(tls, origin)).await;
+        let checked = loaded.and_then(|(content, pools)| {
+            let key = site.tls.client_key.as_deref().or(site.tls.client_cert.as_deref());
+            let host = head.headers().get(HOST).and_then(|host| host.to_str().ok());
+            let (key, host) = (key.unwrap_or_default(), host.unwrap_or(authority.as_str()));
+            check_virtual_host(&content.recipients, key, site, host).map(|()| pools)
+        });
+        checked.map_err(|reason| {
             self.logins.report(site, &reason);
             SendFailure::Connection(reason.into())
         })
     }
 
-    async fn load_pools(&self, tls: OriginTls, origin: OriginUrl) -> Result<Arc<Pools>, String> {
+    async fn load_pools(&self, tls: OriginTls, origin: OriginUrl) -> PoolsResult {
         let key = (tls.clone(), origin.to_string());
         let known = self.site_pools.0.lock().get(&key).cloned();
         let before = match known {
-            Some((at, loaded)) if clock::since(at) < READ_EVERY => return loaded.map(|it| it.1),
+            Some((at, loaded)) if clock::since(at) < READ_EVERY => return loaded,
             known => known.and_then(|(_, loaded)| loaded.ok()),
         };
         let folder = self.logins.folder().map(Path::to_owned);
@@ -109,7 +121,7 @@ impl OriginClient {
         });
         let loaded = loaded.map_err(|reason| format!("origin_tls cannot be used: {reason}"));
         self.site_pools.0.lock().insert(key, (clock::monotonic(), loaded.clone()));
-        loaded.map(|(_, pools)| pools)
+        loaded
     }
 
     fn build_pools(&self, tls: &OriginTls, content: &TlsContent) -> Result<Arc<Pools>, String> {
@@ -146,10 +158,11 @@ fn read_files(
         let file = SecretFile::read(&folder()?.join(name));
         file.map_err(|error| format!("{name:?} in node.secrets_dir: {}", error.reason()))
     };
-    let mut content = TlsContent { ca: tls.ca.as_ref().map(read).transpose()?, client: None };
+    let ca = tls.ca.as_ref().map(read).transpose()?;
+    let mut content = TlsContent { ca, client: None, recipients: None };
     if let Some(chain) = &tls.client_cert {
         let key = tls.client_key.as_ref().unwrap_or(chain);
-        check_hosts_file(folder()?, key, origin)?;
+        content.recipients = check_hosts_file(folder()?, key, origin)?;
         content.client = Some((read(chain)?, read(key)?));
     }
     Ok(content)

@@ -194,3 +194,27 @@ fn the_password_reaches_only_servers_that_site_and_owner_list() {
     assert_eq!(bench.status("right", "/v2/moved/manifests/1"), 401);
     assert_eq!((tokens.requests(), other.requests()), (2, 0));
 }
+
+/// A listed address may be a gateway that routes by `Host` to the servers of several owners.
+#[test]
+fn a_secret_is_sent_only_with_a_host_that_its_owner_lists() {
+    let _turn = turn();
+    let origin = ScriptedOrigin::start(serve_plain);
+    let bench = LoginFixture::new(&origin, 1);
+    for (site, routing, hosts, status) in [
+        ("other", "origin_host=other.test", "own.test", 502),
+        ("client", "host_header=client", "own.test", 502),
+        ("own", "origin_host=own.test:8443", "https://own.test", 200),
+        ("listed", "host_header=client", "*.test", 200),
+    ] {
+        bench.write_secret(site, PASSWORD);
+        bench.write_secret(&format!("{site}.hosts"), &format!("{} {hosts}", origin.url()));
+        let credentials = "credentials.scheme=basic credentials.everyone_may_read=true";
+        let keys = format!("{credentials} credentials.secret={site} {routing}");
+        bench.set_site(site, origin.url(), &keys);
+        let target = format!("/{site}");
+        assert_eq!(bench.status(site, &target), status, "{site}");
+        assert_eq!(origin.requests_for(&target).is_empty(), status == 502, "{site}");
+    }
+    assert!(bench.log().contains("is not for origin_host"), "{}", bench.log());
+}

@@ -36,7 +36,7 @@ use shoal_http::site::Site;
 
 pub(crate) use identity::NodeIdentities;
 pub use identity::{IdentityConfig, IdentityHost};
-pub(crate) use secret::check_hosts_file;
+pub(crate) use secret::{Recipients, check_hosts_file, check_virtual_host};
 
 use super::message::body::SendBody;
 use super::message::response::CheckedResponse;
@@ -141,7 +141,10 @@ impl OriginClient {
             return Ok(None);
         }
         let login = match site.credentials.identity {
-            None => self.logins.secrets.login(site).await.map(LoginSource::Secret),
+            None => {
+                let host = site.host_for(&request.client_authority);
+                self.logins.secrets.login(site, &host).await.map(LoginSource::Secret)
+            }
             Some(cloud) => site
                 .origins()
                 .try_for_each(|origin| self.identities.check_recipient(site, origin))

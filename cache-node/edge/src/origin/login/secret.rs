@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use shoal_base::input::{self, InputError};
 use shoal_http::config::credentials::{Credentials, Scheme};
 use shoal_http::config::hosts::HostList;
-use shoal_http::site::{OriginUrl, Site};
+use shoal_http::site::{HostHeader, OriginUrl, Site};
 
 use super::challenge::port;
 use super::pull_secret::PullSecret;
@@ -58,8 +58,8 @@ enum SecretContent {
 }
 
 /// An entry of a file `NAME.hosts`: `HOST`, `HOST:PORT` or `SCHEME://HOST[:PORT]`.
-#[derive(Clone, Debug)]
-pub(super) struct Recipient {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Recipient {
     /// `None` allows both `http` and `https`.
     scheme: Option<&'static str>,
     host: HostList,
@@ -91,7 +91,7 @@ impl Recipient {
 
 /// A secret, and the only servers that may get it, if its owner has limited them.
 type LoadedSecret = (SecretContent, Recipients);
-type Recipients = Option<Arc<[Recipient]>>;
+pub(crate) type Recipients = Option<Arc<[Recipient]>>;
 type SecretCache = Generations<(Scheme, String), (u64, Result<LoadedSecret, String>), SECRETS_MAX>;
 
 /// The secrets in the node's directory.
@@ -106,18 +106,20 @@ impl SecretFolder {
         Self { folder, ..Self::default() }
     }
 
-    /// Returns the login from the current content of a site's secret.
+    /// Returns the login from the current content of a site's secret, for a request whose `Host`
+    /// is `host`.
     ///
     /// # Errors
     /// When the site cannot use it; the message names the secret, the problem and the
     /// remedy.
-    pub(super) async fn login(&self, site: &Site) -> Result<Login, String> {
+    pub(super) async fn login(&self, site: &Site, host: &str) -> Result<Login, String> {
         let Credentials { scheme, secret, .. } = &site.credentials;
         if secret.is_empty() {
             return Ok(Login::Registry(None));
         }
         let (content, recipients) = self.load_cached(*scheme, secret).await?;
         site.origins().try_for_each(|origin| check_listed(&recipients, secret, origin))?;
+        check_virtual_host(&recipients, secret, site, host)?;
         match content {
             SecretContent::One(_) if site.credentials.is_for_wildcard && recipients.is_none() => {
                 Err(format!(
@@ -183,13 +185,38 @@ impl SecretFolder {
     }
 }
 
-/// Checks that the file `NAME.hosts` beside a secret, if there is one, lists the server. Blocks.
+/// Checks that the file `NAME.hosts` beside a secret, if there is one, lists the server, and returns
+/// its entries. Blocks.
 pub(crate) fn check_hosts_file(
     folder: &Path,
     secret: &str,
     server: &OriginUrl,
+) -> Result<Recipients, String> {
+    let recipients = read_recipients(&folder.join(secret))?;
+    check_listed(&recipients, secret, server).map(|()| recipients)
+}
+
+/// Checks the `Host` of a request and the site's TLS server name. A listed server may route by
+/// either to another tenant. Neither selects a scheme or a port, so only host names are compared.
+pub(crate) fn check_virtual_host(
+    recipients: &Recipients,
+    secret: &str,
+    site: &Site,
+    host: &str,
 ) -> Result<(), String> {
-    check_listed(&read_recipients(&folder.join(secret))?, secret, server)
+    let Some(all) = recipients else { return Ok(()) };
+    let is_listed = |name: &str| all.iter().any(|one| one.host.contains(name));
+    let unlisted = match (&site.tls.server_name, site.host_header()) {
+        (Some(name), _) if !is_listed(name) => format!("origin_tls.server_name {name:?}"),
+        _ if is_listed(host) => return Ok(()),
+        (_, HostHeader::Origin) => format!("origin_host {host:?}"),
+        // Clients choose this value, and the message is logged.
+        (_, HostHeader::Client) => "a client's host, which host_header = \"client\" sends".into(),
+    };
+    Err(format!(
+        "secret {secret:?} is not for {unlisted}; if that is right, add the host to the file \
+         {secret}{HOSTS_SUFFIX} in node.secrets_dir"
+    ))
 }
 
 fn check_listed(recipients: &Recipients, secret: &str, server: &OriginUrl) -> Result<(), String> {
@@ -327,7 +354,8 @@ mod tests {
         };
         let login = async |origin: &str| {
             let secrets = SecretFolder::new(Some(folder.path().to_owned()));
-            secrets.login(&site(origin)).await.map(|_| ())
+            let site = site(origin);
+            secrets.login(&site, &site.host_for("")).await.map(|_| ())
         };
         assert_eq!(login("https://evil.test").await, Ok(()), "no list");
         fs::write(folder.path().join("hub.hosts"), "hub.test\n*.cdn.test\n").unwrap();

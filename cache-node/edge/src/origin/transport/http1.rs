@@ -85,7 +85,7 @@ impl OriginClient {
         mut head: Request<()>,
         body: SendBody,
     ) -> Result<Response<Incoming>, SendFailure> {
-        let pools = self.select_pools(site, head.uri()).await?;
+        let pools = self.select_pools(site, &head).await?;
         let proxy = pools.connector.find_plain_proxy(head.uri());
         let login = proxy.and_then(proxy::authorization);
         head.headers_mut().extend(login.map(|login| (PROXY_AUTHORIZATION, login)));
