@@ -6,6 +6,7 @@
 //! | [`fetch`] | the read path: store, peers, origin; start at `fetch/read.rs` |
 //! | [`origin`] | the HTTP client for origins |
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
+//! | [`usage`] | records the names that sites serve, if they opt in |
 //! | `splice` | zero-copy sending of bodies |
 //! | `generations`, `locks` | a bounded map; per-key locks |
 //! | `idle_timer`, `socket` | an idle timeout; TCP connections with or without TLS |
@@ -14,6 +15,7 @@ pub mod edge;
 pub mod fetch;
 pub mod origin;
 pub mod signed_url;
+pub mod usage;
 
 mod generations;
 mod idle_timer;

@@ -12,6 +12,7 @@
 //! | `gather` | queries all members |
 //! | `history` | the figures of the last minutes |
 //! | `report` | PURE: the status of a cluster |
+//! | `listing` | the documents of `shoal ls` |
 //! | `waits` | PURE: how long clients waited |
 //! | `page` | the status page for browsers |
 //! | `tokens` | PURE: the rights of tokens |
@@ -25,6 +26,7 @@ mod control;
 pub mod gather;
 mod guard;
 mod history;
+pub mod listing;
 mod members;
 mod page;
 pub(crate) mod report;

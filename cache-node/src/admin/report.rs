@@ -239,7 +239,7 @@ impl Totals {
 
 /// Rounds to two decimals. Below zero if origins sent more than clients received: aborted
 /// downloads.
-fn offload_percent(response_bytes: u64, origin_bytes: u64) -> Option<f64> {
+pub(crate) fn offload_percent(response_bytes: u64, origin_bytes: u64) -> Option<f64> {
     if response_bytes == 0 {
         return None;
     }

@@ -9,6 +9,7 @@ pub mod exit;
 mod get;
 mod list;
 mod logging;
+mod ls;
 mod members;
 mod mirror;
 mod node;
@@ -61,6 +62,8 @@ enum Command {
     Top(top::TopArgs),
     /// Requests a URL from an edge, and explains where the response came from
     Get(get::GetArgs),
+    /// Lists sites with their offload, or a site's most used images, models or URLs
+    Ls(ls::LsArgs),
     /// Purges cached objects by URL, prefix, tag or site
     Purge(purge::PurgeArgs),
     /// Fetches objects into the cache before clients request them
@@ -125,6 +128,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Status(args) => status::run(&args),
         Command::Top(args) => top::run(&args),
         Command::Get(args) => get::run(&args),
+        Command::Ls(args) => ls::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Prefetch(args) => prefetch::run(&args),
         Command::Site(args) => site::run(args),

@@ -5,6 +5,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::up::LocalClusterSummary;
 use super::{get, members, prefetch, purge, recover, site, verify};
+use crate::admin::listing::ContentListing;
 use crate::admin::report::ClusterReport;
 use crate::admin::{DrainStatus, MembersDocument};
 
@@ -17,6 +18,7 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal up", schema::<LocalClusterSummary>(generator)),
         ("shoal status", schema::<ClusterReport>(generator)),
         ("shoal get", schema::<get::GetReport>(generator)),
+        ("shoal ls", schema::<ContentListing>(generator)),
         ("shoal purge", schema::<purge::PurgeResults>(generator)),
         ("shoal prefetch", schema::<prefetch::PrefetchReport>(generator)),
         ("shoal site set", schema::<site::SiteReport>(generator)),

@@ -16,6 +16,7 @@ use super::content::ContentCalls;
 use super::drain::{self, DrainHandle};
 use super::figures::NodeCounters;
 use super::handoff::HandoffRunner;
+use super::listing::ListingService;
 use super::may_stop::MayStopCall;
 use super::members::MemberCalls;
 use super::repair::repair;
@@ -79,7 +80,7 @@ pub(super) async fn run(
     let groups = TaskGroups::default();
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
     node.enable_admin(running, cache, &groups);
-    node.serve_members(running, service, cluster, &groups);
+    node.serve_members(running, cache, service, cluster, &groups);
     node.keep_copies(running, &groups.session)?;
     let refusals = disk::report_refusals(running.ready.clone(), node.counters.store.refusal());
     groups.session.spawn_until_stopped("disk-refusals", refusals);
@@ -238,6 +239,7 @@ impl CacheNode {
             store: store.clone(),
             fetcher: self.fetcher.clone(),
             peers: self.peers.clone(),
+            security: running.config.cluster.security.clone(),
             tasks: groups.flights.clone(),
             jobs: Arc::default(),
         };
@@ -259,6 +261,7 @@ impl CacheNode {
     fn serve_members(
         &self,
         running: &RunningMember,
+        cache: &CacheConfig,
         service: PeerService,
         listener: TcpListener,
         groups: &TaskGroups,
@@ -266,6 +269,15 @@ impl CacheNode {
         let (peers, lanes) = service.into_servers();
         let mut server = rpc::server(running.refusals.clone());
         let router = server.add_service(peers).add_service(self.directory.home_service());
+        let listing = ListingService {
+            sealer: Sealer::new(cache.secret.as_bytes()),
+            sites: self.sites.current(),
+            names: self.fetcher.name_records().clone(),
+            store: self.counters.store.clone(),
+            metrics: self.counters.edge.clone(),
+        };
+        groups.session.spawn_until_stopped("name-records", listing.clone().sweep_names());
+        let router = router.add_service(listing.into_server());
         let router = match &self.auto {
             None => router,
             Some(auto) => auto.add_to(router, self.directory.watch_view(), &groups.tier),
@@ -382,6 +394,7 @@ async fn open_edge(
     let mut edge = Edge::new(config, sites.current(), secret, fetcher.clone(), metrics);
     edge.token_purges = Some(purges::token_purges(running.tokens.clone()));
     edge.health = health;
+    edge.names = fetcher.name_records().clone();
     let Some(AccessLogConfig { path, format, addresses }) = cache.edge.access_log.clone() else {
         return Ok(edge);
     };

@@ -35,6 +35,7 @@ pub(super) fn build_router(
             .route(drain, "GET /v1/drain", Verb::Read, DrainHandle::show)
             .route(drain, "POST /v1/drain", Verb::Drain, DrainHandle::start)
             .route(drain, "DELETE /v1/drain", Verb::Drain, DrainHandle::cancel)
+            .route(content, "POST /v1/content", Verb::Read, ContentCalls::list_content)
             .route(content, "POST /v1/swarm", Verb::Read, ContentCalls::show_swarm)
             .route(content, "POST /v1/purge", Verb::Purge, ContentCalls::purge)
             .route(content, "POST /v1/purge/check", Verb::Purge, ContentCalls::check_purges)
@@ -59,6 +60,7 @@ pub(super) fn build_router(
 /// Adds the calls that a super-node without an edge passes on to a node.
 pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter {
     control
+        .route(relay, "POST /v1/content", Verb::Read, Relay::forward)
         .route(relay, "POST /v1/purge", Verb::Purge, Relay::forward)
         .route(relay, "POST /v1/purge/check", Verb::Purge, Relay::forward)
         .route(relay, "POST /v1/prefetch", Verb::Prefetch, Relay::prefetch)

@@ -22,6 +22,7 @@ use crate::directory::Directory;
 use crate::fetch::Fetcher;
 use crate::store::{Store, StoredObject};
 use crate::tasks::Tasks;
+use crate::tls::Security;
 
 /// Most request headers in a call.
 const HEADERS_MAX: usize = 64;
@@ -37,6 +38,7 @@ pub(super) struct ContentCalls {
     pub(super) store: Arc<Store>,
     pub(super) fetcher: Fetcher,
     pub(super) peers: Peers,
+    pub(super) security: Security,
     pub(super) tasks: Tasks,
     pub(super) jobs: Arc<PrefetchJobs>,
 }

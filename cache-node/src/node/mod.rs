@@ -10,6 +10,7 @@
 //! | `calls` | the table of all control calls |
 //! | `content` | what the calls about cached content share |
 //! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members` | one subject of control calls each |
+//! | `listing` | lists sites and their content, from the replies of all nodes |
 //! | `relay` | forwards purges and prefetches from a super-node to a node |
 //! | `sites` | the sites that a node serves, and the calls that change them |
 //! | `certificates` | reloads certificates |
@@ -37,6 +38,7 @@ mod explain;
 mod figures;
 mod handoff;
 mod holdings;
+mod listing;
 mod may_stop;
 mod members;
 mod mode;

@@ -38,6 +38,7 @@ mod hub_revisions;
 mod ignored_parameters;
 mod indexes;
 mod limits;
+mod listing;
 mod logins;
 mod membership;
 mod mirrors;

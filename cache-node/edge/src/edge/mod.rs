@@ -60,6 +60,7 @@ use crate::fetch::{FetchRequest, Fetched, Fetcher, Hit, HitQuery, PurgeResult, R
 use crate::metrics::EdgeMetrics;
 use crate::origin::OriginClient;
 use crate::trace::RequestIds;
+use crate::usage::NameRecords;
 use handlers::fallback_timeouts::SlowUpstreams;
 use handlers::purge::PurgeRefusals;
 use handlers::tunnel::Tunnels;
@@ -190,6 +191,8 @@ pub struct Edge<R> {
     pub token_purges: Option<TokenPurges>,
     /// Tells load balancers whether clients are served.
     pub health: Option<HealthCheck>,
+    /// Receives the requests of sites with `record_names`.
+    pub names: Arc<NameRecords>,
     /// While true, every HTTP/1.1 response tells its client to reconnect, so that a load balancer
     /// can route it to another node. No request is aborted. HTTP/2 clients get a GOAWAY at shutdown
     /// instead.
@@ -230,6 +233,7 @@ impl<R: ReadPath> Edge<R> {
             access: None,
             token_purges: None,
             health: None,
+            names: Arc::default(),
             chain_id: read_path.origin().chain_id(),
             leaving: Arc::default(),
             slots: Arc::new(Semaphore::new(config.connections_max)),

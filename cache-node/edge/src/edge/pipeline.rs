@@ -27,7 +27,7 @@ use shoal_http::rewrite::links;
 use shoal_http::upstream;
 
 use super::handlers::fallback_timeouts::FallbackDeadline;
-use super::handlers::{health, hit, legacy_keys, purge, tunnel};
+use super::handlers::{health, hit, legacy_keys, purge, recorded, tunnel};
 use super::request::admission;
 use super::request::client_request::ClientRequest;
 use super::request::request_trace::RequestTrace;
@@ -335,6 +335,7 @@ async fn look_up<R: ReadPath>(
         return refusal.into_reply(site, &edge.metrics);
     }
     let reply = match fetched {
+        Ok(fetched) if site.record_names => recorded::respond(edge, request, fetched, forwarded),
         Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
     };

@@ -7,6 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `prefetch` | fetches objects that nobody has requested yet |
+//! | `pinned` | captures responses for pins, and serves them when the origin fails |
 //! | `purges` | decides what may be served, what may enter the store, and what must leave it |
 //! | `compressed` | compressed copies of stored responses |
 //! | `private` | sites whose origin authorises each client |
@@ -22,6 +23,7 @@
 
 mod compressed;
 mod flights;
+mod pinned;
 mod prefetch;
 mod private;
 mod purges;
@@ -59,6 +61,7 @@ use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
 use crate::store::Store;
 use crate::tasks::Tasks;
+use crate::usage::NameRecords;
 use compressed::obtain::PendingCopies;
 use flights::flight::Flights;
 use private::authorization::SharedProbe;
@@ -112,6 +115,7 @@ pub(crate) struct FetcherState {
     recorder: FindingRecorder,
     slow_origins: SlowOrigins,
     pending_copies: PendingCopies,
+    names: Arc<NameRecords>,
     tasks: Tasks,
     admission_lock: AdmissionLock,
 }
@@ -139,10 +143,16 @@ impl Fetcher {
             recorder: FindingRecorder::default(),
             slow_origins: SlowOrigins::default(),
             pending_copies: PendingCopies::default(),
+            names: Arc::default(),
             tasks,
             admission_lock: AdmissionLock::default(),
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// The names that sites with `record_names` have served or prefetched on this node.
+    pub fn name_records(&self) -> &Arc<NameRecords> {
+        &self.inner.names
     }
 
     /// Sends requests straight to origins.

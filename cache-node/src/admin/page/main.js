@@ -2,6 +2,7 @@
 // rates made from the differences between two answers.
 
 import { SPANS_S, chart } from "./charts.js";
+import { watchContent } from "./content.js";
 import { fill, tag } from "./dom.js";
 import { percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
 import { TIERS, percentile, rates, sum, together } from "./rates.js";
@@ -205,6 +206,7 @@ byId("node-head").addEventListener("click", ({ target }) => {
 });
 
 new ResizeObserver(showTraffic).observe(byId("charts"));
+watchContent(byId("content-form"), byId("content-state"), byId("content"));
 watchSwarm(byId("swarm-form"), byId("swarm-state"), byId("swarm"));
 // Members of an older version have no history; the page then begins with what happens now.
 remember().catch(() => {}).then(ask);

@@ -275,6 +275,10 @@ pub(crate) struct Site {
 }
 
 impl Site {
+    pub(crate) fn name(&self) -> &str {
+        self.host.trim_end_matches(".test")
+    }
+
     /// A client of this site at node `i`'s edge.
     pub(crate) fn edge(&self, i: usize) -> Client {
         Client::for_host(&self.edges[i], &self.host)

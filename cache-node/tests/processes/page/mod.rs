@@ -102,6 +102,22 @@ fn check_swarm(browser: &mut Browser, cluster: &Cluster) {
     assert!(own.lines().all(|line| line.contains("node-1")), "{own}");
 }
 
+/// Checks the list of sites, and the names of a site that records them.
+fn check_content(browser: &mut Browser, cluster: &Cluster, origin: &Origin) {
+    let site = cluster.add_site_with(origin.url(), json!({ "record_names": true }));
+    for _ in 0..2 {
+        assert_eq!(site.edge(0).get("/o/2048/listed").unwrap().head.status, 200);
+    }
+    let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
+    browser.fill("#content-token", token.trim());
+    click(browser, "#content-form button");
+    browser.await_text("#content", "50.0 %", PAGE_DEADLINE);
+    click(browser, "#content [data-site^=site-]");
+    browser.await_text("#content-state", "1 of 1 names", PAGE_DEADLINE);
+    let names = browser.text("#content [aria-label=Names]");
+    assert!(names.contains("/o/2048/listed\t2.00 KiB"), "{names}");
+}
+
 /// Checks that the page shows a drain, and its cancellation.
 fn check_drain(browser: &mut Browser, cluster: &Cluster) {
     assert_eq!(browser.count("#drains[hidden]"), 1, "no node drains yet");
@@ -159,6 +175,7 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     assert_eq!(browser.count("#node-head [aria-sort=descending]"), 1);
 
     check_swarm(&mut browser, &cluster);
+    check_content(&mut browser, &cluster, &origin);
     browser.save_screenshot("light");
     browser.set_dark_mode(true);
     let background = "return getComputedStyle(document.body).backgroundColor";

@@ -91,6 +91,10 @@ fn find<'a, R: ReadPath>(
     if site.bypasses(headers) || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
+    // Only the general path records names.
+    if site.record_names {
+        return Err(None);
+    }
     let headers = &*site.cookies.filter_for_cache(headers);
     // Only private content is stored by its digest.
     let cached = CacheRequest::new(&edge.secret, site, *front, (target, None), headers);

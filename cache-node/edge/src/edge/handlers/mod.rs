@@ -5,6 +5,7 @@
 //! | `hit` | hits in memory |
 //! | `health` | health checks of load balancers |
 //! | `purge` | the methods `PURGE` and `BAN` |
+//! | `recorded` | responses of sites that record names |
 //! | `tunnel` | connections that switch to another protocol |
 //! | `fallback_timeouts` | time limits for clients that can fall back to the origin |
 //! | `legacy_keys` | finds objects that release 0.1 stored |
@@ -14,4 +15,5 @@ pub(super) mod health;
 pub(super) mod hit;
 pub(super) mod legacy_keys;
 pub(super) mod purge;
+pub(super) mod recorded;
 pub(super) mod tunnel;

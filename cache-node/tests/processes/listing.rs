@@ -1,0 +1,147 @@
+//! Tests `shoal ls`: the offload of sites, and the names of sites that record them.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, Origin, ScriptedOrigin, share_cluster, turn, until,
+};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+
+/// Adds a site that records names. Returns its name, and a client of each of two nodes.
+fn add_recording_site(cluster: &Cluster, origin: &str, mut keys: Value) -> (String, [Client; 2]) {
+    keys["record_names"] = json!(true);
+    let site = cluster.add_site_with(origin, keys);
+    (site.name().to_owned(), [site.edge(0), site.edge(1)])
+}
+
+fn list_content(cluster: &Cluster, site: &str) -> Value {
+    cluster.call("node-1", ("POST", "/v1/content"), &json!({ "site": site }))
+}
+
+/// Waits until the site's first name has this size and number of copies, and returns the listing.
+fn await_first_name(cluster: &Cluster, site: &str, (bytes, copies): (u64, u64)) -> Value {
+    until(&format!("{bytes} bytes are listed with {copies} copies"), DEADLINE, || {
+        let listing = list_content(cluster, site);
+        let first = &listing["names"][0];
+        (first["bytes"] == bytes && first["copies"] == copies).then_some(listing)
+    })
+}
+
+#[test]
+fn urls_are_listed_with_size_copies_hits_and_saved_bytes() {
+    let cluster = share_cluster(2);
+    let origin = Origin::start(&[]);
+    let (site, [mut first, mut second]) = add_recording_site(&cluster, origin.url(), json!({}));
+    let (large, small) = ("/o/600000/large", "/o/100/small");
+    first.get(large).unwrap();
+    // The second node has only taken a copy, and knows no name for it.
+    await_first_name(&cluster, &site, (600_000, 2));
+    first.get(large).unwrap();
+    second.request("GET", large, &[("range", "bytes=0-9")]).unwrap();
+    for _ in 0..6 {
+        first.get(small).unwrap();
+    }
+    assert_eq!(first.get("/missing").unwrap().head.status, 404);
+
+    let listing = list_content(&cluster, &site);
+    let expected = json!({
+        "name": large, "versions": [], "bytes": 600_000, "incomplete": false, "copies": 2,
+        "requests": 3, "hits": 2, "saved_bytes": 600_010,
+    });
+    assert_eq!((&listing["names"][0], &listing["total_names"]), (&expected, &json!(2)));
+    assert_eq!(listing["sites"][0]["requests"], 10);
+    assert!((49.0..51.0).contains(&listing["sites"][0]["offload_percent"].as_f64().unwrap()));
+
+    let by_hits = cluster.control("super-0", &["ls", &site, "--sort", "hits", "--limit", "1"]);
+    assert!(by_hits.output.ends_with(&format!("  {small}\n")), "{}", by_hits.output);
+    assert!(by_hits.errors.contains("1 of 2 names"), "{}", by_hits.errors);
+    let matching = cluster.control("node-0", &["ls", &site, "--match", "small"]).output;
+    assert!(matching.contains(small) && !matching.contains(large), "{matching}");
+
+    let purged = cluster.control("node-0", &["purge", &format!("http://{site}.test{large}")]);
+    assert_eq!(purged.code, Some(0), "{}", purged.errors);
+    await_first_name(&cluster, &site, (0, 0));
+}
+
+#[test]
+fn an_image_is_one_name_with_its_tags() {
+    let cluster = share_cluster(2);
+    let registry = ScriptedOrigin::start(|request, out: &mut TcpStream| {
+        let body = if request.target.contains("/blobs/") { "layer" } else { "{}" };
+        let length = body.len();
+        write!(out, "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nETag: \"1\"\r\n")?;
+        write!(out, "Content-Length: {length}\r\n\r\n{body}")?;
+        Ok(AfterReply::Keep)
+    });
+    let keys = json!({ "digests": true, "registries": [format!("ghcr.io={}", registry.url())] });
+    let (site, [mut first, mut second]) = add_recording_site(&cluster, registry.url(), keys);
+    let digest = data_encoding::HEXLOWER.encode(&Sha256::digest("layer"));
+    let blob = format!("/v2/team/app/blobs/sha256:{digest}?ns=ghcr.io");
+    first.get("/v2/team/app/manifests/v1?ns=ghcr.io").unwrap();
+    assert_eq!(second.get(&blob).unwrap().body, b"layer");
+    let listing = await_first_name(&cluster, &site, (7, 2));
+    let image = &listing["names"][0];
+    assert_eq!(image["name"], "image:ghcr.io/team/app");
+    assert_eq!((&image["versions"], &listing["total_names"]), (&json!(["v1"]), &json!(1)));
+    assert_eq!(listing["sites"][0]["requests"], 2, "a site includes its registries");
+}
+
+#[test]
+fn parts_and_prefetched_objects_are_listed() {
+    let cluster = share_cluster(2);
+    let origin = Origin::start(&[]);
+    let (site, [mut first, _]) = add_recording_site(&cluster, origin.url(), json!({}));
+    first.request("GET", "/o/9437184/video", &[("range", "bytes=0-9")]).unwrap();
+    until("only the stored part is listed", DEADLINE, || {
+        (list_content(&cluster, &site)["names"][0]["bytes"] == 1 << 20).then_some(())
+    });
+
+    let (site, _) = add_recording_site(&cluster, origin.url(), json!({}));
+    let fetched = cluster.control("node-0", &["prefetch", &format!("http://{site}.test/o/500/a")]);
+    assert_eq!(fetched.code, Some(0), "{}", fetched.errors);
+    assert_eq!(await_first_name(&cluster, &site, (500, 2))["names"][0]["requests"], 0);
+}
+
+#[test]
+fn names_need_the_option_and_a_token_and_missing_nodes_are_named() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    let plain = cluster.add_site(origin.url());
+    let site = plain.name();
+    plain.edge(0).get("/o/100/earlier").unwrap();
+    let listed = cluster.control("node-0", &["ls", site]);
+    assert!(listed.output.contains("100 B"), "{}", listed.output);
+    assert!(listed.errors.contains("record_names=true"), "{}", listed.errors);
+    let set = cluster.control("node-0", &["site", "set", site, "record_names=true"]);
+    assert_eq!(set.code, Some(0), "{}", set.errors);
+    let listing = until("a name is recorded", DEADLINE, || {
+        plain.edge(1).get("/o/100/later").unwrap();
+        Some(list_content(&cluster, site)).filter(|listing| listing["total_names"] != 0)
+    });
+    assert_eq!(listing["total_names"], 1, "{listing}");
+
+    let mut admin = Client::new(cluster.admin_url("node-1"));
+    assert_eq!(admin.send(("POST", "/v1/content"), &[], "{}").unwrap().head.status, 401);
+    for path in ["/metrics", "/status", "/cluster"] {
+        assert!(!String::from_utf8(admin.get(path).unwrap().body).unwrap().contains("/later"));
+    }
+    for (arguments, expected) in [
+        (&["ls", "nope"][..], "there is no site \"nope\""),
+        (&["ls", site, "--limit", "1001"], "write 1 to 1000"),
+    ] {
+        let refused = cluster.control("node-1", arguments);
+        assert!(refused.code == Some(1) && refused.errors.contains(expected), "{}", refused.errors);
+    }
+
+    cluster.kill("node-0");
+    let partial = cluster.control("node-1", &["ls", site]);
+    assert!(partial.output.contains("/o/100/later"), "{}", partial.output);
+    assert!(partial.errors.contains("The figures lack node-0"), "{}", partial.errors);
+}
