@@ -2,12 +2,14 @@
 
 use std::error::Error;
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 8] = [
     "shoal/v1/common.proto",
     "shoal/v1/peer.proto",
     "shoal/v1/index.proto",
     "shoal/v1/raft.proto",
     "shoal/v1/facts.proto",
+    "shoal/v1/budget.proto",
+    "shoal/v1/pins.proto",
     "shoal/v1/listing.proto",
 ];
 

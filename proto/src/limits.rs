@@ -81,6 +81,21 @@ pub const SITES_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of names of removed sites that are remembered; the oldest is dropped first.
 pub const SITES_REMOVED_MAX: usize = 1_024;
 
+/// Maximum number of pins of a cluster.
+pub const PINS_MAX: usize = 10_000;
+/// Maximum number of objects in all pins together. Every node keeps their list in memory.
+pub const PINNED_OBJECTS_MAX: u64 = 500_000;
+/// Maximum number of copies that a pin may want.
+pub const PIN_COPIES_MAX: u32 = 16;
+/// Maximum number of objects in one page of a pin, and in one query between their keepers.
+pub const PIN_PAGE_OBJECTS_MAX: usize = 256;
+/// Longest sealed description of a pin, and longest sealed error, in bytes.
+pub const PIN_SEALED_BYTES_MAX: usize = 4 * 1024;
+/// Maximum number of records of pins in one reply.
+pub const PIN_RECORDS_PER_READ_MAX: usize = 256;
+/// Maximum number of pages of pins in one reply.
+pub const PIN_PAGES_PER_READ_MAX: usize = 64;
+
 /// A member's session lease, in milliseconds: without a reply from the tier for this long, the
 /// member treats everything as stale.
 pub const SESSION_LEASE_MS: u32 = 6_000;
@@ -121,6 +136,8 @@ const _: () = {
     assert!(SITE_BYTES_MAX <= SITES_BYTES_MAX);
     let names_bytes = (SITES_MAX + SITES_REMOVED_MAX) * (NAME_BYTES_MAX + 32);
     assert!(SITES_BYTES_MAX + names_bytes <= RPC_MESSAGE_BYTES_MAX / 2);
+    assert!(PIN_RECORDS_PER_READ_MAX * 3 * PIN_SEALED_BYTES_MAX <= RPC_MESSAGE_BYTES_MAX);
+    assert!(PIN_PAGES_PER_READ_MAX * PIN_PAGE_OBJECTS_MAX * 128 <= RPC_MESSAGE_BYTES_MAX);
     assert!(HEARTBEAT_MS * 4 <= SESSION_LEASE_MS);
     assert!(FILL_RENEW_MS * 3 <= FILL_LEASE_MS);
 };

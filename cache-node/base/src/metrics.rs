@@ -48,6 +48,7 @@ macro_rules! metrics {
 mod index;
 mod labels;
 mod machine;
+mod pins;
 mod registry;
 mod sites;
 mod store;
@@ -63,6 +64,7 @@ pub use labels::{
     AdminRefusal, ClientLimit, PerRefusal, PerSource, ResponseSource, StaleReason, StatusClass,
 };
 pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
+pub use pins::PinMetrics;
 pub use registry::Metrics;
 pub use sites::{SiteCounters, SiteMetrics};
 pub use store::StoreMetrics;

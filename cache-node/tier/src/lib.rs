@@ -8,8 +8,9 @@
 //! | [`home`] | decides which nodes serve a key and which node fills it |
 //! | [`budget`] | PURE: divides the origin budget of a site among the nodes |
 //! | [`fences`] | PURE: matches objects against purges |
+//! | [`pins`] | PURE: pins, and the placement of their copies |
 //! | [`facts`] | what every member reports about its own process |
-//! | `support` | whether members of other versions can read a site |
+//! | `support` | whether members of other versions can read a site, or know pins |
 //! | `reminder` | PURE: rate-limits log lines about a lasting failure |
 //!
 //! A super-node queries its own index through the same RPCs as any other member: `supernode` and
@@ -24,6 +25,7 @@ pub mod directory;
 pub mod facts;
 pub mod fences;
 mod home;
+pub mod pins;
 mod reminder;
 pub mod supernode;
 mod support;

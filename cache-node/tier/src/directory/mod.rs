@@ -7,6 +7,7 @@
 //! | `session` | sends heartbeats; receives the view, fences, sites and the session lease |
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
+//! | `pins` | changes pins, and mirrors them on this node |
 //! | `labels` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
@@ -25,6 +26,7 @@ mod holders;
 mod homes;
 mod labels;
 mod leases;
+mod pins;
 mod purge;
 mod session;
 mod sites;
@@ -63,6 +65,8 @@ pub use crate::fences::{FenceRule, FenceVerdict, Matcher};
 use crate::membership::changes::ViewChanges;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::DirectoryMetrics;
+pub use crate::pins::PinnedObject;
+pub use crate::pins::mirror::PinnedMatch;
 use crate::rpc::Channels;
 use crate::tasks::Tasks;
 use crate::{clock, ms};
@@ -106,6 +110,7 @@ pub struct Directory {
     /// Super-nodes that failed a moment ago.
     avoided: RecentFailures,
     home: tierless::HomeNode,
+    pins: pins::KnownPins,
 }
 
 impl Directory {
@@ -156,6 +161,7 @@ impl Directory {
             held_leases: Default::default(),
             avoided: RecentFailures::default(),
             home: tierless::HomeNode::new(),
+            pins: pins::KnownPins::default(),
             config,
             local,
         };

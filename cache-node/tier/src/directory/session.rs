@@ -215,6 +215,7 @@ impl Directory {
                 }
                 event = next_event(down) => match event? {
                     Down::HeartbeatAck(ack) => {
+                        self.pins.announced.store(ack.pins_fingerprint, Ordering::Relaxed);
                         let answered = |beat: &mut (u64, Instant)| beat.0 <= ack.sequence;
                         while let Some((_, sent_at)) = unanswered.pop_front_if(answered) {
                             self.extend_lease(sent_at + lease);

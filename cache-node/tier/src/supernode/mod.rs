@@ -16,7 +16,7 @@
 //! | `handover` | moves the sessions of a stopping super-node to the others |
 //! | `ledger` | PURE: each session's acknowledged fences and lease expiry |
 //! | `lookup` | finds holders, publishes objects |
-//! | `purge`, `sites`, `verify` | purges, site changes, audits |
+//! | `purge`, `sites`, `pins`, `verify` | purges, changes of sites and pins, audits |
 //! | `budgets` | on the leader: leases shares of origin budgets |
 //! | `join`, `may_found` | joins a tier, or decides to found one |
 //! | `registration`, `view` | maintains this super-node's own membership, and its view of the cluster |
@@ -53,6 +53,7 @@ mod ledger;
 mod lookup;
 mod may_found;
 mod node;
+mod pins;
 mod purge;
 pub mod raft;
 mod reaper;

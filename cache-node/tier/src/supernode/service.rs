@@ -236,6 +236,30 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(node.sites_applied_here(request.revision, wait_ms).await))
     }
 
+    async fn change_pin(
+        &self,
+        request: Request<v1::ChangePinRequest>,
+    ) -> IndexReply<v1::ChangePinReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.change_pin(request.into_inner().change.unwrap_or_default()).await?))
+    }
+
+    async fn list_pins(
+        &self,
+        request: Request<v1::ListPinsRequest>,
+    ) -> IndexReply<v1::ListPinsReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.list_pins(request.into_inner()).await?))
+    }
+
+    async fn read_pin_pages(
+        &self,
+        request: Request<v1::ReadPinPagesRequest>,
+    ) -> IndexReply<v1::ReadPinPagesReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.read_pin_pages(request.into_inner().pages).await?))
+    }
+
     async fn standbys(
         &self,
         request: Request<v1::StandbysRequest>,

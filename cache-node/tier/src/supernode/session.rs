@@ -192,6 +192,9 @@ async fn receive_hello(
     // A super-node that had no tier a moment ago has one now.
     check_tier()?;
     support::check_joining(&info, &hello, || node.index.sites().sites)?;
+    if info.auto {
+        support::check_joining_tier(&info, node.index.has_used_pins())?;
+    }
     clones::check_hello(node, &hello).await?;
     let opened = NewSession {
         session_id: clock::random_u64().map_err(RpcError::bug)?,

@@ -128,7 +128,8 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
         let id = self.opened.session_id;
         let is_renewed = self.env.ledger(|ledger| ledger.record_heartbeat(now_ms, id, in_touch));
         if is_renewed {
-            let ack = v1::HeartbeatAck { sequence, time_ms: self.env.wall_ms() };
+            let pins_fingerprint = self.env.index().pins().fingerprint();
+            let ack = v1::HeartbeatAck { sequence, time_ms: self.env.wall_ms(), pins_fingerprint };
             self.outbox.send(Down::HeartbeatAck(ack)).await?;
         }
         Ok(is_renewed)

@@ -5,6 +5,7 @@ mod decoders;
 mod ended;
 mod join_refusals;
 mod keys;
+mod pins;
 mod purges;
 mod recovery;
 mod rig;

@@ -8,6 +8,7 @@
 //! Member records do not list the supported settings, since a new field there would make the
 //! replicas of two versions differ. Members that are down are not checked.
 
+mod pins;
 mod released;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,8 @@ use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::wire::v1::index_client::IndexClient;
 use tonic::{Code, Response, Status};
 
+pub use self::pins::knows_pins;
+pub(crate) use self::pins::{check_joining_tier, check_pin_support};
 use self::released::Build;
 use crate::membership::Member;
 use crate::ms;

@@ -19,7 +19,7 @@ use super::slot_list::Slot;
 use super::slots::SlotTable;
 use super::staging::Staging;
 use super::tables::{FENCES, FenceEntry, MEMBERS, MembersKey, SITES, removed_site_key, site_key};
-use super::{IndexError, IndexTables};
+use super::{IndexError, IndexTables, pins};
 use crate::fences::{FenceRule, Matcher};
 
 /// Most heads that one command removes.
@@ -88,6 +88,11 @@ impl<'a> GroupApplier<'a> {
             }
             Some(Command::Clear(clear)) => self.clear(position, clear),
             Some(Command::ChangeSites(change)) => self.change_sites(position, change),
+            Some(Command::ChangePin(change)) => {
+                let (tables, staging) = (&mut self.tables, &mut self.staging);
+                let is_done = pins::apply_change(tables, staging, position, change)?;
+                Ok(if is_done { DONE } else { REFUSED })
+            }
             // The audit begins when the position is written.
             Some(Command::Audit(_)) => Ok(DONE),
             None => Ok(REFUSED),

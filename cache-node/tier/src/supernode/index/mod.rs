@@ -1,5 +1,5 @@
 //! The index: the state machine that the super-nodes replicate. It has members, object heads,
-//! holders, fences and sites. Everything in it comes from the log.
+//! holders, fences, sites and pins. Everything in it comes from the log.
 //!
 //! Invariants: the changes of a group of positions are written with the caller's write batch, all
 //! or nothing, and are visible to readers only after [`Index::committed`]; equal commands write
@@ -10,7 +10,9 @@ mod apply;
 mod audit;
 mod digest;
 mod fences;
+mod load;
 mod members;
+mod pins;
 mod scan;
 mod sites;
 mod slot_list;
@@ -35,12 +37,13 @@ use self::apply::GroupApplier;
 use self::audit::Audits;
 use self::digest::Digests;
 use self::fences::FenceTable;
+use self::load::load;
 use self::sites::IndexedSites;
 use self::slots::SlotTable;
-use self::tables::{FenceEntry, MembersKey};
 use crate::fences::FenceVerdict;
 pub use crate::home::Holding;
 use crate::membership::{Member, Role};
+use crate::pins::records::PinRecords;
 
 pub(super) use self::apply::{
     CLEAR_HEADS_MAX, check_head, check_partial, count_changes, count_refs,
@@ -106,6 +109,8 @@ struct IndexTables {
     slots: Arc<SlotTable>,
     fences: Arc<FenceTable>,
     sites: Arc<IndexedSites>,
+    pins: Arc<PinRecords>,
+    has_used_pins: bool,
     digests: Arc<Digests>,
 }
 
@@ -440,57 +445,6 @@ fn read_changes(tables: &IndexTables) -> ChangePositions {
     }
 }
 
-/// Reads the tables that are kept in memory.
-fn load(db: &DB) -> Result<IndexTables, IndexError> {
-    for name in COLUMN_FAMILIES {
-        storage::family(db, name)?;
-    }
-    let (mut members, mut slots) = (MemberTable::default(), SlotTable::default());
-    for entry in storage::scan(db, tables::MEMBERS, &[])? {
-        let (key, value) = entry?;
-        let corrupt = || IndexError::Corrupt { family: tables::MEMBERS };
-        match MembersKey::decode(&key).ok_or_else(corrupt)? {
-            MembersKey::Member(_) => {
-                let record = decode(tables::MEMBERS, &value)?;
-                members.restore(record).map_err(|_| corrupt())?;
-            }
-            MembersKey::Retired(id) => {
-                members.restore_retired(id, decode_position(tables::MEMBERS, &value)?);
-            }
-            MembersKey::Slot(slot) => slots.restore(slot, decode(tables::MEMBERS, &value)?),
-        }
-    }
-    let mut fences = FenceTable::default();
-    for entry in storage::scan(db, tables::FENCES, &[])? {
-        let (key, value) = entry?;
-        let corrupt = || IndexError::Corrupt { family: tables::FENCES };
-        let fenced = FenceEntry::decode(&key).ok_or_else(corrupt)?;
-        fences.restore(decode_position(tables::FENCES, &value)?, fenced);
-    }
-    let mut sites = IndexedSites::default();
-    for entry in storage::scan(db, tables::SITES, &[])? {
-        let (key, value) = entry?;
-        match tables::removed_site(&key) {
-            Some(name) => sites.restore_removed(name, decode_position(tables::SITES, &value)?),
-            None => sites.restore(decode(tables::SITES, &value)?),
-        }
-    }
-    let digest = db.get_pinned_cf(storage::family(db, tables::DIGEST)?, tables::RUNNING)?;
-    let corrupt = || IndexError::Corrupt { family: tables::DIGEST };
-    let digests = digest.map(|value| Digests::restore(&value).ok_or_else(corrupt)).transpose()?;
-    Ok(IndexTables {
-        members: Arc::new(members),
-        slots: Arc::new(slots),
-        fences: Arc::new(fences),
-        sites: Arc::new(sites),
-        digests: Arc::new(digests.unwrap_or_default()),
-    })
-}
-
 fn decode<M: Message + Default>(family: &'static str, value: &[u8]) -> Result<M, IndexError> {
     M::decode(value).map_err(|_| IndexError::Corrupt { family })
-}
-
-fn decode_position(family: &'static str, value: &[u8]) -> Result<u64, IndexError> {
-    value.try_into().map(u64::from_be_bytes).map_err(|_| IndexError::Corrupt { family })
 }

@@ -5,6 +5,9 @@
 //! | `members` | `m` and a node id | a `MemberRecord` |
 //! | `members` | `r` and the id of a retired super-node | the position of its retirement |
 //! | `members` | `s` and a slot | a `SlotRecord` |
+//! | `members` | `p` and a pin's serial | a `PinRecord` |
+//! | `members` | `q`, a pin's serial and a page's number | the page's entries |
+//! | `members` | `u` | present once the log has had a command about pins |
 //! | `heads` | an object key | an `IndexHead` |
 //! | `holders` | an object reference | the slots of nodes that have all of it, see `slot_list` |
 //! | `partial` | an object reference and a slot | a bitmap; ignored if `holders` has the slot |
@@ -49,6 +52,9 @@ pub(super) enum MembersKey {
     Member(NodeId),
     Retired(NodeId),
     Slot(Slot),
+    Pin(u64),
+    PinPage(u64, u32),
+    PinsUsed,
 }
 
 impl MembersKey {
@@ -57,6 +63,11 @@ impl MembersKey {
             Self::Member(node) => [&b"m"[..], &node.0.to_be_bytes()].concat(),
             Self::Retired(node) => [&b"r"[..], &node.0.to_be_bytes()].concat(),
             Self::Slot(slot) => [&b"s"[..], &slot.to_be_bytes()].concat(),
+            Self::Pin(serial) => [&b"p"[..], &serial.to_be_bytes()].concat(),
+            Self::PinPage(serial, number) => {
+                [&b"q"[..], &serial.to_be_bytes(), &number.to_be_bytes()].concat()
+            }
+            Self::PinsUsed => b"u".to_vec(),
         }
     }
 
@@ -70,6 +81,13 @@ impl MembersKey {
                 let slot = rest.try_into().ok().map(Slot::from_be_bytes);
                 slot.filter(|slot| *slot > 0).map(Self::Slot)
             }
+            b'p' => rest.try_into().ok().map(u64::from_be_bytes).map(Self::Pin),
+            b'q' => {
+                let (serial, number) = rest.split_first_chunk()?;
+                let number = u32::from_be_bytes(number.try_into().ok()?);
+                Some(Self::PinPage(u64::from_be_bytes(*serial), number))
+            }
+            b'u' => rest.is_empty().then_some(Self::PinsUsed),
             _ => None,
         }
     }

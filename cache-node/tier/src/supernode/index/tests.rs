@@ -9,7 +9,7 @@ use shoal_proto::wire::v1::{command::Command, fence_matcher::Matcher};
 
 use super::*;
 
-fn open(dir: &Path) -> Index {
+pub(super) fn open(dir: &Path) -> Index {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -17,7 +17,7 @@ fn open(dir: &Path) -> Index {
     Index::open(Arc::new(DB::open_cf_descriptors(&options, dir, descriptors).unwrap())).unwrap()
 }
 
-fn run(index: &Index, group: &[(u64, v1::CommandBatch)]) -> Vec<Vec<v1::CommandReply>> {
+pub(super) fn run(index: &Index, group: &[(u64, v1::CommandBatch)]) -> Vec<Vec<v1::CommandReply>> {
     let mut batch = WriteBatch::default();
     let replies = index.apply(group, &mut batch).unwrap();
     index.db().write(batch).unwrap();
@@ -25,7 +25,10 @@ fn run(index: &Index, group: &[(u64, v1::CommandBatch)]) -> Vec<Vec<v1::CommandR
     replies
 }
 
-fn at(position: u64, commands: impl IntoIterator<Item = Command>) -> (u64, v1::CommandBatch) {
+pub(super) fn at(
+    position: u64,
+    commands: impl IntoIterator<Item = Command>,
+) -> (u64, v1::CommandBatch) {
     let commands = commands.into_iter().map(|c| v1::Command { command: Some(c) }).collect();
     (position, v1::CommandBatch { commands })
 }

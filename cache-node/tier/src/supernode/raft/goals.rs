@@ -73,7 +73,7 @@ impl Raft {
         deadline: Duration,
     ) -> Result<u64, RpcError> {
         check_node_info(info)?;
-        self.check_name(info)?;
+        self.check_candidate(info)?;
         self.learn_address(info);
         self.reach_goal(MembershipGoal::Voter(NodeId(info.node_id), others), Some(info), deadline)
             .await

@@ -162,7 +162,7 @@ impl Raft {
         let change = match change {
             Asked::Add(info) => {
                 check_node_info(&info)?;
-                self.check_name(&info)?;
+                self.check_candidate(&info)?;
                 RequestedChange::Add(NodeId(added.insert(info).node_id))
             }
             Asked::Promote(id) => RequestedChange::Promote(NodeId(id)),
@@ -298,8 +298,10 @@ impl Raft {
         }
     }
 
-    /// Checks that the id does not belong to a super-node of another name.
-    pub(super) fn check_name(&self, info: &v1::NodeInfo) -> Result<(), RpcError> {
+    /// Checks that the id does not belong to a super-node of another name, and that the candidate
+    /// can apply the log.
+    pub(super) fn check_candidate(&self, info: &v1::NodeInfo) -> Result<(), RpcError> {
+        crate::support::check_joining_tier(info, self.state.index.has_used_pins())?;
         let id = NodeId(info.node_id);
         let other = self.member(id).filter(|member| member.name != info.name);
         other.map_or(Ok(()), |other| {

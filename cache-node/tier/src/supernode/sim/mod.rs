@@ -15,6 +15,7 @@
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
 //! | `sites` | clients that change sites, and checks of the sites that nodes receive |
+//! | `pins` | the keepers of pinned objects, and the check that the last copy stays |
 //! | `clients` | clients that write to the index, read it, and purge |
 //! | `check` | checks Raft's invariants at every step |
 //! | `fills` | checks that a key has at most one fill |
@@ -40,6 +41,7 @@ mod linear;
 mod many;
 mod net;
 mod node;
+mod pins;
 mod plan;
 pub(in crate::supernode) mod planted;
 pub(in crate::supernode) mod rng;

@@ -8,7 +8,7 @@
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 21] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 23] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
@@ -41,6 +41,8 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 21] = [
     (PlantedBug::LeaveUnguarded, &["a change of members leaves a quorum"]),
     (PlantedBug::NewLogFromZero, &[PURGE]),
     (PlantedBug::FounderAsksNobody, &["a cluster has one tier"]),
+    (PlantedBug::PinReleasedBeforeCopy, &[super::pins::LAST_COPY]),
+    (PlantedBug::PinReleasedAfterConfirming, &[super::pins::LAST_COPY]),
 ];
 
 const DURABLE: &str = "committed is durable on a quorum";
@@ -96,4 +98,8 @@ pub(in crate::supernode) enum PlantedBug {
     NewLogFromZero,
     /// A founder with an empty disk founds a tier without asking the others for theirs.
     FounderAsksNobody,
+    /// A keeper releases a pinned object as soon as another node wants a copy.
+    PinReleasedBeforeCopy,
+    /// A keeper releases a pinned object although it confirmed its copy during the survey.
+    PinReleasedAfterConfirming,
 }

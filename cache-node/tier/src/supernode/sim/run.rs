@@ -10,6 +10,7 @@ use super::cache::SimNode;
 use super::check::Violation;
 use super::clients::{self, READERS_COUNT, WRITERS_COUNT};
 use super::faults::SimFaultInjector;
+use super::pins;
 use super::plan::{FAULTS_UNTIL_MS, SimPlan};
 use super::planted::PlantedBug;
 use super::sites::{self, EDITORS_COUNT};
@@ -79,6 +80,9 @@ pub(super) fn run(plan: SimPlan, planted: Option<PlantedBug>, follow: bool) -> S
         for (invariant, what) in world.histories.find_violations() {
             world.check.report_final_violation(invariant, what);
         }
+    }
+    if let Some((invariant, what)) = pins::find_violation(world.rng.fork("pins", 0), planted) {
+        world.check.report_final_violation(invariant, what);
     }
     let (digest, events, last) = world.trace_summary();
     let (served, purged, index_ops) = world.histories.counts();

@@ -1,0 +1,183 @@
+//! Changes pins, and keeps this node's mirror of them.
+//!
+//! An update reads the records that have changed since the last one. The index keeps no trace of a
+//! removed pin: if the fingerprints differ afterwards, the update also reads the list of all
+//! serials, and at last all records.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+use shoal_proto::limits::{
+    PIN_PAGES_PER_READ_MAX, PIN_RECORDS_PER_READ_MAX, PINS_MAX, RPC_DEADLINE_MS, WRITE_DEADLINE_MS,
+};
+use shoal_proto::wire::v1;
+use shoal_proto::{ObjectId, ObjectKey, RpcError};
+
+use super::Directory;
+use super::homes::{Deadline, SuperNodeClient};
+use crate::pins::decode_page;
+use crate::pins::mirror::{PinMirror, PinnedMatch};
+use crate::{ms, support};
+
+/// Most reads of records in one update: enough to read two records per pin twice.
+const UPDATE_READS_MAX: usize = 4 * PINS_MAX / PIN_RECORDS_PER_READ_MAX + 8;
+
+/// This node's knowledge of pins.
+#[derive(Debug, Default)]
+pub(super) struct KnownPins {
+    mirror: RwLock<PinMirror>,
+    /// The mirror has a record. Requests read only this flag in a cluster without pins.
+    has_records: AtomicBool,
+    /// The fingerprint in the last reply to a heartbeat.
+    pub(super) announced: AtomicU64,
+    /// The position and serial of the last record that was read. Locked during an update.
+    cursor: tokio::sync::Mutex<(u64, u64)>,
+    /// Pins that have lost an object on this node to a purge, and are not marked yet.
+    purged: Mutex<BTreeSet<u64>>,
+}
+
+impl Directory {
+    /// Whether the cluster has any pin, as far as this node knows.
+    pub fn has_pins(&self) -> bool {
+        self.pins.has_records.load(Ordering::Relaxed)
+    }
+
+    /// Reads this node's mirror of the pins.
+    pub fn read_pins<T>(&self, read: impl FnOnce(&PinMirror) -> T) -> T {
+        read(&self.pins.mirror.read())
+    }
+
+    /// Returns the answer that complete pins have for a lookup key.
+    pub fn find_pinned(&self, lookup: &ObjectKey) -> Option<PinnedMatch> {
+        self.has_pins().then(|| self.read_pins(|pins| pins.find_answer(lookup))).flatten()
+    }
+
+    /// Whether a pin has this object, including pins that are still being built.
+    pub fn is_pinned(&self, key: &ObjectKey, object: ObjectId) -> bool {
+        self.has_pins() && self.read_pins(|pins| pins.find_demand(key, object).is_some())
+    }
+
+    /// Records that a purge removes the stored object under `key`. Does not lock the fences.
+    pub fn note_purged(&self, key: &ObjectKey) {
+        if !self.has_pins() {
+            return;
+        }
+        // Removal lags behind a purge, so it may concern a copy from before a newer pin.
+        let newest_fence = *self.fences_known_upto.borrow();
+        self.read_pins(|pins| {
+            let affected = pins.find_pins(key).filter(|pin| pin.began_position < newest_fence);
+            let unmarked = affected.filter(|pin| !pin.is_purged).map(|pin| pin.serial);
+            self.pins.purged.lock().extend(unmarked);
+        });
+    }
+
+    /// Marks the pins that purges have affected on this node.
+    ///
+    /// # Errors
+    /// When the tier could not commit it in time; the remaining pins are marked by the next call.
+    pub async fn report_purged_pins(&self) -> Result<(), RpcError> {
+        let serials = self.pins.purged.lock().clone();
+        for serial in serials {
+            let change = Some(v1::change_pin::Change::Purged(v1::PinMark {}));
+            self.change_pin(v1::ChangePin { quota_bytes: 0, serial, change }).await?;
+            self.pins.purged.lock().remove(&serial);
+        }
+        Ok(())
+    }
+
+    /// Whether a super-node has reported other pins than the mirror has.
+    pub fn are_pins_outdated(&self) -> bool {
+        let announced = self.pins.announced.load(Ordering::Relaxed);
+        self.read_pins(|pins| pins.records().fingerprint() != announced)
+    }
+
+    /// Checks that all members that may apply the tier's log know pins. The super-node checks this
+    /// too, but it may be of an earlier version.
+    ///
+    /// # Errors
+    /// `Invalid` when a member does not.
+    pub async fn check_pin_support(&self) -> Result<(), RpcError> {
+        if self.has_pins() {
+            return Ok(());
+        }
+        let members = self.view().members;
+        support::check_pin_support(&self.channels, &members, &self.config.me.version).await
+    }
+
+    /// Changes a pin; returns the reason if the index refuses. The mirror is not updated.
+    ///
+    /// # Errors
+    /// When the tier could not commit it in time. The change may have been made nevertheless.
+    pub async fn change_pin(&self, change: v1::ChangePin) -> Result<Option<String>, RpcError> {
+        let request =
+            v1::ChangePinRequest { node_id: self.config.me.node_id, change: Some(change) };
+        let deadline = Deadline::new(ms(2 * WRITE_DEADLINE_MS), ms(WRITE_DEADLINE_MS));
+        let reply =
+            self.call(&self.any_key(), deadline, &request, SuperNodeClient::change_pin).await?;
+        Ok(Some(reply.refusal).filter(|refusal| !refusal.is_empty()))
+    }
+
+    /// Updates the mirror, so that it has every change that was committed before this call.
+    ///
+    /// # Errors
+    /// When no super-node answers in time.
+    pub async fn update_pins(&self) -> Result<(), RpcError> {
+        let mut cursor = self.pins.cursor.lock().await;
+        let mut wants_serials = false;
+        for _ in 0..UPDATE_READS_MAX {
+            let (node_id, (after_position, after_serial)) = (self.config.me.node_id, *cursor);
+            let request =
+                v1::ListPinsRequest { node_id, after_position, after_serial, wants_serials };
+            let v1::ListPinsReply { records, has_more, fingerprint, serials } = self
+                .call(&self.any_key(), read_deadline(), &request, SuperNodeClient::list_pins)
+                .await?;
+            self.fetch_pin_pages(&records).await?;
+            *cursor = records.last().map_or(*cursor, |last| (last.position, last.serial));
+            let mut mirror = self.pins.mirror.write();
+            records.into_iter().for_each(|record| mirror.put_record(record));
+            if wants_serials && !has_more {
+                mirror.retain(&serials.into_iter().collect());
+            }
+            let has_records = mirror.records().iter().next().is_some();
+            self.pins.has_records.store(has_records, Ordering::Relaxed);
+            if has_more {
+                continue;
+            }
+            if mirror.confirm(fingerprint) {
+                self.pins.announced.store(fingerprint, Ordering::Relaxed);
+                return Ok(());
+            }
+            if std::mem::replace(&mut wants_serials, true) {
+                *cursor = (0, 0);
+            }
+        }
+        Err(RpcError::retry("the pins change faster than this node can read them"))
+    }
+
+    /// Adds the pages of `records` that the mirror lacks.
+    async fn fetch_pin_pages(&self, records: &[v1::PinRecord]) -> Result<(), RpcError> {
+        let mut missing = Vec::new();
+        for v1::PinRecord { serial, pages, .. } in records {
+            let known = self.read_pins(|pins| pins.count_pages(*serial));
+            let page = |number| v1::PinPage { serial: *serial, number, ..Default::default() };
+            missing.extend((known..*pages).map(page));
+        }
+        for pages in missing.chunks(PIN_PAGES_PER_READ_MAX) {
+            let request =
+                v1::ReadPinPagesRequest { node_id: self.config.me.node_id, pages: pages.to_vec() };
+            let reply = self
+                .call(&self.any_key(), read_deadline(), &request, SuperNodeClient::read_pin_pages)
+                .await?;
+            for page in reply.pages {
+                let objects = decode_page(&page.objects)?;
+                self.pins.mirror.write().add_page(page.serial, page.number, objects);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_deadline() -> Deadline {
+    Deadline::new(ms(WRITE_DEADLINE_MS), ms(2 * RPC_DEADLINE_MS))
+}

@@ -1,0 +1,194 @@
+//! PURE. A node's copy of all pins with their objects. Every node has all of them, because any node
+//! must know that a request is pinned when the origin fails.
+//!
+//! Invariant: an object counts as unpinned only while the mirror equals a state of the index. So a
+//! node that restarts, or is in the middle of an update, releases nothing.
+
+use std::collections::{BTreeSet, HashMap};
+
+use shoal_proto::wire::v1::{PinPhase, PinRecord};
+use shoal_proto::{ObjectId, ObjectKey};
+
+use super::records::PinRecords;
+use super::{PinnedObject, key_prefix};
+
+/// The pinned answer to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PinnedMatch {
+    /// The object of the newest complete pin.
+    pub pinned: PinnedObject,
+    /// Some pin of this object lets anyone read it during an outage.
+    pub is_open: bool,
+}
+
+/// What all pins of an object require together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PinDemand {
+    /// The object's entry.
+    pub pinned: PinnedObject,
+    /// The most copies that any of its pins wants.
+    pub copies: usize,
+    /// A pin of the object is still being built.
+    pub is_building: bool,
+}
+
+/// The objects of one pin that have arrived.
+#[derive(Debug, Default)]
+struct MirroredPages {
+    count: u32,
+    objects: Vec<PinnedObject>,
+}
+
+/// All pins, searchable by key.
+#[derive(Debug, Default)]
+pub struct PinMirror {
+    records: PinRecords,
+    pages: HashMap<u64, MirroredPages>,
+    /// For the key and the lookup key of each entry: its prefix, the pin, and the entry's index.
+    by_key: BTreeSet<(u64, u64, u32)>,
+    /// The mirror equals a state of the index.
+    is_consistent: bool,
+    /// How often objects were dropped from the mirror.
+    removals: u64,
+}
+
+impl PinMirror {
+    /// The records of all pins.
+    pub fn records(&self) -> &PinRecords {
+        &self.records
+    }
+
+    /// The objects of a pin; empty if it is unknown.
+    pub fn objects(&self, serial: u64) -> &[PinnedObject] {
+        self.pages.get(&serial).map_or(&[], |pages| &pages.objects)
+    }
+
+    /// Whether the mirror equals a state of the index. False until the first update.
+    pub fn is_consistent(&self) -> bool {
+        self.is_consistent
+    }
+
+    /// Grows whenever an object may have lost its last pin.
+    pub fn removals(&self) -> u64 {
+        self.removals
+    }
+
+    /// Returns the answer that complete pins have for a lookup key.
+    pub fn find_answer(&self, lookup: &ObjectKey) -> Option<PinnedMatch> {
+        let answers = || {
+            self.find_entries(lookup).filter(|(record, pinned)| {
+                record.phase() == PinPhase::Complete && pinned.lookup == *lookup
+            })
+        };
+        let (_, pinned) = answers().max_by_key(|(record, _)| record.began_position)?;
+        let is_open = answers().any(|(record, other)| record.is_open && other == pinned);
+        Some(PinnedMatch { pinned: *pinned, is_open })
+    }
+
+    /// Returns what the pins of an object require; `None` if it has none.
+    pub fn find_demand(&self, key: &ObjectKey, object: ObjectId) -> Option<PinDemand> {
+        let pins = self.find_entries(key).filter(|(_, it)| (it.key, it.object) == (*key, object));
+        let demands = pins.map(|(record, pinned)| PinDemand {
+            pinned: *pinned,
+            copies: record.copies as usize,
+            is_building: record.phase() == PinPhase::Building,
+        });
+        demands.reduce(|all, one| PinDemand {
+            copies: all.copies.max(one.copies),
+            is_building: all.is_building || one.is_building,
+            ..all
+        })
+    }
+
+    /// Whether it is certain that no pin has this object.
+    pub fn is_unpinned(&self, key: &ObjectKey, object: ObjectId) -> bool {
+        self.is_consistent && self.find_demand(key, object).is_none()
+    }
+
+    /// Returns the pins that have an object under `key`.
+    pub fn find_pins<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = &'a PinRecord> {
+        self.find_entries(key).filter(|(_, pinned)| pinned.key == *key).map(|(record, _)| record)
+    }
+
+    /// Returns the entries whose key or lookup key begins like `key`.
+    fn find_entries(
+        &self,
+        key: &ObjectKey,
+    ) -> impl Iterator<Item = (&PinRecord, &PinnedObject)> + use<'_> {
+        let prefix = key_prefix(key);
+        let found = self.by_key.range((prefix, 0, 0)..=(prefix, u64::MAX, u32::MAX));
+        found.filter_map(|(_, serial, index)| {
+            Some((&**self.records.get(*serial)?, self.objects(*serial).get(*index as usize)?))
+        })
+    }
+
+    /// The number of a pin's pages that have arrived.
+    pub(crate) fn count_pages(&self, serial: u64) -> u32 {
+        self.pages.get(&serial).map_or(0, |pages| pages.count)
+    }
+
+    /// Adds a pin's next page, and ignores any other. A pin's pages precede its record.
+    pub(crate) fn add_page(&mut self, serial: u64, number: u32, objects: Vec<PinnedObject>) {
+        if number != self.count_pages(serial) || objects.is_empty() {
+            return;
+        }
+        let pages = self.pages.entry(serial).or_default();
+        for (index, pinned) in (pages.objects.len() as u32..).zip(&objects) {
+            self.by_key.insert((key_prefix(&pinned.key), serial, index));
+            self.by_key.insert((key_prefix(&pinned.lookup), serial, index));
+        }
+        pages.objects.extend(objects);
+        pages.count += 1;
+    }
+
+    /// Adds or replaces a record. A record whose pages are missing is ignored: the pin has failed
+    /// or was removed while the pages were read.
+    pub(crate) fn put_record(&mut self, record: PinRecord) {
+        self.is_consistent = false;
+        let serial = record.serial;
+        if record.pages < self.count_pages(serial) {
+            self.drop_pages(serial);
+        }
+        if record.pages != self.count_pages(serial) {
+            return;
+        }
+        if let Some(pages) = self.pages.get_mut(&serial)
+            && record.phase() == PinPhase::Complete
+        {
+            pages.objects.shrink_to_fit();
+        }
+        self.records.insert(record);
+    }
+
+    /// Removes all pins except `serials`.
+    pub(crate) fn retain(&mut self, serials: &BTreeSet<u64>) {
+        self.is_consistent = false;
+        let known = self.records.iter().map(|record| record.serial);
+        let known = known.chain(self.pages.keys().copied());
+        for serial in known.filter(|serial| !serials.contains(serial)).collect::<Vec<_>>() {
+            self.records.remove(serial);
+            self.drop_pages(serial);
+        }
+    }
+
+    /// Ends an update; returns whether the mirror equals the state with this fingerprint.
+    pub(crate) fn confirm(&mut self, fingerprint: u64) -> bool {
+        self.is_consistent = self.records.fingerprint() == fingerprint;
+        if self.is_consistent {
+            let orphans = self.pages.keys().filter(|serial| self.records.get(**serial).is_none());
+            for serial in orphans.copied().collect::<Vec<_>>() {
+                self.drop_pages(serial);
+            }
+        }
+        self.is_consistent
+    }
+
+    fn drop_pages(&mut self, serial: u64) {
+        let Some(pages) = self.pages.remove(&serial) else { return };
+        for (index, pinned) in (0..).zip(&pages.objects) {
+            self.by_key.remove(&(key_prefix(&pinned.key), serial, index));
+            self.by_key.remove(&(key_prefix(&pinned.lookup), serial, index));
+        }
+        self.removals += 1;
+    }
+}

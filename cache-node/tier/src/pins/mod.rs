@@ -1,0 +1,93 @@
+//! PURE. Pins: lists of stored objects of which the cluster keeps a number of copies.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `mod` | the entries of a pin, and their encoding in pages |
+//! | [`records`] | the index's table of pins, and the rules for changing it |
+//! | [`mirror`] | a node's copy of all pins with their objects |
+//! | [`copies`] | which nodes keep an object, and when a node may release its copy |
+//!
+//! The index has one record per pin and one page per [`PIN_PAGE_OBJECTS_MAX`] objects, so no record
+//! grows with a pin's size. Pages contain only hashes and lengths, and names are sealed.
+
+pub mod copies;
+pub mod mirror;
+pub mod records;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use bytes::Bytes;
+use shoal_proto::id::HASH_BYTES;
+use shoal_proto::limits::{OBJECT_BYTES_MAX, PIN_PAGE_OBJECTS_MAX};
+use shoal_proto::wire::WireError;
+use shoal_proto::{ObjectId, ObjectKey};
+
+pub use crate::support::knows_pins;
+
+/// Length of an encoded entry, in bytes.
+const ENTRY_BYTES: usize = 3 * HASH_BYTES + 8;
+
+/// One object of a pin. The object under `key` never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct PinnedObject {
+    /// The key by which the read path searches; differs from `key` for a snapshot of a response.
+    pub lookup: ObjectKey,
+    /// The key under which nodes store the object.
+    pub key: ObjectKey,
+    /// The stored version.
+    pub object: ObjectId,
+    /// Body length in bytes.
+    pub bytes: u64,
+}
+
+/// Encodes at most [`PIN_PAGE_OBJECTS_MAX`] objects as a page.
+pub fn encode_page(objects: &[PinnedObject]) -> Bytes {
+    let mut page = Vec::with_capacity(objects.len() * ENTRY_BYTES);
+    for PinnedObject { lookup, key, object, bytes } in objects {
+        page.extend_from_slice(lookup.as_bytes());
+        page.extend_from_slice(key.as_bytes());
+        page.extend_from_slice(object.as_bytes());
+        page.extend_from_slice(&bytes.to_be_bytes());
+    }
+    page.into()
+}
+
+/// Decodes a page.
+///
+/// # Errors
+/// When it has too many entries, an incomplete one, or an object that is too long to be stored.
+pub fn decode_page(page: &[u8]) -> Result<Vec<PinnedObject>, WireError> {
+    let (entries, rest) = page.as_chunks::<ENTRY_BYTES>();
+    let is_valid = rest.is_empty() && entries.len() <= PIN_PAGE_OBJECTS_MAX;
+    let objects = is_valid.then(|| entries.iter().map(decode_entry).collect::<Option<Vec<_>>>());
+    objects.flatten().ok_or_else(|| {
+        let expected = format!("at most {PIN_PAGE_OBJECTS_MAX} entries of {ENTRY_BYTES} bytes");
+        WireError::field("objects", page.len(), expected)
+    })
+}
+
+fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> Option<PinnedObject> {
+    let ([lookup, key, object], length) = entry.as_chunks::<HASH_BYTES>() else { return None };
+    let bytes = u64::from_be_bytes(length.try_into().ok()?);
+    (bytes <= OBJECT_BYTES_MAX).then(|| PinnedObject {
+        lookup: ObjectKey::new(*lookup),
+        key: ObjectKey::new(*key),
+        object: ObjectId::new(*object),
+        bytes,
+    })
+}
+
+/// The first 64 bits of a key, which are as random as the whole key.
+fn key_prefix(key: &ObjectKey) -> u64 {
+    key.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
+}
+
+/// Hashes two numbers to one. Cheap enough to rank thousands of nodes per object.
+fn hash_pair(first: u64, second: u64) -> u64 {
+    let scramble = |value: u64| {
+        let value = (value ^ (value >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let value = (value ^ (value >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        value ^ (value >> 32)
+    };
+    scramble(scramble(first).wrapping_add(second))
+}

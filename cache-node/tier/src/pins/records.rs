@@ -1,0 +1,254 @@
+//! PURE. The index's table of pins, and the rules for changing it. Pages are not kept in memory.
+//!
+//! Invariants: an id has at most one complete record and one other, so a pin stays until its
+//! replacement is complete; a failed record has no pages; a repeated change has no further effect;
+//! no change takes the pins beyond the quota or the limits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use shoal_proto::id::HASH_BYTES;
+use shoal_proto::limits::{PIN_COPIES_MAX, PIN_SEALED_BYTES_MAX, PINNED_OBJECTS_MAX, PINS_MAX};
+use shoal_proto::units::format_size;
+use shoal_proto::wire::v1::change_pin::Change;
+use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
+
+use super::{decode_page, hash_pair};
+
+/// Why a change is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PinRefusal {
+    /// A field breaks a limit.
+    #[error("the change of the pin is invalid")]
+    Invalid,
+    /// The record does not exist, or is no longer in the phase that the change needs.
+    #[error("the pin was removed, replaced or abandoned meanwhile")]
+    Obsolete,
+    /// There are [`PINS_MAX`] records.
+    #[error("the cluster has {PINS_MAX} pins, which is the limit")]
+    TooManyPins,
+    /// All pins together would have more than [`PINNED_OBJECTS_MAX`] objects.
+    #[error("all pins together may have {PINNED_OBJECTS_MAX} objects")]
+    TooManyObjects,
+    /// The copies of the pin do not fit.
+    #[error(
+        "the pin needs {} for all its copies, and {} of the quota of {} are free",
+        format_size(*needed_bytes), format_size(*free_bytes), format_size(*quota_bytes)
+    )]
+    Quota {
+        /// The pin's size times its copies.
+        needed_bytes: u64,
+        /// The quota less all other pins.
+        free_bytes: u64,
+        /// The sum of all nodes' shares.
+        quota_bytes: u64,
+    },
+}
+
+/// The writes that a change needs.
+#[derive(Debug, Default)]
+pub(crate) struct PinWrites {
+    /// The record in its new state.
+    pub(crate) record: Option<PinRecord>,
+    /// The number and the entries of a new page of that record.
+    pub(crate) page: Option<(u32, Bytes)>,
+    /// A record to delete first, with all its pages.
+    pub(crate) dropped: Option<Arc<PinRecord>>,
+}
+
+/// All records by serial.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PinRecords {
+    records: BTreeMap<u64, Arc<PinRecord>>,
+    fingerprint: u64,
+}
+
+/// The bytes of the quota that a record takes.
+pub fn charged_bytes(record: &PinRecord) -> u64 {
+    let bytes = match record.phase() {
+        PinPhase::Building => record.bytes.max(record.expected_bytes),
+        PinPhase::Complete => record.bytes,
+        PinPhase::Failed => 0,
+    };
+    bytes.saturating_mul(record.copies.into())
+}
+
+impl PinRecords {
+    /// Changes with every change of any record; 0 without records.
+    pub fn fingerprint(&self) -> u64 {
+        self.fingerprint
+    }
+
+    /// Returns the record with this serial.
+    pub fn get(&self, serial: u64) -> Option<&Arc<PinRecord>> {
+        self.records.get(&serial)
+    }
+
+    /// Returns all records, by serial.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<PinRecord>> {
+        self.records.values()
+    }
+
+    /// Adds or replaces a record.
+    pub(crate) fn insert(&mut self, record: PinRecord) {
+        self.remove(record.serial);
+        self.fingerprint ^= hash_pair(record.serial, record.position);
+        self.records.insert(record.serial, Arc::new(record));
+    }
+
+    /// Removes a record, if it exists.
+    pub(crate) fn remove(&mut self, serial: u64) {
+        if let Some(record) = self.records.remove(&serial) {
+            self.fingerprint ^= hash_pair(serial, record.position);
+        }
+    }
+
+    /// Returns at most `limit` records in the order of their last change, beginning after the
+    /// given position and serial, and whether further records follow.
+    pub(crate) fn list_after(&self, after: (u64, u64), limit: usize) -> (Vec<PinRecord>, bool) {
+        let mut later: Vec<_> = self.iter().filter(|it| (it.position, it.serial) > after).collect();
+        later.sort_unstable_by_key(|record| (record.position, record.serial));
+        let has_more = later.len() > limit;
+        (later.into_iter().take(limit).map(|record| PinRecord::clone(record)).collect(), has_more)
+    }
+
+    /// Makes a change at a position of the log, and returns what must be written.
+    ///
+    /// # Errors
+    /// When the change is refused; then nothing has changed.
+    pub(crate) fn apply(
+        &mut self,
+        position: u64,
+        change: &v1::ChangePin,
+    ) -> Result<PinWrites, PinRefusal> {
+        let mut writes = self.decide(change)?;
+        if let Some(dropped) = &writes.dropped {
+            self.remove(dropped.serial);
+        }
+        if let Some(record) = &mut writes.record {
+            record.position = position;
+            if record.began_position == 0 {
+                record.began_position = position;
+            }
+            self.insert(record.clone());
+        }
+        Ok(writes)
+    }
+
+    /// Returns the effect that a change would have.
+    ///
+    /// # Errors
+    /// When the change would be refused.
+    pub(crate) fn decide(&self, request: &v1::ChangePin) -> Result<PinWrites, PinRefusal> {
+        let change = request.change.as_ref().ok_or(PinRefusal::Invalid)?;
+        let Some(known) = self.get(request.serial) else {
+            return match change {
+                Change::Begin(record) => self.begin(request, record),
+                Change::Remove(_) => Ok(PinWrites::default()),
+                _ => Err(PinRefusal::Obsolete),
+            };
+        };
+        let (mut record, mut dropped) = (PinRecord::clone(known), None);
+        match (change, known.phase()) {
+            (Change::Remove(_), _) => {
+                return Ok(PinWrites { dropped: Some(known.clone()), ..PinWrites::default() });
+            }
+            (Change::Begin(_), _)
+            | (Change::Complete(_), PinPhase::Complete)
+            | (Change::Fail(_), PinPhase::Failed) => return Ok(PinWrites::default()),
+            (Change::AddPage(page), PinPhase::Building) => {
+                return self.add_page(record, page, request.quota_bytes);
+            }
+            (Change::Complete(_), PinPhase::Building) => {
+                record.set_phase(PinPhase::Complete);
+                let health = v1::PinHealth { copies_present: record.copies, missing_objects: 0 };
+                record.health = Some(health);
+                dropped = self.find_by_id(&record.id_hash, true);
+            }
+            (Change::Fail(sealed), _) if sealed.len() > PIN_SEALED_BYTES_MAX => {
+                return Err(PinRefusal::Invalid);
+            }
+            (Change::Fail(sealed), PinPhase::Building) => {
+                record.set_phase(PinPhase::Failed);
+                (record.pages, record.objects, record.bytes) = (0, 0, 0);
+                record.sealed_failure = sealed.clone();
+                dropped = Some(known.clone());
+            }
+            (Change::Health(health), PinPhase::Complete) => record.health = Some(*health),
+            (Change::Purged(_), PinPhase::Building | PinPhase::Complete) => record.is_purged = true,
+            _ => return Err(PinRefusal::Obsolete),
+        }
+        Ok(PinWrites { record: Some(record), page: None, dropped })
+    }
+
+    fn begin(&self, request: &v1::ChangePin, new: &PinRecord) -> Result<PinWrites, PinRefusal> {
+        if new.id_hash.len() != HASH_BYTES
+            || !(1..=PIN_COPIES_MAX).contains(&new.copies)
+            || new.sealed_description.len() > PIN_SEALED_BYTES_MAX
+        {
+            return Err(PinRefusal::Invalid);
+        }
+        let record = PinRecord {
+            serial: request.serial,
+            id_hash: new.id_hash.clone(),
+            copies: new.copies,
+            is_open: new.is_open,
+            builder_node_id: new.builder_node_id,
+            began_ms: new.began_ms,
+            expected_bytes: new.expected_bytes,
+            sealed_description: new.sealed_description.clone(),
+            ..PinRecord::default()
+        };
+        self.check_room(&record, request.quota_bytes)?;
+        let dropped = self.find_by_id(&record.id_hash, false);
+        Ok(PinWrites { record: Some(record), page: None, dropped })
+    }
+
+    fn add_page(
+        &self,
+        mut record: PinRecord,
+        page: &v1::PinPage,
+        quota_bytes: u64,
+    ) -> Result<PinWrites, PinRefusal> {
+        if page.number < record.pages {
+            return Ok(PinWrites::default());
+        }
+        let objects = decode_page(&page.objects).map_err(|_| PinRefusal::Invalid)?;
+        if page.number > record.pages || objects.is_empty() {
+            return Err(PinRefusal::Invalid);
+        }
+        record.pages += 1;
+        record.objects += objects.len() as u64;
+        record.bytes += objects.iter().map(|object| object.bytes).sum::<u64>();
+        self.check_room(&record, quota_bytes)?;
+        let page = Some((page.number, page.objects.clone()));
+        Ok(PinWrites { record: Some(record), page, dropped: None })
+    }
+
+    /// The pin that `record` replaces does not count, since the two usually share their objects.
+    fn check_room(&self, record: &PinRecord, quota_bytes: u64) -> Result<(), PinRefusal> {
+        let (mut pins, mut objects, mut used_bytes) = (0, record.objects, 0_u64);
+        for other in self.iter().filter(|other| other.id_hash != record.id_hash) {
+            pins += 1;
+            objects += other.objects;
+            used_bytes = used_bytes.saturating_add(charged_bytes(other));
+        }
+        let (needed_bytes, free_bytes) =
+            (charged_bytes(record), quota_bytes.saturating_sub(used_bytes));
+        match () {
+            () if pins >= PINS_MAX && record.pages == 0 => Err(PinRefusal::TooManyPins),
+            () if objects > PINNED_OBJECTS_MAX => Err(PinRefusal::TooManyObjects),
+            () if needed_bytes > free_bytes => {
+                Err(PinRefusal::Quota { needed_bytes, free_bytes, quota_bytes })
+            }
+            () => Ok(()),
+        }
+    }
+
+    /// Returns an id's complete record, or its other one.
+    fn find_by_id(&self, id_hash: &[u8], is_complete: bool) -> Option<Arc<PinRecord>> {
+        let mut records = self.iter().filter(|record| record.id_hash == id_hash);
+        records.find(|record| (record.phase() == PinPhase::Complete) == is_complete).cloned()
+    }
+}
