@@ -158,8 +158,18 @@ impl Fetcher {
     async fn remove_fenced(&self, keys: Vec<ObjectKey>) -> Option<u64> {
         let directory = Arc::clone(&self.inner.directory);
         // A newer object under the same key is not covered, and stays.
-        let is_purged =
-            move |head: &ObjectHead| directory.fences(|fences| fences.should_remove(&head.into()));
+        let store = Arc::clone(&self.inner.store);
+        let is_purged = move |head: &ObjectHead| {
+            if !directory.fences(|fences| fences.should_remove(&head.into())) {
+                return false;
+            }
+            if directory.is_purged(head) {
+                directory.note_purged(&head.key);
+                return true;
+            }
+            // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
+            !store.locate(&head.key).is_some_and(|object| store.is_protected(&head.key, object))
+        };
         let removed = self.inner.store.remove_where(keys, is_purged).await;
         removed.inspect_err(|error| tracing::warn!(%error, "purged objects were not removed")).ok()
     }
@@ -236,7 +246,11 @@ impl Fetcher {
     /// Invalidates a URL after a successful unsafe request (RFC 9111 section 4.4). Afterwards no
     /// node serves its object or any variant of it.
     pub async fn invalidate(&self, site: &Site, key: ObjectKey) {
-        if let Err(error) = self.inner.store.remove(&key).await {
+        // The fence removes a pinned object, and marks its pins as purged.
+        let is_protected = |object| self.inner.store.is_protected(&key, object);
+        if !self.inner.store.locate(&key).is_some_and(is_protected)
+            && let Err(error) = self.inner.store.remove(&key).await
+        {
             tracing::warn!(%error, "an invalidated object could not be removed");
         }
         if let Err(error) =

@@ -66,6 +66,14 @@ impl Fetcher {
     /// # Errors
     /// When the origin is needed and gives no usable response.
     pub async fn get(&self, request: FetchRequest) -> Result<Fetched> {
+        match self.inner.directory.has_pins() {
+            true => Box::pin(self.get_or_pinned(request)).await,
+            false => self.get_unpinned(request).await,
+        }
+    }
+
+    /// The response to a client's request, regardless of pins.
+    pub(crate) async fn get_unpinned(&self, request: FetchRequest) -> Result<Fetched> {
         let (site, policy) = (Arc::clone(&request.site), Arc::clone(&request.policy));
         let has_body = request.method == Method::GET;
         let fetched = match request.own_url.clone() {

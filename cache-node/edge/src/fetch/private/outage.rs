@@ -262,7 +262,7 @@ fn origin_decision(
 }
 
 /// The response to a client's connectivity check, if the upstream's protocol has one.
-fn ping_response(request: &FetchRequest, now_ms: u64) -> Option<Fetched> {
+pub(crate) fn ping_response(request: &FetchRequest, now_ms: u64) -> Option<Fetched> {
     let header = |(name, value): &(&str, &'static str)| Header {
         name: (*name).to_owned(),
         value: Bytes::from_static(value.as_bytes()),

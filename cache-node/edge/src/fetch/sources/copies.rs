@@ -67,6 +67,7 @@ impl Fetcher {
             let mut job = FlightJob::new(&self.inner, request.in_background(), flight);
             job.purpose = FlightPurpose::Copy(Box::new(copy));
             self.inner.tasks.spawn("copy", async move {
+                job.prepare_pinned_copy().await;
                 job.run().await;
                 drop(slot);
             });

@@ -170,7 +170,7 @@ impl FlightJob {
             false => self.is_handoff() || head.freshness.is_fresh(now_ms),
         };
         has_wanted_age
-            && directory.verdict(head) == FenceVerdict::Clear
+            && (directory.verdict(head) == FenceVerdict::Clear || self.copies_pinned())
             && directory.fences(|fences| fences.admits(&head.into(), self.checked_position))
     }
 

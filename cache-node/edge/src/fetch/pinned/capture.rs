@@ -1,0 +1,323 @@
+//! Turns the response to a URL into the objects that a pin keeps.
+//!
+//! Invariants: only a complete `200` is captured. An answer is marked as public only if the site
+//! shares the response, or if the origin shows the same content to a guest. Purges of the URL, its
+//! prefixes and its tags cover the answer.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use http::header::{CONTENT_TYPE, ETAG};
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::directives::ResponseDirectives;
+use shoal_http::caching::{parts, vary};
+use shoal_http::config::credentials::Credentials;
+use shoal_http::message::{digest, hop, resume};
+use shoal_http::names::{CallerLogin, NamedRequest};
+use shoal_http::rewrite::follow::ContentSource;
+use shoal_http::rights::pinned::{self, AnswerMark};
+use shoal_http::rights::public::guest_headers;
+use shoal_http::rights::{
+    AccessDecision, AuthProbe, Permission, PermissionBasis, ProbeResult, may_serve,
+};
+use shoal_http::site::Site;
+use shoal_http::upstream;
+use shoal_proto::limits::LABELS_MAX;
+use shoal_proto::manifest::chunk_size_for;
+use shoal_proto::{Freshness, Labels, ObjectHead};
+
+use crate::clock;
+use crate::directory::PinnedObject;
+use crate::fetch::flights::flight::wait_for_outcome;
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::response::fetched::Fetched;
+use crate::fetch::sources::verify;
+use crate::fetch::{Fetcher, FetcherState};
+use crate::store::StoredObject;
+
+/// The lifetime of an answer, in milliseconds: a century.
+const ANSWER_LIFETIME_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
+/// Most attempts to store an answer that another pin stores at the same time.
+const STORE_ATTEMPTS_MAX: u32 = 3;
+
+/// A response that is being captured.
+struct CapturedResponse {
+    head: ObjectHead,
+    body: BodyStream,
+    /// The cache does not store it, because nothing identifies its content.
+    is_document: bool,
+}
+
+impl Fetcher {
+    /// Fetches one request of a name, and returns the objects on this node that answer it while the
+    /// origin fails. They are not protected yet.
+    ///
+    /// # Errors
+    /// When the response is not a `200` that may be kept, or there is no room for it.
+    pub async fn capture_for_pin(
+        &self,
+        named: &NamedRequest,
+        login: Option<&CallerLogin>,
+    ) -> Result<Vec<PinnedObject>, String> {
+        let fence_position = self.inner.directory.fence_position();
+        let (sent, fetched) = Box::pin(self.send_named(&named.url, login, Method::GET)).await?;
+        // The site of `sent` may have the caller's credentials.
+        let request =
+            FetchRequest { site: Arc::clone(&named.url.site), authorization: None, ..sent };
+        let mut response = self.inner.accept_response(&request, fetched)?;
+        let body = self.store_by_digest(&request, &mut response).await?;
+        let CapturedResponse { head, body: stream, is_document } = response;
+        let is_public = self.inner.is_public(&request, (&head, is_document), login.is_none());
+        let is_public = Box::pin(is_public).await?;
+        let body = body.map(|it| (head.key, it.object_id(), it.manifest().length()));
+        let version = match body {
+            Some(_) => Vec::new(),
+            None if !is_document && resume::strong_tag(&head).is_some() => {
+                head.key.as_bytes().to_vec()
+            }
+            None => clock::random_u64().map_err(|error| error.to_string())?.to_le_bytes().to_vec(),
+        };
+        let headers =
+            AnswerMark { is_public, body }.add_to(&request.site, head.headers, is_document);
+        let lookup = self.inner.lookup_key(&request);
+        let length = if body.is_some() { Some(0) } else { head.length };
+        let answer = ObjectHead {
+            key: pinned::answer_key(&self.inner.secret, &lookup, &version, &headers),
+            headers,
+            length,
+            chunk_size: chunk_size_for(length),
+            freshness: Freshness {
+                response_time_ms: clock::unix_ms(),
+                lifetime_ms: ANSWER_LIFETIME_MS,
+                ..Freshness::default()
+            },
+            fence_position,
+            ..head
+        };
+        let key = answer.key;
+        let stored = Box::pin(self.inner.store_answer(&request, answer, stream)).await?;
+        let answer = PinnedObject {
+            lookup,
+            key,
+            object: stored.object_id(),
+            bytes: stored.manifest().length(),
+        };
+        let body =
+            body.map(|(key, object, bytes)| PinnedObject { lookup: key, key, object, bytes });
+        Ok(std::iter::once(answer).chain(body).collect())
+    }
+
+    /// If the response is stored under its digest, reads its body, and returns the whole object.
+    async fn store_by_digest(
+        &self,
+        request: &FetchRequest,
+        response: &mut CapturedResponse,
+    ) -> Result<Option<Arc<StoredObject>>, String> {
+        let FetchRequest { site, policy, .. } = request;
+        let locator = ContentSource::Linked.locator(policy, &response.head);
+        let has_digest = policy.digest.is_some() || locator.is_some();
+        let key = request.with_locator(&self.inner.secret, locator).key;
+        if response.is_document
+            || !site.origin_authorizes()
+            || !has_digest
+            || response.head.key != key
+        {
+            return Ok(None);
+        }
+        let mut body = std::mem::replace(&mut response.body, Box::pin(stream::empty()));
+        let store = &self.inner.store;
+        if store.whole_length(&key).is_none() {
+            while let Some(piece) = body.next().await {
+                piece.map_err(|error| error.to_string())?;
+            }
+        }
+        if let Some((live, _)) = self.inner.flights.growing(&key) {
+            // The sender exists as long as the object.
+            let _ = live.watch().wait_for(|progress| progress.end.is_some()).await;
+        }
+        let is_whole =
+            |it: &Arc<StoredObject>| it.is_whole() && parts::total(it.manifest().head()).is_none();
+        let stored = store.get(&key).await.filter(is_whole);
+        stored.map(Some).ok_or_else(|| "the node has no room for it; raise store.budget".to_owned())
+    }
+}
+
+impl FetcherState {
+    /// Checks that a response may be pinned.
+    fn accept_response(
+        &self,
+        request: &FetchRequest,
+        fetched: Fetched,
+    ) -> Result<CapturedResponse, String> {
+        let FetchRequest { site, policy, .. } = request;
+        let response = match fetched {
+            Fetched::Object(object) => {
+                let head = ObjectHead::clone(&object.head);
+                CapturedResponse { head, body: object.body(None), is_document: false }
+            }
+            Fetched::Pass(response) => {
+                if response.status == StatusCode::OK && !is_document(site, &response) {
+                    return Err(
+                        "the site may not store the response, so it cannot be pinned".to_owned()
+                    );
+                }
+                let response = verify::verify_passed((site, policy), response);
+                let head = ObjectHead {
+                    key: request.key,
+                    site: site.name().to_owned(),
+                    status: response.status.as_u16(),
+                    headers: vary::marked(
+                        hop::to_stored(&response.headers),
+                        &self.secret,
+                        &request.headers,
+                    ),
+                    length: response.length,
+                    chunk_size: chunk_size_for(response.length),
+                    freshness: Freshness::default(),
+                    fence_position: 0,
+                    labels: Labels::default(),
+                };
+                CapturedResponse { head, body: response.body, is_document: true }
+            }
+        };
+        match response.head.status {
+            200 if digest::is_encoded(&response.head) => {
+                Err("the origin encodes the response, so it cannot be pinned".to_owned())
+            }
+            200 => Ok(response),
+            status => Err(format!("the origin answers {status}")),
+        }
+    }
+
+    /// Whether clients without credentials may read a response.
+    async fn is_public(
+        &self,
+        request: &FetchRequest,
+        (head, is_document): (&ObjectHead, bool),
+        is_anonymous: bool,
+    ) -> Result<bool, String> {
+        let FetchRequest { site, policy, .. } = request;
+        // An origin that sees client addresses may trust the node's address more than a client's.
+        if !site.origin_authorizes() || site.forwarded.is_enabled() {
+            return Ok(!site.origin_authorizes());
+        }
+        let Some(shown) = self.probe_for_pin(request).await? else { return Ok(false) };
+        if is_document {
+            let tag = shown.headers.get(ETAG).map(|tag| tag.as_bytes());
+            let has_same_tag = tag.is_some() && tag == head.header("etag").map(|tag| &tag[..]);
+            return Ok(has_same_tag || (is_anonymous && !request.fills_as_site()));
+        }
+        let (permission, _) =
+            Permission::from_response(shown.head(), shown.source, &HeaderMap::new());
+        let locator = permission.locator(policy);
+        let decision = may_serve(policy, (&permission, PermissionBasis::Current), (head, locator));
+        // A guest may be redirected to another file with the same entity-tag.
+        let is_same_place =
+            locator.is_none() || request.with_locator(&self.secret, locator).key == head.key;
+        Ok(decision == AccessDecision::Serve && is_same_place)
+    }
+
+    /// Repeats a request without any credentials. Returns the response unless it is a refusal.
+    ///
+    /// # Errors
+    /// When the origin or its token server cannot decide.
+    pub(super) async fn probe_for_pin(
+        &self,
+        request: &FetchRequest,
+    ) -> Result<Option<OriginResponse>, String> {
+        let FetchRequest { site, policy, key, target, client_authority, .. } = request;
+        let mut guest = Site::clone(site);
+        guest.credentials = match policy.scope {
+            Some(_) => Credentials::for_guest(site),
+            None => Credentials::default(),
+        };
+        let headers = guest_headers(&request.headers);
+        let policy = Arc::new(upstream::classify(site, target, &headers));
+        let plan = AuthProbe::plan(&policy, (&Method::GET, target, &HeaderMap::new()), None);
+        let plain = FetchRequest::new(
+            (Arc::new(guest), policy),
+            *key,
+            target.clone(),
+            client_authority.clone(),
+        );
+        let guest = FetchRequest { headers, is_probe: true, ..plain }.in_background();
+        for probe in plan {
+            let response = self.send_as_client(probe.method, &guest, probe.conditions).await;
+            let mut response = response.map_err(|error| error.to_string())?;
+            // An empty file has no first byte.
+            if response.status == StatusCode::RANGE_NOT_SATISFIABLE {
+                let whole = self.send_as_client(Method::GET, &guest, HeaderMap::new()).await;
+                response = whole.map_err(|error| error.to_string())?;
+            }
+            match ProbeResult::from_status(response.status) {
+                ProbeResult::Allowed => return Ok(Some(response)),
+                ProbeResult::Refused => {}
+                ProbeResult::Unavailable => {
+                    return Err(format!("the origin answers {}", response.status));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Stores and publishes an answer, unless this node has it already.
+    async fn store_answer(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        mut head: ObjectHead,
+        body: BodyStream,
+    ) -> Result<Arc<StoredObject>, String> {
+        let key = head.key;
+        for _ in 0..STORE_ATTEMPTS_MAX {
+            let stored = self.store.get(&key).await;
+            if let Some(stored) = stored.filter(|it| it.is_whole() && self.may_serve(it)) {
+                return Ok(stored);
+            }
+            let (mut outcome, flight) = self.flights.join(key, true);
+            let Some(flight) = flight else {
+                wait_for_outcome(&mut outcome).await;
+                let _ = outcome.wait_for(|_| false).await;
+                continue;
+            };
+            let plain = (Arc::clone(&request.site), Arc::default());
+            let own = FetchRequest::new(
+                plain,
+                key,
+                request.target.clone(),
+                request.client_authority.clone(),
+            );
+            let mut job = FlightJob::new(self, own, flight);
+            head.labels = self
+                .directory
+                .fit_labels(merge_labels(job.labels(&HeaderMap::new()), &head.labels));
+            let partial = self.store.begin(head).await.map_err(|error| error.to_string())?;
+            Box::pin(job.store_body(partial, body)).await;
+            let stored = self.store.get(&key).await.filter(|it| it.is_whole());
+            return stored
+                .ok_or_else(|| "the response broke off, was purged, or did not fit".to_owned());
+        }
+        Err("another request keeps storing the same response; try again".to_owned())
+    }
+}
+
+/// Whether a response that the cache does not store is a document of the upstream's API, rather
+/// than a login page or content that the origin forbids storing.
+fn is_document(site: &Site, response: &OriginResponse) -> bool {
+    let kind = response.headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes());
+    site.origin_authorizes()
+        && kind.is_some_and(|kind| kind.starts_with(b"application/json"))
+        && !ResponseDirectives::from_headers(&response.headers, &site.rules).no_store
+}
+
+/// Adds the labels of the captured response, which include its tags.
+fn merge_labels(mut labels: Labels, response: &Labels) -> Labels {
+    for label in &response.hashes {
+        if !labels.hashes.contains(label) {
+            labels.hashes.push(*label);
+        }
+    }
+    labels.every_tag |= response.every_tag || labels.hashes.len() > LABELS_MAX;
+    labels.hashes.truncate(LABELS_MAX);
+    labels
+}

@@ -1,0 +1,12 @@
+//! Pinned content on the read path. [`shoal_http::rights::pinned`] describes the *answers* that pins
+//! consist of; the node's keeper decides which nodes protect them.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `capture` | turns the response to a URL into an answer |
+//! | `fallback` | serves answers when the origin fails or has deleted the content |
+//! | `transfer` | gets pinned objects from other nodes |
+
+mod capture;
+mod fallback;
+mod transfer;

@@ -1,0 +1,131 @@
+//! Gets pinned objects from other nodes, whatever their age. The origin is never asked.
+//!
+//! Invariant: a node that may have missed a purge accepts an old object only if the index vouches
+//! for it.
+
+use std::sync::Arc;
+
+use shoal_proto::wire::v1::follow_failed::Reason;
+use shoal_proto::{ObjectId, ObjectKey};
+use shoal_swarm::{CopyRequest, Source};
+
+use crate::directory::AcquireOutcome;
+use crate::fetch::FetcherState;
+use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
+use crate::fetch::flights::holders::ObjectHolders;
+use crate::fetch::flights::job::{FlightJob, FlightPurpose};
+use crate::fetch::request::types::{FetchRequest, Lookup};
+use crate::fetch::response::found::FoundObject;
+use crate::membership::{Member, placement};
+
+/// Most flights that a request waits for per pinned object.
+const FLIGHTS_MAX: u32 = 3;
+/// Most nodes that are asked for an object while no super-node names its holders.
+const GUESSED_HOLDERS_MAX: usize = 16;
+
+impl FetcherState {
+    /// Finds a pinned object, stored or growing; `None` if it is lost or purged. `request` is a
+    /// request for its key.
+    pub(super) async fn find_pinned_object(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        object: ObjectId,
+    ) -> Option<FoundObject> {
+        for _ in 0..FLIGHTS_MAX {
+            if let Some(stored) = self.store.get(&request.key).await {
+                let is_purged = self.directory.is_purged(stored.manifest().head());
+                return (!is_purged).then(|| FoundObject::stored(stored, Lookup::Hit));
+            }
+            let (mut outcome, flight) = self.flights.join(request.key, true);
+            let is_own = flight.is_some();
+            if let Some(flight) = flight {
+                let job = FlightJob::new(self, request.clone().in_background(), flight);
+                self.tasks.spawn("pinned", Box::pin(job.pull_pinned(object)));
+            }
+            match wait_for_outcome(&mut outcome).await {
+                FlightOutcome::Found(found)
+                    if found.growing().is_none_or(|it| it.expect_reader()) =>
+                {
+                    return (!self.directory.is_purged(found.head())).then_some(found);
+                }
+                FlightOutcome::Retry | FlightOutcome::Pass if is_own => return None,
+                _ => {}
+            }
+        }
+        None
+    }
+
+    /// The nodes that may have an object.
+    async fn find_pinned_holders(&self, key: &ObjectKey, object: ObjectId) -> Vec<Member> {
+        if self.directory.has_session_lease() {
+            let holders = self.directory.find_chunk_holders(key, &object).await;
+            return holders.into_iter().map(|holder| holder.member).collect();
+        }
+        let (view, me) = (self.directory.view(), self.directory.node_id());
+        let others = view.nodes_up().map(|member| member.id).filter(|id| *id != me);
+        let ranked = placement::rank(key, others).into_iter().take(GUESSED_HOLDERS_MAX);
+        ranked.filter_map(|id| view.member(id).cloned()).collect()
+    }
+}
+
+impl FlightJob {
+    /// Pulls a pinned object like one that is handed off.
+    async fn pull_pinned(mut self, object: ObjectId) {
+        let key = self.key();
+        self.flight.mark_decided();
+        self.entry.ended(Reason::Gone, "this node pulls a pinned object");
+        let site = self.request.site.name().to_owned();
+        let (authority, target) = (String::new(), String::new());
+        let source = Source { site, authority, target, part: None, secure: false };
+        let holder = self.inner.directory.node_id();
+        let copy = CopyRequest { key, object: Some(object), holder, lease: None, source };
+        self.purpose = FlightPurpose::Copy(Box::new(copy));
+        self.vouch_for(object).await;
+        let nodes = self.inner.find_pinned_holders(&key, object).await;
+        // There is no next source. Without an outcome, the waiting requests see `Retry`.
+        let _ = self.pull(ObjectHolders { object, manifest: None, chunk_count: 0, nodes }).await;
+        if let Some(live) = &self.live {
+            live.fail("no holder sent the whole pinned object");
+        }
+    }
+
+    /// Prepares a flight that takes a copy of a pinned object. Other flights are not changed.
+    pub(crate) async fn prepare_pinned_copy(&mut self) {
+        let (key, store) = (self.key(), &self.inner.store);
+        let FlightPurpose::Copy(copy) = &self.purpose else { return };
+        let Some(object) = copy.object.filter(|it| self.inner.directory.is_pinned(&key, *it))
+        else {
+            return;
+        };
+        // The flight would take some chunks, or another version, for the complete copy.
+        let is_in_the_way = |(id, held): (ObjectId, Option<Vec<u8>>)| {
+            (id != object || held.is_some()) && !store.is_protected(&key, id)
+        };
+        if store.holding(&key).is_some_and(is_in_the_way)
+            && let Err(error) = store.remove(&key).await
+        {
+            tracing::warn!(%error, "an incomplete copy of a pinned object could not be removed");
+        }
+        self.vouch_for(object).await;
+    }
+
+    /// Whether the flight copies a pinned object, which a soft purge must not prevent.
+    pub(crate) fn copies_pinned(&self) -> bool {
+        let FlightPurpose::Copy(copy) = &self.purpose else { return false };
+        copy.object.is_some_and(|object| self.inner.directory.is_pinned(&copy.key, object))
+    }
+
+    /// Has the index check the object against purges, since it may be older than all that this node
+    /// remembers.
+    async fn vouch_for(&mut self, object: ObjectId) {
+        if !self.inner.directory.has_session_lease() {
+            return;
+        }
+        let indexed = self.inner.directory.lookup(self.key(), self.request.site.name()).await;
+        if let Some(AcquireOutcome::Have { head, fence_position, .. }) = indexed
+            && head.object_id == object.to_wire()
+        {
+            self.checked_position = fence_position;
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! PURE. The *answers* of pins: what a pinned URL responded, and who may get that response while
+//! the origin fails.
+//!
+//! The index has one version per key, so a URL's own key cannot keep a pinned version. An answer is
+//! therefore a whole, immutable object under a key of its own. Content that is stored under its
+//! digest never changes, so its answer has no body and only refers to that object.
+//!
+//! Invariants: an answer has only headers that all readers may get. Its mark never reaches a
+//! client, and an origin cannot set it.
+
+use http::header::ACCEPT_ENCODING;
+use http::{HeaderMap, StatusCode};
+use shoal_proto::{Header, ObjectHead, ObjectId, ObjectKey};
+
+use super::headers::is_stored;
+use crate::caching::vary;
+use crate::hash::{add_part, to_key};
+use crate::message::resume::is_transient;
+use crate::site::Site;
+use crate::upstream::RequestPolicy;
+use crate::uri::target;
+
+/// The stored header that contains an [`AnswerMark`].
+const MARK_HEADER: &str = "shoal-pinned";
+/// Headers that differ between two responses with the same content.
+const VOLATILE_HEADERS: [&str; 3] = ["age", "date", "expires"];
+
+/// The key by which pins list the answer to a request whose cache key is `key`.
+pub fn lookup_key(
+    secret: &[u8; 32],
+    (site, policy): (&Site, &RequestPolicy),
+    (key, authority, target): (&ObjectKey, &str, &str),
+) -> ObjectKey {
+    let mut hasher = blake3::Hasher::new_keyed(secret);
+    hasher.update(b"shoal pin lookup v1");
+    if !site.origin_authorizes() || policy.scope.is_none() {
+        return to_key(hasher.update(&[0]).update(key.as_bytes()));
+    }
+    // All repositories share the cache key of a blob, and clients select one registry in several
+    // ways. What the registry receives is the same for exactly the requests of one answer.
+    hasher.update(&[1]);
+    let (origin, host, sent) =
+        (site.origin(), site.host_in_keys(authority), site.sent_target(target));
+    for part in [site.name(), &origin, &host, &target::normalize(&sent)] {
+        add_part(&mut hasher, part.as_bytes());
+    }
+    to_key(&hasher)
+}
+
+/// The key of an answer. Pins share it if `version`, which identifies the body, and the headers are
+/// equal.
+pub fn answer_key(
+    secret: &[u8; 32],
+    lookup: &ObjectKey,
+    version: &[u8],
+    headers: &[Header],
+) -> ObjectKey {
+    let mut hasher = blake3::Hasher::new_keyed(secret);
+    hasher.update(b"shoal pin answer v1").update(lookup.as_bytes());
+    add_part(&mut hasher, version);
+    for header in headers.iter().filter(|it| !VOLATILE_HEADERS.contains(&it.name.as_str())) {
+        add_part(&mut hasher, header.name.as_bytes());
+        add_part(&mut hasher, &header.value);
+    }
+    to_key(&hasher)
+}
+
+/// What an answer records besides the response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AnswerMark {
+    /// Clients without credentials could read the response when it was pinned.
+    pub is_public: bool,
+    /// The object that has the body, and its length, if the answer itself does not.
+    pub body: Option<(ObjectKey, ObjectId, u64)>,
+}
+
+impl AnswerMark {
+    /// The headers of the answer to a response. A document keeps its links to further pages.
+    pub fn add_to(self, site: &Site, mut headers: Vec<Header>, is_document: bool) -> Vec<Header> {
+        headers.retain(|header| match header.name.as_str() {
+            MARK_HEADER | "set-cookie" | "content-length" => false,
+            _ if !site.origin_authorizes() => true,
+            "content-disposition" => false,
+            "link" => is_document,
+            name => is_stored(site, name),
+        });
+        let readers = if self.is_public { "public" } else { "private" };
+        let body = self.body.map(|(key, object, length)| format!(" {key} {object} {length}"));
+        let value = format!("{readers}{}", body.unwrap_or_default());
+        headers.push(Header { name: MARK_HEADER.to_owned(), value: value.into() });
+        headers
+    }
+
+    /// Splits the head of an answer into its mark and the head that clients get; `None` if it is
+    /// not an answer.
+    pub fn split(answer: &ObjectHead) -> Option<(Self, ObjectHead)> {
+        let words: Vec<_> = str::from_utf8(answer.header(MARK_HEADER)?).ok()?.split(' ').collect();
+        let body = match words[1..] {
+            [] => None,
+            [key, object, length] => {
+                Some((key.parse().ok()?, object.parse().ok()?, length.parse().ok()?))
+            }
+            _ => return None,
+        };
+        let mut head = answer.clone();
+        head.headers.retain(|header| header.name != MARK_HEADER);
+        head.length = body.map(|(_, _, length)| length).or(head.length);
+        // Caches behind this one must not take it for a current response.
+        head.freshness.lifetime_ms = 0;
+        Some((Self { is_public: words[0] == "public", body }, head))
+    }
+}
+
+/// Whether an answer is the variant for a request. Answers are not encoded, which suits every client.
+/// The clients of registries and model hubs accept the representation that a pin requests.
+pub fn selects(
+    secret: &[u8; 32],
+    policy: &RequestPolicy,
+    answer: &ObjectHead,
+    request: &HeaderMap,
+) -> bool {
+    let mut request = request.clone();
+    request.remove(ACCEPT_ENCODING);
+    policy.scope.is_some() || policy.adapter.is_some() || vary::selects(answer, secret, &request)
+}
+
+/// Why the origin's response may be replaced by a pinned answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OriginLapse {
+    /// The origin fails.
+    Outage,
+    /// The origin does not respond in time.
+    Slow,
+    /// The origin no longer has the content.
+    Deleted,
+}
+
+impl OriginLapse {
+    /// Interprets a status. A refusal is never a lapse.
+    pub fn from_status(status: StatusCode) -> Option<Self> {
+        match status {
+            StatusCode::NOT_FOUND | StatusCode::GONE => Some(Self::Deleted),
+            _ => is_transient(status).then_some(Self::Outage),
+        }
+    }
+}
+
+/// For the file of a model hub's branch: the target of the document that names the branch's commit,
+/// and the text before and after the commit in the file's own target.
+pub fn split_branch_file(site: &Site, target: &str) -> Option<(String, [String; 2])> {
+    let (repository, rest) = target.split_once("/resolve/").filter(|_| site.model_hub)?;
+    let (branch, file) = rest.split_once('/')?;
+    let kind = if repository.starts_with("/datasets/") { "" } else { "/models" };
+    let document = format!("/api{kind}{repository}/revision/{branch}");
+    Some((document, [format!("{repository}/resolve/"), format!("/{file}")]))
+}
+
+/// The commit in a model hub's document about a revision.
+pub fn read_commit(document: &[u8]) -> Option<String> {
+    #[derive(serde::Deserialize)]
+    struct RevisionDocument {
+        sha: String,
+    }
+    serde_json::from_slice(document).ok().map(|document: RevisionDocument| document.sha)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use shoal_proto::{Freshness, Labels};
+
+    use super::*;
+    use crate::headers_tests::headers;
+    use crate::keys::key::object_key;
+    use crate::message::hop;
+    use crate::site::Sites;
+    use crate::upstream::classify;
+
+    const SECRET: [u8; 32] = [7; 32];
+
+    fn site(more: &str) -> Arc<Site> {
+        let text = format!(
+            "name = \"a\"\nhosts = [\"*\"]\norigin = \"https://registry-1.docker.io\"\n\
+             access = \"origin\"\n{more}"
+        );
+        Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
+    }
+
+    #[test]
+    fn a_lookup_key_is_for_one_repository_of_one_registry() {
+        let mirror = site("digests = true\nregistries = [\"docker.io\", \"other.test\"]");
+        let lookup = |repository: &str, query: &str| {
+            let target = format!("/v2/{repository}/blobs/sha256:{}{query}", "ab".repeat(32));
+            let site = Arc::clone(&mirror).for_target(&target);
+            let policy = classify(&site, &target, &HeaderMap::new());
+            let key = object_key(&SECRET, &site, "edge", &target);
+            lookup_key(&SECRET, (&site, &policy), (&key, "edge", &target))
+        };
+        assert_eq!(lookup("app", ""), lookup("app", "?ns=docker.io"));
+        assert_ne!(lookup("app", ""), lookup("app", "?ns=other.test"));
+        assert_ne!(lookup("app", ""), lookup("other", ""));
+    }
+
+    #[test]
+    fn an_answer_has_no_header_of_the_caller_and_no_mark_of_the_origin() {
+        let sent =
+            "etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann> | shoal-pinned: public";
+        let key = ObjectKey::new([1; 32]);
+        let mark = AnswerMark { is_public: false, body: Some((key, ObjectId::new([2; 32]), 9)) };
+        let answer = ObjectHead {
+            key,
+            site: "a".to_owned(),
+            status: 200,
+            headers: mark.add_to(&site(""), hop::to_stored(&headers(sent)), false),
+            length: Some(0),
+            chunk_size: 0,
+            freshness: Freshness::default(),
+            fence_position: 0,
+            labels: Labels::default(),
+        };
+        let (read, head) = AnswerMark::split(&answer).unwrap();
+        assert_eq!((read, head.length), (mark, Some(9)));
+        assert_eq!(head.headers, hop::to_stored(&headers("etag: \"1\"")));
+    }
+
+    #[test]
+    fn a_file_of_a_branch_names_its_revision_document() {
+        let hub = site("model_hub = true");
+        let document = |target| split_branch_file(&hub, target).unwrap().0;
+        assert_eq!(document("/org/m/resolve/main/a/b"), "/api/models/org/m/revision/main");
+        assert_eq!(document("/datasets/org/d/resolve/v1/a"), "/api/datasets/org/d/revision/v1");
+        assert_eq!(split_branch_file(&site(""), "/org/m/resolve/main/a"), None);
+    }
+}
