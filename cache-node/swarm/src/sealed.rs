@@ -16,7 +16,6 @@ use crate::clock;
 /// The purpose of the derived keys.
 const CONTEXT: &str = "shoal.dev 2026-11 source of a copy v1";
 const SALT_BYTES: usize = 32;
-const TAG_BYTES: usize = 16;
 /// The plain text is padded to a multiple of this length.
 const STEP_BYTES: usize = 256;
 /// Longest path and query, in bytes.
