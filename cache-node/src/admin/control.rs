@@ -90,10 +90,18 @@ impl ControlCall {
     /// # Errors
     /// `scope` if it may not.
     pub fn authorize(&self, target: Target<'_>) -> Result<(), ControlError> {
-        if self.caller.allows(self.verb, target) {
+        self.authorize_as(self.verb, target)
+    }
+
+    /// Like [`ControlCall::authorize`], for a part of the call that needs another verb.
+    ///
+    /// # Errors
+    /// `scope` if the caller may not.
+    pub fn authorize_as(&self, verb: Verb, target: Target<'_>) -> Result<(), ControlError> {
+        if self.caller.allows(verb, target) {
             return Ok(());
         }
-        let (verb, name) = (self.verb.name(), &self.caller.name);
+        let (verb, name) = (verb.name(), &self.caller.name);
         let (what, limit) = match target {
             Target::Everything => ("the whole cluster".to_owned(), String::new()),
             Target::Site(site) => (format!("site {site:?} as a whole"), format!(":site={site}")),

@@ -13,6 +13,7 @@
 //! | `history` | the figures of the last minutes |
 //! | `report` | PURE: the status of a cluster |
 //! | `listing` | the documents of `shoal ls` |
+//! | `pins` | the documents about pins |
 //! | `waits` | PURE: how long clients waited |
 //! | `page` | the status page for browsers |
 //! | `tokens` | PURE: the rights of tokens |
@@ -29,6 +30,7 @@ mod history;
 pub mod listing;
 mod members;
 mod page;
+pub mod pins;
 pub(crate) mod report;
 mod status;
 mod tls;

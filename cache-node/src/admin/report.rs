@@ -4,6 +4,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::pins::PinCounts;
 use super::status::{
     DrainStatus, Figures, Hits, MemberStatus, ModeStatus, SelectionStatus, StatusDocument,
 };
@@ -36,6 +37,8 @@ pub struct ClusterReport {
     pub members: Vec<MemberReport>,
     /// Sums over all nodes that answered.
     pub totals: Totals,
+    /// The number of pins in each state; null without pins.
+    pub pins: Option<PinCounts>,
     /// The newest 50 important log messages of all members that answered, newest first.
     pub events: Vec<MemberEvent>,
 }
@@ -142,6 +145,7 @@ impl ClusterReport {
             totals: Totals::from_figures(
                 answers.iter().filter_map(|answer| answer.figures.as_ref()),
             ),
+            pins: answers.iter().filter(|it| it.leader.is_some()).find_map(|it| it.pins),
             events: merge_events(answers),
         }
     }

@@ -4,6 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::pins::PinCounts;
 use super::waits::Waits;
 use crate::events::LogLine;
 use crate::membership::mode::ReportedMode;
@@ -44,6 +45,9 @@ pub struct StatusDocument {
     /// Progress of the drain; `None` for super-nodes.
     #[serde(default)]
     pub drain: Option<DrainStatus>,
+    /// The cluster's pins; `None` for super-nodes, and without pins.
+    #[serde(default)]
+    pub pins: Option<PinCounts>,
     /// Recent events in its process, oldest first.
     #[serde(default)]
     pub events: Vec<LogLine>,

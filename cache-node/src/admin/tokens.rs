@@ -34,7 +34,7 @@ pub enum Verb {
     Recover,
     /// Changes of sites; can be limited to one site.
     Sites,
-    /// Prefetches; can be limited to a site, and to a path prefix.
+    /// Prefetches and pins; can be limited to a site, and for prefetches to a path prefix.
     Prefetch,
     /// Reads of information that is not secret within the organisation, such as the list of
     /// members.

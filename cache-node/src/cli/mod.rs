@@ -17,6 +17,7 @@ mod origin;
 mod origin_check;
 mod output;
 pub mod pages;
+mod pins;
 mod prefetch;
 mod purge;
 mod recover;
@@ -68,6 +69,12 @@ enum Command {
     Purge(purge::PurgeArgs),
     /// Fetches objects into the cache before clients request them
     Prefetch(prefetch::PrefetchArgs),
+    /// Keeps copies of an image, a model or other content, also while its origin is down
+    Pin(pins::PinArgs),
+    /// Removes a pin, so that its content can be evicted again
+    Unpin(pins::UnpinArgs),
+    /// Lists the pins with their copies, and the quota
+    Pins(pins::PinsArgs),
     /// Shows and changes the cluster's sites: hosts, origins and rules
     Site(site::SiteArgs),
     /// Creates a signed URL or cookie for a site with signed_urls
@@ -131,6 +138,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Ls(args) => ls::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Prefetch(args) => prefetch::run(&args),
+        Command::Pin(args) => pins::run_pin(&args),
+        Command::Unpin(args) => pins::run_unpin(&args),
+        Command::Pins(args) => pins::run_list(&args),
         Command::Site(args) => site::run(args),
         Command::Sign(args) => sign::run(&args),
         Command::Members(args) => members::run(args),

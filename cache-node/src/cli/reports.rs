@@ -6,6 +6,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use super::up::LocalClusterSummary;
 use super::{get, members, prefetch, purge, recover, site, verify};
 use crate::admin::listing::ContentListing;
+use crate::admin::pins::{PinList, PinStatus};
 use crate::admin::report::ClusterReport;
 use crate::admin::{DrainStatus, MembersDocument};
 
@@ -21,6 +22,9 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal ls", schema::<ContentListing>(generator)),
         ("shoal purge", schema::<purge::PurgeResults>(generator)),
         ("shoal prefetch", schema::<prefetch::PrefetchReport>(generator)),
+        ("shoal pin", schema::<PinStatus>(generator)),
+        ("shoal unpin", schema::<PinStatus>(generator)),
+        ("shoal pins", schema::<PinList>(generator)),
         ("shoal site set", schema::<site::SiteReport>(generator)),
         ("shoal members", schema::<MembersDocument>(generator)),
         ("shoal members promote", schema::<members::TierChangeReport>(generator)),

@@ -364,6 +364,7 @@ impl SettingsReader<'_> {
         let objects_max = self.optional("store.objects", &objects_expected, objects);
         let disk_nodes = self.value("store.disk_nodes", "1 to 1000", count(1..=1_000));
         let keep_free_percent = self.value("store.keep_free_percent", "0 to 50", count(0..=50));
+        let pin_percent = self.value("store.pin_percent", "0 to 90", count(0..=90));
         let most_bytes = budget_bytes.unwrap_or(u64::MAX);
         let mut memory_bytes = memory.unwrap_or(most_bytes);
         // The default for memory shrinks to fit a small budget.
@@ -383,7 +384,14 @@ impl SettingsReader<'_> {
             };
             self.report_invalid("store.memory", &format_size(memory_bytes), &expected);
         }
-        StoreConfig { budget_bytes, disk_nodes, keep_free_percent, memory_bytes, objects_max }
+        StoreConfig {
+            budget_bytes,
+            disk_nodes,
+            keep_free_percent,
+            memory_bytes,
+            objects_max,
+            pin_percent,
+        }
     }
 
     pub(super) fn listen(&mut self, path: &'static str) -> SocketAddr {

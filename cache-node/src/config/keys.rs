@@ -153,6 +153,8 @@ keys! {
     /// Maximum objects stored, 4096 to 67108864, each using up to 640 bytes of memory; by default
     /// derived from the budget
     "store.objects", "store-objects", "SHOAL_STORE_OBJECTS", "COUNT", "";
+    /// Share of the store that pinned content may take, 0 to 90
+    "store.pin_percent", "store-pin-percent", "SHOAL_STORE_PIN_PERCENT", "PERCENT", "50";
     /// Format of log lines
     "log.format", "log-format", "SHOAL_LOG_FORMAT", "human|json", "human";
     /// error, warn, info, debug or trace; or tracing directives

@@ -226,6 +226,8 @@ pub struct StoreConfig {
     pub memory_bytes: u64,
     /// Most objects; by default derived from the budget.
     pub objects_max: Option<usize>,
+    /// The percentage of the store that pinned objects may take.
+    pub pin_percent: u8,
 }
 
 /// Validates only the keys for the store and for the selection of super-nodes, for a command that

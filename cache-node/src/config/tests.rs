@@ -261,7 +261,7 @@ fn unknown_keys_come_with_a_suggestion() {
             "[store]",
             "[store]\ncolour = 1",
             "store.colour is an unknown key; expected one of budget, disk_nodes, \
-             keep_free_percent, memory, objects",
+             keep_free_percent, memory, objects, pin_percent",
         ),
         (
             "hosts =",

@@ -19,6 +19,7 @@ use super::handoff::HandoffRunner;
 use super::listing::ListingService;
 use super::may_stop::MayStopCall;
 use super::members::MemberCalls;
+use super::pins::{PinCalls, PinKeeper, PinKeeperParts};
 use super::repair::repair;
 use super::sites::SiteKeeper;
 use super::{NodeError, RunningMember, certificates, disk, holdings, mode, purges, ready};
@@ -30,8 +31,8 @@ use crate::identity::IdentityError;
 use crate::membership::Role;
 use crate::membership::mode::TierObservation;
 use crate::metrics::{
-    DirectoryMetrics, DrainMetrics, EdgeMetrics, OriginMetrics, RepairMetrics, SiteMetrics,
-    StoreMetrics, TransferMetrics,
+    DirectoryMetrics, DrainMetrics, EdgeMetrics, OriginMetrics, PinMetrics, RepairMetrics,
+    SiteMetrics, StoreMetrics, TransferMetrics,
 };
 use crate::origin::OriginClient;
 use crate::rpc::{self, Channels};
@@ -66,6 +67,7 @@ struct CacheNode {
     fetcher: Fetcher,
     edge: Arc<Edge<Fetcher>>,
     drain: DrainHandle,
+    pins: Arc<PinKeeper>,
 }
 
 /// Runs a caching node until `stop`. Other members connect to `cluster`, clients to
@@ -198,15 +200,12 @@ impl CacheNode {
         flights.spawn_until_stopped("fences", fetcher.clone().apply_fences());
         flights.spawn_until_stopped("copies", fetcher.clone().take_copies(copies));
         let edge = open_edge(running, cache, &sites, &fetcher, &counters, session).await?;
-        let parts = drain::DrainParts {
-            handoff: HandoffRunner::new(store.clone(), directory.clone(), fetcher.clone()),
-            leaving: edge.leaving.clone(),
-            metrics: DrainMetrics::new(m)?,
-        };
-        let drain = DrainHandle::new(parts, auto.clone(), session);
+        let pins = start_pins(running, cache, (store, &directory, &fetcher), session)?;
+        let handoff = HandoffRunner::new(store.clone(), directory.clone(), fetcher.clone());
+        let drain = start_drain(running, handoff, (&edge, &pins), auto.clone(), session)?;
         let edge = Arc::new(edge);
         let node =
-            Self { auto, sites, had_sites, counters, directory, peers, fetcher, edge, drain };
+            Self { auto, sites, had_sites, counters, directory, peers, fetcher, edge, drain, pins };
         Ok((node, service))
     }
 
@@ -219,13 +218,14 @@ impl CacheNode {
         };
         let mode = mode::follow(running, observe, &groups.session);
         let (directory, counters) = (self.directory.clone(), self.counters.clone());
-        let (drain, auto) = (self.drain.status(), self.auto.clone());
+        let (drain, auto, pins) = (self.drain.status(), self.auto.clone(), self.pins.clone());
         running.set_status(move |base| {
             let view = directory.view();
             let mut document = base.with_view(&view, directory.has_session_lease());
             document.applied_position = directory.fence_position();
             document.figures = Some(counters.figures());
             document.drain = Some(drain.borrow().clone());
+            document.pins = pins.counts();
             let refusal = directory.refusals().borrow().clone();
             document.mode = mode.borrow().clone().map(|mode| mode.with_refusal(&refusal));
             auto.iter().for_each(|auto| auto.add_status(&mut document, &view));
@@ -253,8 +253,10 @@ impl CacheNode {
             copies: Some((self.drain.status(), store.clone())),
         };
         let tier = TierCalls::Node(self.directory.clone());
+        let pins = PinCalls { keeper: self.pins.clone(), content: content.clone() };
         let node = (self.drain.clone(), content);
-        running.set_control(calls::build_router(&may_stop, Some(&node), members.as_ref(), &tier));
+        let control = calls::build_router(&may_stop, Some(&node), members.as_ref(), &tier);
+        running.set_control(calls::with_pins(control, &pins));
     }
 
     /// Serves other members on the cluster listener, including calls to this node's super-node.
@@ -278,6 +280,7 @@ impl CacheNode {
         };
         groups.session.spawn_until_stopped("name-records", listing.clone().sweep_names());
         let router = router.add_service(listing.into_server());
+        let router = router.add_service(self.pins.service());
         let router = match &self.auto {
             None => router,
             Some(auto) => auto.add_to(router, self.directory.watch_view(), &groups.tier),
@@ -300,6 +303,44 @@ impl CacheNode {
         }
         Ok(())
     }
+}
+
+/// Starts the keeper of pins in `session`.
+fn start_pins(
+    running: &RunningMember,
+    cache: &CacheConfig,
+    (store, directory, fetcher): (&Arc<Store>, &Arc<Directory>, &Fetcher),
+    session: &Tasks,
+) -> Result<Arc<PinKeeper>, NodeError> {
+    let parts = PinKeeperParts {
+        directory: directory.clone(),
+        store: store.clone(),
+        fetcher: fetcher.clone(),
+        channels: Channels::new(running.config.cluster.security.clone()),
+        sealer: Sealer::new(cache.secret.as_bytes()),
+        quota_percent: cache.store.pin_percent,
+        repair_after: running.config.cluster.repair_after,
+        metrics: PinMetrics::new(&running.metrics)?,
+    };
+    Ok(PinKeeper::start(parts, session))
+}
+
+/// Creates the node's drain, which a task of `session` runs on request.
+fn start_drain(
+    running: &RunningMember,
+    handoff: HandoffRunner,
+    (edge, pins): (&Edge<Fetcher>, &Arc<PinKeeper>),
+    auto: Option<Arc<AutoRole>>,
+    session: &Tasks,
+) -> Result<DrainHandle, NodeError> {
+    let pins = pins.clone();
+    let parts = drain::DrainParts {
+        handoff,
+        leaving: edge.leaving.clone(),
+        are_pins_placed: Box::new(move || pins.is_handed_off()),
+        metrics: DrainMetrics::new(&running.metrics)?,
+    };
+    Ok(DrainHandle::new(parts, auto, session))
 }
 
 /// Opens the store, whose limits depend on the machine unless configured.

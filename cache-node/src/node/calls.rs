@@ -11,6 +11,7 @@ use super::content::ContentCalls;
 use super::drain::DrainHandle;
 use super::may_stop::MayStopCall;
 use super::members::MemberCalls;
+use super::pins::PinCalls;
 use super::relay::Relay;
 use crate::admin::tokens::Verb;
 use crate::admin::{ControlError, ControlRouter};
@@ -57,6 +58,15 @@ pub(super) fn build_router(
         .route(tier, "POST /v1/verify", Verb::Verify, TierCalls::verify)
 }
 
+/// Adds the calls about pins of a caching node.
+pub(super) fn with_pins(control: ControlRouter, pins: &PinCalls) -> ControlRouter {
+    control
+        .route(pins, "GET /v1/pins", Verb::Read, PinCalls::list)
+        .route(pins, "POST /v1/pins", Verb::Prefetch, PinCalls::create)
+        .route(pins, "GET /v1/pins/{id}", Verb::Prefetch, PinCalls::show)
+        .route(pins, "DELETE /v1/pins/{id}", Verb::Prefetch, PinCalls::remove)
+}
+
 /// Adds the calls that a super-node without an edge passes on to a node.
 pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter {
     control
@@ -66,6 +76,10 @@ pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter
         .route(relay, "POST /v1/prefetch", Verb::Prefetch, Relay::prefetch)
         .route(relay, "POST /v1/prefetch/check", Verb::Prefetch, Relay::forward)
         .route(relay, "GET /v1/prefetch/{id}", Verb::Prefetch, Relay::show_prefetch)
+        .route(relay, "GET /v1/pins", Verb::Read, Relay::forward)
+        .route(relay, "POST /v1/pins", Verb::Prefetch, Relay::forward)
+        .route(relay, "GET /v1/pins/{id}", Verb::Prefetch, Relay::forward)
+        .route(relay, "DELETE /v1/pins/{id}", Verb::Prefetch, Relay::forward)
 }
 
 /// This member's access to the tier, for calls about sites and the index: a node forwards these

@@ -9,7 +9,8 @@
 //! the end.
 //!
 //! Invariant: `drained` is reported only after every object of the store was checked since the last
-//! one was stored, and each has a holder that stays. Clients are served throughout.
+//! one was stored, and each has a holder that stays, which also protects it if it is pinned.
+//! Clients are served throughout.
 
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,8 @@ pub(super) struct DrainParts {
     pub(super) handoff: HandoffRunner,
     /// While this is set, the edge asks clients to go elsewhere.
     pub(super) leaving: Arc<AtomicBool>,
+    /// Whether other nodes keep all pinned objects of this node.
+    pub(super) are_pins_placed: Box<dyn Fn() -> bool + Send + Sync>,
     pub(super) metrics: DrainMetrics,
 }
 
@@ -166,6 +169,7 @@ impl DrainWorker {
         loop {
             let stored = store.stored();
             self.hand_off_all().await;
+            self.wait_for_pins().await;
             if stored == store.stored() {
                 self.status_sender.send_modify(|status| {
                     let why = "every object is on a remaining node: this one may be stopped";
@@ -174,11 +178,23 @@ impl DrainWorker {
                     (status.objects_left, status.stalled) = (0, false);
                 });
                 self.parts.metrics.objects_left.set(0);
-                while stored == store.stored() {
+                while stored == store.stored() && (self.parts.are_pins_placed)() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 self.status_sender.send_modify(|status| "draining".clone_into(&mut status.state));
             }
+        }
+    }
+
+    /// The keeper of pins places their copies by itself as soon as this node drains.
+    async fn wait_for_pins(&self) {
+        while !(self.parts.are_pins_placed)() {
+            self.status_sender.send_modify(|status| {
+                let why = "pinned objects are being placed on nodes with room in their pin quota";
+                why.clone_into(&mut status.why);
+                status.stalled = self.parts.handoff.idle() > self.stalled_after;
+            });
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

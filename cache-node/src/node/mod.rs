@@ -11,6 +11,7 @@
 //! | `content` | what the calls about cached content share |
 //! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members` | one subject of control calls each |
 //! | `listing` | lists sites and their content, from the replies of all nodes |
+//! | `pins` | builds pins, and keeps their copies |
 //! | `relay` | forwards purges and prefetches from a super-node to a node |
 //! | `sites` | the sites that a node serves, and the calls that change them |
 //! | `certificates` | reloads certificates |
@@ -43,6 +44,7 @@ mod may_stop;
 mod members;
 mod mode;
 mod open_files;
+mod pins;
 mod prefetch;
 mod purges;
 mod ready;

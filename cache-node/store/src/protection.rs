@@ -62,6 +62,11 @@ impl Store {
         read(&self.shared.table).protected_usage()
     }
 
+    /// The most objects that the store holds.
+    pub fn objects_max(&self) -> usize {
+        self.shared.objects_max
+    }
+
     /// Reads an object's chunks from disk, bypassing the memory cache, and checks their hashes.
     /// A damaged object is dropped. Returns the number of intact bytes read.
     pub async fn verify(&self, key: &ObjectKey) -> u64 {

@@ -6,11 +6,14 @@ use std::process::Command;
 use crate::common::{Cluster, ClusterSetup, Origin, binary, run, shoal, turn};
 
 /// Commands whose examples run.
-const RUN: [&str; 16] = [
+const RUN: [&str; 19] = [
     "status",
     "get",
     "purge",
     "prefetch",
+    "pin",
+    "unpin",
+    "pins",
     "site",
     "site set",
     "site get",

@@ -50,6 +50,7 @@ mod origin_tls;
 mod origins;
 mod outages;
 mod page;
+mod pins;
 mod privacy;
 mod private_content;
 mod proxying;

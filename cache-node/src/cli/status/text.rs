@@ -26,6 +26,7 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
             format!("mode {} since {}: {}", mode.name, format_date(mode.since_ms), mode.why)
         }),
         report.selection.as_ref().map(format_selection),
+        report.pins.and_then(|pins| pins.describe()),
         format_builds(report),
         format_clock_skew(report),
     ];

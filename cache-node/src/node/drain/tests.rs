@@ -70,6 +70,7 @@ async fn parts(dir: &Path, tasks: &Tasks) -> DrainParts {
     DrainParts {
         handoff: HandoffRunner::new(store, directory, fetcher),
         leaving: Arc::default(),
+        are_pins_placed: Box::new(|| true),
         metrics,
     }
 }

@@ -195,7 +195,6 @@ impl PinRecords {
             copies: new.copies,
             is_open: new.is_open,
             builder_node_id: new.builder_node_id,
-            began_ms: new.began_ms,
             expected_bytes: new.expected_bytes,
             sealed_description: new.sealed_description.clone(),
             ..PinRecord::default()

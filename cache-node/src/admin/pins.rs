@@ -1,0 +1,150 @@
+//! The documents of `/v1/pins`, and the summary of pins in `/status`. Fields are added, never
+//! renamed.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The state of a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PinState {
+    /// The content is being fetched and copied for the first time.
+    Building,
+    /// Every object has its copies.
+    Ready,
+    /// Some object has too few copies.
+    Degraded,
+    /// No live node has some object.
+    Lost,
+    /// A purge has removed some of the content. The rest is kept.
+    Purged,
+    /// The pin could not be built, and keeps nothing.
+    Failed,
+}
+
+impl PinState {
+    /// The name in JSON and tables.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Building => "building",
+            Self::Ready => "ready",
+            Self::Degraded => "degraded",
+            Self::Lost => "lost",
+            Self::Purged => "purged",
+            Self::Failed => "failed",
+        }
+    }
+}
+
+/// Who may read a pin's private content while the origin is down.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum OutageReaders {
+    /// Those whom the site's rules allow
+    #[default]
+    Site,
+    /// Every client that reaches the site
+    Anyone,
+}
+
+/// One pin. While a replacement is built, all fields except `building` and `error` describe the
+/// pin that is still in force.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PinStatus {
+    /// Pinning again with this id replaces the pin.
+    pub id: String,
+    /// The pinned name, in its canonical form.
+    pub name: String,
+    /// The site that serves the content.
+    pub site: String,
+    /// The digest or commit to which the name was resolved.
+    pub resolved: Option<String>,
+    /// The state as of the last count of copies.
+    pub state: PinState,
+    /// Stored objects, including those that only record an answer.
+    pub objects: u64,
+    /// Body bytes of one copy.
+    pub bytes: u64,
+    /// Wanted number of copies.
+    pub copies: u32,
+    /// The fewest copies that any object has.
+    pub copies_present: u32,
+    /// Objects that no live node has.
+    pub missing_objects: u64,
+    /// Who may read private content while the origin is down.
+    pub outage_readers: OutageReaders,
+    /// The progress of the pin or of its replacement; null unless one is being built.
+    pub building: Option<PinProgress>,
+    /// Why the last attempt to build the pin failed; kept for an hour.
+    pub error: Option<String>,
+}
+
+/// The progress of a pin that is being built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PinProgress {
+    /// Objects fetched so far.
+    pub objects: u64,
+    /// Their body bytes.
+    pub bytes: u64,
+    /// Body bytes of all objects whose size is known.
+    pub total_bytes: u64,
+}
+
+/// All pins of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PinList {
+    /// The pins, by name.
+    pub pins: Vec<PinStatus>,
+    /// The bytes that pins may take on all nodes that answered.
+    pub quota_bytes: u64,
+    /// The sizes of all pins, times their copies.
+    pub used_bytes: u64,
+}
+
+/// The number of pins in each state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PinCounts {
+    /// Being built for the first time.
+    pub building: u64,
+    /// With all their copies.
+    pub ready: u64,
+    /// With too few copies.
+    pub degraded: u64,
+    /// With an object that no live node has.
+    pub lost: u64,
+    /// Purged in whole or in part.
+    pub purged: u64,
+    /// Not built because of an error.
+    pub failed: u64,
+}
+
+impl PinCounts {
+    /// Counts one more pin.
+    pub fn add(&mut self, state: PinState) {
+        *match state {
+            PinState::Building => &mut self.building,
+            PinState::Ready => &mut self.ready,
+            PinState::Degraded => &mut self.degraded,
+            PinState::Lost => &mut self.lost,
+            PinState::Purged => &mut self.purged,
+            PinState::Failed => &mut self.failed,
+        } += 1;
+    }
+
+    /// Describes the counts in one line; `None` if there are no pins.
+    pub fn describe(&self) -> Option<String> {
+        let counts = [
+            (self.ready, "ready"),
+            (self.building, "being built"),
+            (self.degraded, "with too few copies"),
+            (self.lost, "with lost objects"),
+            (self.purged, "purged"),
+            (self.failed, "failed"),
+        ];
+        let counts = counts.iter().filter(|(count, _)| *count > 0);
+        let parts: Vec<_> = counts.map(|(count, state)| format!("{count} {state}")).collect();
+        (!parts.is_empty()).then(|| format!("pins: {}", parts.join(", ")))
+    }
+}

@@ -1,0 +1,165 @@
+//! `shoal pin`, `shoal unpin` and `shoal pins`: keep content available with a number of copies,
+//! release it, and list it.
+
+use std::time::Duration;
+
+use clap::Args;
+use http::Method;
+use serde_json::{Value, json};
+use shoal_http::names::ContentName;
+
+use super::control::ControlArgs;
+use super::exit::CliError;
+use super::names::NameArgs;
+use super::output::{Column, format_table, print_as, progress_bar, show_progress};
+use crate::admin::pins::{OutageReaders, PinList, PinProgress, PinStatus};
+use crate::text::units::format_size;
+
+/// Path of the control calls.
+const PATH: &str = "/v1/pins";
+/// Interval between two queries for the progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// `shoal pin`'s flags.
+#[derive(Debug, Args)]
+pub(super) struct PinArgs {
+    /// The content, such as image:nginx:1.27, model:ORG/NAME, s3://BUCKET/PREFIX or a URL
+    name: String,
+    /// Copies on different nodes, 1 to 16 [default: 2, or 1 in a cluster of one node]
+    #[arg(long, value_name = "COUNT")]
+    copies: Option<u32>,
+    /// The pin to create or replace [default: derived from the name, site and filters]
+    #[arg(long, value_name = "ID")]
+    id: Option<String>,
+    /// The site that serves the content: its name, or its URL
+    #[arg(long, value_name = "SITE")]
+    site: Option<String>,
+    /// Who may read private content while the origin is down
+    #[arg(long, default_value = "site", value_name = "WHO")]
+    outage_readers: OutageReaders,
+    /// Return once the pin is accepted, without waiting for its copies
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    selection: NameArgs,
+    #[command(flatten)]
+    control: ControlArgs,
+}
+
+/// `shoal unpin`'s flags.
+#[derive(Debug, Args)]
+pub(super) struct UnpinArgs {
+    /// The pin's name or id
+    #[arg(value_name = "PIN")]
+    pin: String,
+    #[command(flatten)]
+    control: ControlArgs,
+}
+
+/// `shoal pins`' flags.
+#[derive(Debug, Args)]
+pub(super) struct PinsArgs {
+    #[command(flatten)]
+    control: ControlArgs,
+}
+
+/// Creates a pin, and waits until it has its copies.
+pub(super) fn run_pin(args: &PinArgs) -> Result<(), CliError> {
+    let mut body = args.selection.spec(&args.name, args.site.as_deref());
+    body["id"] = json!(args.id);
+    body["copies"] = json!(args.copies);
+    body["outage_readers"] = json!(args.outage_readers);
+    body["login"] = json!(args.selection.login()?);
+    let done = args.control.run(async {
+        let mut pin: PinStatus = args.control.call(Method::POST, PATH, body).await?;
+        while let Some(progress) = pin.building.filter(|_| !args.no_wait) {
+            show_progress(&format_progress(progress));
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let path = format!("{PATH}/{}", pin.id);
+            pin = args.control.call(Method::GET, &path, Value::Null).await?;
+        }
+        Ok(pin)
+    });
+    show_progress("");
+    let pin = done?;
+    if let Some(error) = &pin.error {
+        print_as(args.control.json, &pin, String::new)?;
+        return Err(CliError::run(format!("{} was not pinned: {error}", pin.name)));
+    }
+    print_as(args.control.json, &pin, || format_outcome(&pin))
+}
+
+/// Removes a pin, and prints what it was.
+pub(super) fn run_unpin(args: &UnpinArgs) -> Result<(), CliError> {
+    let pin = args.control.run(async {
+        let list: PinList = args.control.call(Method::GET, PATH, Value::Null).await?;
+        let pin = find_pin(list.pins, &args.pin)?;
+        let path = format!("{PATH}/{}", pin.id);
+        args.control.call::<Value>(Method::DELETE, &path, Value::Null).await?;
+        Ok(pin)
+    })?;
+    print_as(args.control.json, &pin, || format!("unpinned {} (id {})\n", pin.name, pin.id))
+}
+
+/// Lists all pins.
+pub(super) fn run_list(args: &PinsArgs) -> Result<(), CliError> {
+    let list: PinList = args.control.run(args.control.call(Method::GET, PATH, Value::Null))?;
+    print_as(args.control.json, &list, || format_list(&list))
+}
+
+/// Finds the only pin with this id or name.
+fn find_pin(mut pins: Vec<PinStatus>, wanted: &str) -> Result<PinStatus, CliError> {
+    let name = ContentName::parse(wanted).ok().map(|name| name.to_string());
+    pins.retain(|pin| pin.id == wanted || pin.name == wanted || Some(&pin.name) == name.as_ref());
+    if pins.len() > 1 {
+        let ids: Vec<_> = pins.iter().map(|pin| pin.id.as_str()).collect();
+        let message = format!("{wanted} has several pins; give one of the ids {}", ids.join(", "));
+        return Err(CliError::run(message));
+    }
+    let unknown = || CliError::run(format!("there is no pin {wanted:?}; `shoal pins` lists them"));
+    pins.pop().ok_or_else(unknown)
+}
+
+fn format_progress(PinProgress { bytes, total_bytes, objects }: PinProgress) -> String {
+    let sizes =
+        format!("{objects} objects, {} of {}", format_size(bytes), format_size(total_bytes));
+    progress_bar(bytes * 100 / total_bytes.max(1), 100, &sizes)
+}
+
+fn format_outcome(pin: &PinStatus) -> String {
+    let PinStatus { id, name, objects, copies, .. } = pin;
+    if pin.building.is_some() {
+        return format!("pinning {name} (id {id}); `shoal pins` shows the progress\n");
+    }
+    let resolved = pin.resolved.as_ref().map(|it| format!(" at {it}")).unwrap_or_default();
+    let size = format_size(pin.bytes);
+    format!("pinned {name}{resolved} (id {id}): {objects} objects, {size}, copies: {copies}\n")
+}
+
+fn format_list(list: &PinList) -> String {
+    let columns: &[Column<'_, PinStatus>] = &[
+        ("name", &|pin| pin.name.clone()),
+        ("site", &|pin| pin.site.clone()),
+        ("state", &|pin| pin.state.name().to_owned()),
+        (">copies", &|pin| format!("{}/{}", pin.copies_present, pin.copies)),
+        (">objects", &|pin| pin.objects.to_string()),
+        (">size", &|pin| format_size(pin.bytes)),
+        ("id", &|pin| pin.id.clone()),
+    ];
+    let table =
+        if list.pins.is_empty() { String::new() } else { format_table(&list.pins, columns) };
+    let notes: String = list.pins.iter().filter_map(format_note).collect();
+    let (used, quota) = (format_size(list.used_bytes), format_size(list.quota_bytes));
+    format!("{table}{notes}pins take {used} of the quota of {quota}\n")
+}
+
+/// Describes what the table does not show of a pin.
+fn format_note(pin: &PinStatus) -> Option<String> {
+    let note = match (&pin.error, pin.building, pin.missing_objects) {
+        (Some(error), ..) => format!("the last attempt failed: {error}"),
+        (_, Some(progress), _) => format_progress(progress),
+        (.., 0) => return None,
+        (.., missing) => format!("no live node has {missing} of its objects; pin it again"),
+    };
+    Some(format!("{}: {note}\n", pin.id))
+}

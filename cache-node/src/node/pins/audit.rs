@@ -1,0 +1,220 @@
+//! Checks pins in the background. Every node verifies its own copies on disk. One node per pin, its
+//! *auditor*, counts the pin's copies and writes changes of the result to the index, from which all
+//! nodes report it.
+//!
+//! If an object has too few copies, the auditor makes its holders keep and place it. This also
+//! saves an object whose keepers are lost while another node still caches it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
+use shoal_proto::wire::v1::change_pin::Change;
+use shoal_proto::wire::v1::{self, KeepAnswer, PinHealth, PinPhase, PinRecord};
+use shoal_proto::{NodeId, RpcError};
+use shoal_tier::pins::PinnedObject;
+use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, select_targets};
+
+use super::{PinKeeper, TICK, sealing_key};
+use crate::clock;
+
+/// Pause between two audits after the nodes or a result have changed. It doubles up to
+/// [`AUDIT_PAUSE_MAX`] while nothing changes.
+const AUDIT_PAUSE_MIN: Duration = Duration::from_millis(500);
+const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The pause is also at least this many times as long as the last audit took, up to its maximum.
+const AUDIT_PAUSE_FACTOR: u32 = 10;
+/// How long the error of a failed build is listed.
+const FAILURE_KEPT: Duration = Duration::from_secs(3_600);
+/// Pause between two verifications of all kept objects. The first begins at the node's start.
+const VERIFY_PAUSE: Duration = Duration::from_secs(6 * 3_600);
+/// Average rate at which kept objects are read for verification, in bytes per second.
+const VERIFY_BYTES_S: u64 = 16 * 1024 * 1024;
+/// A smaller object is paced like one of this size.
+const VERIFY_OBJECT_BYTES_MIN: u64 = 64 * 1024;
+
+/// An object of a pin whose copies are counted.
+#[derive(Clone, Copy)]
+struct AuditedObject {
+    serial: u64,
+    copies: usize,
+    pinned: PinnedObject,
+}
+
+impl PinKeeper {
+    /// Reads all kept objects from disk. The store drops damaged ones, and an audit replaces them.
+    pub(super) async fn keep_verifying(self: Arc<Self>) {
+        loop {
+            for (key, _) in self.parts.store.list_protected() {
+                let bytes = self.parts.store.verify(&key).await.max(VERIFY_OBJECT_BYTES_MIN);
+                tokio::time::sleep(Duration::from_millis(bytes * 1_000 / VERIFY_BYTES_S)).await;
+            }
+            tokio::time::sleep(VERIFY_PAUSE).await;
+        }
+    }
+
+    /// Audits the pins of which this node is the auditor.
+    pub(super) async fn keep_auditing(self: Arc<Self>) {
+        let (mut known, mut failed_since) = (Vec::new(), HashMap::new());
+        let (mut pause, mut last_audit) = (AUDIT_PAUSE_MIN, clock::monotonic());
+        loop {
+            tokio::time::sleep(TICK).await;
+            if !self.parts.directory.has_pins() || !self.parts.directory.has_session_lease() {
+                continue;
+            }
+            let candidates = self.list_candidates();
+            if candidates != known {
+                (known, pause) = (candidates, AUDIT_PAUSE_MIN);
+            }
+            if clock::since(last_audit) < pause {
+                continue;
+            }
+            let begun = clock::monotonic();
+            let audited = self.audit(&known, &mut failed_since).await;
+            if let Err(error) = &audited {
+                tracing::debug!(%error, "the pins were not audited");
+            }
+            pause = if audited == Ok(false) { 2 * pause } else { AUDIT_PAUSE_MIN };
+            pause = pause.max(clock::since(begun) * AUDIT_PAUSE_FACTOR).min(AUDIT_PAUSE_MAX);
+            last_audit = clock::monotonic();
+        }
+    }
+
+    /// Returns whether the result of some pin has changed.
+    async fn audit(
+        &self,
+        candidates: &[KeeperCandidate],
+        failed_since: &mut HashMap<u64, Instant>,
+    ) -> Result<bool, RpcError> {
+        let records = self.list_own_audits(candidates);
+        self.end_obsolete_builds(&records, failed_since).await?;
+        let (mut results, mut page) = (HashMap::new(), Vec::new());
+        for record in &records {
+            if record.phase() != PinPhase::Complete {
+                continue;
+            }
+            let (serial, copies) = (record.serial, record.copies as usize);
+            for pinned in self.parts.directory.read_pins(|pins| pins.objects(serial).to_vec()) {
+                page.push(AuditedObject { serial, copies, pinned });
+                if page.len() == PIN_PAGE_OBJECTS_MAX {
+                    self.audit_page(std::mem::take(&mut page), candidates, &mut results).await?;
+                }
+            }
+        }
+        self.audit_page(page, candidates, &mut results).await?;
+        let mut has_changed = false;
+        for record in &records {
+            let result = results.get(&record.serial).copied();
+            let Some(health) = result.filter(|_| result != record.health) else { continue };
+            if health.copies_present < record.copies && !record.is_purged {
+                let (present, wanted) = (health.copies_present, record.copies);
+                tracing::warn!(present, wanted, "a pin has too few copies; see `shoal pins`");
+            }
+            self.change(record.serial, 0, Change::Health(health)).await?;
+            has_changed = true;
+        }
+        Ok(has_changed)
+    }
+
+    fn list_own_audits(&self, candidates: &[KeeperCandidate]) -> Vec<Arc<PinRecord>> {
+        let me = self.parts.directory.node_id();
+        let is_own = |record: &Arc<PinRecord>| {
+            let up = candidates.iter().filter(|node| node.is_up);
+            select_targets(&sealing_key(record.serial), 1, up).iter().any(|node| node.id == me)
+        };
+        let records: Vec<_> =
+            self.parts.directory.read_pins(|pins| pins.records().iter().cloned().collect());
+        records.into_iter().filter(is_own).collect()
+    }
+
+    /// Fails the builds of nodes that are down, and removes old failures.
+    async fn end_obsolete_builds(
+        &self,
+        records: &[Arc<PinRecord>],
+        failed_since: &mut HashMap<u64, Instant>,
+    ) -> Result<(), RpcError> {
+        let directory = &self.parts.directory;
+        directory.read_pins(|pins| failed_since.retain(|it, _| pins.records().get(*it).is_some()));
+        for record in records {
+            let builder = NodeId(record.builder_node_id);
+            let has_builder = directory.view().member(builder).is_some_and(|node| node.up);
+            if record.phase() == PinPhase::Building && !has_builder {
+                self.fail_build(record.serial, "the node that built the pin is down").await?;
+            } else if record.phase() == PinPhase::Failed {
+                let since = *failed_since.entry(record.serial).or_insert_with(clock::monotonic);
+                if clock::since(since) >= FAILURE_KEPT {
+                    self.change(record.serial, 0, Change::Remove(v1::PinMark {})).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the copies of a page of objects, and adds the counts to the results of their pins.
+    async fn audit_page(
+        &self,
+        page: Vec<AuditedObject>,
+        candidates: &[KeeperCandidate],
+        results: &mut HashMap<u64, PinHealth>,
+    ) -> Result<(), RpcError> {
+        let begin = |AuditedObject { pinned, copies, .. }: &AuditedObject| {
+            (*pinned, CopySurvey::new(pinned.key, *copies, true, None))
+        };
+        let surveys: Vec<_> = page.iter().map(begin).collect();
+        let outcomes = self.run_surveys(surveys, candidates).await;
+        let (mut counted, mut lacking) = (Vec::new(), Vec::new());
+        for (object, outcome) in page.into_iter().zip(outcomes) {
+            match outcome.is_surplus {
+                true => counted.push((object, object.copies)),
+                false => lacking.push((object, outcome.kept_by)),
+            }
+        }
+        counted.extend(self.count_at_holders(lacking, candidates).await?);
+        for (AuditedObject { serial, copies, .. }, present) in counted {
+            let whole = PinHealth { copies_present: copies as u32, missing_objects: 0 };
+            let health = results.entry(serial).or_insert(whole);
+            health.copies_present = health.copies_present.min(present as u32);
+            health.missing_objects += u64::from(present == 0);
+        }
+        Ok(())
+    }
+
+    /// Makes the holders of objects that lack copies keep and place them. Each object comes with
+    /// the targets that keep it, and is returned with its number of copies.
+    async fn count_at_holders(
+        &self,
+        mut lacking: Vec<(AuditedObject, Vec<NodeId>)>,
+        candidates: &[KeeperCandidate],
+    ) -> Result<Vec<(AuditedObject, usize)>, RpcError> {
+        let (directory, store) = (&self.parts.directory, &self.parts.store);
+        let versions: Vec<_> =
+            lacking.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
+        let mut holders = directory.find_other_holders(&versions).await?;
+        let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+        for (index, ((object, keepers), holders)) in lacking.iter().zip(&mut holders).enumerate() {
+            let (key, version) = versions[index];
+            let is_here = store.holding(&key) == Some((version, None));
+            holders.extend(keepers.iter().copied().chain(is_here.then(|| directory.node_id())));
+            let available = candidates.iter().filter(|it| it.is_up && holders.contains(&it.id));
+            for node in select_targets(&key, object.copies, available) {
+                queries.entry(node.id).or_default().push(index);
+            }
+        }
+        for (node, indexes) in queries {
+            let objects = indexes.iter().map(|index| lacking[*index].0.pinned).collect();
+            let answers = self.query_keeper(node, objects, true).await;
+            for (index, answer) in indexes.into_iter().zip(answers) {
+                let keepers = &mut lacking[index].1;
+                if answer == KeepAnswer::Kept && !keepers.contains(&node) {
+                    keepers.push(node);
+                }
+            }
+        }
+        // A draining or full holder confirms nothing, but the object is not lost.
+        let counts = lacking.into_iter().zip(holders).map(|((object, keepers), holders)| {
+            (object, keepers.len().max(usize::from(!holders.is_empty())))
+        });
+        Ok(counts.collect())
+    }
+}

@@ -1,0 +1,146 @@
+//! Builds a pin. This node fetches the objects in batches, since only it has the caller's
+//! credentials. It adds each batch to the index and places it before it fetches the next, so a pin
+//! may be larger than any node's store.
+//!
+//! Invariant: a pin becomes complete only after every object has all its copies. After any error,
+//! the index drops the pin's objects, and all nodes release them.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::{StreamExt, TryStreamExt};
+use shoal_http::names::{CallerLogin, NamedRequest};
+use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
+use shoal_proto::wire::v1;
+use shoal_proto::wire::v1::change_pin::Change;
+use shoal_tier::pins::{PinnedObject, encode_page};
+
+use super::PinKeeper;
+
+/// Most requests of one build that are fetched at the same time.
+const CONCURRENT_CAPTURES_MAX: usize = 16;
+/// How often a request is fetched if its objects are evicted before they can be protected.
+const CAPTURE_ATTEMPTS_MAX: usize = 3;
+/// Most requests in a batch.
+const BATCH_REQUESTS_MAX: usize = PIN_PAGE_OBJECTS_MAX;
+/// A batch takes at most this fraction of the store, unless it has only one request.
+const BATCH_STORE_DIVISOR: u64 = 32;
+/// The size that is assumed for a request of unknown size, in bytes.
+const ASSUMED_BYTES: u64 = 1024 * 1024;
+
+/// A pin whose record is in the index.
+pub(super) struct PinBuild {
+    pub(super) serial: u64,
+    pub(super) copies: usize,
+    pub(super) quota_bytes: u64,
+    pub(super) requests: Vec<NamedRequest>,
+    pub(super) login: Option<CallerLogin>,
+    pub(super) registration: BuildRegistration,
+}
+
+/// Marks a build as running in this process. Without the mark, the keeper fails the build.
+pub(super) struct BuildRegistration {
+    pub(super) keeper: Arc<PinKeeper>,
+    pub(super) serial: u64,
+}
+
+impl Drop for BuildRegistration {
+    fn drop(&mut self) {
+        self.keeper.builds.lock().remove(&self.serial);
+    }
+}
+
+impl PinKeeper {
+    /// Builds a pin, and records the outcome in the index.
+    pub(super) async fn run_build(self: Arc<Self>, build: PinBuild) {
+        let Ok(_turn) = self.build_turns.acquire().await else { return };
+        let (built, serial) = (self.build_pin(&build).await, build.serial);
+        self.protection.lock().await.captured.remove(&serial);
+        match built {
+            Ok(()) => tracing::info!(serial, requests = build.requests.len(), "built a pin"),
+            Err(message) => {
+                tracing::warn!(serial, "a pin was not built; `shoal pins` shows the reason");
+                if let Err(error) = self.fail_build(serial, &message).await {
+                    tracing::debug!(%error, "the failure of a pin was not recorded");
+                }
+                self.needs_sweep.store(true, Ordering::Relaxed);
+            }
+        }
+        if let Err(error) = self.parts.directory.update_pins().await {
+            tracing::debug!(%error, "the pins were not updated");
+        }
+        drop(build.registration);
+    }
+
+    async fn build_pin(&self, build: &PinBuild) -> Result<(), String> {
+        let (mut rest, mut pages, mut listed) = (&build.requests[..], 0, HashSet::new());
+        while !rest.is_empty() {
+            let batch_bytes = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
+            let count = count_batch(rest.iter().map(|request| request.bytes), batch_bytes);
+            let (batch, later) = rest.split_at(count);
+            let captures: Vec<_> = batch.iter().map(|it| self.capture(build, it)).collect();
+            let captures =
+                futures::stream::iter(captures).buffer_unordered(CONCURRENT_CAPTURES_MAX);
+            let mut objects: Vec<PinnedObject> = captures.try_concat().await?;
+            let versions: Vec<_> = objects.iter().map(|it| (it.key, it.object)).collect();
+            objects.retain(|object| listed.insert(*object));
+            for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
+                let page = v1::PinPage { serial: 0, number: pages, objects: encode_page(page) };
+                self.change_build(build, Change::AddPage(page)).await?;
+                pages += 1;
+            }
+            self.parts.directory.update_pins().await.map_err(|error| error.message)?;
+            self.protection.lock().await.captured.remove(&build.serial);
+            let elsewhere = self.place_all(&versions).await.fewest_elsewhere;
+            let here = usize::from(self.has_room_for_own_copies().await);
+            if let Some(present) = elsewhere.map(|it| it + here).filter(|it| *it < build.copies) {
+                return Err(format!(
+                    "only {present} of {} copies could be placed, because nodes are full, down or \
+                     draining; unpin other content, add nodes, or raise store.pin_percent",
+                    build.copies
+                ));
+            }
+            rest = later;
+        }
+        self.change_build(build, Change::Complete(v1::PinCompletion {})).await
+    }
+
+    async fn change_build(&self, build: &PinBuild, change: Change) -> Result<(), String> {
+        let changed = self.change(build.serial, build.quota_bytes, change).await;
+        changed.map_err(|error| error.message)?.map_or(Ok(()), Err)
+    }
+
+    /// Fetches a request, and protects its objects.
+    async fn capture(
+        &self,
+        build: &PinBuild,
+        request: &NamedRequest,
+    ) -> Result<Vec<PinnedObject>, String> {
+        let failed = |cause: &str| format!("{}: {cause}", request.url.path());
+        for _ in 0..CAPTURE_ATTEMPTS_MAX {
+            let captured = self.parts.fetcher.capture_for_pin(request, build.login.as_ref()).await;
+            let objects = captured.map_err(|cause| failed(&cause))?;
+            // Nothing releases a captured object, so the lock is not needed for its protection.
+            let mut protection = self.protection.lock().await;
+            let captured = protection.captured.entry(build.serial).or_default();
+            captured.extend(objects.iter().map(|object| (object.key, object.bytes)));
+            drop(protection);
+            let versions = objects.iter().map(|it| (it.key, it.object)).collect();
+            let protected = self.parts.store.protect(versions).await;
+            if !protected.map_err(|error| failed(&error.to_string()))?.contains(&false) {
+                return Ok(objects);
+            }
+        }
+        Err(failed("the node could not keep the response in its store"))
+    }
+}
+
+/// PURE. The number of requests in the next batch; at least one.
+fn count_batch(sizes: impl Iterator<Item = Option<u64>>, bytes_max: u64) -> usize {
+    let sums = sizes.take(BATCH_REQUESTS_MAX).scan(0_u64, |sum, bytes| {
+        *sum = sum.saturating_add(bytes.unwrap_or(ASSUMED_BYTES));
+        Some(*sum)
+    });
+    sums.take_while(|sum| *sum <= bytes_max).count().max(1)
+}

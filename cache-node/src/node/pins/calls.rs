@@ -1,0 +1,298 @@
+//! The control calls under `/v1/pins`.
+//!
+//! Invariant: a new pin is checked completely, and its known size is reserved in the quota, before
+//! any content is fetched.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::json;
+use shoal_http::names::{CallerLogin, Expansion, NameSpec};
+use shoal_proto::limits::{PIN_COPIES_MAX, PINNED_OBJECTS_MAX};
+use shoal_proto::units::format_size;
+use shoal_proto::wire::v1::change_pin::Change;
+use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
+use shoal_tier::pins::records::charged_bytes;
+
+use super::build::{BuildRegistration, PinBuild};
+use super::states::{PinGroup, derive_state, group_by_id};
+use super::{PinKeeper, sealing_key};
+use crate::admin::pins::{OutageReaders, PinList, PinProgress, PinStatus};
+use crate::admin::tokens::{Target, Verb};
+use crate::admin::{ControlCall, ControlError};
+use crate::clock;
+use crate::node::calls::{self, CallResult};
+use crate::node::content::ContentCalls;
+
+/// Longest id of a pin, in bytes.
+const ID_BYTES_MAX: usize = 128;
+/// Longest name of a pin, in bytes.
+const NAME_BYTES_MAX: usize = 2_048;
+/// The copies of a pin that states none, if the cluster has so many nodes.
+const DEFAULT_COPIES: usize = 2;
+/// Most pins that one node builds or has queued.
+const BUILDS_MAX: usize = 32;
+const QUOTA_REMEDY: &str =
+    "pin less or with fewer copies, unpin other content, add nodes, or raise store.pin_percent";
+
+/// The body of `POST /v1/pins`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PinBody {
+    name: String,
+    site: Option<String>,
+    #[serde(default)]
+    platforms: Vec<String>,
+    #[serde(default)]
+    include: Vec<String>,
+    #[serde(default)]
+    exclude: Vec<String>,
+    id: Option<String>,
+    copies: Option<u32>,
+    #[serde(default)]
+    outage_readers: OutageReaders,
+    login: Option<CallerLogin>,
+}
+
+/// The parts of the node that the calls use.
+#[derive(Clone)]
+pub(in crate::node) struct PinCalls {
+    pub(in crate::node) keeper: Arc<PinKeeper>,
+    pub(in crate::node) content: ContentCalls,
+}
+
+impl PinCalls {
+    /// Begins to build a pin, and returns its status.
+    pub(in crate::node) async fn create(self, call: ControlCall) -> CallResult {
+        let body: PinBody = call.parse_body()?;
+        check_body(&body)?;
+        let PinBody { name, site, platforms, include, exclude, id, copies, outage_readers, login } =
+            body;
+        self.content.directory.check_pin_support().await?;
+        let registration = self.register_build()?;
+        let spec = NameSpec { name, site, platforms, include, exclude };
+        let expansion = self.content.expand_name(&spec, login.as_ref(), Some(&call)).await?;
+        let (site, is_open) = (expansion.site.name(), outage_readers == OutageReaders::Anyone);
+        call.authorize(Target::Site(site))?;
+        if is_open {
+            call.authorize_as(Verb::Sites, Target::Site(site))?;
+        }
+        let id = id.unwrap_or_else(|| self.derive_id(&spec, &expansion));
+        for replaced in self.read_records(&id).await? {
+            call.authorize(Target::Site(&self.open_description(&replaced).site))?;
+        }
+        let quotas = self.keeper.query_quotas().await;
+        let copies = copies.map_or(DEFAULT_COPIES.min(quotas.len()).max(1), |it| it as usize);
+        check_fit((expansion.requests.len(), expansion.bytes()), copies, &quotas)?;
+        let (serial, quota_bytes) = (registration.serial, quotas.iter().sum());
+        let description = v1::PinDescription {
+            id: id.clone(),
+            name: expansion.name.clone(),
+            site: site.to_owned(),
+            resolved: expansion.resolved.clone().unwrap_or_default(),
+        };
+        let sealer = &self.keeper.parts.sealer;
+        let record = PinRecord {
+            id_hash: self.hash_id(&id).to_vec().into(),
+            copies: copies as u32,
+            is_open,
+            builder_node_id: self.content.directory.node_id().0,
+            expected_bytes: expansion.bytes(),
+            sealed_description: sealer.seal_message(&sealing_key(serial), &description)?,
+            ..PinRecord::default()
+        };
+        if let Some(refusal) =
+            self.keeper.change(serial, quota_bytes, Change::Begin(record)).await?
+        {
+            return Err(ControlError::conflict(refusal, QUOTA_REMEDY));
+        }
+        tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
+        let requests = expansion.requests;
+        let build = PinBuild { serial, copies, quota_bytes, requests, login, registration };
+        self.content.tasks.spawn_until_stopped("pin-build", self.keeper.clone().run_build(build));
+        calls::json(self.read_status(&id).await?)
+    }
+
+    pub(in crate::node) async fn list(self, _: ControlCall) -> CallResult {
+        self.content.directory.update_pins().await?;
+        let quota_bytes = self.keeper.query_quotas().await.iter().sum();
+        let records: Vec<_> =
+            self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
+        let used_bytes = records.iter().map(|record| charged_bytes(record)).sum();
+        let groups = group_by_id(records.iter().map(|record| &**record));
+        let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
+        pins.sort_by(|left, right| (&left.name, &left.id).cmp(&(&right.name, &right.id)));
+        calls::json(PinList { pins, quota_bytes, used_bytes })
+    }
+
+    /// Shows one pin to a caller that may change it.
+    pub(in crate::node) async fn show(self, call: ControlCall) -> CallResult {
+        let pin = self.read_status(call.name()).await?;
+        call.authorize(Target::Site(&pin.site))?;
+        calls::json(pin)
+    }
+
+    /// Removes a pin, and ends its build.
+    pub(in crate::node) async fn remove(self, call: ControlCall) -> CallResult {
+        let records = self.read_records(call.name()).await?;
+        if records.is_empty() {
+            return Err(unknown_pin_error(call.name()));
+        }
+        for record in &records {
+            call.authorize(Target::Site(&self.open_description(record).site))?;
+        }
+        for record in &records {
+            self.keeper.change(record.serial, 0, Change::Remove(v1::PinMark {})).await?;
+            tracing::info!(caller = call.caller(), serial = record.serial, "unpinned");
+        }
+        Ok(json!({ "removed": true }))
+    }
+
+    fn register_build(&self) -> Result<BuildRegistration, ControlError> {
+        let serial = clock::random_u64()
+            .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
+        let mut builds = self.keeper.builds.lock();
+        if builds.len() >= BUILDS_MAX {
+            let message = format!("this node is building {BUILDS_MAX} pins");
+            return Err(ControlError::unavailable(message, "wait, or call another node"));
+        }
+        builds.insert(serial);
+        Ok(BuildRegistration { keeper: self.keeper.clone(), serial })
+    }
+
+    fn hash_id(&self, id: &str) -> [u8; 32] {
+        let key = blake3::derive_key("shoal.dev 2026-12 pin id v1", self.content.secret.as_bytes());
+        *blake3::keyed_hash(&key, id.as_bytes()).as_bytes()
+    }
+
+    /// The same selection of content always gets the same id.
+    fn derive_id(&self, spec: &NameSpec, expansion: &Expansion) -> String {
+        let NameSpec { platforms, include, exclude, .. } = spec;
+        let selection = json!([expansion.name, expansion.site.name(), platforms, include, exclude]);
+        blake3::Hash::from_bytes(self.hash_id(&selection.to_string())).to_hex()[..16].to_owned()
+    }
+
+    /// Returns the current records of an id.
+    async fn read_records(&self, id: &str) -> Result<Vec<Arc<PinRecord>>, ControlError> {
+        self.content.directory.update_pins().await?;
+        let id_hash = self.hash_id(id);
+        Ok(self.content.directory.read_pins(|pins| {
+            pins.records().iter().filter(|record| record.id_hash[..] == id_hash).cloned().collect()
+        }))
+    }
+
+    async fn read_status(&self, id: &str) -> Result<PinStatus, ControlError> {
+        let records = self.read_records(id).await?;
+        let group = group_by_id(records.iter().map(|record| &**record)).next();
+        group.map(|group| self.describe(group)).ok_or_else(|| unknown_pin_error(id))
+    }
+
+    /// A description that was sealed under another cluster secret is empty.
+    fn open_description(&self, record: &PinRecord) -> v1::PinDescription {
+        let (sealer, key) = (&self.keeper.parts.sealer, sealing_key(record.serial));
+        sealer.open_message(&key, &record.sealed_description).unwrap_or_default()
+    }
+
+    fn describe(&self, PinGroup { shown, attempt }: PinGroup<'_>) -> PinStatus {
+        let v1::PinDescription { id, name, site, resolved } = self.open_description(shown);
+        let attempt_in = |phase| attempt.filter(|record| record.phase() == phase);
+        let building = attempt_in(PinPhase::Building).map(|record| PinProgress {
+            objects: record.objects,
+            bytes: record.bytes,
+            total_bytes: record.expected_bytes.max(record.bytes),
+        });
+        let error = attempt_in(PinPhase::Failed).map(|record| {
+            let (sealer, key) = (&self.keeper.parts.sealer, sealing_key(record.serial));
+            let failure = sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure);
+            failure.unwrap_or_default().message
+        });
+        let health = shown.health.unwrap_or_default();
+        PinStatus {
+            id,
+            name,
+            site,
+            resolved: Some(resolved).filter(|resolved| !resolved.is_empty()),
+            state: derive_state(shown),
+            objects: shown.objects,
+            bytes: shown.bytes,
+            copies: shown.copies,
+            copies_present: health.copies_present,
+            missing_objects: health.missing_objects,
+            outage_readers: if shown.is_open { OutageReaders::Anyone } else { OutageReaders::Site },
+            building,
+            error,
+        }
+    }
+}
+
+fn unknown_pin_error(id: &str) -> ControlError {
+    ControlError::not_found(format!("there is no pin {id:?}"), "`shoal pins` lists the ids")
+}
+
+/// PURE. Checks the fields that need no lookup.
+fn check_body(body: &PinBody) -> Result<(), ControlError> {
+    if body.name.len() > NAME_BYTES_MAX {
+        let message = format!("name has {} bytes", body.name.len());
+        return Err(ControlError::invalid(message, format!("use at most {NAME_BYTES_MAX}")));
+    }
+    if let Some(copies) = body.copies.filter(|copies| !(1..=PIN_COPIES_MAX).contains(copies)) {
+        let remedy = format!("use 1 to {PIN_COPIES_MAX}");
+        return Err(ControlError::invalid(format!("copies is {copies}"), remedy));
+    }
+    let is_valid = |id: &&String| {
+        id.len() <= ID_BYTES_MAX
+            && id.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    };
+    body.id.as_ref().filter(|id| !is_valid(id)).map_or(Ok(()), |id| {
+        let remedy = format!(
+            "use at most {ID_BYTES_MAX} letters, digits, '.', '_' or '-', and begin with a letter \
+             or digit"
+        );
+        Err(ControlError::invalid(format!("id is {id:?}"), remedy))
+    })
+}
+
+/// PURE. Checks that nodes with these shares of the quota could keep the pin if it were the only
+/// one. The index checks it against the other pins.
+fn check_fit(
+    (requests, bytes): (usize, u64),
+    copies: usize,
+    quotas: &[u64],
+) -> Result<(), ControlError> {
+    if !(1..=PINNED_OBJECTS_MAX).contains(&(requests as u64)) {
+        let remedy = format!("select 1 to {PINNED_OBJECTS_MAX} objects");
+        return Err(ControlError::invalid(format!("the name has {requests} objects"), remedy));
+    }
+    if copies > quotas.len() {
+        let message = format!("copies is {copies}, and {} nodes can keep pins", quotas.len());
+        let remedy = "use fewer copies, or add nodes; nodes that are down, draining, of release \
+                      0.1, or have store.pin_percent = 0 do not count";
+        return Err(ControlError::invalid(message, remedy));
+    }
+    // A node keeps at most one copy, however large its share is.
+    let usable_bytes: u64 = quotas.iter().map(|quota| bytes.min(*quota)).sum();
+    let needed_bytes = bytes.saturating_mul(copies as u64);
+    if needed_bytes > usable_bytes {
+        let (needed, usable) = (format_size(needed_bytes), format_size(usable_bytes));
+        let message = format!(
+            "the pin needs {needed} for all its copies, and the quota has room for {usable}"
+        );
+        return Err(ControlError::conflict(message, QUOTA_REMEDY));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_large_node_cannot_keep_several_copies() {
+        assert_eq!(check_fit((5, 100), 2, &[100, 50, 50]), Ok(()));
+        let refused = check_fit((5, 100), 2, &[1_000, 50]).unwrap_err();
+        assert!(refused.message.contains("needs 200 B") && refused.message.ends_with("150 B"));
+        assert!(check_fit((5, 100), 3, &[1_000, 1_000]).is_err());
+        assert!(check_fit((0, 0), 1, &[1_000]).is_err());
+    }
+}

@@ -1,0 +1,218 @@
+//! Places the objects that this node keeps: sends copies to the targets that lack them, and
+//! releases this node's copy once the targets keep all of them. New pins, repairs, drains and new
+//! nodes all use this one procedure.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::future::join_all;
+use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
+use shoal_proto::{NodeId, ObjectKey};
+use shoal_tier::pins::PinnedObject;
+use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, SurveyOutcome};
+use shoal_tier::pins::mirror::{PinDemand, PinMirror};
+
+use super::{PinKeeper, StoredVersion, TICK};
+use crate::clock;
+
+/// Interval between two passes over all kept objects while the nodes do not change.
+const PASS_INTERVAL: Duration = Duration::from_secs(600);
+/// That interval while this node drains, and some object has no other keeper.
+const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// First pause between two surveys of objects whose copies are under way; doubled up to [`TICK`].
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+/// How long targets may make no progress before others replace them, besides the transfer's time.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// Slowest expected transfer, in bytes per second.
+const SLOWEST_BYTES_S: u64 = 2 * 1024 * 1024;
+/// A request for a copy is repeated after this time. The target ignores it while it still copies.
+const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// Most requests for copies that are sent at the same time.
+const CONCURRENT_REQUESTS_MAX: usize = 16;
+
+/// The result of placing objects.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PlacementReport {
+    /// The fewest copies that other nodes keep of an object which this node cannot release.
+    pub(super) fewest_elsewhere: Option<usize>,
+}
+
+type SurveyedObject = (PinDemand, SurveyOutcome);
+
+impl PinKeeper {
+    /// Places all kept objects whenever the candidates change, and those that lack copies at once.
+    pub(super) async fn keep_placing(self: Arc<Self>) {
+        let (mut known, mut due_after, mut last_pass) = (None, PASS_INTERVAL, clock::monotonic());
+        loop {
+            tokio::time::sleep(TICK).await;
+            let directory = &self.parts.directory;
+            if !directory.has_pins()
+                || !directory.has_session_lease()
+                || !directory.read_pins(PinMirror::is_consistent)
+            {
+                continue;
+            }
+            let lacking: Vec<_> = self.lacking_copies.lock().drain().collect();
+            self.place_all(&lacking).await;
+            let (is_draining, candidates) = (self.is_draining(), Some(self.list_candidates()));
+            if candidates == known && clock::since(last_pass) < due_after {
+                continue;
+            }
+            self.is_handed_off.store(false, Ordering::Relaxed);
+            let report = self.place_all(&self.parts.store.list_protected()).await;
+            let is_handed_off = is_draining && report.fewest_elsewhere != Some(0);
+            self.is_handed_off.store(is_handed_off, Ordering::Relaxed);
+            due_after = match is_draining && !is_handed_off {
+                true => DRAIN_RETRY_INTERVAL,
+                false => PASS_INTERVAL,
+            };
+            (known, last_pass) = (candidates, clock::monotonic());
+        }
+    }
+
+    /// Returns when no copy of the objects is under way any more.
+    pub(super) async fn place_all(&self, objects: &[StoredVersion]) -> PlacementReport {
+        let (mut report, mut stalled) = (PlacementReport::default(), HashSet::new());
+        for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
+            self.place_page(page.to_vec(), &mut stalled, &mut report).await;
+        }
+        report
+    }
+
+    /// `stalled` collects the nodes that make no progress; they are skipped from then on.
+    async fn place_page(
+        &self,
+        mut objects: Vec<StoredVersion>,
+        stalled: &mut HashSet<NodeId>,
+        report: &mut PlacementReport,
+    ) {
+        let (mut progressed_at, mut pause) = (clock::monotonic(), FIRST_PAUSE);
+        let mut requested = HashMap::new();
+        loop {
+            let surveyed = self.survey_and_release(&objects, stalled).await;
+            let (settled, open): (Vec<_>, Vec<_>) =
+                surveyed.into_iter().partition(|(_, outcome)| outcome.is_settled());
+            let kept = settled.iter().filter(|(_, outcome)| !outcome.is_surplus);
+            let elsewhere = kept.map(|(_, outcome)| outcome.kept_by.len());
+            report.fewest_elsewhere = elsewhere.chain(report.fewest_elsewhere).min();
+            if open.is_empty() {
+                return;
+            }
+            if open.len() < objects.len() {
+                progressed_at = clock::monotonic();
+            } else if clock::since(progressed_at) > estimate_patience(&open) {
+                let waited_for =
+                    open.iter().map(|(_, it)| it.wanted_by.iter().chain(&it.pending_at));
+                stalled.extend(waited_for.flatten());
+                progressed_at = clock::monotonic();
+                tracing::warn!(nodes = ?stalled, "nodes take no copies of pinned objects");
+            }
+            self.request_copies(&open, &mut requested).await;
+            objects = open.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(TICK);
+        }
+    }
+
+    /// Surveys those of the objects that are pinned and kept here, and releases the surplus ones.
+    async fn survey_and_release(
+        &self,
+        objects: &[StoredVersion],
+        stalled: &HashSet<NodeId>,
+    ) -> Vec<SurveyedObject> {
+        let (directory, store) = (&self.parts.directory, &self.parts.store);
+        let demands: Vec<PinDemand> = {
+            let kept = objects.iter().filter(|(key, object)| store.is_protected(key, *object));
+            let find = |(key, it): &StoredVersion| directory.read_pins(|p| p.find_demand(key, *it));
+            kept.filter_map(find).collect()
+        };
+        let (me, is_draining) = (directory.node_id(), self.is_draining());
+        let has_room = self.has_room_for_own_copies().await;
+        let mut candidates = self.list_candidates();
+        candidates.retain(|node| !stalled.contains(&node.id) && (node.id != me || has_room));
+        let begin = |PinDemand { pinned, copies, is_building }: &PinDemand| {
+            (*pinned, CopySurvey::new(pinned.key, *copies, *is_building || is_draining, Some(me)))
+        };
+        let surveys: Vec<_> = demands.iter().map(begin).collect();
+        let keys: Vec<_> = demands.iter().map(|demand| demand.pinned.key).collect();
+        let ticket = self.protection.lock().await.ledger.begin_survey(keys);
+        let outcomes = self.run_surveys(surveys, &candidates).await;
+        let (mut protection, mut surplus) = (self.protection.lock().await, Vec::new());
+        for (PinDemand { pinned, .. }, outcome) in demands.iter().zip(&outcomes) {
+            let is_valid = protection.ledger.end_survey(&pinned.key, ticket);
+            if is_valid && outcome.is_surplus && !protection.is_captured(&pinned.key) {
+                surplus.push((pinned.key, pinned.object));
+            }
+        }
+        self.release(surplus).await;
+        demands.into_iter().zip(outcomes).collect()
+    }
+
+    /// Whether the kept objects fit into this node's quota, except those that builds are fetching.
+    pub(super) async fn has_room_for_own_copies(&self) -> bool {
+        let protection = self.protection.lock().await;
+        let (mut bytes, mut objects) = self.parts.store.protected_usage();
+        for length in protection.captured.values().flat_map(HashMap::values) {
+            (bytes, objects) = (bytes.saturating_sub(*length), objects.saturating_sub(1));
+        }
+        self.is_within_quota(bytes, objects)
+    }
+
+    /// Runs the surveys of at most one page of objects to their end.
+    pub(super) async fn run_surveys(
+        &self,
+        mut surveys: Vec<(PinnedObject, CopySurvey)>,
+        candidates: &[KeeperCandidate],
+    ) -> Vec<SurveyOutcome> {
+        loop {
+            let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+            for (index, (_, survey)) in surveys.iter().enumerate() {
+                for node in survey.next_queries(candidates) {
+                    queries.entry(node).or_default().push(index);
+                }
+            }
+            if queries.is_empty() {
+                return surveys.iter().map(|(_, survey)| survey.outcome(candidates)).collect();
+            }
+            let mut calls = Vec::new();
+            for (node, indexes) in &queries {
+                let objects = indexes.iter().map(|index| surveys[*index].0).collect();
+                calls.push(self.query_keeper(*node, objects, false));
+            }
+            for (answers, (node, indexes)) in join_all(calls).await.into_iter().zip(queries) {
+                for (index, answer) in indexes.into_iter().zip(answers) {
+                    surveys[index].1.record(node, answer);
+                }
+            }
+        }
+    }
+
+    async fn request_copies(
+        &self,
+        open: &[SurveyedObject],
+        requested: &mut HashMap<(ObjectKey, NodeId), Instant>,
+    ) {
+        let mut calls = Vec::new();
+        for (PinDemand { pinned, .. }, outcome) in open {
+            for node in &outcome.wanted_by {
+                let last = requested.get(&(pinned.key, *node));
+                if last.is_none_or(|at| clock::since(*at) >= REQUEST_AGAIN_AFTER) {
+                    requested.insert((pinned.key, *node), clock::monotonic());
+                    calls.push(self.parts.fetcher.hand_off_copy(pinned.key, pinned.object, *node));
+                }
+            }
+        }
+        // The next survey shows which copies have arrived.
+        futures::stream::iter(calls).buffer_unordered(CONCURRENT_REQUESTS_MAX).count().await;
+    }
+}
+
+/// PURE. How long the open objects may take before their targets count as stalled.
+fn estimate_patience(open: &[SurveyedObject]) -> Duration {
+    let transfers =
+        open.iter().map(|(it, outcome)| it.pinned.bytes * outcome.wanted_by.len() as u64);
+    STALLED_AFTER + Duration::from_secs(transfers.sum::<u64>() / SLOWEST_BYTES_S)
+}

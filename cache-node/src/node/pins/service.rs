@@ -1,0 +1,160 @@
+//! The calls between keepers, on both sides.
+//!
+//! Invariant: a node confirms a copy only after its protection is on disk. A query reserves no
+//! room: the caller repeats it once the copy has arrived.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use shoal_proto::limits::RPC_DEADLINE_MS;
+use shoal_proto::wire::v1::pin_keeper_client::PinKeeperClient;
+use shoal_proto::wire::v1::pin_keeper_server::{self, PinKeeperServer};
+use shoal_proto::wire::v1::{self, KeepAnswer};
+use shoal_proto::{ErrorKind, NodeId, RpcError};
+use shoal_tier::pins::{PinnedObject, decode_page, encode_page};
+use tonic::{Request, Response, Status};
+
+use super::PinKeeper;
+use crate::rpc::{Channel, with_deadline};
+
+/// Deadline of a query, which may have to read the index and to sync the disk.
+const KEEP_DEADLINE: Duration = Duration::from_secs(10);
+/// Most nodes that are queried for their quota at the same time.
+const CONCURRENT_QUERIES_MAX: usize = 64;
+/// The quota counts only bodies. A node accepts this fraction more, for their metadata.
+const OVERHEAD_DIVISOR: u64 = 16;
+
+/// Serves other keepers on the cluster listener.
+pub(in crate::node) struct PinKeeperService(Arc<PinKeeper>);
+
+#[tonic::async_trait]
+impl pin_keeper_server::PinKeeper for PinKeeperService {
+    async fn keep(
+        &self,
+        request: Request<v1::KeepRequest>,
+    ) -> Result<Response<v1::KeepReply>, Status> {
+        let v1::KeepRequest { objects, lack_copies } = request.into_inner();
+        let answers = self.0.answer_query(&decode_page(&objects)?, lack_copies).await;
+        Ok(Response::new(v1::KeepReply { answers: answers.into_iter().map(i32::from).collect() }))
+    }
+
+    async fn quota(
+        &self,
+        _: Request<v1::PinQuotaRequest>,
+    ) -> Result<Response<v1::PinQuotaReply>, Status> {
+        Ok(Response::new(v1::PinQuotaReply { quota_bytes: self.0.quota_bytes() }))
+    }
+}
+
+impl PinKeeper {
+    /// The service to add to the cluster listener.
+    pub(in crate::node) fn service(self: &Arc<Self>) -> PinKeeperServer<PinKeeperService> {
+        PinKeeperServer::new(PinKeeperService(self.clone()))
+    }
+
+    /// This node's share of the quota.
+    pub(super) fn quota_bytes(&self) -> u64 {
+        self.parts.store.usage().budget_bytes / 100 * u64::from(self.parts.quota_percent)
+    }
+
+    /// Whether this node may protect so many bytes of its budget, in so many objects.
+    pub(super) fn is_within_quota(&self, bytes: u64, objects: usize) -> bool {
+        let quota_bytes = self.quota_bytes();
+        let objects_max = self.parts.store.objects_max() * usize::from(self.parts.quota_percent);
+        bytes <= quota_bytes + quota_bytes / OVERHEAD_DIVISOR && objects <= objects_max / 100
+    }
+
+    async fn answer_query(&self, objects: &[PinnedObject], lack_copies: bool) -> Vec<KeepAnswer> {
+        let (directory, store) = (&self.parts.directory, &self.parts.store);
+        if self.is_draining() {
+            return vec![KeepAnswer::Declined; objects.len()];
+        }
+        let is_pinned = |it: &PinnedObject| directory.is_pinned(&it.key, it.object);
+        if !objects.iter().all(is_pinned)
+            && let Err(error) = directory.update_pins().await
+        {
+            tracing::debug!(%error, "the pins were not updated");
+        }
+        let mut protection = self.protection.lock().await;
+        let (mut bytes, mut count) = store.protected_usage();
+        let accepts_writes = store.refusal().borrow().is_none();
+        let (mut answers, mut arrived) = (Vec::new(), Vec::new());
+        for pinned @ PinnedObject { key, object, .. } in objects {
+            answers.push(match () {
+                () if !is_pinned(pinned) => KeepAnswer::Pending,
+                () if store.is_protected(key, *object) => KeepAnswer::Kept,
+                () if accepts_writes && self.is_within_quota(bytes + pinned.bytes, count + 1) => {
+                    (bytes, count) = (bytes + pinned.bytes, count + 1);
+                    let is_here = store.holding(key) == Some((*object, None));
+                    arrived.extend(is_here.then_some((*key, *object)));
+                    KeepAnswer::Wanted
+                }
+                () => KeepAnswer::Declined,
+            });
+        }
+        if !arrived.is_empty()
+            && let Err(error) = store.protect(arrived).await
+        {
+            tracing::warn!(%error, "pinned objects could not be protected");
+            return vec![KeepAnswer::Pending; objects.len()];
+        }
+        for (PinnedObject { key, object, .. }, answer) in objects.iter().zip(&mut answers) {
+            if *answer != KeepAnswer::Pending && store.is_protected(key, *object) {
+                *answer = KeepAnswer::Kept;
+                protection.ledger.record_confirmation(key);
+                self.lacking_copies.lock().extend(lack_copies.then_some((*key, *object)));
+            }
+        }
+        answers
+    }
+
+    /// Queries a node, which may be this one, and returns one answer per object.
+    pub(super) async fn query_keeper(
+        &self,
+        node: NodeId,
+        objects: Vec<PinnedObject>,
+        lack_copies: bool,
+    ) -> Vec<KeepAnswer> {
+        if node == self.parts.directory.node_id() {
+            return self.answer_query(&objects, lack_copies).await;
+        }
+        let request = v1::KeepRequest { objects: encode_page(&objects), lack_copies };
+        let call = async { with_deadline(KEEP_DEADLINE, self.client(node)?.keep(request)).await };
+        let answer = match call.await {
+            Ok(reply) if reply.answers.len() == objects.len() => {
+                let read = |answer| KeepAnswer::try_from(answer).unwrap_or_default();
+                return reply.answers.into_iter().map(read).collect();
+            }
+            // The node's version does not have the call.
+            Err(error) if error.kind == ErrorKind::Invalid => KeepAnswer::Declined,
+            _ => KeepAnswer::Pending,
+        };
+        vec![answer; objects.len()]
+    }
+
+    /// Returns the shares of the quota of all candidates that answer and have one.
+    pub(super) async fn query_quotas(&self) -> Vec<u64> {
+        let nodes = self.list_candidates().into_iter().filter(|node| node.is_up);
+        let queries: Vec<_> = nodes.map(|node| self.query_quota(node.id)).collect();
+        let replies = futures::stream::iter(queries).buffer_unordered(CONCURRENT_QUERIES_MAX);
+        let replies: Vec<_> = replies.collect().await;
+        replies.into_iter().flatten().filter(|bytes| *bytes > 0).collect()
+    }
+
+    async fn query_quota(&self, node: NodeId) -> Result<u64, RpcError> {
+        if node == self.parts.directory.node_id() {
+            return Ok(self.quota_bytes());
+        }
+        let (mut client, deadline) =
+            (self.client(node)?, Duration::from_millis(2 * RPC_DEADLINE_MS));
+        Ok(with_deadline(deadline, client.quota(v1::PinQuotaRequest {})).await?.quota_bytes)
+    }
+
+    fn client(&self, node: NodeId) -> Result<PinKeeperClient<Channel>, RpcError> {
+        let view = self.parts.directory.view();
+        let member = view.member(node).ok_or_else(|| RpcError::retry("the node has left"))?;
+        let channel = self.parts.channels.channel_to(&member.cluster_address, &member.name)?;
+        Ok(PinKeeperClient::new(channel))
+    }
+}

@@ -1,0 +1,53 @@
+//! PURE. Derives the state of a pin from its records.
+
+use std::collections::BTreeMap;
+
+use shoal_proto::wire::v1::{PinPhase, PinRecord};
+use shoal_tier::pins::records::PinRecords;
+
+use crate::admin::pins::{PinCounts, PinState};
+
+/// The records of one id.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PinGroup<'a> {
+    /// The complete record if there is one, otherwise the attempt.
+    pub(super) shown: &'a PinRecord,
+    /// The record that is being built, or has failed.
+    pub(super) attempt: Option<&'a PinRecord>,
+}
+
+/// Groups records by the hash of their id.
+pub(super) fn group_by_id<'a>(
+    records: impl Iterator<Item = &'a PinRecord>,
+) -> impl Iterator<Item = PinGroup<'a>> {
+    let mut groups = BTreeMap::new();
+    for record in records {
+        let group =
+            groups.entry(&record.id_hash[..]).or_insert(PinGroup { shown: record, attempt: None });
+        match record.phase() {
+            PinPhase::Complete => group.shown = record,
+            PinPhase::Building | PinPhase::Failed => group.attempt = Some(record),
+        }
+    }
+    groups.into_values()
+}
+
+pub(super) fn derive_state(record: &PinRecord) -> PinState {
+    let health = record.health.unwrap_or_default();
+    match record.phase() {
+        PinPhase::Building => PinState::Building,
+        PinPhase::Failed => PinState::Failed,
+        PinPhase::Complete if record.is_purged => PinState::Purged,
+        PinPhase::Complete if health.missing_objects > 0 => PinState::Lost,
+        PinPhase::Complete if health.copies_present < record.copies => PinState::Degraded,
+        PinPhase::Complete => PinState::Ready,
+    }
+}
+
+pub(super) fn count(records: &PinRecords) -> PinCounts {
+    let mut counts = PinCounts::default();
+    for group in group_by_id(records.iter().map(|record| &**record)) {
+        counts.add(derive_state(group.shown));
+    }
+    counts
+}
