@@ -30,6 +30,8 @@ tests:
       - {series: 'shoal_selection_wanted{cluster="a", pod="s0"}', values: '3x600'}
       - {series: 'shoal_index_members{cluster="a", pod="s0", state="up"}', values: '5x600'}
       - {series: 'shoal_index_members{cluster="a", pod="s0", state="down"}', values: '0x600'}
+      - {series: 'shoal_pins{cluster="a", pod="n", state="purged"}', values: '1x600'}
+      - {series: 'shoal_pins{cluster="a", pod="n", state="degraded"}', values: '0x600'}
       - {series: 'shoal_disk_size_bytes{cluster="a", pod="n"}', values: '100x600'}
       - {series: 'shoal_disk_free_bytes{cluster="a", pod="n"}', values: '20x600'}
       - series: 'shoal_certificate_not_before_timestamp_seconds{cluster="a", pod="n", certificate="member"}'
@@ -63,6 +65,7 @@ tests:
       - {alertname: ShoalOperatorStalled, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalOperatorWithoutDefinitions, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalStepsWaiting, eval_time: 8h, exp_alerts: []}
+      - {alertname: ShoalPinHasTooFewCopies, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalErrors, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalSlowFirstByte, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalOriginFailing, eval_time: 8h, exp_alerts: []}
@@ -522,6 +525,19 @@ tests:
             exp_annotations:
               summary: 'The API server lacks some of Shoal''s CRDs'
               description: 'The operator is not ready and does nothing.'
+  - name: ShoalPinHasTooFewCopies
+    interval: 1m
+    input_series:
+      - {series: 'shoal_pins{cluster="a", pod="n", state="degraded"}', values: '2x20'}
+      - {series: 'shoal_pins{cluster="a", pod="m", state="degraded"}', values: '2x20'}
+    alert_rule_test:
+      - alertname: ShoalPinHasTooFewCopies
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, state: degraded, severity: warning}
+            exp_annotations:
+              summary: 'Pinned content has too few copies'
+              description: 'Pins in the state degraded: 2.'
   - name: ShoalStepsWaiting
     interval: 1m
     input_series:

@@ -207,6 +207,13 @@ groups:
         annotations:
           summary: Larger stores would save much of the origins' traffic of {{ $labels.cluster }}
           description: '{{ $value | humanizePercentage }} of it, if they were half as large again.'
+      - alert: ShoalPinHasTooFewCopies
+        expr: max by (namespace, cluster, state) (shoal_pins{state=~"degraded|lost"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Pinned content has too few copies
+          description: 'Pins in the state {{ $labels.state }}: {{ $value }}.'
       - alert: ShoalSessionDown
         expr: min by (namespace, cluster, pod) (shoal_session_up) == 0
         for: 2m

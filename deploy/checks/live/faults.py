@@ -340,6 +340,20 @@ def wrong_token(stage):
 
 
 @contextlib.contextmanager
+def short_pin(stage):
+    """A pin with a copy on every node, one of which is killed."""
+    demo, (first, *_, last) = stage.demo, stage.demo.nodes
+    pin = {"name": f"{first.edge}/o/1000/pinned", "id": "live", "copies": len(demo.nodes)}
+    demo.control(first, "/v1/pins", pin)
+    eventually("the pin is ready", lambda: stage.figure('max(shoal_pins{state="ready"})'))
+    last.kill()
+    yield
+    last.start()
+    last.ready()
+    demo.control(first, "/v1/pins/live", None, method="DELETE")
+
+
+@contextlib.contextmanager
 def sundries(stage):
     """What fires nothing and is to be seen all the same: a filler lost on the way, validation, a
     stranger, a drain, a super-node whose disk is lost."""
@@ -482,6 +496,7 @@ NODES = [
     (old_certificate, ["ShoalCertificateEnding"], "a certificate at nine tenths of its time"),
     (wrong_clock, ["ShoalClockSkew"], "a node whose clock is 30 minutes ahead"),
     (lost_node, ["ShoalMemberLost"], "a node is killed and does not come back"),
+    (short_pin, ["ShoalPinHasTooFewCopies"], "a node is killed that keeps one of three copies"),
     (bad_line, ["ShoalBadPeer"], "a line between nodes that turns over bits"),
     (slow_line, [], "a line between nodes that carries 200 KiB/s"),
     (still_node, [], "a node stands still while it is asked"),
