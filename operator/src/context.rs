@@ -20,6 +20,7 @@ use crate::control::CallError;
 use crate::crd::CachePool;
 use crate::metrics::OperatorMetrics;
 use crate::observe::cache::PodCache;
+use crate::observe::workloads::WorkloadCache;
 use crate::plan::Step;
 use crate::reconcile::mirror::MirrorChecks;
 use crate::reconcile::renewals::Renewals;
@@ -52,7 +53,7 @@ pub enum Error {
     #[error(transparent)]
     Call(#[from] CallError),
     /// A problem that is only reported in the object's condition; nothing else has failed.
-    #[error("{0:?}")]
+    #[error("{}", .0.1)]
     Report(ConditionReason),
     /// The watch of pods has not started, or lags.
     #[error(
@@ -178,6 +179,8 @@ pub struct Context {
     pub mirror_checks: MirrorChecks,
     /// The pods of pools.
     pub pods: PodCache,
+    /// The images of pods and workloads, for `pinImages`.
+    pub workloads: WorkloadCache,
     /// By the pool's namespace and name.
     pools: Mutex<HashMap<String, PoolMemory>>,
     recorder: Recorder,
@@ -205,6 +208,7 @@ impl Context {
             platform,
             mirror_checks: MirrorChecks::default(),
             pods: PodCache::default(),
+            workloads: WorkloadCache::default(),
             pools: Mutex::default(),
             recorder,
             failures: Mutex::default(),

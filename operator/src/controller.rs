@@ -22,7 +22,7 @@ use crate::apply::Writable;
 use crate::clock::unix_s;
 use crate::context::{Context, Error, Result};
 use crate::crd::{CacheCluster, CacheMember, CachePool, CacheSite};
-use crate::reconcile::{cluster, failures, listed, pool, run, site};
+use crate::reconcile::{cluster, failures, listed, pin, pool, run, site};
 use crate::resources::names;
 
 /// Changes within this time are handled together.
@@ -101,6 +101,7 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
     drive(tasks, context, "CacheSite", sites, site::reconcile);
     drive(tasks, context, "CachePurge", controller(client, namespace), run::purge);
     drive(tasks, context, "CachePrefetch", controller(client, namespace), run::prefetch);
+    drive(tasks, context, "CachePin", controller(client, namespace), pin::reconcile);
 }
 
 /// Starts the controller of pools. It is assembled here, because a `Controller` would watch the

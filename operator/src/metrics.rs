@@ -8,7 +8,8 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use shoal_base::metrics::Metrics;
 
 /// The kinds that are reconciled.
-const KINDS: [&str; 5] = ["CacheCluster", "CachePool", "CacheSite", "CachePurge", "CachePrefetch"];
+const KINDS: [&str; 6] =
+    ["CacheCluster", "CachePool", "CacheSite", "CachePurge", "CachePrefetch", "CachePin"];
 /// The kinds with plans.
 const PLANNED: [&str; 2] = ["CacheCluster", "CachePool"];
 

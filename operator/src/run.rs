@@ -13,10 +13,13 @@ use tokio::sync::watch;
 
 use crate::context::Context;
 use crate::control::ADMIN_PORT;
-use crate::crd::{CacheCluster, CacheMember, CachePool, CachePrefetch, CachePurge, CacheSite};
+use crate::crd::{
+    CacheCluster, CacheMember, CachePin, CachePool, CachePrefetch, CachePurge, CacheSite,
+};
 use crate::health::{self, Readiness};
 use crate::lease::{Election, RENEW_INTERVAL};
 use crate::metrics::OperatorMetrics;
+use crate::observe::workloads::WorkloadCache;
 use crate::plan::Op;
 use crate::resources::platform::Platform;
 use crate::{clock, controller};
@@ -37,6 +40,10 @@ pub struct OperatorOptions {
     /// Namespaces to manage, separated by commas; all by default
     #[arg(long, env = "SHOAL_OPERATOR_NAMESPACES", value_delimiter = ',')]
     namespaces: Vec<String>,
+    /// Namespaces whose images a cluster's pinImages may pin, separated by commas, or *; none by
+    /// default
+    #[arg(long, env = "SHOAL_OPERATOR_PIN_NAMESPACES", value_delimiter = ',')]
+    pin_namespaces: Vec<String>,
     /// Namespace of the operators' lease
     #[arg(long, env = "POD_NAMESPACE", default_value = "default")]
     lease_namespace: String,
@@ -118,7 +125,8 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
         tracing::info!(identity, lease = options.lease, "leading");
         let platform = Platform { assigns_users: assigns_users(&client).await, ipv6 };
         let (port, identity) = (options.admin_port, identity.clone());
-        let context = Context::new(client.clone(), metrics.clone(), port, platform, identity);
+        let mut context = Context::new(client.clone(), metrics.clone(), port, platform, identity);
+        context.workloads = WorkloadCache::start(&tasks, &client, options.pin_namespaces.clone());
         controller::start(&tasks, &Arc::new(context), &options.namespaces);
         while election.acquire_or_renew().await {
             tokio::time::sleep(RENEW_INTERVAL).await;
@@ -179,6 +187,7 @@ async fn missing_definitions(
         ApiResource::erase::<CacheSite>(&()),
         ApiResource::erase::<CachePurge>(&()),
         ApiResource::erase::<CachePrefetch>(&()),
+        ApiResource::erase::<CachePin>(&()),
     ] {
         let api: Api<DynamicObject> = match namespace {
             Some(namespace) => Api::namespaced_with(client.clone(), namespace, &kind),

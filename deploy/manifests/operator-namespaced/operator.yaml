@@ -26,7 +26,7 @@ metadata:
     app.kubernetes.io/component: operator
 rules:
   - apiGroups: [shoal.dev]
-    resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachemembers]
+    resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachepins, cachemembers]
     verbs: [get, list, watch]
   # The operator may delete finished purges and prefetches.
   - apiGroups: [shoal.dev]
@@ -43,6 +43,7 @@ rules:
       - cachesites/status
       - cachepurges/status
       - cacheprefetches/status
+      - cachepins/status
     verbs: [patch]
   # Some API servers require this permission to set owner references.
   - apiGroups: [shoal.dev]

@@ -15,6 +15,7 @@ spec:
         resourceNames:
           - cacheclusters.shoal.dev
           - cachemembers.shoal.dev
+          - cachepins.shoal.dev
           - cachepools.shoal.dev
           - cacheprefetches.shoal.dev
           - cachepurges.shoal.dev

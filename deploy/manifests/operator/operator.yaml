@@ -25,7 +25,7 @@ metadata:
     app.kubernetes.io/component: operator
 rules:
   - apiGroups: [shoal.dev]
-    resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachemembers]
+    resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachepins, cachemembers]
     verbs: [get, list, watch]
   # The operator may delete finished purges and prefetches.
   - apiGroups: [shoal.dev]
@@ -42,6 +42,7 @@ rules:
       - cachesites/status
       - cachepurges/status
       - cacheprefetches/status
+      - cachepins/status
     verbs: [patch]
   # Some API servers require this permission to set owner references.
   - apiGroups: [shoal.dev]
@@ -116,7 +117,14 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [shoal.dev]
-    resources: [cacheclusters, cachepools, cachepools/scale, cachesites, cachepurges, cacheprefetches]
+    resources:
+      - cacheclusters
+      - cachepools
+      - cachepools/scale
+      - cachesites
+      - cachepurges
+      - cacheprefetches
+      - cachepins
     verbs: [create, patch, update, delete, deletecollection]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -142,6 +150,7 @@ rules:
       - cachesites
       - cachepurges
       - cacheprefetches
+      - cachepins
     verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -147,8 +147,51 @@ pub struct PrefetchRunResponse {
     pub failed: u64,
     /// Bytes fetched.
     pub bytes: u64,
+    /// The size of all copies to fetch, as far as it is known.
+    pub total_bytes: u64,
+    /// How many of those bytes the nodes have.
+    pub ready_bytes: u64,
     /// The first failures.
     pub failures: Vec<Value>,
     /// The run has ended.
     pub finished: bool,
+}
+
+/// `GET /v1/pins`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PinListResponse {
+    /// All pins, including those that were made by hand.
+    pub pins: Vec<PinResponse>,
+}
+
+/// `POST /v1/pins` and `GET /v1/pins/ID`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PinResponse {
+    /// The id that its creator chose.
+    pub id: String,
+    /// `building`, `ready`, `degraded`, `lost`, `purged` or `failed`.
+    pub state: String,
+    /// The digest or commit.
+    pub resolved: Option<String>,
+    /// The number of pinned objects.
+    pub objects: u64,
+    /// The size of one copy.
+    pub bytes: u64,
+    /// The wanted number of copies.
+    pub copies: u64,
+    /// The lowest number of copies that any object has.
+    pub copies_present: u64,
+    /// The progress of a running attempt.
+    pub building: Option<Value>,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+impl PinResponse {
+    /// Whether the pin or its replacement is being fetched.
+    pub fn is_building(&self) -> bool {
+        self.state == "building" || self.building.is_some()
+    }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::common::{Image, Resources, number};
 use super::options::Options;
+use super::pin::PinImages;
 use super::pod::PodOptions;
 use super::sites::AllowedSites;
 use super::tls::{ClientTls, Tls};
@@ -110,6 +111,10 @@ pub struct CacheClusterSpec {
     /// Makes the operator create a PodMonitor for the members, for clusters without Shoal's chart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_monitor: Option<Monitor>,
+    /// Pins the images that pods and workloads use; off by default. Removing it releases them at
+    /// once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pin_images: Option<PinImages>,
 }
 
 fn log_level() -> String {

@@ -14,6 +14,8 @@
 //! | `site_schema` | CacheSite's schema, generated from the nodes' site settings |
 //! | `sites` | the references between CacheSites and clusters |
 //! | `run` | CachePurge and CachePrefetch |
+//! | `pin` | CachePin, and a cluster's `pinImages` |
+//! | `content` | content by name |
 //! | `tls` | a cluster's certificates |
 //! | `front` | how clients reach a pool |
 //! | `mirror` | a pool's `registryMirror` |
@@ -26,10 +28,12 @@
 
 pub mod cluster;
 pub mod common;
+pub mod content;
 pub mod front;
 pub mod member;
 pub mod mirror;
 pub mod options;
+pub mod pin;
 pub mod pod;
 pub mod pool;
 pub mod run;
@@ -46,6 +50,7 @@ use serde_json::json;
 
 pub use cluster::CacheCluster;
 pub use member::CacheMember;
+pub use pin::CachePin;
 pub use pool::CachePool;
 pub use run::{CachePrefetch, CachePurge};
 pub use site::CacheSite;
@@ -62,6 +67,7 @@ pub fn all() -> Vec<CustomResourceDefinition> {
         with_default_status(CacheSite::crd()),
         CachePurge::crd(),
         CachePrefetch::crd(),
+        with_default_status(CachePin::crd()),
     ]
 }
 

@@ -14,7 +14,7 @@ pub type Options = BTreeMap<String, Value>;
 type OptionDefinition = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const SUPPORTED_OPTIONS: [OptionDefinition; 18] = [
+pub const SUPPORTED_OPTIONS: [OptionDefinition; 19] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -63,6 +63,9 @@ pub const SUPPORTED_OPTIONS: [OptionDefinition; 18] = [
     }),
     ("store.objects", "SHOAL_STORE_OBJECTS", || {
         number((4_096, 67_108_864), "Maximum objects stored")
+    }),
+    ("store.pin_percent", "SHOAL_STORE_PIN_PERCENT", || {
+        number((0, 90), "Percentage of a node's store that pins may take")
     }),
     ("log.format", "SHOAL_LOG_FORMAT", || one_of(&["human", "json"], "Format of log lines")),
 ];

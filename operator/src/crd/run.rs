@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::common::LocalRef;
+use super::content::{ContentFilters, NamedContent};
 
 /// A purge. It runs once: when it is Complete, no node serves the purged objects any more. Create
 /// another one to purge again.
@@ -50,19 +51,27 @@ pub struct CachePurgeSpec {
     /// request.
     #[serde(default)]
     pub soft: bool,
+    /// A Secret with the login for private content in `purges`. It needs the label
+    /// `shoal.dev/login: "true"`. By default, the site's credentials are used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub login_secret_name: Option<String>,
     /// Seconds after the end of the run until this object is deleted; never by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub ttl_seconds_after_finished: Option<i32>,
 }
 
-/// A URL, a prefix, a tag of a site, or a whole site.
+/// A URL, a prefix, a tag of a site, a whole site, or content by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = (
-    "[has(self.url), has(self.prefix), has(self.site)].filter(x, x).size() == 1 && \
-     (!has(self.tag) || has(self.site))",
-    "name one of url, prefix and site; tag goes with site"
+    "has(self.name) ? !has(self.url) && !has(self.prefix) && !has(self.tag) : \
+     [has(self.url), has(self.prefix), has(self.site)].filter(x, x).size() == 1 && \
+     (!has(self.tag) || has(self.site)) && \
+     !has(self.platforms) && !has(self.include) && !has(self.exclude)",
+    "name one of url, prefix and site, or set name; tag goes with site, and platforms, include \
+     and exclude go with name"
 ))]
 pub struct PurgeItem {
     /// The URL of an object, as clients request it.
@@ -73,14 +82,22 @@ pub struct PurgeItem {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^https?://"), length(max = 8_192))]
     pub prefix: Option<String>,
-    /// The site whose objects are purged: all of them, or those with the tag.
+    /// The site whose objects are purged: all of them, or those with the tag. With `name`, the site
+    /// that serves that content, as a name or as the URL at which clients reach it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 63))]
+    #[schemars(length(min = 1, max = 256))]
     pub site: Option<String>,
     /// A tag in the responses of the site.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub tag: Option<String>,
+    /// Content by name, such as `image:nginx:1.27`, `model:ORG/NAME` or `s3://BUCKET/PREFIX`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1_024))]
+    pub name: Option<String>,
+    /// The parts of that content to purge.
+    #[serde(flatten)]
+    pub filters: ContentFilters,
 }
 
 /// The result of a purge.
@@ -105,7 +122,7 @@ pub struct PurgeStatus {
     pub conditions: Vec<Condition>,
 }
 
-/// A prefetch: the nodes fetch these URLs before clients request them. It runs once.
+/// A prefetch: the nodes fetch this content before clients request it. It runs once.
 #[derive(Clone, Debug, PartialEq, Eq, CustomResource, Serialize, Deserialize, KubeSchema)]
 #[kube(
     group = "shoal.dev",
@@ -117,7 +134,7 @@ pub struct PurgeStatus {
     shortname = "cprefetch",
     category = "shoal",
     derive = "PartialEq",
-    doc = "URLs that a Shoal cluster fetches before clients request them. It runs once.",
+    doc = "Content that a Shoal cluster fetches before clients request it. It runs once.",
     selectable = ".spec.clusterRef.name",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef.name"),
     printcolumn(
@@ -136,24 +153,57 @@ pub struct PurgeStatus {
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = (
-    "self == oldSelf",
-    "a prefetch runs once and cannot change; make a new CachePrefetch"
-))]
+#[x_kube(
+    validation = (
+        "self == oldSelf",
+        "a prefetch runs once and cannot change; make a new CachePrefetch"
+    ),
+    validation = ("has(self.urls) || has(self.names)", "a prefetch needs urls or names; set one"),
+)]
 pub struct CachePrefetchSpec {
     /// The cluster.
     pub cluster_ref: LocalRef,
     /// The URLs, as clients request them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 1_000), inner(length(min = 8, max = 2_048)))]
     #[x_kube(validation = (
         "self.all(u, u.startsWith('http://') || u.startsWith('https://'))",
         "urls begin with http:// or https://, as clients ask for them"
     ))]
     pub urls: Vec<String>,
+    /// Content by name: images, models, datasets, prefixes, playlists and sitemaps.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 100))]
+    pub names: Vec<NamedContent>,
+    /// The nodes that fetch the content; all by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<PrefetchNodes>,
+    /// A Secret with the login for private content in `names`. It needs the label
+    /// `shoal.dev/login: "true"`. By default, the site's credentials are used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub login_secret_name: Option<String>,
     /// Seconds after the end of the run until this object is deleted; never by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub ttl_seconds_after_finished: Option<i32>,
+}
+
+/// Selects the nodes of a prefetch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PrefetchNodes {
+    /// Only nodes in this zone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub zone: Option<String>,
+    /// Only nodes of this CachePool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub pool: Option<String>,
+    /// Only this many nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub count: Option<i32>,
 }
 
 /// The progress of a prefetch.
@@ -174,6 +224,10 @@ pub struct PrefetchStatus {
     pub failed: i64,
     /// Bytes fetched.
     pub bytes: i64,
+    /// The size of all copies to fetch, as far as it is known.
+    pub total_bytes: i64,
+    /// How many of those bytes the nodes have.
+    pub ready_bytes: i64,
     /// The first failures.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<String>,

@@ -1,9 +1,10 @@
 //! Reads the state of a cluster: objects directly from the API server, never from a cache that may
 //! be outdated, and the tier's own report through the control API. Only the pods of pools, which
-//! may be thousands, come from `cache`.
+//! may be thousands, come from `cache`, and the images of users' pods from `workloads`.
 
 pub mod cache;
 pub mod pods;
+pub mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

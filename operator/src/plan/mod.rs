@@ -20,11 +20,13 @@
 //! | `roll` | restarts pods one at a time for a change |
 //! | `pool` | the plan for a pool's nodes |
 //! | `machines` | the plan for a pool with one node per Kubernetes node |
+//! | `images` | the plan for the images that a cluster pins |
 //!
 //! Must not know Kubernetes' types or HTTP.
 
 pub mod authority;
 pub mod facts;
+pub mod images;
 mod joining;
 mod leaving;
 pub mod loss;

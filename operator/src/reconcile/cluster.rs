@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
 use super::parts::ReconcileParts;
-use super::{authority, certificates, objects, site, starting, steps};
+use super::{authority, certificates, objects, pin, site, starting, steps};
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::crd::cluster::{ClusterStatus, RecoveryStatus};
 use crate::crd::member::{MemberRole, MemberStatus};
@@ -39,7 +39,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     let seen = observe::cluster(context, cluster).await?;
     let facts = seen.facts(cluster);
     let mut plan = supers::plan(&facts, &observe::wanted(cluster));
-    let tidy = site::remove_obsolete(context, cluster).await;
+    let mut tidy = site::remove_obsolete(context, cluster).await;
     let refused = certificates::check_client_tls(context, cluster).await?;
     let mut parts = ReconcileParts::new(context, cluster);
     if observe::may_act(cluster) {
@@ -71,6 +71,11 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     }
     let copied = certificates::copy_ca(context, cluster, &seen.members);
     parts.run(&names::authority_secret(&name), copied).await;
+    let pins = async {
+        tidy &= pin::reconcile_cluster_pins(context, cluster, &seen.caller).await?;
+        Ok(())
+    };
+    parts.run("pins", pins).await;
     let problem = refused.or(parts.refused).or_else(|| context.last_failure(cluster, ""));
     // Record the founding in the status first, so that a second tier can never be founded.
     for (member, fact) in seen.members.iter().zip(&facts.members) {

@@ -15,6 +15,7 @@ use crate::status::{self, condition_update};
 /// The condition reason and message for an error: PURE. `None` for transient errors.
 pub fn condition_reason(error: &Error) -> Option<ConditionReason> {
     let (doing, status) = match error {
+        Error::Report(why) => return Some(why.clone()),
         Error::NoCertManager => return Some(("CertManagerMissing", error.to_string())),
         Error::OwnCa { .. } => return Some(("CaSecret", error.to_string())),
         Error::Volume { .. } => return Some(("VolumeRefused", error.to_string())),
@@ -48,7 +49,7 @@ pub async fn report<K: Writable>(
 ) {
     // The condition in which this kind reports failures, and the status that it then has.
     let (kind, holds) = match &*K::kind(&()) {
-        "CacheSite" => ("Ready", false),
+        "CacheSite" | "CachePin" => ("Ready", false),
         "CachePurge" | "CachePrefetch" => ("Complete", false),
         _ => ("Degraded", true),
     };

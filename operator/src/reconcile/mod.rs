@@ -22,6 +22,9 @@
 //! | `zones` | writes the zone of each node |
 //! | `starting` | why a pod does not start |
 //! | `run` | CachePurge and CachePrefetch |
+//! | `pin` | CachePin |
+//! | `image_pins` | carries out the plan for a cluster's `pinImages` |
+//! | `login` | reads the Secret of `loginSecretName` |
 //! | `failures` | reports failures in conditions |
 
 mod authority;
@@ -29,12 +32,15 @@ mod certificates;
 pub mod cluster;
 pub mod failures;
 mod front;
+mod image_pins;
 pub mod listed;
+mod login;
 mod machines;
 pub mod mirror;
 mod nodes;
 mod objects;
 mod parts;
+pub mod pin;
 pub mod pool;
 pub mod renewals;
 pub mod run;
@@ -55,6 +61,10 @@ use crate::control::{AdminListener, CallError};
 use crate::crd::CacheCluster;
 use crate::observe::{self, pods};
 use crate::resources::names;
+
+/// The maximum number of nodes that get a call about named content, which may fail at all nodes
+/// because of its upstream.
+const NODES_TRIED_MAX: usize = 3;
 
 /// The cluster to which another object refers; `None` if it does not exist or is being deleted.
 async fn get_cluster(
@@ -86,12 +96,24 @@ async fn call_nodes<T: DeserializeOwned>(
     path: &str,
     body: Value,
 ) -> Result<(AdminListener, T)> {
+    call_first_nodes(context, cluster, usize::MAX, method, path, body).await
+}
+
+/// Like [`call_nodes`], but calls at most `nodes_max` nodes.
+async fn call_first_nodes<T: DeserializeOwned>(
+    context: &Context,
+    cluster: &CacheCluster,
+    nodes_max: usize,
+    method: Method,
+    path: &str,
+    body: Value,
+) -> Result<(AdminListener, T)> {
     let caller = observe::caller(context, cluster).await?;
     let mut last = CallError::Unreachable {
         address: cluster.name_any(),
         reason: "the cluster has no running node; create a CachePool, or scale one up".to_owned(),
     };
-    for host in node_listeners(context, cluster).await? {
+    for host in node_listeners(context, cluster).await?.into_iter().take(nodes_max) {
         match caller.send(host, &method, path, &body).await {
             Ok(answer) => return Ok((host, answer)),
             Err(error) if error.is_final() => return Err(error.into()),

@@ -9,7 +9,7 @@ use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use super::{call_nodes, get_cluster, node_listeners};
+use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login, node_listeners};
 use crate::apply::Writable;
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
@@ -42,8 +42,12 @@ pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Acti
     }
     let outcome = async {
         let cluster = find_cluster(context, purge, &spec.cluster_ref.name).await?;
-        let body = json!({ "purges": spec.purges, "soft": spec.soft });
-        call_nodes(context, &cluster, Method::POST, "/v1/purge", body).await
+        let mut body = json!({ "purges": spec.purges, "soft": spec.soft });
+        let content: Vec<_> = spec.purges.iter().filter_map(|it| it.name.as_deref()).collect();
+        let secret = spec.login_secret_name.as_deref();
+        login::add_login(context, purge, secret, &content, &mut body).await?;
+        let tries = nodes_to_try(&content);
+        call_first_nodes(context, &cluster, tries, Method::POST, "/v1/purge", body).await
     };
     let outcome: Result<_> = outcome.await;
     let now_s = unix_s();
@@ -56,6 +60,11 @@ pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Acti
     status.conditions = status::conditions(&status.conditions, now_s, generation, vec![condition]);
     context.write_status(purge, &status).await.during("write a purge's status")?;
     Ok(Action::requeue(if status.finished_at.is_some() { RUN_WAIT } else { RETRY_WAIT }))
+}
+
+/// Each node that is called with names sends requests to their upstream.
+fn nodes_to_try(content: &[&str]) -> usize {
+    if content.is_empty() { usize::MAX } else { NODES_TRIED_MAX }
 }
 
 fn record_purge_result(
@@ -136,8 +145,20 @@ async fn fetch(
 ) -> Result<PrefetchRunResponse> {
     let cluster = find_cluster(context, object, &object.spec.cluster_ref.name).await?;
     let (Some(id), Some(asked)) = (&status.run_id, &status.asked) else {
-        let body = json!({ "urls": object.spec.urls });
-        let call = call_nodes(context, &cluster, Method::POST, "/v1/prefetch", body);
+        let spec = &object.spec;
+        // Members of earlier versions refuse keys that they do not know.
+        let mut body = json!({ "urls": spec.urls });
+        if !spec.names.is_empty() {
+            body["names"] = json!(spec.names);
+        }
+        if let Some(to) = &spec.to {
+            body["to"] = json!(to);
+        }
+        let content: Vec<_> = spec.names.iter().map(|it| it.name.as_str()).collect();
+        let secret = spec.login_secret_name.as_deref();
+        login::add_login(context, object, secret, &content, &mut body).await?;
+        let tries = nodes_to_try(&content);
+        let call = call_first_nodes(context, &cluster, tries, Method::POST, "/v1/prefetch", body);
         let (host, run) = call.await?;
         status.asked = Some(host.ip.to_string());
         return Ok(run);
@@ -164,6 +185,7 @@ fn record_prefetch_progress(
     status.run_id = status.run_id.take().or(Some(run.id).filter(|id| !id.is_empty()));
     (status.total, status.done) = (whole(run.total), whole(run.done));
     (status.failed, status.bytes) = (whole(run.failed), whole(run.bytes));
+    (status.total_bytes, status.ready_bytes) = (whole(run.total_bytes), whole(run.ready_bytes));
     let text = |failure: &Value| {
         let field = |key: &str| failure[key].as_str().unwrap_or_default();
         format!("{} at {}: {}", field("url"), field("node"), field("message"))

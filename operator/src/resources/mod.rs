@@ -12,6 +12,7 @@
 //! | `sizes` | quantities in bytes, and the memory and disk that members need |
 //! | `front` | the service, Ingress and route of a pool |
 //! | `mirror` | the container that configures containerd or CRI-O |
+//! | `image_pins` | the CachePins of a cluster's `pinImages` |
 //! | `monitor` | the PodMonitor of a cluster |
 //! | `shared` | services, budgets, accounts, secrets, volumes |
 //! | `foreign` | kinds of other projects |
@@ -23,6 +24,7 @@ pub mod config;
 pub mod daemon_set;
 pub mod foreign;
 pub mod front;
+pub mod image_pins;
 pub(crate) mod manifest;
 pub mod mirror;
 pub mod monitor;

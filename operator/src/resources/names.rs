@@ -60,6 +60,10 @@ pub const FIELDS: &str = "shoal.dev/fields";
 /// Annotation of a CacheSite: the namespaces whose sites may take hosts under its wildcards,
 /// separated by commas, or `*`.
 pub const SHARE_HOSTS: &str = "shoal.dev/share-hosts-with";
+/// Annotation of an image's CachePin: since when nothing has used the image, in Unix seconds.
+pub const UNUSED_SINCE: &str = "shoal.dev/unused-since";
+/// Label of a Secret that the operator may send to upstreams: `true`.
+pub const LOGIN: &str = "shoal.dev/login";
 /// The field manager of everything that the operator writes.
 pub const MANAGER: &str = "shoal-operator";
 /// Longest `cluster.id` that members accept.

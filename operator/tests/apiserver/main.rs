@@ -17,6 +17,7 @@ mod mirrors;
 mod misconfiguration;
 mod namespaces;
 mod operator;
+mod pins;
 mod plane;
 mod plugin;
 mod pools;

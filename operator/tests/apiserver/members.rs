@@ -22,7 +22,7 @@ use shoal_base::tasks::Tasks;
 use tokio::net::TcpListener;
 use tokio_util::either::Either;
 
-use crate::https;
+use crate::{https, pins};
 
 /// The state that the fake members share.
 #[derive(Debug, Default)]
@@ -64,6 +64,7 @@ pub(crate) struct FakeTier {
     /// Rules that were broken.
     pub(crate) faults: Vec<String>,
     pub(crate) unauthorised: u64,
+    pub(crate) content: pins::FakeContent,
     generation: u64,
     requests: u64,
 }
@@ -249,6 +250,7 @@ impl FakeTier {
     fn answer(&mut self, name: &str, (method, path): (&Method, &str), body: Value) -> (u16, Value) {
         let site = path.strip_prefix("/v1/sites/");
         match (path, site) {
+            _ if pins::is_by_name(path, &body) => self.content.answer(method, path, body),
             (_, Some(site)) => self.site(method, site, body),
             ("/v1/sites", _) => (200, json!({ "sites": self.sites.values().collect::<Vec<_>>() })),
             ("/v1/members", _) if !self.voters.contains(name) && !self.learners.contains(name) => {

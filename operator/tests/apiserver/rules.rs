@@ -175,6 +175,10 @@ fn bad_sites_and_runs() -> Vec<InvalidObject> {
         run(json!({ "url": "http://a/", "site": "b" }), "name one of url, prefix and site"),
         run(json!({ "tag": "t" }), "tag goes with site"),
         run(json!({}), "name one of url, prefix and site"),
+        run(json!({ "name": "image:a", "url": "http://a/" }), "or set name"),
+        run(json!({ "site": "a", "include": ["*.bin"] }), "go with name"),
+        ("CachePrefetch", "a".to_owned(), pool(json!({})), "needs urls or names"),
+        ("CachePin", "a".to_owned(), pool(json!({ "name": "image:a", "copies": 0 })), "copies"),
         (
             "CachePrefetch",
             "a".to_owned(),

@@ -9,6 +9,7 @@ operator:
     repository: shoal-operator
     digest: sha256:fedcba9876543210fedcba9876543210fedcba9876543210fedcba9876543210
   certManager: true
+  pinNamespaces: ["*"]
   podLabels: {team: edge}
   podAnnotations: {example.com/why: test}
   nodeSelector: {kubernetes.io/os: linux}
@@ -29,6 +30,9 @@ cluster:
       issuer: CertManager
       adminHttps: true
       issuerRef: {name: shoal, kind: ClusterIssuer}
+    pinImages:
+      namespaceSelector: {matchLabels: {example.com/pin: images}}
+      copies: 3
     serviceAccount:
       annotations: {azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000001}
     config: {identity.azure_hosts: team.azurecr.io}

@@ -3,6 +3,7 @@ crds:
   upgrade: false
 operator:
   namespaces: [shoal-system, team-a]
+  pinNamespaces: [team-a]
   userRoles: false
   replicas: 1
 cluster:

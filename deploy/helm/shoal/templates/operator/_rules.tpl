@@ -2,7 +2,7 @@
 cannot list secrets. */}}
 {{- define "shoal.rules" -}}
 - apiGroups: [shoal.dev]
-  resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachemembers]
+  resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachepins, cachemembers]
   verbs: [get, list, watch]
 # The operator may delete finished purges and prefetches.
 - apiGroups: [shoal.dev]
@@ -19,6 +19,7 @@ cannot list secrets. */}}
     - cachesites/status
     - cachepurges/status
     - cacheprefetches/status
+    - cachepins/status
   verbs: [patch]
 # Some API servers require this permission to set owner references.
 - apiGroups: [shoal.dev]
@@ -60,6 +61,12 @@ cannot list secrets. */}}
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
+{{- if .Values.operator.pinNamespaces }}
+# A cluster with pinImages has one CachePin per image.
+- apiGroups: [shoal.dev]
+  resources: [cachepins]
+  verbs: [create, patch, delete]
+{{- end }}
 {{- if .Values.operator.certManager }}
 - apiGroups: [cert-manager.io]
   resources: [certificates]

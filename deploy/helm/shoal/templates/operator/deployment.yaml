@@ -43,6 +43,9 @@ spec:
             - --namespaces={{ join "," . }}
             - --lease={{ include "shoal.operator" $ }}
             {{- end }}
+            {{- with $operator.pinNamespaces }}
+            - --pin-namespaces={{ join "," . }}
+            {{- end }}
             - --listen=0.0.0.0:8081
             - --log-level={{ $operator.logLevel }}
             - --log-format={{ $operator.logFormat }}

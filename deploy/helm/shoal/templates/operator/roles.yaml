@@ -140,7 +140,14 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [shoal.dev]
-    resources: [cacheclusters, cachepools, cachepools/scale, cachesites, cachepurges, cacheprefetches]
+    resources:
+      - cacheclusters
+      - cachepools
+      - cachepools/scale
+      - cachesites
+      - cachepurges
+      - cacheprefetches
+      - cachepins
     verbs: [create, patch, update, delete, deletecollection]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -162,6 +169,7 @@ rules:
       - cachesites
       - cachepurges
       - cacheprefetches
+      - cachepins
     verbs: [get, list, watch]
 {{- end }}
 {{- end }}
