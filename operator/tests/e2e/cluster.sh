@@ -10,6 +10,8 @@
 #   cluster.sh run CMD...    run a command where the API server and services can be reached
 #   cluster.sh lose 3        end node-3 as a power cut does, with all that its disks had
 #   cluster.sh renew 3       start another machine in its place, with the images and empty disks
+#   cluster.sh registry start   serve the new images pinned:1 and unpinned:1 at http://registry.e2e:5010
+#   cluster.sh registry stop    end that registry, and delete its images
 #   cluster.sh down          end it and remove what it kept
 #
 # `make e2e` does all of it by run.sh. A cluster that KEEP=1 left can be used like any other:
@@ -315,6 +317,29 @@ renew() {
     make_volumes "$i"
 }
 
+# A real registry that a test can stop for good.
+start_own_registry() {
+    local image address=$control_host:5010
+    stop_own_registry
+    mkdir -p "$dir/own-registry"
+    jq -n --arg addr "$address" --arg data "$dir/own-registry/data" \
+        '{version: 0.1, http: {$addr}, storage: {filesystem: {rootdirectory: $data}}}' \
+        >"$dir/own-registry/config.yml"
+    start own-registry docker-registry serve "$dir/own-registry/config.yml"
+    wait_for 30 "the registry" in_cluster curl -sf --noproxy '*' -o /dev/null "http://$address/v2/"
+    for image in pinned unpinned; do
+        make_image "$image"
+        in_cluster skopeo copy --quiet --insecure-policy --dest-tls-verify=false \
+            "docker-archive:$dir/$image.tar" "docker://$address/$image:1"
+    done
+}
+
+stop_own_registry() {
+    local file=$dir/log/own-registry.pid
+    [ ! -e "$file" ] || kill -KILL "$(<"$file")" 2>/dev/null || true
+    rm -rf "$file" "$dir/own-registry"
+}
+
 down() {
     local file i controller
     for file in "$dir"/node-*.pid "$dir"/log/*.pid; do
@@ -339,6 +364,7 @@ up) up ;;
 load) shift && load "$@" ;;
 lose) lose "$2" ;;
 renew) renew "$2" ;;
+registry) "$2_own_registry" ;;
 run) shift && in_cluster "$@" ;;
 down) down ;;
 *) sed -n '/^#   /s/^# *//p' "${BASH_SOURCE[0]}" >&2 && exit 64 ;;

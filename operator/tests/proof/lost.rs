@@ -2,6 +2,7 @@
 //! notices; after that none may fail.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -12,13 +13,13 @@ use crate::kube::{CLUSTER, Kube, POOL, ProofStopwatch, name, serves, sleep_s};
 use crate::machines;
 
 /// Seconds after which the operator replaces the members of a lost machine: the minimum allowed.
-const REPLACE_AFTER_S: u64 = 60;
+pub(crate) const REPLACE_AFTER_S: u64 = 60;
 /// Timeout for Kubernetes to notice the loss; this cluster's controller waits 20 s.
 const NOTICED_WITHIN_S: f64 = 90.0;
 /// The load's request timeout.
 const LOAD_TIMEOUT_S: u64 = 30;
 /// Timeout for Kubernetes to delete the lost machine's pods, and for new members to start.
-const REPLACED_WITHIN_S: f64 = 420.0;
+pub(crate) const REPLACED_WITHIN_S: f64 = 420.0;
 
 fn is_in_pool(pod: &Value, pool: &str) -> bool {
     pod["metadata"]["labels"]["shoal.dev/pool"] == pool
@@ -32,7 +33,7 @@ fn disks_on(kube: &Kube) -> Vec<(String, String)> {
 }
 
 /// `None` restores the default.
-fn set_replace_after(kube: &Kube, seconds: Option<u64>) -> Result<(), String> {
+pub(crate) fn set_replace_after(kube: &Kube, seconds: Option<u64>) -> Result<(), String> {
     let patch = json!({ "spec": { "superNodes": { "replaceAfterSeconds": seconds } } });
     kube.patch("cachecluster", CLUSTER, &patch)
 }
@@ -50,10 +51,16 @@ pub(crate) fn kill_machine(kube: &Kube) -> StepOutcome {
     let lost = lost.filter(|machine| others.contains(machine)).max();
     let lost = lost.ok_or("only the load's machine has a node with a volume")?;
     let members = machines::members_on(kube, &lost);
+    let noticed_s = destroy(kube, &lost)?;
+    Ok(format!("{lost} with {members} members; Kubernetes noticed after {noticed_s:.0} s"))
+}
+
+/// Kills a machine and deletes its disks. Returns the seconds until Kubernetes noticed.
+pub(crate) fn destroy(kube: &Kube, lost: &str) -> Result<f64, String> {
     let watch = ProofStopwatch::start();
-    cluster(&["lose", number(&lost)])?;
+    cluster(&["lose", number(lost)])?;
     kube.wait(NOTICED_WITHIN_S, &format!("the loss of {lost}"), || {
-        let node = kube.get("node", &lost);
+        let node = kube.get("node", lost);
         let conditions = node["status"]["conditions"].as_array().cloned().unwrap_or_default();
         match conditions.iter().any(|it| it["type"] == "Ready" && it["status"] != "True") {
             true => Ok(()),
@@ -62,9 +69,24 @@ pub(crate) fn kill_machine(kube: &Kube) -> StepOutcome {
     })?;
     let noticed_s = watch.seconds();
     // Delete the Node object, as a cloud controller or an administrator would.
-    kube.kubectl(&["delete", "node", &lost, "--wait=false"])?;
+    kube.kubectl(&["delete", "node", lost, "--wait=false"])?;
     sleep_s(LOAD_TIMEOUT_S);
-    Ok(format!("{lost} with {members} members; Kubernetes noticed after {noticed_s:.0} s"))
+    Ok(noticed_s)
+}
+
+/// The machine that Kubernetes no longer lists.
+pub(crate) fn find_lost(kube: &Kube, folder: &Path) -> Result<String, String> {
+    let present: BTreeSet<String> = machines::all(kube).into_iter().collect();
+    let known = std::fs::read_to_string(folder.join("nodes")).unwrap_or_default();
+    let known = 1..=known.trim().parse::<u32>().map_err(|error| error.to_string())?;
+    let lost = known.map(|number| format!("node-{number}")).find(|it| !present.contains(it));
+    lost.ok_or_else(|| "no machine is lost: run the step before this one, too".to_owned())
+}
+
+/// Starts a new machine instead of a lost one, and restores the delay for replacements.
+pub(crate) fn renew(kube: &Kube, lost: &str) -> Result<(), String> {
+    cluster(&["renew", number(lost)])?;
+    set_replace_after(kube, None)
 }
 
 /// Waits until the lost members are replaced elsewhere, then starts a new machine.
@@ -72,11 +94,7 @@ pub(crate) fn replace(kube: &Kube) -> StepOutcome {
     let Some(folder) = &kube.settings.machines else {
         return Ok("skipped: no machine was lost".to_owned());
     };
-    let present: BTreeSet<String> = machines::all(kube).into_iter().collect();
-    let known = std::fs::read_to_string(folder.join("nodes")).unwrap_or_default();
-    let known = 1..=known.trim().parse::<u32>().map_err(|error| error.to_string())?;
-    let lost = known.map(|number| format!("node-{number}")).find(|it| !present.contains(it));
-    let lost = lost.ok_or("no machine is lost: run the step before this one, too")?;
+    let lost = find_lost(kube, folder)?;
     let watch = ProofStopwatch::start();
     let back = kube.wait(REPLACED_WITHIN_S, "the members of the lost machine, elsewhere", || {
         let nodes = disks_on(kube);
@@ -92,8 +110,7 @@ pub(crate) fn replace(kube: &Kube) -> StepOutcome {
         if quorum == "3/3" { Ok(()) } else { Err(format!("the quorum is {quorum}")) }
     });
     let seconds = watch.seconds();
-    cluster(&["renew", number(&lost)])?;
-    set_replace_after(kube, None)?;
+    renew(kube, &lost)?;
     kube.kubectl(&["delete", "cachepool", disks::POOL])?;
     back?;
     kube.wait_ready(120.0)?;
@@ -108,7 +125,7 @@ fn number(machine: &str) -> &str {
 }
 
 /// Runs the script that started the machines.
-fn cluster(args: &[&str]) -> Result<(), String> {
+pub(crate) fn cluster(args: &[&str]) -> Result<(), String> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/cluster.sh");
     let status = Command::new(script).args(args).status();
     match status.map_err(|error| format!("{script}: {error}"))?.success() {

@@ -18,6 +18,7 @@
 //! | `by_hand`, `disks`, `machines`, `monitoring`, `per_machine`, `pools`, `runs` | further steps |
 //! | `mirror`, `private` | registries behind Shoal |
 //! | `lost` | the loss of a machine |
+//! | `pins` | a pinned image outlasts its registry, its machine and a flood |
 //! | `report` | the result table and JSON file |
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -34,6 +35,7 @@ mod monitoring;
 mod objects;
 mod origin;
 mod per_machine;
+mod pins;
 mod pools;
 mod private;
 mod report;
@@ -87,10 +89,12 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "versions apart", act: versions::version_skew },
     ProofStep { name: MACHINE_LOSS_STEP, act: lost::kill_machine },
     ProofStep { name: "replace its members", act: lost::replace },
+    ProofStep { name: pins::LOSS_STEP, act: pins::lose_sources },
+    ProofStep { name: "pins: flood, then pull", act: pins::start_on_new_machine },
 ];
 
-/// The only step that may lose requests: those in flight to the machine, and those that Kubernetes
-/// still sends there. That is at most half of the requests for 30 seconds.
+/// Only a step that destroys a machine may lose requests: those in flight, and those that
+/// Kubernetes still sends there. That is at most half of the requests for 30 seconds.
 const MACHINE_LOSS_STEP: &str = "a machine dies";
 const LOST_MAX: u64 = 1_000;
 
@@ -128,7 +132,7 @@ fn no_request_fails() {
         let failures = load.failures();
         let row = StepRow::new(step.name, found, (took_s, origin_bytes), (&before, &after));
         let row = match step.name {
-            MACHINE_LOSS_STEP => row.allow_losses(LOST_MAX),
+            MACHINE_LOSS_STEP | pins::LOSS_STEP => row.allow_losses(LOST_MAX),
             name if name == CONTROL.name => row.control(),
             _ => row,
         };

@@ -163,6 +163,23 @@ pub(crate) fn local_load(
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": meta(name), "spec": restricted(pod) })
 }
 
+/// A Deployment with one pod, which runs only on `machine` and always pulls its image.
+pub(crate) fn deployment(namespace: &str, machine: &str, image: &str) -> Value {
+    let labels = json!({ "app": "app" });
+    let pod = json!({
+        "nodeSelector": { "kubernetes.io/hostname": machine }, "terminationGracePeriodSeconds": 0,
+        "containers": [{ "name": "app", "image": image, "imagePullPolicy": "Always" }],
+    });
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment",
+        "metadata": { "name": "app", "namespace": namespace },
+        "spec": {
+            "selector": { "matchLabels": labels },
+            "template": { "metadata": { "labels": labels }, "spec": restricted(pod) },
+        },
+    })
+}
+
 /// A pod on `machine` that always pulls its image, with the credentials in `secret` if given.
 pub(crate) fn pulled(name: &str, machine: &str, image: &str, secret: Option<&str>) -> Value {
     let secrets: Vec<Value> = secret.into_iter().map(|name| json!({ "name": name })).collect();

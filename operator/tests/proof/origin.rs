@@ -45,6 +45,12 @@ impl OriginAccessLog {
         self.0.iter().map(|answer| answer.bytes).sum()
     }
 
+    /// The path of an object of this size.
+    pub(crate) fn find_path(&self, bytes: u64) -> Option<&str> {
+        let found = self.0.iter().find(|answer| answer.status == 200 && answer.bytes == bytes);
+        found.map(|answer| answer.uri.as_str())
+    }
+
     /// Paths of the objects that were sent in full, starting at response number `from`.
     pub(crate) fn sent(&self, from: usize) -> BTreeSet<&str> {
         let answers = self.0.get(from..).unwrap_or_default();

@@ -13,7 +13,7 @@ use crate::objects::{self, HOST, ORIGIN};
 use crate::origin;
 
 /// Release of the operator.
-const OPERATOR_RELEASE: &str = "shoal";
+pub(crate) const OPERATOR_RELEASE: &str = "shoal";
 /// The maximum that the origin may resend while new nodes warm up: two of the largest objects.
 /// Nodes that fetched from the origin instead of from peers would need several times as much.
 pub(crate) const WARM_UP_BYTES_MAX: u64 = 8 << 20;
