@@ -10,12 +10,12 @@ use crate::common::{Cluster, ClusterSetup, FinishedCommand, Origin, turn, until}
 const DEADLINE: Duration = Duration::from_secs(40);
 const BODY_BYTES: f64 = 700_000.0;
 const TARGET: &str = "/o/700000/pinned";
+const LARGE_TARGET: &str = "/o/5000000/large";
 const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
 
 fn start(folder: &tempfile::TempDir, origin: &Origin) -> Cluster {
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
-    let setup = setup.flags(&["--store-budget", "256MiB"]).variable("SHOAL_STORE_PIN_PERCENT", "1");
-    setup.variable("SHOAL_REPAIR_AFTER", "1s").start()
+    setup.flags(&["--store-budget", "16MiB"]).start()
 }
 
 fn pin(cluster: &Cluster, target: &str, flags: &[&str]) -> FinishedCommand {
@@ -55,12 +55,14 @@ fn lost_copies_are_replaced_without_the_origin_or_reported() {
     drop(origin);
 
     let lost = wait_for_keepers(&cluster, &NODES, 2)[0];
-    cluster.stop_member(lost);
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != lost).collect();
+    let [_first, second] =
+        [0, 1].map(|at| cluster.restart_with(left[at], "cluster", "repair_after = \"1s\""));
+    cluster.stop_member(lost);
     wait_for_keepers(&cluster, &left, 2);
     wait_for_state(&cluster, left[0], "ready");
 
-    cluster.stop_member(left[1]);
+    second.terminate();
     wait_for_state(&cluster, left[0], "degraded");
     assert_eq!(cluster.status(left[0])["pins"]["degraded"], 1);
 }
@@ -100,15 +102,17 @@ fn refused_and_failed_pins_keep_nothing_and_a_purge_wins() {
     assert_eq!(origin.requests_for(TARGET), 0);
 
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
-    let too_large = pin(&cluster, "/o/3000000/large", &["--id", "b", "--copies", "3"]);
-    let has_sizes =
-        too_large.errors.contains("needs 8.5 MiB") && too_large.errors.contains("7.6 MiB");
-    assert!(too_large.code == Some(1) && has_sizes, "{}", too_large.errors);
+    read_report(&pin(&cluster, LARGE_TARGET, &["--id", "b", "--copies", "3"]));
+    let refused = pin(&cluster, LARGE_TARGET, &["--id", "c", "--copies", "3"]);
+    let sizes = "needs 14.3 MiB for all its copies, and 7.6 MiB of the quota of 23.9 MiB are free";
+    assert!(refused.code == Some(1) && refused.errors.contains(sizes), "{}", refused.errors);
     read_report(&cluster.control("node-0", &["unpin", "b", "--json"]));
-    until("the failed pin's object is released", DEADLINE, || {
+    until("the refused pin keeps nothing", DEADLINE, || {
         let is_small = |node: &&str| cluster.metric(node, "shoal_pinned_bytes") < 2.0 * BODY_BYTES;
         NODES.iter().all(is_small).then_some(())
     });
+    read_report(&cluster.control("node-0", &["unpin", "c", "--json"]));
+
     let failed = pin(&cluster, "/no-such-object", &["--id", "a"]);
     assert!(failed.code == Some(1) && failed.errors.contains("404"), "{}", failed.errors);
     let kept = cluster.call("node-1", ("GET", "/v1/pins/a"), &json!({}));
