@@ -118,6 +118,26 @@ impl ModelCluster {
         write_private(&self.folder.path().join("secrets").join(name), text);
     }
 
+    async fn call(&self, node: usize, (method, path): (&str, &str), body: &Value) -> WireResponse {
+        let to = self.listener(ADMIN_PORT, node);
+        let dial = ConnectionParams { from: self.address, to, host: to.to_string(), http2: false };
+        let mut request = WireRequest::new(method, path);
+        request.headers.set("authorization", format!("Bearer {ADMIN_TOKEN}"));
+        request.headers.set("content-type", "application/json");
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        send_request(&dial, &request, body).await
+    }
+
+    /// Creates a pin, and returns whether it becomes ready.
+    pub(crate) async fn pin(&self, pin: &Value) -> bool {
+        if self.call(0, ("POST", "/v1/pins"), pin).await.status >= 300 {
+            return false;
+        }
+        let path = format!("/v1/pins/{}", pin["id"].as_str().unwrap());
+        let is_settled = |pin: &Value| pin["state"] == "ready" || pin["state"] == "failed";
+        self.call_until(0, ("GET", &path), &Value::Null, is_settled).await["state"] == "ready"
+    }
+
     /// Repeats a control call until it succeeds with an answer that is `finished`.
     async fn call_until(
         &self,
@@ -126,16 +146,9 @@ impl ModelCluster {
         body: &Value,
         finished: impl Fn(&Value) -> bool,
     ) -> Value {
-        let to = self.listener(ADMIN_PORT, node);
-        let dial = ConnectionParams { from: self.address, to, host: to.to_string(), http2: false };
-        let mut request = WireRequest::new(method, path);
-        request.headers.set("authorization", format!("Bearer {ADMIN_TOKEN}"));
-        request.headers.set("content-type", "application/json");
-        let body = if body.is_null() { String::new() } else { body.to_string() };
         let start = Instant::now();
         loop {
-            let WireResponse { status, body, .. } =
-                send_request(&dial, &request, body.clone()).await;
+            let WireResponse { status, body, .. } = self.call(node, (method, path), body).await;
             let answer = serde_json::from_slice(&body).unwrap_or_default();
             if status == 200 && finished(&answer) {
                 return answer;

@@ -66,6 +66,8 @@ pub(crate) struct RunEvents {
     pub(crate) hosts: Vec<HostExchange>,
     pub(crate) purges: Vec<PurgeCall>,
     pub(crate) streams: Vec<OpenStream>,
+    /// The resources that `Step::Pin` has pinned.
+    pub(crate) pinned: Vec<usize>,
     /// The requests that the broken origin received.
     pub(crate) broken_origin_requests: Vec<HostExchange>,
     /// Requests that a site with `signed_urls` must refuse.

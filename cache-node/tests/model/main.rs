@@ -35,6 +35,7 @@ mod history;
 mod hosts;
 mod oracle;
 mod overload;
+mod pins;
 mod plugin_purges;
 mod prefixes;
 mod proxies;
@@ -119,6 +120,7 @@ async fn every_response_is_one_that_the_origin_would_give() {
     }
     print!("{}", coverage.to_text());
     assert!(failed.is_empty(), "seeds {failed:?} fail");
+    pins::run_with_pins(&cluster, &seeds).await;
     let mut lines = cluster.find_forbidden_log_lines();
     lines.truncate(LOG_LINES_MAX);
     assert!(lines.is_empty(), "logs contain secrets or panics:\n{}", lines.join("\n"));

@@ -19,6 +19,7 @@ use crate::compression::decode_response;
 use crate::guards::{forge_request, record_exchange, sign_request};
 use crate::history::{ClientExchange, OpenStream, PurgeCall, RunHistory};
 use crate::hosts::{RunningWorld, start_hosts};
+use crate::pins::pin_resource;
 use crate::plugin_purges::purge_as_plugin;
 use crate::prefixes::resolve_exchange;
 use crate::proxies::visit_edge;
@@ -149,6 +150,10 @@ impl ScenarioRunner<'_> {
             Step::Wait => tokio::time::sleep(WAIT).await,
             Step::OpenStream(kind, node) => self.open_stream(*kind, *node).await,
             Step::EndStreams => self.end_streams(),
+            Step::Pin(resource) => {
+                let is_pinned = pin_resource(self.cluster, &self.running.world, *resource).await;
+                self.running.events.lock().pinned.extend(is_pinned.then_some(*resource));
+            }
             Step::Together(steps) => {
                 // Each step starts a little later than the previous one, so that the steps overlap
                 // in different phases.

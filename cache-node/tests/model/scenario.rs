@@ -353,6 +353,8 @@ pub(crate) enum Step {
     /// Requests a stream at that node, and waits for its head.
     OpenStream(StreamKind, usize),
     EndStreams,
+    /// Tries to pin that resource, and waits for the result.
+    Pin(usize),
     /// Runs the steps concurrently.
     Together(Vec<Step>),
 }

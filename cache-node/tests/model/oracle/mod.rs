@@ -11,6 +11,7 @@ mod guards;
 mod lifetime;
 mod limits;
 mod overload_tests;
+mod pins;
 mod proxies;
 mod reference;
 mod responses;
@@ -24,6 +25,7 @@ mod upstreams;
 
 pub(crate) use error_pages::{add_error_pages, has_error_page};
 pub(crate) use failures::count_stalled_crowds;
+pub(crate) use pins::check_pins;
 pub(crate) use routes::count_own_urls;
 pub(crate) use sharing::count_shared_reads;
 pub(crate) use upstreams::count_missing_in_outage;
