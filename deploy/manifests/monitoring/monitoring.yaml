@@ -299,6 +299,15 @@ spec:
       for: 1h
       labels:
         severity: info
+    - alert: ShoalPinHasTooFewCopies
+      annotations:
+        description: 'Pins in the state {{ $labels.state }}: {{ $value }}.'
+        summary: Pinned content has too few copies
+      expr: max by (namespace, cluster, state) (shoal_pins{state=~"degraded|lost"})
+        > 0
+      for: 10m
+      labels:
+        severity: warning
     - alert: ShoalSessionDown
       annotations:
         description: It validates with the origins what it serves.

@@ -23,6 +23,7 @@
 //! | `starting` | why a pod does not start |
 //! | `run` | CachePurge and CachePrefetch |
 //! | `pin` | CachePin |
+//! | `pin_removal` | removes the pins of deleted CachePins |
 //! | `image_pins` | carries out the plan for a cluster's `pinImages` |
 //! | `login` | reads the Secret of `loginSecretName` |
 //! | `failures` | reports failures in conditions |
@@ -41,6 +42,7 @@ mod nodes;
 mod objects;
 mod parts;
 pub mod pin;
+pub mod pin_removal;
 pub mod pool;
 pub mod renewals;
 pub mod run;

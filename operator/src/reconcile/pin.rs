@@ -1,28 +1,21 @@
-//! CachePin: creates the pin in its cluster, reports its state, and removes the pins of deleted
-//! CachePins.
+//! CachePin: creates the pin in its cluster, and reports its state. `pin_removal` removes it.
 //!
-//! A pin's id contains the uid of its CachePin, so CachePins need no finalizer: a pin with such an
-//! id and no CachePin is removed. Invariant: only a change of the spec restores a purged pin.
+//! Invariant: only a change of the spec restores a purged pin.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use kube::api::ListParams;
-use kube::core::DeserializeGuard;
 use kube::runtime::controller::Action;
-use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, image_pins, login, node_listeners};
+use super::pin_removal::pin_id;
+use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
-use crate::control::ControlClient;
-use crate::control::documents::{PinListResponse, PinResponse};
+use crate::control::documents::PinResponse;
+use crate::crd::CachePin;
 use crate::crd::pin::{OutageReaders, PinAttempt, PinStatus};
-use crate::crd::{CacheCluster, CachePin};
-use crate::observe;
 use crate::resources::names;
 use crate::status::{self, ConditionUpdate, condition_update};
 
@@ -32,15 +25,6 @@ const IDLE_WAIT: Duration = Duration::from_secs(120);
 /// The delay before a failed request is repeated doubles between these bounds, in seconds.
 const RETRY_S_MIN: i64 = 10;
 const RETRY_S_MAX: i64 = 600;
-/// Timeout for the removal of obsolete pins.
-const REMOVAL_WAIT: Duration = Duration::from_secs(15);
-/// The ids of the operator's pins are this prefix and a uid.
-const ID_PREFIX: &str = "k8s-";
-const UID_BYTES: usize = 36;
-
-fn pin_id(pin: &impl ResourceExt) -> String {
-    format!("{ID_PREFIX}{}", pin.uid().unwrap_or_default())
-}
 
 /// Reconciles a pin.
 ///
@@ -97,6 +81,7 @@ async fn apply_pin(
     };
     let (mut body, secret) = (request_body(pin), pin.spec.options.login_secret_name.as_deref());
     login::add_login(context, pin, secret, &[pin.spec.content.name.as_str()], &mut body).await?;
+    context.pin_sweeps.record_request(&cluster, pin_id(pin));
     let stored = match call(Method::POST, "/v1/pins", body).await {
         Ok((_, accepted)) => Some(accepted),
         Err(Error::Call(error)) => {
@@ -148,9 +133,11 @@ fn next_attempt(
 fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> ConditionUpdate {
     let absent = PinResponse::default();
     let pin = stored.unwrap_or(&absent);
+    // The figures of a first attempt keep changing, and every change of the status is a write.
+    let counted = if pin.state == "building" { &absent } else { pin };
     let whole = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     status.resolved.clone_from(&pin.resolved);
-    (status.objects, status.bytes) = (whole(pin.objects), whole(pin.bytes));
+    (status.objects, status.bytes) = (whole(counted.objects), whole(counted.bytes));
     status.copies = whole(pin.copies_present);
     let refusal = status.last_request.as_ref().and_then(|last| last.error.as_ref());
     let is_kept = matches!(pin.state.as_str(), "ready" | "degraded");
@@ -171,49 +158,6 @@ fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> Condition
         last.retries = 0;
     }
     condition_update("Ready", reason == "Pinned", reason, message)
-}
-
-/// Removes the cluster's pins that have no CachePin any more, and applies `pinImages`. Returns
-/// false if work remains.
-pub(super) async fn reconcile_cluster_pins(
-    context: &Context,
-    cluster: &CacheCluster,
-    caller: &ControlClient,
-) -> Result<bool> {
-    // The pins are read before the CachePins, so that the pin of a new CachePin is never obsolete.
-    let node = node_listeners(context, cluster).await?.first().copied();
-    let stored: PinListResponse = match node {
-        Some(node) => caller.get(node, "/v1/pins").await.unwrap_or_default(),
-        None => PinListResponse::default(),
-    };
-    let api: Api<DeserializeGuard<CachePin>> =
-        Api::namespaced(context.client.clone(), &names::namespace(cluster));
-    let own = ListParams::default().fields(&format!("spec.clusterRef.name={}", cluster.name_any()));
-    let objects = api.list(&own).await.during("list CachePins")?.items;
-    let wanted: BTreeSet<String> = objects.iter().map(pin_id).collect();
-    let removal = async {
-        let node = node?;
-        for pin in stored.pins.iter().filter(|pin| is_obsolete(&pin.id, &wanted)) {
-            let path = format!("/v1/pins/{}", pin.id);
-            let removed = caller.send::<Value>(node, &Method::DELETE, &path, &Value::Null).await;
-            if let Some(error) = removed.err().filter(|error| !error.is_not_found()) {
-                return Some(error);
-            }
-        }
-        None
-    };
-    let failure = tokio::time::timeout(REMOVAL_WAIT, removal).await;
-    if let Ok(Some(error)) = &failure {
-        tracing::info!(cluster = cluster.name_any(), %error, "cannot remove a pin yet");
-    }
-    let pins: Vec<CachePin> = objects.into_iter().filter_map(|object| object.0.ok()).collect();
-    let is_done = !observe::may_act(cluster)
-        || image_pins::reconcile_image_pins(context, cluster, &pins).await?;
-    Ok(is_done && matches!(failure, Ok(None)))
-}
-
-fn is_obsolete(id: &str, wanted: &BTreeSet<String>) -> bool {
-    id.strip_prefix(ID_PREFIX).is_some_and(|uid| uid.len() == UID_BYTES) && !wanted.contains(id)
 }
 
 #[cfg(test)]
