@@ -68,6 +68,8 @@ impl Fetcher {
         let mut response = self.inner.accept_response(&request, fetched)?;
         let body = self.store_by_digest(&request, &mut response).await?;
         let CapturedResponse { head, body: stream, is_document } = response;
+        let url = &named.url;
+        self.inner.names.record_prefetch((&url.site, &url.authority, &url.target), &head);
         let is_public = self.inner.is_public(&request, (&head, is_document), login.is_none());
         let is_public = Box::pin(is_public).await?;
         let body = body.map(|it| (head.key, it.object_id(), it.manifest().length()));
