@@ -9,6 +9,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `names` | expands names of images, models and prefixes into requests |
 //! | `rights` | decides which clients may read stored content |
 //! | `rewrite` | follows redirects, and rewrites links and documents |
 //! | `keys` | cache keys, purge labels, and the keys that a request invalidates |
@@ -31,6 +32,7 @@ mod hash;
 mod headers_tests;
 pub mod keys;
 pub mod message;
+pub mod names;
 pub mod rewrite;
 pub mod rights;
 pub mod site;

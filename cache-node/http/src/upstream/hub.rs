@@ -57,6 +57,10 @@ impl Upstream for ModelHub {
         site.model_hub
     }
 
+    fn kind(&self) -> super::UpstreamKind {
+        super::UpstreamKind::Hub
+    }
+
     fn resource(&self, _: &Site, target: &str) -> ResourceKind {
         let path = split_query(target).0;
         let Some(segments) = plain_segments(path) else { return ResourceKind::Other };

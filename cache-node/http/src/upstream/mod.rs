@@ -56,10 +56,24 @@ const READER_WAIT: Duration = Duration::from_secs(2);
 const DIGEST_RANGE_WAIT: Duration = Duration::from_secs(20);
 const DIGEST_READER_WAIT: Duration = Duration::from_secs(30);
 
+/// The kinds of upstreams, which differ in the names of their content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UpstreamKind {
+    Hub,
+    ObjectStore,
+    Registry,
+    Web,
+}
+
 /// The rules of one kind of upstream. Paths and targets are normalised.
 trait Upstream: Sync {
     /// Whether the site's settings select this kind.
     fn serves(&self, site: &Site) -> bool;
+
+    /// The kind, for the names of its content.
+    fn kind(&self) -> UpstreamKind {
+        UpstreamKind::Web
+    }
 
     /// What a target stands for.
     fn resource(&self, _site: &Site, _target: &str) -> ResourceKind {
@@ -283,6 +297,11 @@ impl RequestPolicy {
 
 fn select(site: &Site) -> &'static dyn Upstream {
     UPSTREAMS.into_iter().find(|upstream| upstream.serves(site)).unwrap_or(&web::Web)
+}
+
+/// The kind of upstream that the site's settings select.
+pub(crate) fn find_kind(site: &Site) -> UpstreamKind {
+    select(site).kind()
 }
 
 /// Classifies a request for `target` with the client's `headers`.

@@ -28,6 +28,10 @@ impl Upstream for Registry {
         site.digests || is_declared(site)
     }
 
+    fn kind(&self) -> super::UpstreamKind {
+        super::UpstreamKind::Registry
+    }
+
     fn resource(&self, site: &Site, target: &str) -> ResourceKind {
         let path = split_query(target).0;
         match plain_segments(path).as_deref() {

@@ -50,6 +50,10 @@ impl Upstream for ObjectStore {
         signs || has_identity || site.preset.as_deref() == Some("s3")
     }
 
+    fn kind(&self) -> super::UpstreamKind {
+        super::UpstreamKind::ObjectStore
+    }
+
     fn resource(&self, site: &Site, target: &str) -> ResourceKind {
         let is_bucket = is_bucket(site, split_query(target).0);
         let in_cloud = cloud_stores::classify_target(site.credentials.identity, target);

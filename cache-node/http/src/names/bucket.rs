@@ -1,0 +1,80 @@
+//! PURE. Expands the prefix of a bucket with S3's `ListObjectsV2`.
+//!
+//! Invariant: targets are in the canonical form of signatures, as the aws CLI sends them.
+
+use percent_encoding::percent_decode_str;
+
+use super::base::find_host_bucket;
+use super::expander::{DocumentKind, Expander};
+use super::grammar::BucketPrefix;
+use super::{NamedRequest, ReadDocument, encode_component, encode_path, xml};
+use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+use crate::site::Site;
+
+/// What precedes `/KEY` in the path of an object.
+fn bucket_path(site: &Site, name: &BucketPrefix) -> String {
+    if find_host_bucket(site).is_some() { String::new() } else { format!("/{}", name.bucket) }
+}
+
+/// The path that covers the prefix, if the prefix is a whole directory.
+pub(super) fn list_prefixes(site: &Site, name: &BucketPrefix) -> Vec<String> {
+    let is_directory = name.prefix.is_empty() || name.prefix.ends_with('/');
+    let path = || format!("{}/{}", bucket_path(site, name), encode_path(&name.prefix));
+    is_directory.then(path).into_iter().collect()
+}
+
+impl Expander {
+    /// Reads the first page of the listing later, or the page that `token` continues.
+    pub(super) fn queue_listing(
+        &mut self,
+        name: &BucketPrefix,
+        token: Option<&str>,
+    ) -> Result<(), ResolveError> {
+        let token = token.map(|token| format!("continuation-token={}&", encode_component(token)));
+        let path = bucket_path(&self.base.site, name);
+        let target = format!(
+            "{}?{}encoding-type=url&list-type=2&prefix={}",
+            if path.is_empty() { "/" } else { &path },
+            token.unwrap_or_default(),
+            encode_component(&name.prefix)
+        );
+        self.queue_document(self.base.url(target)?, DocumentKind::Listing)
+    }
+
+    pub(super) fn add_listing(
+        &mut self,
+        name: &BucketPrefix,
+        url: &ResolvedUrl,
+        document: ReadDocument<'_>,
+    ) -> Result<(), ResolveError> {
+        let text = String::from_utf8_lossy(document.body);
+        let Some(listing) = xml::elements(&text, "ListBucketResult").next() else {
+            return Err(self.invalid_document(url, "the listing of a bucket"));
+        };
+        let is_encoded = xml::find_text(listing, "EncodingType").as_deref() == Some("url");
+        let bucket = bucket_path(&self.base.site, name);
+        for entry in xml::elements(listing, "Contents") {
+            let mut key = xml::find_text(entry, "Key").unwrap_or_default();
+            if is_encoded {
+                key = percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into_owned();
+            }
+            let Some(rest) = key.strip_prefix(&name.prefix) else {
+                return Err(self.invalid_document(url, "a list of keys with that prefix"));
+            };
+            // Keys that end in a slash stand for directories.
+            if key.is_empty() || key.ends_with('/') || !self.selects(rest.trim_start_matches('/')) {
+                continue;
+            }
+            let object = self.base.url(format!("{bucket}/{}", encode_path(&key)))?;
+            let bytes = xml::find_text(entry, "Size").and_then(|size| size.trim().parse().ok());
+            self.add_request(NamedRequest { bytes, ..NamedRequest::new(object) })?;
+        }
+        if xml::find_text(listing, "IsTruncated").as_deref() != Some("true") {
+            return Ok(());
+        }
+        match xml::find_text(listing, "NextContinuationToken") {
+            Some(token) => self.queue_listing(name, Some(&token)),
+            None => Err(self.invalid_document(url, "a listing with a token for its next page")),
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! PURE. Expands an image: its tag, its index, and the manifest, configuration and layers of each
+//! selected platform.
+
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+
+use super::base::lists_registry;
+use super::expander::{DocumentKind, Expander};
+use super::grammar::{ImageReference, is_digest, is_word};
+use super::{NamedRequest, ReadDocument, RequestRole, encode_component, name_error};
+use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+
+/// Selects every platform of an index.
+const ALL_PLATFORMS: &str = "all";
+/// Most platforms that an error lists.
+const LISTED_PLATFORMS_MAX: usize = 32;
+
+/// An index, or the manifest of one platform.
+#[derive(Deserialize)]
+struct ImageManifest {
+    manifests: Option<Vec<ImageDescriptor>>,
+    config: Option<ImageDescriptor>,
+    layers: Option<Vec<ImageDescriptor>>,
+}
+
+#[derive(Deserialize)]
+struct ImageDescriptor {
+    digest: String,
+    size: u64,
+    platform: Option<ImagePlatform>,
+    /// Clients fetch a foreign layer from these URLs instead of the registry.
+    urls: Option<Vec<String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ImagePlatform {
+    os: String,
+    architecture: String,
+    variant: Option<String>,
+}
+
+impl ImagePlatform {
+    /// A platform without a variant matches all variants, since the client's processor decides.
+    fn matches(&self, wanted: &str) -> bool {
+        let usual = if self.architecture == "arm64" { "v8" } else { "v1" };
+        let own = [self.os.as_str(), &self.architecture, self.variant.as_deref().unwrap_or(usual)];
+        // Attestations are listed as `unknown/unknown`.
+        (wanted == ALL_PLATFORMS && self.os != "unknown")
+            || wanted.split('/').zip(own).all(|(wanted, own)| wanted == own)
+    }
+
+    fn name(&self) -> String {
+        let variant = self.variant.as_ref().map(|variant| format!("/{variant}"));
+        format!("{:.32}/{:.32}{:.32}", self.os, self.architecture, variant.unwrap_or_default())
+    }
+}
+
+pub(super) fn check_platform(platform: &str) -> Result<(), ResolveError> {
+    let is_valid = matches!(platform.split('/').count(), 2 | 3) && platform.split('/').all(is_word);
+    if is_valid || platform == ALL_PLATFORMS {
+        return Ok(());
+    }
+    let remedy = "write OS/ARCHITECTURE[/VARIANT], such as linux/arm64, or all";
+    Err(name_error(format!("{platform:?} is an invalid platform"), remedy))
+}
+
+/// The platform of containers on this machine.
+fn own_platform() -> String {
+    let architecture = match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    };
+    format!("linux/{architecture}")
+}
+
+impl Expander {
+    pub(super) fn begin_image(&mut self, image: &ImageReference) -> Result<(), ResolveError> {
+        let reference = image.digest.as_ref().or(image.tag.as_ref()).map_or("", String::as_str);
+        self.queue_document(self.image_url(image, "manifests", reference)?, DocumentKind::Manifest)
+    }
+
+    /// The URL that containerd requests from a mirror, or any client from the site's own registry.
+    fn image_url(
+        &self,
+        image: &ImageReference,
+        kind: &str,
+        reference: &str,
+    ) -> Result<ResolvedUrl, ResolveError> {
+        let mut target = format!("/v2/{}/{kind}/{reference}", image.repository);
+        if lists_registry(&self.base.site, &image.registry) {
+            target.push_str(&format!("?ns={}", encode_component(&image.registry)));
+        }
+        self.base.url(target)
+    }
+
+    pub(super) fn add_manifest(
+        &mut self,
+        image: &ImageReference,
+        url: &ResolvedUrl,
+        document: ReadDocument<'_>,
+    ) -> Result<(), ResolveError> {
+        let digest = format!("sha256:{}", blake3::Hash::from(document.sha256).to_hex());
+        let reference = url.path().rsplit('/').next().unwrap_or_default();
+        let reference = percent_decode_str(reference).decode_utf8_lossy();
+        if is_digest(&reference) && reference != digest {
+            return Err(self.invalid_document(url, "the manifest with that digest"));
+        }
+        let manifest: Option<ImageManifest> = serde_json::from_slice(document.body).ok();
+        let is_first = self.resolved.is_none();
+        if is_first {
+            let bytes = Some(document.body.len() as u64);
+            if !is_digest(&reference) {
+                let role = RequestRole::Pointer;
+                self.add_request(NamedRequest { bytes, role, ..NamedRequest::new(url.clone()) })?;
+            }
+            let by_digest = self.image_url(image, "manifests", &digest)?;
+            self.add_request(NamedRequest { bytes, ..NamedRequest::new(by_digest) })?;
+            self.resolved = Some(digest);
+        }
+        match manifest {
+            Some(ImageManifest { manifests: Some(entries), .. }) => self.add_index(image, &entries),
+            Some(ImageManifest { config: Some(config), layers, .. }) => {
+                let config = self.add_descriptor(image, "blobs", &config)?;
+                let is_named = self.spec.platforms.iter().any(|platform| platform != ALL_PLATFORMS);
+                if let Some(config) = config.filter(|_| is_first && is_named && !self.is_for_purge)
+                {
+                    self.queue_document(config, DocumentKind::ImageConfig)?;
+                }
+                let layers = layers.iter().flatten();
+                let mut own = layers.filter(|layer| layer.urls.as_ref().is_none_or(Vec::is_empty));
+                own.try_for_each(|layer| self.add_descriptor(image, "blobs", layer).map(drop))
+            }
+            _ => Err(self.invalid_document(url, "an OCI or Docker manifest of version 2")),
+        }
+    }
+
+    fn add_index(
+        &mut self,
+        image: &ImageReference,
+        entries: &[ImageDescriptor],
+    ) -> Result<(), ResolveError> {
+        let wanted = match self.spec.platforms.is_empty() {
+            true if self.is_for_purge => vec![ALL_PLATFORMS.to_owned()],
+            true => vec![own_platform()],
+            false => self.spec.platforms.clone(),
+        };
+        // Clients accept an entry without a platform for any platform.
+        let fits = |entry: &ImageDescriptor, wanted: &str| {
+            entry.platform.as_ref().is_none_or(|platform| platform.matches(wanted))
+        };
+        if let Some(missing) = wanted.iter().find(|it| !entries.iter().any(|entry| fits(entry, it)))
+        {
+            let offered = entries.iter().filter_map(|entry| entry.platform.as_ref());
+            return Err(self.missing_platform(missing, offered));
+        }
+        for entry in entries.iter().filter(|entry| wanted.iter().any(|it| fits(entry, it))) {
+            if let Some(url) = self.add_descriptor(image, "manifests", entry)? {
+                self.queue_document(url, DocumentKind::Manifest)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the request for a manifest or a blob, and returns its URL if it is new.
+    fn add_descriptor(
+        &mut self,
+        image: &ImageReference,
+        kind: &str,
+        ImageDescriptor { digest, size, .. }: &ImageDescriptor,
+    ) -> Result<Option<ResolvedUrl>, ResolveError> {
+        if !is_digest(digest) {
+            let problem = format!("{} lists the invalid digest {digest:.80}", self.name);
+            return Err(name_error(problem, "use an image whose digests are SHA-256"));
+        }
+        let url = self.image_url(image, kind, digest)?;
+        let request = NamedRequest { bytes: Some(*size), ..NamedRequest::new(url.clone()) };
+        Ok(self.add_request(request)?.then_some(url))
+    }
+
+    /// An image without an index states its platform only in its configuration.
+    pub(super) fn check_image_config(
+        &self,
+        url: &ResolvedUrl,
+        document: ReadDocument<'_>,
+    ) -> Result<(), ResolveError> {
+        let own: ImagePlatform = serde_json::from_slice(document.body)
+            .map_err(|_| self.invalid_document(url, "the configuration of an image"))?;
+        match self.spec.platforms.iter().find(|wanted| !own.matches(wanted)) {
+            Some(missing) => Err(self.missing_platform(missing, std::iter::once(&own))),
+            None => Ok(()),
+        }
+    }
+
+    fn missing_platform<'a>(
+        &self,
+        missing: &str,
+        offered: impl Iterator<Item = &'a ImagePlatform>,
+    ) -> ResolveError {
+        let offered = offered.filter(|platform| platform.matches(ALL_PLATFORMS));
+        let names: Vec<_> = offered.take(LISTED_PLATFORMS_MAX).map(ImagePlatform::name).collect();
+        let remedy = format!("choose with --platform or platforms from: {}", names.join(", "));
+        name_error(format!("{} has no platform {missing}", self.name), remedy)
+    }
+}

@@ -1,0 +1,119 @@
+//! PURE. The credentials that the caller of a control call gives for private content.
+//!
+//! Invariant: they cannot be serialised, and neither `Debug` nor an error shows any part of them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use super::name_error;
+use crate::keys::resolved_url::ResolveError;
+use crate::site::{Site, SiteConfig};
+use crate::upstream::{self, UpstreamKind};
+
+/// Longest user, password or token, in bytes.
+const PART_BYTES_MAX: usize = 16 * 1024;
+
+/// A user with a password, an access key, or a token.
+#[derive(Clone, PartialEq, Eq)]
+pub struct CallerLogin {
+    /// `None` for a token.
+    user: Option<String>,
+    secret: String,
+    session: Option<String>,
+    region: Option<String>,
+}
+
+/// How a site's upstream expects a [`CallerLogin`].
+pub enum LoginForm<'a> {
+    /// A token for `Authorization: Bearer`.
+    Token(&'a str),
+    /// A user and a password for `Authorization: Basic`.
+    Password(&'a str, &'a str),
+    /// A user and a password for the registry's challenge.
+    Registry(&'a str, &'a str),
+    /// An access key for AWS signature version 4.
+    AccessKey {
+        /// The key's id.
+        id: &'a str,
+        /// The secret key.
+        secret: &'a str,
+        /// The session token of a temporary key.
+        session: Option<&'a str>,
+        /// The region in signatures.
+        region: &'a str,
+    },
+}
+
+impl CallerLogin {
+    /// How these credentials are sent to the site's upstream.
+    ///
+    /// # Errors
+    /// When the site would serve the content that they read to everybody.
+    pub fn select_form<'a>(&'a self, site: &'a Site) -> Result<LoginForm<'a>, ResolveError> {
+        if !site.origin_authorizes() {
+            return Err(name_error(
+                format!(
+                    "site {:?} shares its content with all clients, so it takes no login",
+                    site.name()
+                ),
+                "leave the login out, or set the site's access to \"origin\"",
+            ));
+        }
+        let Self { user, secret, session, region } = self;
+        Ok(match (user.as_deref(), upstream::find_kind(site)) {
+            (None, _) => LoginForm::Token(secret),
+            (Some(user), UpstreamKind::Registry) => LoginForm::Registry(user, secret),
+            (Some(id), UpstreamKind::ObjectStore) => {
+                // The settings have a default region, even without credentials.
+                let settings: &SiteConfig = site;
+                let region = region.as_deref().unwrap_or(&settings.credentials.region);
+                // As in a site's secret, a session token may follow the secret key.
+                let own = (secret.as_str(), session.as_deref());
+                let (secret, session) =
+                    secret.split_once(':').map_or(own, |(key, it)| (key, Some(it)));
+                LoginForm::AccessKey { id, secret, session, region }
+            }
+            (Some(user), UpstreamKind::Hub | UpstreamKind::Web) => {
+                LoginForm::Password(user, secret)
+            }
+        })
+    }
+
+    fn read(value: Value) -> Option<Self> {
+        let mut parts: BTreeMap<String, Option<String>> = serde_json::from_value(value).ok()?;
+        parts.retain(|_, part| part.is_some());
+        let is_valid = |part: &String| {
+            (1..=PART_BYTES_MAX).contains(&part.len()) && !part.contains(char::is_control)
+        };
+        let are_valid = parts.values().flatten().all(is_valid);
+        let mut take = |key: &str| parts.remove(key).flatten();
+        let (user, secret) = match (take("user"), take("password"), take("token")) {
+            (user @ Some(_), Some(password), None) => (user, password),
+            (None, None, Some(token)) => (None, token),
+            _ => return None,
+        };
+        let login = Self { user, secret, session: take("session"), region: take("region") };
+        (are_valid && parts.is_empty()).then_some(login)
+    }
+}
+
+impl<'de> Deserialize<'de> for CallerLogin {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::read(Value::deserialize(deserializer)?).ok_or_else(|| {
+            D::Error::custom(
+                "login must have a token, or a user and a password with an optional session and \
+                 region, each as one line of text",
+            )
+        })
+    }
+}
+
+impl fmt::Debug for CallerLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallerLogin").finish_non_exhaustive()
+    }
+}

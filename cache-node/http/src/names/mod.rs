@@ -1,0 +1,176 @@
+//! PURE. Names of content, such as an image or a model, and their expansion into the requests that
+//! the upstream's real clients send.
+//!
+//! An [`Expander`] lists the documents that it needs. Its caller reads each one and hands it back.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `expander` | the state and the limits of one expansion |
+//! | `image`, `hub`, `bucket`, `web` | the documents of one kind of upstream each |
+//! | `base` | finds the site that serves a name |
+//! | `grammar` | parses and prints names |
+//! | `clients` | what clients send, and the name that a request belongs to |
+//! | `login` | the credentials of a caller |
+//! | `xml` | reads elements of listings and sitemaps |
+//!
+//! Invariants: every request of an expansion goes to the name's site, whatever a document says.
+//! The number of documents and requests, and their sizes, are bounded.
+
+mod base;
+mod bucket;
+mod clients;
+mod expander;
+mod grammar;
+mod hub;
+mod image;
+mod login;
+mod web;
+mod xml;
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use shoal_proto::ObjectKey;
+
+pub use base::find_site;
+pub use clients::{
+    client_headers, group_name, group_version, is_hub_document, sends_head_first,
+    with_anonymous_tokens,
+};
+pub use expander::{Expander, PendingDocument, REQUESTS_MAX};
+pub use grammar::{BucketPrefix, ContentName, HubRepository, ImageReference, is_name};
+pub use hub::branch_url;
+pub use login::{CallerLogin, LoginForm};
+
+use crate::keys::key::{object_key, redirected_key};
+use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+use crate::message::digest::Sha256;
+use crate::site::Site;
+use crate::upstream;
+
+/// All bytes except the unreserved ones of RFC 3986. Clients of hubs and buckets encode these.
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const RESERVED_IN_PATHS: &AsciiSet = &RESERVED.remove(b'/');
+
+/// A name with the options that select its content, as control calls take it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct NameSpec {
+    /// The text that [`ContentName::parse`] reads.
+    pub name: String,
+    /// The site's name, or the URL at which clients reach it. By default, the only site that serves
+    /// the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
+    /// An image's platforms, as `OS/ARCHITECTURE[/VARIANT]` or `all`. By default, this node's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub platforms: Vec<String>,
+    /// Globs of the files to select; all files if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub include: Vec<String>,
+    /// Globs of the files to leave out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exclude: Vec<String>,
+}
+
+impl NameSpec {
+    /// A name without options.
+    pub fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), ..Self::default() }
+    }
+}
+
+/// The requests that a name stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expansion {
+    /// The name in its canonical spelling.
+    pub name: String,
+    /// The site that serves it.
+    pub site: Arc<Site>,
+    /// The digest of an image, or the commit of a model or dataset.
+    pub resolved: Option<String>,
+    /// At most [`REQUESTS_MAX`] requests. Pointers come first.
+    pub requests: Vec<NamedRequest>,
+    /// How many entries of a sitemap were left out because they are on other hosts.
+    pub skipped: u64,
+}
+
+impl Expansion {
+    /// The sum of the sizes that are known.
+    pub fn bytes(&self) -> u64 {
+        self.requests.iter().filter_map(|request| request.bytes).fold(0, u64::saturating_add)
+    }
+}
+
+/// One `GET` of a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedRequest {
+    /// Its URL, as clients spell it.
+    pub url: ResolvedUrl,
+    /// The length of the body, if a document states it.
+    pub bytes: Option<u64>,
+    /// What the response is for.
+    pub role: RequestRole,
+    /// The SHA-256 under which a hub's large file is stored.
+    pub sha256: Option<Sha256>,
+}
+
+impl NamedRequest {
+    /// A request for content of unknown size.
+    pub fn new(url: ResolvedUrl) -> Self {
+        Self { url, bytes: None, role: RequestRole::Content, sha256: None }
+    }
+
+    /// The key under which the response is expected. A redirect or `Vary` may lead to another.
+    pub fn expected_key(&self, secret: &[u8; 32]) -> ObjectKey {
+        let ResolvedUrl { site, authority, target, .. } = &self.url;
+        let none = HeaderMap::new();
+        let shared = self.sha256.and_then(|sha256| {
+            let group = upstream::classify(site, target, &none).digest_group?;
+            Some(redirected_key(
+                secret,
+                &object_key(secret, site, authority, &group.prefix),
+                &sha256,
+            ))
+        });
+        shared.unwrap_or_else(|| self.url.request_key(secret, &none))
+    }
+}
+
+/// What a response is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RequestRole {
+    /// A document that may change and leads to content: a tag's manifest, a hub's revision and file
+    /// lists, a playlist or a sitemap. The site's rules may forbid storing it.
+    Pointer,
+    /// The content itself.
+    Content,
+}
+
+/// The successful response to a [`PendingDocument`].
+#[derive(Clone, Copy, Debug)]
+pub struct ReadDocument<'a> {
+    /// The response's headers.
+    pub headers: &'a HeaderMap,
+    /// Its decompressed body.
+    pub body: &'a [u8],
+    /// The SHA-256 of `body`.
+    pub sha256: Sha256,
+}
+
+fn name_error(problem: impl Into<String>, remedy: impl Into<String>) -> ResolveError {
+    ResolveError { problem: problem.into(), remedy: remedy.into() }
+}
+
+fn encode_path(path: &str) -> String {
+    utf8_percent_encode(path, RESERVED_IN_PATHS).to_string()
+}
+
+fn encode_component(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+#[cfg(test)]
+mod tests;

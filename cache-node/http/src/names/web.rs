@@ -1,0 +1,124 @@
+//! PURE. Expands the documents of plain sites: HLS playlists (RFC 8216) and sitemaps.
+//!
+//! A playlist with a segment on another host is an error, since the video would be incomplete. A
+//! sitemap's entries on other hosts are only counted. Keys of encrypted video are never requested.
+
+use super::base::{NameBase, has_own_host};
+use super::expander::{DocumentKind, Expander};
+use super::{NamedRequest, ReadDocument, name_error, xml};
+use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+use crate::uri::reference::{relative, split_reference};
+use crate::uri::target;
+
+/// The tags whose `URI` is another playlist.
+const PLAYLIST_TAGS: [&str; 2] = ["#EXT-X-MEDIA:", "#EXT-X-I-FRAME-STREAM-INF:"];
+
+impl Expander {
+    pub(super) fn add_playlist(
+        &mut self,
+        url: &ResolvedUrl,
+        document: ReadDocument<'_>,
+    ) -> Result<(), ResolveError> {
+        let text = String::from_utf8_lossy(document.body);
+        let lines = || text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        if lines().next() != Some("#EXTM3U") {
+            return Err(self.invalid_document(url, "an HLS playlist"));
+        }
+        let has_segments = lines().any(|line| line.starts_with("#EXTINF"));
+        let is_final = |line: &str| matches!(line, "#EXT-X-ENDLIST" | "#EXT-X-PLAYLIST-TYPE:VOD");
+        if has_segments && !lines().any(is_final) && !self.is_for_purge {
+            let problem = format!("{}: {} is a live playlist", self.name, url.path());
+            return Err(name_error(problem, "name a playlist that ends with #EXT-X-ENDLIST"));
+        }
+        for line in lines().filter(|line| !line.is_empty()) {
+            let is_playlist = PLAYLIST_TAGS.iter().any(|tag| line.starts_with(tag));
+            let (reference, is_segment) = match line.starts_with('#') {
+                false => (Some(line), has_segments),
+                true if is_playlist => (find_uri_attribute(line), false),
+                true if line.starts_with("#EXT-X-MAP:") => (find_uri_attribute(line), true),
+                true => continue,
+            };
+            let Some(reference) = reference else { continue };
+            let Some(linked) = self.resolve_link(url, reference)? else {
+                let host = split_reference(reference).1.unwrap_or_default();
+                let host = host.rsplit('@').next().unwrap_or_default();
+                let problem =
+                    format!("{}: {} leads to the host {host:.255}", self.name, url.path());
+                return Err(name_error(problem, "add that host to the site's hosts"));
+            };
+            if is_segment {
+                self.add_request(NamedRequest::new(linked))?;
+            } else {
+                self.add_pointer(linked, DocumentKind::Playlist)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_sitemap(
+        &mut self,
+        url: &ResolvedUrl,
+        document: ReadDocument<'_>,
+    ) -> Result<(), ResolveError> {
+        let text = String::from_utf8_lossy(document.body);
+        let (list, entry) = match xml::elements(&text, "sitemapindex").next() {
+            Some(index) => (Some(index), "sitemap"),
+            None => (xml::elements(&text, "urlset").next(), "url"),
+        };
+        let list = list.ok_or_else(|| self.invalid_document(url, "a complete sitemap"))?;
+        for location in xml::elements(list, entry).filter_map(|it| xml::find_text(it, "loc")) {
+            match self.resolve_link(url, location.trim())? {
+                None => self.skipped += 1,
+                Some(linked) if entry == "sitemap" => {
+                    self.add_pointer(linked, DocumentKind::Sitemap)?;
+                }
+                Some(linked) if self.selects(linked.path()) => {
+                    self.add_request(NamedRequest::new(linked))?;
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// The URL of a reference in the document at `from`; `None` if it is not on this site. A site
+    /// for all hosts does not get the links to other hosts.
+    fn resolve_link(
+        &self,
+        from: &ResolvedUrl,
+        reference: &str,
+    ) -> Result<Option<ResolvedUrl>, ResolveError> {
+        let reference = reference.replace(' ', "%20");
+        let (scheme, authority, path) = split_reference(&reference);
+        let site = &self.base.site;
+        let mut base = NameBase {
+            authority: from.authority.clone(),
+            secure: from.secure,
+            ..self.base.clone()
+        };
+        let Some(authority) = authority else {
+            return base.url(relative(path, &from.target)).map(Some);
+        };
+        let mut path = target::with_slash(path).into_owned();
+        let is_origin = |host: &str| site.origins().any(|origin| origin.authority == host);
+        if authority.contains('@') {
+            return Ok(None);
+        } else if authority.eq_ignore_ascii_case(&from.authority) || has_own_host(site, authority) {
+            authority.clone_into(&mut base.authority);
+            base.secure = scheme.map_or(from.secure, |scheme| scheme.eq_ignore_ascii_case("https"));
+        } else if is_origin(authority)
+            && let Some(own) = site.routing.map_to_client(&path).map(String::from)
+        {
+            path = own;
+        } else {
+            return Ok(None);
+        }
+        base.url(path).map(Some)
+    }
+}
+
+/// The value of `URI` among the attributes of a playlist's tag.
+fn find_uri_attribute(line: &str) -> Option<&str> {
+    let (_, rest) = line.split_once(":URI=\"").or_else(|| line.split_once(",URI=\""))?;
+    Some(rest.split_once('"')?.0)
+}
