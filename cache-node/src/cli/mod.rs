@@ -12,6 +12,7 @@ mod logging;
 mod ls;
 mod members;
 mod mirror;
+mod names;
 mod node;
 mod origin;
 mod origin_check;
@@ -65,9 +66,9 @@ enum Command {
     Get(get::GetArgs),
     /// Lists sites with their offload, or a site's most used images, models or URLs
     Ls(ls::LsArgs),
-    /// Purges cached objects by URL, prefix, tag or site
+    /// Purges cached objects by URL, name, prefix, tag or site
     Purge(purge::PurgeArgs),
-    /// Fetches objects into the cache before clients request them
+    /// Fetches URLs, images or models into the cache before clients request them
     Prefetch(prefetch::PrefetchArgs),
     /// Keeps copies of an image, a model or other content, also while its origin is down
     Pin(pins::PinArgs),

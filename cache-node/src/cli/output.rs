@@ -76,9 +76,13 @@ pub(super) fn show_progress(bar: &str) {
 
 /// A progress bar: `[####----] 2/4, more`.
 pub(super) fn progress_bar(ended: u64, total: u64, more: &str) -> String {
-    let full = (ended.min(total) * BAR_WIDTH / total.max(1)) as usize;
-    let empty = BAR_WIDTH as usize - full;
-    format!("[{}{}] {ended}/{total}, {more}", "#".repeat(full), "-".repeat(empty))
+    format!("{} {ended}/{total}, {more}", draw_bar(ended, total))
+}
+
+/// The bar alone: `[####----]`.
+pub(super) fn draw_bar(ended: u64, total: u64) -> String {
+    let full = (ended.min(total).saturating_mul(BAR_WIDTH) / total.max(1)) as usize;
+    format!("[{}{}]", "#".repeat(full), "-".repeat(BAR_WIDTH as usize - full))
 }
 
 /// A table column: its title (prefixed with `>` for right alignment), and a function that formats a

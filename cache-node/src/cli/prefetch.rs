@@ -7,12 +7,14 @@ use clap::Args;
 use http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
+use shoal_http::names::is_name;
 
 use super::control::ControlArgs;
 use super::exit::CliError;
 use super::list::{UrlEntry, UrlList, find_url_fault, split};
-use super::output::{print_as, progress_bar, show_progress};
+use super::names::{ExpansionReport, NameArgs, find_name_fault};
+use super::output::{draw_bar, print_as, progress_bar, show_progress};
 use crate::clock;
 use crate::text::units::format_size;
 
@@ -20,6 +22,8 @@ use crate::text::units::format_size;
 const PATH: &str = "/v1/prefetch";
 /// Path of the call that only checks.
 const CHECK_PATH: &str = "/v1/prefetch/check";
+/// Path of the call that lists the requests of names.
+const EXPAND_PATH: &str = "/v1/names/expand";
 /// Most URLs per call.
 const CALL_URLS_MAX: usize = 2_000;
 /// Poll interval.
@@ -30,15 +34,24 @@ const SHOWN_MAX: usize = 20;
 /// `shoal prefetch`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct PrefetchArgs {
-    /// URLs, as clients request them
+    /// URLs as clients request them, or names: image:REFERENCE, model:NAME[@REVISION],
+    /// dataset:NAME[@REVISION], s3://BUCKET/PREFIX, hls:URL or sitemap:URL
     #[arg(value_name = "URL")]
     urls: Vec<String>,
-    /// A file with one URL per line, or - for standard input, which is also read if no URL is given
+    /// A file with one URL or name per line, or - for standard input, which is also read if no URL is given
     #[arg(long, value_name = "FILE")]
     file: Option<String>,
-    /// Target nodes: all, a comma-separated list of names, or zone=ZONE
+    /// Target nodes: all, or a comma-separated list of names, zone=ZONE, pool=POOL and count=NUMBER
     #[arg(long, default_value = "all", value_name = "NODES", value_parser = parse_target_nodes)]
     to: Value,
+    /// The site that serves the names, or the URL at which clients reach it [default: the only one]
+    #[arg(long, value_name = "SITE")]
+    site: Option<String>,
+    /// List the objects and their size, and fetch none of them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    selection: NameArgs,
     #[command(flatten)]
     control: ControlArgs,
 }
@@ -56,6 +69,12 @@ pub(super) struct PrefetchReport {
     failed: u64,
     /// Body bytes that nodes received, from the origin and from one another.
     bytes: u64,
+    /// The sizes of the objects of names, as far as they are known in advance, times the nodes.
+    #[serde(default)]
+    total_bytes: u64,
+    /// How much of `total_bytes` the nodes have.
+    #[serde(default)]
+    ready_bytes: u64,
     /// The failures, at most 100 per call.
     failures: Vec<PrefetchFailure>,
     #[serde(default, skip_serializing)]
@@ -78,19 +97,38 @@ struct PrefetchFailure {
 
 /// Parses `--to` into the form that the control call takes.
 fn parse_target_nodes(text: &str) -> Result<Value, String> {
-    match text.split_once('=') {
-        None if text == "all" => Ok(json!({})),
-        Some(("zone", zone)) if !zone.is_empty() => Ok(json!({ "zone": zone })),
-        None if text.split(',').all(|name| !name.is_empty()) => {
-            Ok(json!({ "nodes": text.split(',').collect::<Vec<_>>() }))
+    let invalid = || {
+        "expected \"all\", or a comma-separated list of node names, zone=ZONE, pool=POOL and \
+         count=NUMBER"
+    };
+    let (mut targets, mut nodes) = (Map::new(), Vec::new());
+    for part in text.split(',').filter(|_| text != "all") {
+        let (key, value) = match part.split_once('=') {
+            None if !part.is_empty() => {
+                nodes.push(part);
+                continue;
+            }
+            Some((key @ ("zone" | "pool"), name)) if !name.is_empty() => (key, json!(name)),
+            Some(("count", count)) => {
+                ("count", json!(count.parse::<u32>().map_err(|_| invalid())?))
+            }
+            _ => return Err(invalid().into()),
+        };
+        if targets.insert(key.to_owned(), value).is_some() {
+            return Err(invalid().into());
         }
-        _ => Err("expected \"all\", comma-separated node names, or \"zone=ZONE\"".into()),
     }
+    targets.extend((!nodes.is_empty()).then(|| ("nodes".to_owned(), json!(nodes))));
+    Ok(targets.into())
 }
 
 /// Prefetches and reports.
 pub(super) fn run(args: &PrefetchArgs) -> Result<(), CliError> {
     let list = args.list()?;
+    if args.dry_run {
+        let report = args.control.run(args.expand(&list))?;
+        return print_as(args.control.json, &report, || report.text());
+    }
     let begun = clock::monotonic();
     let done = args.control.run(args.prefetch(&list));
     show_progress("");
@@ -108,19 +146,52 @@ impl PrefetchArgs {
             let what = "no URL; give some as arguments, with --file, or on standard input";
             return Err(CliError::usage(what));
         }
-        list.check(find_url_fault)?;
+        list.check(|text| find_name_fault(text, find_url_fault))?;
+        if self.selection.selects() && !list.entries.iter().any(|entry| is_name(&entry.url)) {
+            return Err(CliError::usage(
+                "--platform, --include and --exclude need a name, not a URL",
+            ));
+        }
         Ok(list)
     }
 
-    async fn prefetch(&self, list: &UrlList) -> Result<PrefetchReport, CliError> {
-        let parts = split_into_calls(&list.entries);
-        let body = |part: &[UrlEntry]| {
-            let urls: Vec<&String> = part.iter().map(|entry| &entry.url).collect();
-            json!({ "urls": urls, "to": self.to })
+    async fn expand(&self, list: &UrlList) -> Result<ExpansionReport, CliError> {
+        let spec = |entry: &UrlEntry| match is_name(&entry.url) {
+            true => self.selection.spec(&entry.url, self.site.as_deref()),
+            false => json!({ "name": entry.url }),
         };
-        let lines = |part: &[UrlEntry]| part.iter().map(|entry| entry.line).collect();
-        let bodies = parts.iter().map(|part| (body(part), lines(part)));
-        list.check_calls(&self.control, CHECK_PATH, bodies).await?;
+        let names: Vec<_> = list.entries.iter().map(spec).collect();
+        let body = json!({ "names": names, "login": self.selection.login()? });
+        self.control.call(Method::POST, EXPAND_PATH, body).await
+    }
+
+    /// The body of a call. It has only the keys that it needs, so that older members accept URLs.
+    fn body(&self, part: &[UrlEntry], login: Option<&Value>) -> Value {
+        let (names, urls): (Vec<_>, Vec<_>) =
+            part.iter().map(|entry| entry.url.as_str()).partition(|text| is_name(text));
+        let mut body = json!({ "urls": urls, "to": self.to });
+        if !names.is_empty() {
+            let spec = |name: &&str| self.selection.spec(name, self.site.as_deref());
+            body["names"] = names.iter().map(spec).collect();
+        }
+        if let Some(login) = login {
+            body["login"] = login.clone();
+        }
+        body
+    }
+
+    async fn prefetch(&self, list: &UrlList) -> Result<PrefetchReport, CliError> {
+        let login = self.selection.login()?;
+        let body = |part: &[UrlEntry]| self.body(part, login.as_ref());
+        // One call checks all names before it fetches anything, and continues without this command.
+        let has_names = list.entries.iter().any(|entry| is_name(&entry.url));
+        let parts =
+            if has_names { vec![&list.entries[..]] } else { split_into_calls(&list.entries) };
+        if !has_names {
+            let lines = |part: &[UrlEntry]| part.iter().map(|entry| entry.line).collect();
+            let bodies = parts.iter().map(|part| (body(part), lines(part)));
+            list.check_calls(&self.control, CHECK_PATH, bodies).await?;
+        }
         let mut sum = PrefetchReport::default();
         for part in parts {
             let begun: Value = self.control.call(Method::POST, PATH, body(part)).await?;
@@ -138,14 +209,18 @@ impl PrefetchArgs {
         before: PrefetchReport,
         urls: u64,
     ) -> Result<PrefetchReport, CliError> {
-        let (mut last, mut progressed_at) = ((0, 0), clock::monotonic());
+        let (mut last, mut progressed_at) = ((0, 0, 0), clock::monotonic());
+        let begun = clock::monotonic();
         loop {
             let report: PrefetchReport = self.control.call(Method::GET, path, Value::Null).await?;
-            show_progress(&format_progress(&before, &report, urls));
+            show_progress(&match report.total_bytes {
+                0 => format_progress(&before, &report, urls),
+                _ => format_byte_progress(&report, clock::since(begun)),
+            });
             if report.finished {
                 return Ok(before.plus(report));
             }
-            let now = (report.done + report.failed, report.bytes);
+            let now = (report.done + report.failed, report.bytes, report.ready_bytes);
             if now != last {
                 (last, progressed_at) = (now, clock::monotonic());
             }
@@ -172,6 +247,8 @@ impl PrefetchReport {
         self.done += part.done;
         self.failed += part.failed;
         self.bytes += part.bytes;
+        self.total_bytes += part.total_bytes;
+        self.ready_bytes += part.ready_bytes;
         self.failures.extend(part.failures);
         self
     }
@@ -182,6 +259,19 @@ fn format_progress(before: &PrefetchReport, now: &PrefetchReport, urls: u64) -> 
     let total = (before.total + now.total).max(urls).max(1);
     let bytes = format_size(before.bytes + now.bytes);
     progress_bar(before.done + now.done + failed, total, &format!("{failed} failed, {bytes}"))
+}
+
+/// The progress in bytes, and the time left at the average rate so far.
+fn format_byte_progress(report: &PrefetchReport, elapsed: Duration) -> String {
+    let PrefetchReport { total_bytes, ready_bytes, failed, .. } = *report;
+    let rest = u128::from(total_bytes.saturating_sub(ready_bytes));
+    let left = match (elapsed.as_millis() * rest / 1_000).checked_div(u128::from(ready_bytes)) {
+        None => String::new(),
+        Some(seconds @ ..120) => format!(", {seconds} s left"),
+        Some(seconds) => format!(", {} min left", seconds / 60),
+    };
+    let (ready, total) = (format_size(ready_bytes), format_size(total_bytes));
+    format!("{} {ready} of {total}, {failed} failed{left}", draw_bar(ready_bytes, total_bytes))
 }
 
 fn format_summary(sum: &PrefetchReport) -> String {
@@ -214,7 +304,17 @@ mod tests {
         };
         let failures = (0..2).map(failed).collect();
         let (total, done, failed, bytes) = (6, 4, 2, 3 << 20);
-        PrefetchReport { total, done, failed, bytes, failures, finished: true, took_ms: 1_500.0 }
+        PrefetchReport {
+            total,
+            done,
+            failed,
+            bytes,
+            failures,
+            finished: true,
+            took_ms: 1_500.0,
+            total_bytes: 8 << 20,
+            ready_bytes: 2 << 20,
+        }
     }
 
     #[test]
@@ -222,7 +322,8 @@ mod tests {
         assert_eq!(parse_target_nodes("all"), Ok(json!({})));
         assert_eq!(parse_target_nodes("a,b"), Ok(json!({ "nodes": ["a", "b"] })));
         assert_eq!(parse_target_nodes("zone=z1"), Ok(json!({ "zone": "z1" })));
-        for wrong in ["", "a,", "zone=", "rack=1"] {
+        assert_eq!(parse_target_nodes("pool=p,count=2"), Ok(json!({ "pool": "p", "count": 2 })));
+        for wrong in ["", "a,", "count=x", "zone=a,zone=b", "zone=", "rack=1"] {
             assert!(parse_target_nodes(wrong).is_err(), "{wrong:?}");
         }
     }
@@ -246,6 +347,8 @@ mod tests {
         let now = PrefetchReport { failures: Vec::new(), ..report() };
         let bar = format_progress(&PrefetchReport::default(), &now, 12);
         assert!(bar.ends_with("[###############---------------] 6/12, 2 failed, 3 MiB"), "{bar:?}");
+        let bar = format_byte_progress(&now, Duration::from_secs(10));
+        assert!(bar.ends_with("-] 2 MiB of 8 MiB, 2 failed, 30 s left"), "{bar:?}");
         assert_eq!(format_summary(&report()), "4 of 6 fetched, 2 failed, 3 MiB in 1.5 s\n");
         let message = format_failures(&report(), 5);
         assert!(

@@ -9,11 +9,13 @@ mod report;
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
+use shoal_http::names::is_name;
 
 use super::control::ControlArgs;
 use super::exit::CliError;
 use super::list::{UrlList, find_url_fault, split};
 use super::listen_for_signals;
+use super::names::{NameArgs, find_name_fault};
 use super::output::{confirm, print_as, progress_bar, show_progress};
 pub(super) use report::PurgeResults;
 
@@ -27,7 +29,7 @@ const CALL_PURGES_MAX: usize = 250;
 /// `shoal purge`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct PurgeArgs {
-    /// URLs, as clients request them
+    /// URLs as clients request them, or names as for `shoal prefetch`
     #[arg(value_name = "URL")]
     urls: Vec<String>,
     /// A file with one URL per line, or - for standard input, which is also read if no target is given
@@ -39,7 +41,7 @@ pub(super) struct PurgeArgs {
     /// Purge the objects of --site with this tag (Surrogate-Key, Cache-Tag); can be repeated
     #[arg(long, value_name = "TAG", requires = "site")]
     tag: Vec<String>,
-    /// The site that --tag applies to; without --tag, purge the whole site
+    /// The site that --tag or the names apply to; without those, purge the whole site
     #[arg(long, value_name = "NAME")]
     site: Option<String>,
     /// Mark objects as stale instead of removing them: they are revalidated before they are served
@@ -49,6 +51,8 @@ pub(super) struct PurgeArgs {
     /// Purge a whole site without asking for confirmation
     #[arg(long, short)]
     yes: bool,
+    #[command(flatten)]
+    selection: NameArgs,
     #[command(flatten)]
     control: ControlArgs,
 }
@@ -65,11 +69,14 @@ struct PendingPurge {
 
 /// Purges and reports.
 pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
-    if let Some(site) = args.whole_site().filter(|_| !args.yes) {
+    let list = args.list()?;
+    if args.selection.selects() && !has_names(&list) {
+        return Err(CliError::usage("--platform, --include and --exclude need a name"));
+    }
+    if let Some(site) = args.whole_site(&list).filter(|_| !args.yes) {
         confirm(&format!("Purge all objects of site {site:?}?"), "nothing was purged")?;
     }
-    let list = args.list()?;
-    list.check(purge_url_fault)?;
+    list.check(|text| find_name_fault(text, purge_url_fault))?;
     check_prefixes(&args.prefix)?;
     args.tag.iter().try_for_each(|tag| check_tag(tag))?;
     args.control.run(args.purge(&list, &args.purge_items(&list)))
@@ -77,8 +84,8 @@ pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
 
 impl PurgeArgs {
     /// The site that is purged as a whole.
-    fn whole_site(&self) -> Option<&String> {
-        self.site.as_ref().filter(|_| self.tag.is_empty())
+    fn whole_site(&self, list: &UrlList) -> Option<&String> {
+        self.site.as_ref().filter(|_| self.tag.is_empty() && !has_names(list))
     }
 
     /// Reads the URLs from the arguments, the file or standard input.
@@ -99,21 +106,33 @@ impl PurgeArgs {
     fn purge_items(&self, list: &UrlList) -> Vec<PendingPurge> {
         let item =
             |target: &String, body| PendingPurge { target: target.clone(), line: None, body };
-        let urls = list.entries.iter().map(|entry| PendingPurge {
-            line: entry.line,
-            ..item(&entry.url, json!({ "url": entry.url }))
-        });
+        let body = |text: &str| match is_name(text) {
+            true => self.selection.spec(text, self.site.as_deref()),
+            false => json!({ "url": text }),
+        };
+        let urls = list
+            .entries
+            .iter()
+            .map(|entry| PendingPurge { line: entry.line, ..item(&entry.url, body(&entry.url)) });
         let prefixes = self.prefix.iter().map(|url| item(url, json!({ "prefix": url })));
         let tag_body = |tag: &str| json!({ "tag": tag.replace("\\*", "*"), "site": self.site });
         let tags = self.tag.iter().map(|tag| item(tag, tag_body(tag)));
-        let site = self.whole_site().map(|site| item(site, json!({ "site": site })));
+        let site = self.whole_site(list).map(|site| item(site, json!({ "site": site })));
         urls.chain(prefixes).chain(tags).chain(site).collect()
     }
 
     async fn purge(&self, list: &UrlList, items: &[PendingPurge]) -> Result<(), CliError> {
         let calls = split_into_calls(items);
+        let login = if has_names(list) { self.selection.login()? } else { None };
+        let body = |call: &[PendingPurge]| {
+            let mut body = self.body(call);
+            if let Some(login) = &login {
+                body["login"] = login.clone();
+            }
+            body
+        };
         let lines = |call: &[PendingPurge]| call.iter().map(|item| item.line).collect();
-        let bodies = calls.iter().map(|call| (self.body(call), lines(call)));
+        let bodies = calls.iter().map(|call| (body(call), lines(call)));
         list.check_calls(&self.control, CHECK_PATH, bodies).await?;
         let print = |report: &PurgeResults| {
             show_progress("");
@@ -128,7 +147,7 @@ impl PurgeArgs {
                 &format!("{} failed", report.failed),
             ));
             let answer = tokio::select! {
-                answer = self.control.call(Method::POST, PATH, self.body(call)) => answer,
+                answer = self.control.call(Method::POST, PATH, body(call)) => answer,
                 () = signals.stop.cancelled() => Err(CliError::run("interrupted")),
             };
             let failure = match answer {
@@ -153,6 +172,10 @@ impl PurgeArgs {
         let purges: Vec<&Value> = call.iter().map(|item| &item.body).collect();
         json!({ "purges": purges, "soft": self.soft })
     }
+}
+
+fn has_names(list: &UrlList) -> bool {
+    list.entries.iter().any(|entry| is_name(&entry.url))
 }
 
 /// Splits the purges into batches that fit into one call.
@@ -254,6 +277,8 @@ mod tests {
         assert_eq!(body, expected);
         let (targets, body) = targets_and_body("--site docs --yes");
         assert_eq!((targets, &body["purges"]), (vec!["docs".into()], &json!([{ "site": "docs" }])));
+        let (_, body) = targets_and_body("model:a/b --site hub");
+        assert_eq!(body["purges"], json!([{ "name": "model:a/b", "site": "hub" }]), "not the site");
         assert!(args("--tag t").is_err(), "a tag belongs to a site");
         for nothing in ["--file /dev/null", "--soft --file /dev/null"] {
             let refused = args(nothing).unwrap().list().unwrap_err();

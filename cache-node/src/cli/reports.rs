@@ -25,6 +25,7 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal pin", schema::<PinStatus>(generator)),
         ("shoal unpin", schema::<PinStatus>(generator)),
         ("shoal pins", schema::<PinList>(generator)),
+        ("shoal prefetch --dry-run", schema::<super::names::ExpansionReport>(generator)),
         ("shoal site set", schema::<site::SiteReport>(generator)),
         ("shoal members", schema::<MembersDocument>(generator)),
         ("shoal members promote", schema::<members::TierChangeReport>(generator)),

@@ -43,6 +43,7 @@ pub(super) fn build_router(
             .route(content, "POST /v1/prefetch", Verb::Prefetch, ContentCalls::prefetch)
             .route(content, "POST /v1/prefetch/check", Verb::Prefetch, ContentCalls::check_prefetch)
             .route(content, "GET /v1/prefetch/{id}", Verb::Prefetch, ContentCalls::show_prefetch)
+            .route(content, "POST /v1/names/expand", Verb::Prefetch, ContentCalls::show_expansions)
             .route(content, "POST /v1/explain", Verb::Read, ContentCalls::explain);
     }
     if let Some(members) = members {
@@ -71,6 +72,7 @@ pub(super) fn with_pins(control: ControlRouter, pins: &PinCalls) -> ControlRoute
 pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter {
     control
         .route(relay, "POST /v1/content", Verb::Read, Relay::forward)
+        .route(relay, "POST /v1/names/expand", Verb::Prefetch, Relay::forward)
         .route(relay, "POST /v1/purge", Verb::Purge, Relay::forward)
         .route(relay, "POST /v1/purge/check", Verb::Purge, Relay::forward)
         .route(relay, "POST /v1/prefetch", Verb::Prefetch, Relay::prefetch)

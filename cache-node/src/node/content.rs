@@ -69,11 +69,7 @@ impl ContentCalls {
         call: &ControlCall,
     ) -> Result<ResolvedUrl, ControlError> {
         let named = self.read_url(url)?;
-        let site = named.site.name();
-        let spellings = target::path_spellings(&named.target);
-        if !spellings.iter().any(|path| call.authorize(Target::Path(site, path)).is_ok()) {
-            call.authorize(Target::Path(site, named.path()))?;
-        }
+        authorize_url(&named, call)?;
         Ok(named)
     }
 
@@ -96,6 +92,16 @@ impl ContentCalls {
         }
         StoreLookup { base_key, key, stored: None }
     }
+}
+
+/// Checks that the caller's token covers a URL's path in one of its accepted spellings.
+pub(super) fn authorize_url(url: &ResolvedUrl, call: &ControlCall) -> Result<(), ControlError> {
+    let site = url.site.name();
+    let spellings = target::path_spellings(&url.target);
+    if spellings.iter().any(|path| call.authorize(Target::Path(site, path)).is_ok()) {
+        return Ok(());
+    }
+    call.authorize(Target::Path(site, url.path()))
 }
 
 /// The error for a URL or site that does not exist here.

@@ -10,6 +10,7 @@
 //! | `calls` | the table of all control calls |
 //! | `content` | what the calls about cached content share |
 //! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members` | one subject of control calls each |
+//! | `names`, `prefetch_run` | expands names of content; makes nodes fetch the objects of a prefetch |
 //! | `listing` | lists sites and their content, from the replies of all nodes |
 //! | `pins` | builds pins, and keeps their copies |
 //! | `relay` | forwards purges and prefetches from a super-node to a node |
@@ -43,9 +44,11 @@ mod listing;
 mod may_stop;
 mod members;
 mod mode;
+mod names;
 mod open_files;
 mod pins;
 mod prefetch;
+mod prefetch_run;
 mod purges;
 mod ready;
 mod relay;

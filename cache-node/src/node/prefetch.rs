@@ -6,19 +6,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::StreamExt;
-use http::HeaderMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
-use shoal_http::keys::resolved_url::ResolvedUrl;
-use shoal_swarm::Source;
+use shoal_http::names::{CallerLogin, NameSpec, NamedRequest, RequestRole};
+use shoal_proto::ObjectKey;
+use shoal_proto::units::format_size;
 use tokio::sync::Semaphore;
 
 use super::calls::{self, CallResult, check_count};
-use super::content::ContentCalls;
+use super::content::{ContentCalls, invalid_url_error};
+use super::names::NAMES_MAX;
+use super::prefetch_run::{PlannedPrefetch, PrefetchTargets};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
 use crate::membership::Member;
@@ -29,40 +29,53 @@ const URLS_MAX: usize = 10_000;
 const JOBS_MAX: usize = 32;
 /// Most prefetches that run at the same time; others wait.
 const CONCURRENT_JOBS_MAX: usize = 4;
-/// Most objects per prefetch that are fetched at the same time.
-const CONCURRENT_FETCHES_MAX: usize = 16;
 /// Most failures per prefetch that are described; further ones are only counted.
 const FAILURES_MAX: usize = 100;
 /// How long a finished prefetch is remembered, in milliseconds.
 const REMEMBERED_MS: u64 = 3_600_000;
-/// How long a node may take per object.
-const OBJECT_DEADLINE: Duration = Duration::from_secs(3_600);
 
 /// The body of `POST /v1/prefetch`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PrefetchBody {
+    #[serde(default)]
     urls: Vec<String>,
+    #[serde(default)]
+    names: Vec<NameSpec>,
+    login: Option<CallerLogin>,
     #[serde(default)]
     to: PrefetchTargets,
 }
 
-/// Which nodes: all, those of a zone, or named ones.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PrefetchTargets {
-    zone: Option<String>,
-    #[serde(default)]
-    nodes: Vec<String>,
+impl PrefetchBody {
+    fn check_counts(&self) -> Result<(), ControlError> {
+        if !self.names.is_empty() {
+            check_count(self.names.len(), NAMES_MAX, "names")?;
+        }
+        match self.urls.is_empty() && !self.names.is_empty() {
+            true => Ok(()),
+            false => check_count(self.urls.len(), URLS_MAX, "URLs"),
+        }
+    }
+
+    /// The key by which a number of nodes is chosen: the same call selects the same nodes.
+    fn placement_key(&self) -> ObjectKey {
+        let first = self.names.first().map(|spec| &spec.name).or(self.urls.first());
+        ObjectKey::new(*blake3::hash(first.map_or("", String::as_str).as_bytes()).as_bytes())
+    }
 }
 
 /// The result of a prefetch so far, as calls show it.
 #[derive(Clone, Debug, Default, Serialize)]
-struct PrefetchProgress {
+pub(super) struct PrefetchProgress {
     total: u64,
     done: u64,
     failed: u64,
     bytes: u64,
+    /// The known sizes of the objects, times the nodes.
+    total_bytes: u64,
+    /// How much of that the nodes have.
+    pub(super) ready_bytes: u64,
     failures: Vec<Value>,
     #[serde(rename = "finished", serialize_with = "is_some")]
     ended_ms: Option<u64>,
@@ -94,7 +107,7 @@ impl PrefetchJobs {
         true
     }
 
-    fn change(&self, id: &str, change: impl FnOnce(&mut PrefetchProgress)) {
+    pub(super) fn change(&self, id: &str, change: impl FnOnce(&mut PrefetchProgress)) {
         if let Some(job) = self.all.lock().get_mut(id) {
             change(job);
         }
@@ -106,7 +119,7 @@ impl PrefetchJobs {
 }
 
 impl PrefetchProgress {
-    fn record(&mut self, outcome: Result<u64, Value>) {
+    pub(super) fn record(&mut self, outcome: Result<u64, Value>) {
         match outcome {
             Ok(bytes) => {
                 self.done += 1;
@@ -127,22 +140,34 @@ fn is_some<S: Serializer>(ended_ms: &Option<u64>, serializer: S) -> Result<S::Ok
 }
 
 impl ContentCalls {
-    /// The error of each invalid URL; nothing is fetched.
+    /// The error of each invalid URL, and then of each invalid name; nothing is fetched.
     pub(super) async fn check_prefetch(self, call: ControlCall) -> CallResult {
-        let PrefetchBody { urls, to } = call.parse_body()?;
-        check_count(urls.len(), URLS_MAX, "URLs")?;
-        self.select_nodes(&to)?;
-        calls::check_response(urls.iter().map(|url| self.read_allowed(url, &call)))
+        let body: PrefetchBody = call.parse_body()?;
+        body.check_counts()?;
+        body.to.select(&self.directory.view(), &body.placement_key())?;
+        let login = body.login.as_ref();
+        let urls = body.urls.iter().map(|url| self.plan_url(url, login, &call).map(drop));
+        let names = body.names.iter().map(|spec| self.check_name(spec, login).map(drop));
+        calls::check_response(urls.chain(names))
     }
 
     pub(super) async fn prefetch(self, call: ControlCall) -> CallResult {
-        let PrefetchBody { urls, to } = call.parse_body()?;
-        check_count(urls.len(), URLS_MAX, "URLs")?;
-        let named =
-            urls.into_iter().map(|url| self.read_allowed(&url, &call).map(|named| (named, url)));
-        let named = named.collect::<Result<Vec<_>, ControlError>>()?;
-        let nodes = self.select_nodes(&to)?;
-        let total = named.len() as u64 * nodes.len() as u64;
+        let body: PrefetchBody = call.parse_body()?;
+        body.check_counts()?;
+        let key = body.placement_key();
+        let PrefetchBody { urls, names, login, to } = body;
+        let requests = urls.iter().map(|url| self.plan_url(url, login.as_ref(), &call));
+        let mut requests = requests.collect::<Result<Vec<_>, ControlError>>()?;
+        let nodes = to.select(&self.directory.view(), &key)?;
+        for expansion in self.expand_names(&names, login.as_ref(), &call).await? {
+            self.check_room(&expansion.name, expansion.bytes(), &nodes)?;
+            // The expansion has just read the other requests.
+            let content = expansion.requests.into_iter();
+            requests.extend(content.filter(|request| request.role == RequestRole::Content));
+        }
+        let total = requests.len() as u64 * nodes.len() as u64;
+        let bytes = requests.iter().filter_map(|it| it.bytes).fold(0, u64::saturating_add);
+        let total_bytes = bytes.saturating_mul(nodes.len() as u64);
         let number = clock::random_u64()
             .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
         let id = format!("{number:016x}");
@@ -151,9 +176,11 @@ impl ContentCalls {
             return Err(ControlError::unavailable("too many prefetches are under way", remedy));
         }
         tracing::info!(caller = call.caller(), id, total, nodes = nodes.len(), "prefetching");
-        let begun = json!({ "id": id, "total": total });
+        self.jobs.change(&id, |job| job.total_bytes = total_bytes);
+        let begun = json!({ "id": id, "total": total, "total_bytes": total_bytes });
+        let plan = PlannedPrefetch { id, requests, nodes, login };
         let tasks = self.tasks.clone();
-        tasks.spawn_until_stopped("prefetch-job", self.run_prefetch(id, named, nodes));
+        tasks.spawn_until_stopped("prefetch-job", self.run_prefetch(plan));
         Ok(begun)
     }
 
@@ -164,59 +191,40 @@ impl ContentCalls {
         calls::json(self.jobs.get(call.name()).ok_or_else(missing)?)
     }
 
-    /// The selected nodes, all of which are up.
-    fn select_nodes(&self, targets: &PrefetchTargets) -> Result<Vec<Member>, ControlError> {
-        let view = self.directory.view();
-        for name in &targets.nodes {
-            if !view.nodes_up().any(|node| node.name == *name) {
-                let message = format!("there is no node {name:?} that is up");
-                return Err(ControlError::invalid(message, "`shoal status` lists the nodes"));
-            }
+    fn plan_url(
+        &self,
+        url: &str,
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<NamedRequest, ControlError> {
+        let url = self.read_allowed(url, call)?;
+        if let Some(login) = login {
+            login.select_form(&url.site).map_err(invalid_url_error)?;
         }
-        let wanted = |node: &&Member| {
-            targets.zone.as_ref().is_none_or(|zone| node.zone == *zone)
-                && (targets.nodes.is_empty() || targets.nodes.contains(&node.name))
-        };
-        let nodes: Vec<_> = view.nodes_up().filter(wanted).cloned().collect();
-        if nodes.is_empty() {
-            let remedy = "`shoal status` shows nodes and zones";
-            return Err(ControlError::invalid("there is no such node that is up", remedy));
-        }
-        Ok(nodes)
+        Ok(NamedRequest::new(url))
     }
 
-    async fn run_prefetch(self, id: String, named: Vec<(ResolvedUrl, String)>, nodes: Vec<Member>) {
+    /// Refuses a name that would evict its own objects from this node. The sizes of other nodes'
+    /// stores are not known here.
+    fn check_room(&self, name: &str, bytes: u64, nodes: &[Member]) -> Result<(), ControlError> {
+        let budget = self.store.usage().budget_bytes;
+        let own = nodes.iter().find(|node| node.id == self.directory.node_id());
+        let Some(own) = own.filter(|_| bytes > budget) else { return Ok(()) };
+        let (size, budget) = (format_size(bytes), format_size(budget));
+        Err(ControlError::invalid(
+            format!("{name} has {size}, and the store of {} has {budget}", own.name),
+            "select fewer files or platforms, or raise store.budget",
+        ))
+    }
+
+    async fn run_prefetch(self, plan: PlannedPrefetch) {
         let Ok(_turn) = self.jobs.running.clone().acquire_owned().await else { return };
-        let (content, named, nodes) = (&self, &named, &nodes);
-        let fetches = (0..named.len() * nodes.len()).map(|at| async move {
-            let ((one, url), node) = (&named[at / nodes.len()], &nodes[at % nodes.len()]);
-            let outcome = content.fetch_at(one.clone(), node).await;
-            outcome.map_err(|why| json!({ "url": url, "node": node.name, "message": why }))
-        });
-        let mut outcomes = futures::stream::iter(fetches).buffer_unordered(CONCURRENT_FETCHES_MAX);
-        while let Some(outcome) = outcomes.next().await {
-            self.jobs.change(&id, |job| job.record(outcome));
-        }
+        self.fetch_all(&plan).await;
+        let id = plan.id;
         self.jobs.change(&id, |job| job.ended_ms = Some(clock::unix_ms()));
         if let Some(PrefetchProgress { done, failed, bytes, .. }) = self.jobs.get(&id) {
             tracing::info!(id, done, failed, bytes, "prefetched");
         }
-    }
-
-    async fn fetch_at(&self, named: ResolvedUrl, node: &Member) -> Result<u64, String> {
-        let key = named.request_key(self.secret.as_bytes(), &HeaderMap::new());
-        let source = Source {
-            site: named.site.name().to_owned(),
-            target: named.sent_target(),
-            authority: named.authority,
-            part: None,
-            secure: named.secure,
-        };
-        if node.id == self.directory.node_id() {
-            return self.fetcher.prefetch(source).await;
-        }
-        let result = self.peers.prefetch(node, key, source, OBJECT_DEADLINE).await;
-        result.unwrap_or_else(|error| Err(error.message))
     }
 }
 

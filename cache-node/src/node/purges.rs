@@ -5,22 +5,24 @@
 //! Invariants: a call is checked completely before anything is purged. Purged URLs, prefixes and
 //! tags are never logged.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_http::keys::label::{self, TAG_BYTES_MAX};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
 use shoal_http::keys::tags::split_tags;
+use shoal_http::names::{CallerLogin, Expander, NameSpec};
 use shoal_http::site::Site;
 use shoal_proto::{ObjectKey, RpcError};
 
 use super::calls::{self, CallResult, check_count};
-use super::content::{ContentCalls, invalid_url_error};
+use super::content::{ContentCalls, authorize_url, invalid_url_error};
+use super::names::NAMES_MAX;
 use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
@@ -33,6 +35,9 @@ use crate::fetch::PurgeResult;
 const PURGES_MAX: usize = 1_000;
 /// Most tags in the list of one purge.
 const LISTED_TAGS_MAX: usize = 32;
+/// Most objects of a name that are purged one by one, and how many of them at the same time.
+const NAME_KEYS_MAX: usize = 20_000;
+const CONCURRENT_KEYS_MAX: usize = 32;
 /// Most purges that run at the same time.
 const CONCURRENT_PURGES_MAX: usize = 128;
 
@@ -40,7 +45,9 @@ const CONCURRENT_PURGES_MAX: usize = 128;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PurgeCallBody {
-    purges: Vec<RequestedPurge>,
+    purges: Vec<Value>,
+    /// The credentials with which names are expanded.
+    login: Option<CallerLogin>,
     /// Whether purged objects become stale, and may be validated, instead of being removed.
     #[serde(default)]
     soft: bool,
@@ -56,6 +63,12 @@ struct RequestedPurge {
     site: Option<String>,
 }
 
+/// A purge that has been checked as far as that needs no upstream.
+enum CheckedPurge {
+    Planned(PlannedPurge),
+    Name(Box<Expander>),
+}
+
 /// A resolved purge.
 struct PlannedPurge {
     site: String,
@@ -68,6 +81,8 @@ struct PlannedPurge {
 enum PurgeCoverage {
     /// A URL by its keys, with all variants.
     Url(Arc<Site>, Vec<ObjectKey>),
+    /// The objects of a name by their keys, with all variants.
+    Keys(Arc<Site>, Vec<ObjectKey>),
     /// Everything that matches one of these.
     Matching(Vec<Matcher>),
 }
@@ -75,16 +90,25 @@ enum PurgeCoverage {
 impl ContentCalls {
     /// The error of each invalid purge; nothing is purged.
     pub(super) async fn check_purges(self, call: ControlCall) -> CallResult {
-        let PurgeCallBody { purges, .. } = call.parse_body()?;
+        let PurgeCallBody { purges, login, .. } = call.parse_body()?;
         check_count(purges.len(), PURGES_MAX, "purges")?;
-        calls::check_response(purges.into_iter().map(|purge| self.plan(purge, &call)))
+        calls::check_response(purges.into_iter().map(|it| self.check(it, login.as_ref(), &call)))
     }
 
     pub(super) async fn purge(self, call: ControlCall) -> CallResult {
-        let PurgeCallBody { purges, soft } = call.parse_body()?;
+        let PurgeCallBody { purges, login, soft } = call.parse_body()?;
         check_count(purges.len(), PURGES_MAX, "purges")?;
-        let planned = purges.into_iter().map(|item| self.plan(item, &call));
-        let planned: Vec<PlannedPurge> = planned.collect::<Result<_, _>>()?;
+        let checked = purges.into_iter().map(|item| self.check(item, login.as_ref(), &call));
+        let checked: Vec<CheckedPurge> = checked.collect::<Result<_, _>>()?;
+        let names = checked.iter().filter(|it| matches!(it, CheckedPurge::Name(_))).count();
+        check_count(names.max(1), NAMES_MAX, "names")?;
+        let mut planned = Vec::new();
+        for purge in checked {
+            planned.push(match purge {
+                CheckedPurge::Planned(purge) => purge,
+                CheckedPurge::Name(name) => self.plan_name(*name, login.as_ref(), &call).await?,
+            });
+        }
         let begun = clock::monotonic();
         let done: Vec<Value> = futures::stream::iter(planned)
             .map(|one| self.purge_one(one, soft, call.caller()))
@@ -94,6 +118,59 @@ impl ContentCalls {
         let failed = done.iter().filter(|one| !one["error"].is_null()).count();
         let took_ms = millis(clock::since(begun));
         Ok(json!({ "purges": done, "failed": failed, "took_ms": took_ms }))
+    }
+
+    fn check(
+        &self,
+        purge: Value,
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<CheckedPurge, ControlError> {
+        if purge.get("name").is_none() {
+            return self.plan(ControlCall::parse_part(purge)?, call).map(CheckedPurge::Planned);
+        }
+        let spec: NameSpec = ControlCall::parse_part(purge)?;
+        let expander = self.check_name(&spec, login)?;
+        let prefixes = expander.list_prefixes().map_err(invalid_url_error)?;
+        if prefixes.is_empty() {
+            return Ok(CheckedPurge::Name(Box::new(expander)));
+        }
+        let mut matchers = Vec::new();
+        for url in prefixes {
+            authorize_url(&url, call)?;
+            matchers.extend(self.match_prefix(&url));
+        }
+        let (site, covered) =
+            (expander.site().name().to_owned(), PurgeCoverage::Matching(matchers));
+        Ok(CheckedPurge::Planned(PlannedPurge { site, by: "name", covered }))
+    }
+
+    async fn plan_name(
+        &self,
+        expander: Expander,
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<PlannedPurge, ControlError> {
+        let (name, site) = (expander.name().to_string(), Arc::clone(expander.site()));
+        let (secret, mut keys) = (self.secret.as_bytes(), HashSet::new());
+        for request in self.expand_for_purge(expander, login, call).await? {
+            keys.extend(request.url.purged_keys(secret));
+            keys.insert(request.expected_key(secret));
+            if keys.len() > NAME_KEYS_MAX {
+                let remedy = "purge a whole directory or repository, which needs no list";
+                let message = format!("{name} has more than {NAME_KEYS_MAX} cache keys");
+                return Err(ControlError::invalid(message, remedy));
+            }
+        }
+        let name = site.name().to_owned();
+        let covered = PurgeCoverage::Keys(site, keys.into_iter().collect());
+        Ok(PlannedPurge { site: name, by: "name", covered })
+    }
+
+    fn match_prefix(&self, url: &ResolvedUrl) -> Vec<Matcher> {
+        let site = url.site.name();
+        let labels = label::prefix_labels(self.secret.as_bytes(), site, url.path());
+        labels.into_iter().map(|label| Matcher::Prefix(site.to_owned(), label)).collect()
     }
 
     fn plan(
@@ -126,7 +203,7 @@ impl ContentCalls {
                 Ok(PlannedPurge { site, by: "site", covered })
             }
             RequestedPurge { .. } => {
-                let remedy = "give each purge one of url, prefix, tag with site, or site";
+                let remedy = "give each purge one of url, name, prefix, tag with site, or site";
                 Err(ControlError::invalid("a purge has no target, or several", remedy))
             }
         }
@@ -140,9 +217,7 @@ impl ContentCalls {
             return Err(ControlError::invalid("a prefix with a query", remedy));
         }
         let site = named.site.name().to_owned();
-        let labels = label::prefix_labels(self.secret.as_bytes(), &site, path);
-        let matchers = labels.into_iter().map(|label| Matcher::Prefix(site.clone(), label));
-        let covered = PurgeCoverage::Matching(matchers.collect());
+        let covered = PurgeCoverage::Matching(self.match_prefix(named));
         Ok(PlannedPurge { site, by: "prefix", covered })
     }
 
@@ -192,6 +267,12 @@ impl ContentCalls {
                 let found = site.key.depends_only_on_url().then_some(purged.found);
                 Ok((purged, found))
             }
+            PurgeCoverage::Keys(site, keys) => {
+                let purges =
+                    futures::stream::iter(keys).map(|key| self.fetcher.purge(&site, key, soft));
+                let purged = purges.buffer_unordered(CONCURRENT_KEYS_MAX).try_collect::<Vec<_>>();
+                Ok((PurgeResult::merge(purged.await?), None))
+            }
             PurgeCoverage::Matching(matchers) => {
                 let purges = matchers.into_iter().map(|matcher| async move {
                     self.directory.purge(&FenceRule { matcher, soft }).await.map(PurgeResult::from)
@@ -236,7 +317,7 @@ fn millis(took: Duration) -> f64 {
 /// A short hash that identifies a purge in logs without revealing its target.
 fn log_hash(covered: &PurgeCoverage) -> String {
     match covered {
-        PurgeCoverage::Url(_, keys) => {
+        PurgeCoverage::Url(_, keys) | PurgeCoverage::Keys(_, keys) => {
             keys.first().map_or_else(String::new, |key| key.to_string().chars().take(8).collect())
         }
         PurgeCoverage::Matching(matchers) => match matchers.first() {

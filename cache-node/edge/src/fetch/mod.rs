@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `prefetch` | fetches objects that nobody has requested yet |
 //! | `pinned` | captures responses for pins, and serves them when the origin fails |
+//! | `named` | sends the requests of a name as its clients would |
 //! | `purges` | decides what may be served, what may enter the store, and what must leave it |
 //! | `compressed` | compressed copies of stored responses |
 //! | `private` | sites whose origin authorises each client |
@@ -23,6 +24,7 @@
 
 mod compressed;
 mod flights;
+mod named;
 mod pinned;
 mod prefetch;
 mod private;
@@ -43,7 +45,8 @@ use shoal_proto::ObjectId;
 use shoal_swarm::{Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
-pub use prefetch::PREFETCH_QUEUE_MAX;
+pub use named::NamedDocument;
+pub use prefetch::{NamedObject, PREFETCH_QUEUE_MAX};
 pub use purges::PurgeResult;
 pub(crate) use request::miss_gate::{MissCharge, MissGate};
 pub use request::types::{

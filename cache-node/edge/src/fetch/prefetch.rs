@@ -2,23 +2,38 @@
 //! here or on other nodes, wait for the same fill.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
-use http::HeaderMap;
+use http::Method;
 use shoal_http::caching::parts::{self, ObjectPart};
-use shoal_http::config::forwarded::ClientEndpoint;
-use shoal_http::keys::key::object_key;
-use shoal_http::upstream;
-use shoal_proto::{ObjectId, ObjectKey};
+use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_http::names::{self, CallerLogin};
+use shoal_http::rights::public::outage_period_ms;
+use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{PrefetchJob, Source};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{FetchRequest, Fetched, Fetcher, Lookup};
+use super::{Fetched, Fetcher, Lookup};
+use crate::clock;
+use crate::metrics::ResponseSource;
 
 /// Maximum number of concurrent prefetches.
 const PREFETCHES_MAX: usize = 16;
 /// Maximum number of queued prefetch requests.
 pub const PREFETCH_QUEUE_MAX: usize = 256;
+/// How long an object may take to be stored after its last byte, and how often that is checked.
+const STORE_WAIT: Duration = Duration::from_secs(60);
+const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// An object that this node has stored completely.
+#[derive(Clone, Debug)]
+pub struct NamedObject {
+    /// The keys of its parts, if it has any, and then its own key.
+    pub keys: Vec<ObjectKey>,
+    /// The number of body bytes that this node lacked.
+    pub fetched_bytes: u64,
+}
 
 impl Fetcher {
     /// Fetches the objects that other nodes request, for as long as it is polled.
@@ -44,28 +59,30 @@ impl Fetcher {
         let site = self.inner.sites.with(|sites| sites.get(&source.site));
         let site = site.map(|site| site.for_target(&source.target));
         let site = site.ok_or_else(|| "the node does not know the site".to_owned())?;
-        if site.bypass {
+        let Source { authority, target, secure, .. } = source;
+        let url = ResolvedUrl { site, authority, target, secure };
+        Ok(Box::pin(self.fetch_named(&url, None)).await?.fetched_bytes)
+    }
+
+    /// Fetches an object as a client with this login would, and waits until it is stored.
+    ///
+    /// # Errors
+    /// When the object cannot be fetched or stored.
+    pub async fn fetch_named(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+    ) -> Result<NamedObject, String> {
+        if url.site.bypass {
             return Err("the site does not cache it".to_owned());
         }
-        let target = site.key.target(&source.target).into_owned();
-        let secret = &self.inner.secret;
-        let url = object_key(secret, &site, &source.authority, &target);
-        let none = HeaderMap::new();
-        let front =
-            ClientEndpoint { address: None, secure: source.secure, authority: &source.authority };
-        let headers = site.forwarded.headers(HeaderMap::new(), &none, front, true);
-        let key = site.key.key(secret, url, &none, source.secure);
-        let policy = upstream::classify(&site, &target, &none).into();
-        let request = FetchRequest {
-            headers,
-            ..FetchRequest::new((site, policy), key, target, source.authority).in_background()
-        };
-        let locator = self.inner.find_locator(&request).await.map_err(|error| error.to_string())?;
-        let request = request.with_locator(secret, locator);
+        let request = self.build_named_request(url, login, Method::GET).await?;
         let before = self.missing_bytes(&request.key).await;
-        // Prefetched bytes reach no client, so no permission is needed.
-        let object = match self.read(request).await.map_err(|error| error.to_string())? {
+        let object = match self.read_named(&request, login.is_some()).await? {
             Fetched::Object(object) => object,
+            Fetched::Pass(response) if response.status.as_u16() >= 400 => {
+                return Err(format!("the origin answers {}", response.status.as_u16()));
+            }
             Fetched::Pass(response) => {
                 return Err(format!("the response, {}, may not be stored", response.status));
             }
@@ -79,15 +96,46 @@ impl Fetcher {
             Lookup::Hit | Lookup::Stale(_) => self.missing_bytes(&key).await,
             _ => before.filter(same),
         };
-        let absent = absent.map(|(_, bytes)| bytes);
-        if absent == Some(0) {
-            return Ok(0);
+        let (absent, mut bytes) = (absent.map(|(_, bytes)| bytes), 0);
+        if absent != Some(0) {
+            let mut body = object.body(None);
+            while let Some(piece) = body.next().await {
+                bytes += piece.map_err(|error| error.to_string())?.len() as u64;
+            }
         }
-        let (mut body, mut bytes) = (object.body(None), 0);
-        while let Some(piece) = body.next().await {
-            bytes += piece.map_err(|error| error.to_string())?.len() as u64;
+        let keys = self.wait_until_whole(key).await?;
+        self.inner.names.record_prefetch((&url.site, &url.authority, &url.target), &object.head);
+        let is_recorded = login.is_none() && outage_period_ms(&url.site).is_some();
+        let is_first = matches!(object.tier, ResponseSource::Origin) && !request.fills_as_site();
+        if is_recorded && is_first && names::sends_head_first(&url.site) {
+            // Only its record matters, which answers the clients' `HEAD` during an outage.
+            drop(self.send_named(url, None, Method::HEAD).await);
         }
-        Ok(absent.unwrap_or(bytes))
+        Ok(NamedObject { keys, fetched_bytes: absent.unwrap_or(bytes) })
+    }
+
+    /// Waits until an object whose body was read is stored; returns the keys of its parts and its own.
+    async fn wait_until_whole(&self, key: ObjectKey) -> Result<Vec<ObjectKey>, String> {
+        let begun = clock::monotonic();
+        while clock::since(begun) < STORE_WAIT {
+            // Read first: a flight ends only after its object is stored.
+            let is_arriving = self.inner.flights.has(&key);
+            let stored = self.inner.store.get(&key).await;
+            let mut keys = Vec::new();
+            if let Some(stored) = stored {
+                let parts = list_parts(stored.manifest().head());
+                keys.extend(parts.iter().map(|part| part.key(&self.inner.secret, &key)));
+                if stored.is_whole() && keys.iter().all(|part| self.inner.has_part(part)) {
+                    keys.push(key);
+                    return Ok(keys);
+                }
+            }
+            if !is_arriving && keys.is_empty() {
+                break;
+            }
+            tokio::time::sleep(STORE_CHECK_INTERVAL).await;
+        }
+        Err("the node received it, but did not keep it; check the node's store.budget".to_owned())
     }
 
     /// The object that is stored under a key, and how many bytes of its chunks or parts are missing.
@@ -98,12 +146,19 @@ impl Fetcher {
             let absent = (0..manifest.chunk_count()).filter(|chunk| !stored.has_chunk(*chunk));
             return Some((id, absent.map(|chunk| u64::from(manifest.chunk_length(chunk))).sum()));
         }
-        let whole = parts::whole(manifest.head());
-        let numbers = parts::covering(&(0..whole.length.unwrap_or(0)));
-        let absent = numbers
-            .filter_map(|number| ObjectPart::from_head(&whole, number))
+        let absent = list_parts(manifest.head())
+            .into_iter()
             .filter(|part| !self.inner.has_part(&part.key(&self.inner.secret, key)));
         let bytes = absent.map(|part| part.range()).map(|range| range.end - range.start).sum();
         Some((id, bytes))
     }
+}
+
+/// The parts of an object; none if it is stored whole.
+fn list_parts(head: &ObjectHead) -> Vec<ObjectPart> {
+    let Some(total) = parts::total(head) else { return Vec::new() };
+    let whole = parts::whole(head);
+    parts::covering(&(0..total))
+        .filter_map(|number| ObjectPart::from_head(&whole, number))
+        .collect()
 }

@@ -29,10 +29,10 @@ pub(in crate::cli) struct PurgeResults {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Purged")]
 pub(super) struct PurgeResult {
-    /// The target: a URL, prefix, tag or site.
+    /// The target: a URL, name, prefix, tag or site.
     #[serde(default)]
     target: String,
-    /// `url`, `prefix`, `tag`, or `site` for a whole site.
+    /// `url`, `name`, `prefix`, `tag`, or `site` for a whole site.
     matcher: String,
     /// The site that it belongs to.
     site: String,

@@ -6,6 +6,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
+//! | `caller` | the credentials of a control call's caller |
 //! | `secret` | reads the secrets that sites name |
 //! | `pull_secret` | PURE: secrets in the format of `.dockerconfigjson` |
 //! | `identity` | the node's cloud identities, which replace a secret |
@@ -14,6 +15,7 @@
 //! | `tokens` | a registry's tokens |
 //! | `echo` | keeps the secret out of responses |
 
+mod caller;
 mod challenge;
 mod echo;
 mod identity;

@@ -186,6 +186,20 @@ impl OriginClient {
         entry.lock().await.as_ref().is_some_and(|token| token.is_unavailable)
     }
 
+    /// Requests a token for one caller. Neither the token nor the password is kept.
+    pub(super) async fn request_uncached_token(
+        &self,
+        to: Destination<'_>,
+        realm: &Realm,
+        target: &str,
+        user: &HeaderValue,
+    ) -> Result<HeaderValue, String> {
+        let request = Box::pin(self.request_token(to, realm, target, Some(user)));
+        let waited = tokio::time::timeout(TOKEN_WAIT, request).await;
+        let token = waited.map_err(|_| "the token server does not answer".to_owned())?;
+        token.map(|(value, _)| value).map_err(|error| error.reason)
+    }
+
     /// Requests a token, and returns it with its lifetime in seconds.
     async fn request_token(
         &self,

@@ -1,0 +1,193 @@
+//! Sends the requests of a name through the read path, as the upstream's clients would.
+//!
+//! A request with a caller's login, or with none, is an ordinary client's request: the origin
+//! authorises it, and public content is recorded for outages. A request with the site's own secret
+//! needs no permission, since its bytes reach no client.
+//!
+//! Invariant: a login only becomes request headers, which never leave this node for a peer.
+
+use std::io::Read;
+use std::sync::Arc;
+
+use flate2::read::MultiGzDecoder;
+use futures::StreamExt;
+use http::header::{AUTHORIZATION, LINK};
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_http::message::hop;
+use shoal_http::names::{self, CallerLogin};
+use shoal_http::uri::resource::ResourceKind;
+use shoal_http::{rights, upstream};
+
+use super::request::types::{FetchRequest, OriginRequest, Result};
+use super::{Fetched, Fetcher};
+use crate::tasks;
+
+/// How gzip files begin.
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// The response to a request for a manifest, a listing, a playlist or a sitemap.
+#[derive(Debug)]
+pub struct NamedDocument {
+    /// Its status.
+    pub status: StatusCode,
+    /// Its headers.
+    pub headers: HeaderMap,
+    /// Its decompressed body; empty unless the status is `200`.
+    pub body: Vec<u8>,
+}
+
+impl Fetcher {
+    /// Sends one request, and returns it with its response, whatever the status.
+    ///
+    /// # Errors
+    /// When the login cannot be used, or the origin gives no response.
+    pub(crate) async fn send_named(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+        method: Method,
+    ) -> Result<(FetchRequest, Fetched), String> {
+        let request = self.build_named_request(url, login, method).await?;
+        let fetched = self.read_named(&request, login.is_some()).await?;
+        Ok((request, fetched))
+    }
+
+    pub(super) async fn build_named_request(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+        method: Method,
+    ) -> Result<FetchRequest, String> {
+        let ResolvedUrl { site, authority, secure, .. } = url;
+        let target = site.key.target(&url.sent_target()).into_owned();
+        let mut headers = names::client_headers(site, &target);
+        let key = url.request_key(&self.inner.secret, &headers);
+        let policy = Arc::new(upstream::classify(site, &target, &headers));
+        let plain = FetchRequest::new((Arc::clone(site), policy), key, target, authority.clone());
+        let mut request = FetchRequest { method, ..plain }.in_background();
+        if let Some(login) = login {
+            let sent = OriginRequest { headers: headers.clone(), ..origin_request(&request) };
+            let own = Box::pin(self.inner.origin.authorize_caller(site, sent, login)).await?;
+            headers.extend(own);
+            request.policy = Arc::new(upstream::classify(site, &request.target, &headers));
+            request.authorized = headers.contains_key(AUTHORIZATION);
+            request.signed = request.policy.is_signed.then(|| request.target.clone());
+        } else if !request.fills_as_site() {
+            request.site = names::with_anonymous_tokens(site, &request.target);
+        }
+        let front = ClientEndpoint { address: None, secure: *secure, authority };
+        request.headers = site.forwarded.headers(headers, &HeaderMap::new(), front, true);
+        Ok(request)
+    }
+
+    pub(super) async fn read_named(
+        &self,
+        request: &FetchRequest,
+        has_login: bool,
+    ) -> Result<Fetched, String> {
+        let as_site = !has_login && request.fills_as_site();
+        let is_listing = request.policy.resource == ResourceKind::Listing
+            || (as_site && names::is_hub_document(&request.site, &request.target));
+        let fetched = if is_listing || request.site.bypass {
+            Box::pin(self.pass_named(request, as_site)).await
+        } else if as_site {
+            Box::pin(self.read_as_site(request)).await
+        } else {
+            Box::pin(self.get(request.clone())).await
+        };
+        fetched.map_err(|error| error.to_string())
+    }
+
+    async fn read_as_site(&self, request: &FetchRequest) -> Result<Fetched> {
+        let locator = match request.policy.digest {
+            Some(_) => None,
+            None => self.inner.find_locator(request).await?,
+        };
+        self.read(request.with_locator(&self.inner.secret, locator)).await
+    }
+
+    /// Requests a listing, which must be current and is never stored.
+    async fn pass_named(&self, request: &FetchRequest, as_site: bool) -> Result<Fetched> {
+        let sent = OriginRequest { confirmed: as_site, ..origin_request(request) };
+        let mut response = self.inner.origin.fetch(&request.site, sent, true).await?;
+        if as_site {
+            let links: Vec<_> = response.headers.get_all(LINK).iter().cloned().collect();
+            rights::headers::keep_stored(&request.site, &mut response.headers);
+            response.headers.extend(links.into_iter().map(|link| (LINK, link)));
+        }
+        Ok(Fetched::Pass(response))
+    }
+
+    /// Reads a document of at most `bytes_max`, also after decompression.
+    ///
+    /// # Errors
+    /// When there is no complete response. A longer body is cut after `bytes_max + 1`.
+    pub async fn read_document(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+        bytes_max: usize,
+    ) -> Result<NamedDocument, String> {
+        let (status, headers, mut stream) = match self.send_named(url, login, Method::GET).await?.1
+        {
+            Fetched::Pass(response) => (response.status, response.headers, response.body),
+            Fetched::Object(object) => (
+                StatusCode::from_u16(object.head.status).map_err(|error| error.to_string())?,
+                hop::from_stored(&object.head.headers),
+                object.body(None),
+            ),
+        };
+        let mut body = Vec::new();
+        while status == StatusCode::OK
+            && body.len() <= bytes_max
+            && let Some(piece) = stream.next().await
+        {
+            body.extend_from_slice(&piece.map_err(|error| error.to_string())?);
+        }
+        body.truncate(bytes_max + 1);
+        if body.starts_with(&GZIP_MAGIC) && body.len() <= bytes_max {
+            let plain = tasks::blocking("gunzip", move || {
+                let mut plain = Vec::new();
+                let mut decoder = MultiGzDecoder::new(&body[..]).take(bytes_max as u64 + 1);
+                decoder.read_to_end(&mut plain).map(|_| plain)
+            });
+            let plain = plain.await.map_err(|error| error.to_string())?;
+            body = plain.map_err(|error| format!("its gzip is damaged: {error}"))?;
+        }
+        Ok(NamedDocument { status, headers, body })
+    }
+
+    /// The body of a small document that the cluster has, whatever its age. No permission is checked,
+    /// so it may only be used to find what a purge covers.
+    pub async fn find_stored_document(&self, url: &ResolvedUrl) -> Option<Vec<u8>> {
+        let key = url.request_key(&self.inner.secret, &HeaderMap::new());
+        if let Some(stored) = self.inner.store.get(&key).await
+            && stored.manifest().chunk_count() == 1
+            && let Ok((body, _)) = stored.read_chunk(0).await
+        {
+            return Some(body.to_vec());
+        }
+        let (_, holders, _) = self.inner.find_holders(&url.site, key).await?;
+        for node in &holders.nodes {
+            if let Ok((_, Some(body))) = self.inner.peers.manifest(node, key, holders.object).await
+            {
+                return Some(body.to_vec());
+            }
+        }
+        None
+    }
+}
+
+fn origin_request(request: &FetchRequest) -> OriginRequest {
+    OriginRequest {
+        method: request.method.clone(),
+        target: request.target.clone(),
+        client_authority: request.client_authority.clone(),
+        headers: request.headers.clone(),
+        policy: Arc::clone(&request.policy),
+        priority: request.priority.clone(),
+        ..OriginRequest::default()
+    }
+}

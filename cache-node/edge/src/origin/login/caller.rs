@@ -1,0 +1,94 @@
+//! Turns the credentials of a control call's caller into the headers that the caller's own client
+//! would send. The read path then treats the request like that of any client.
+//!
+//! Invariants: nothing here is cached. A password goes only to the site's origin, and to the token
+//! servers that the site allows for anonymous tokens.
+
+use data_encoding::BASE64;
+use http::header::{AUTHORIZATION, HOST};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use shoal_http::config::credentials::Credentials;
+use shoal_http::names::{CallerLogin, LoginForm};
+use shoal_http::site::Site;
+use shoal_http::upstream::link_routes;
+
+use super::challenge::Challenge;
+use super::s3::{self, AccessKey};
+use crate::origin::{Destination, OriginClient, OriginRequest};
+
+impl OriginClient {
+    /// The headers that authorise `request` as the caller.
+    ///
+    /// # Errors
+    /// When the site takes no login, or a registry refuses it.
+    pub(crate) async fn authorize_caller(
+        &self,
+        site: &Site,
+        request: OriginRequest,
+        login: &CallerLogin,
+    ) -> Result<HeaderMap, String> {
+        let value = match login.select_form(site).map_err(|error| error.to_string())? {
+            _ if link_routes::route(site, &request.target).is_some() => None,
+            LoginForm::Token(token) => Some(secret_value(&format!("Bearer {token}"))?),
+            LoginForm::Password(user, password) => Some(basic_value(user, password)?),
+            LoginForm::Registry(user, password) => {
+                self.answer_challenge(site, request, basic_value(user, password)?).await?
+            }
+            LoginForm::AccessKey { id, secret, session, region } => {
+                let session = session.map(str::to_owned);
+                let key = AccessKey { id: id.to_owned(), secret: secret.to_owned(), session };
+                return sign_request(site, &request, &key, region).await;
+            }
+        };
+        Ok(value.into_iter().map(|value| (AUTHORIZATION, value)).collect())
+    }
+
+    /// The `Authorization` that a registry wants for a request; `None` if it wants none.
+    async fn answer_challenge(
+        &self,
+        site: &Site,
+        request: OriginRequest,
+        user: HeaderValue,
+    ) -> Result<Option<HeaderValue>, String> {
+        let (mut guest, target) = (site.clone(), request.target.clone());
+        guest.credentials = Credentials::default();
+        let probe = OriginRequest { method: Method::HEAD, is_probe: true, ..request };
+        let response = self.send(&guest, probe).await.map_err(|error| error.to_string())?;
+        let is_refused = response.status == StatusCode::UNAUTHORIZED;
+        let challenge = Challenge::from_headers(&response.headers).filter(|_| is_refused);
+        // Release its budget permit before sending another request.
+        drop(response);
+        let (Some(Challenge::Bearer(realm)), Some(origin)) = (&challenge, site.origins().next())
+        else {
+            return Ok(challenge.map(|_| user));
+        };
+        guest.credentials = Credentials::for_guest(site);
+        let to = Destination { site: &guest, origin };
+        self.request_uncached_token(to, realm, &target, &user).await.map(Some)
+    }
+}
+
+async fn sign_request(
+    site: &Site,
+    request: &OriginRequest,
+    key: &AccessKey,
+    region: &str,
+) -> Result<HeaderMap, String> {
+    let host = site.host_for(&request.client_authority);
+    let url = format!("{}://{host}{}", site.scheme(), site.sent_target(&request.target));
+    let head = Request::builder().method(request.method.clone()).uri(url).header(HOST, &*host);
+    let mut head = head.body(()).map_err(|_| "the URL cannot be signed".to_owned())?;
+    s3::sign(&mut head, key, (region, "s3"), &[]).await?;
+    head.headers_mut().remove(HOST);
+    Ok(head.into_parts().0.headers)
+}
+
+fn basic_value(user: &str, password: &str) -> Result<HeaderValue, String> {
+    secret_value(&format!("Basic {}", BASE64.encode(format!("{user}:{password}").as_bytes())))
+}
+
+fn secret_value(text: &str) -> Result<HeaderValue, String> {
+    let mut value = HeaderValue::from_str(text).map_err(|_| "the login is not text".to_owned())?;
+    value.set_sensitive(true);
+    Ok(value)
+}

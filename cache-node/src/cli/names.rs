@@ -1,0 +1,156 @@
+//! The flags of commands that take names of content, and `shoal prefetch --dry-run`.
+//!
+//! Invariant: a login is never a command-line argument, and no message shows any part of it.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use shoal_http::names::{ContentName, NameSpec, is_name};
+
+use super::exit::CliError;
+use super::output::{Column, format_table, or_dash};
+use crate::secrets::{self, SecretFile};
+use crate::text::units::format_size;
+
+/// The environment variable that holds the login if `--login-file` is not given.
+const LOGIN_VARIABLE: &str = "SHOAL_LOGIN";
+
+/// What to select of a name, and how to read it.
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct NameArgs {
+    /// An image's platform, such as linux/arm64, or all; can be repeated
+    #[arg(long, value_name = "PLATFORM", value_delimiter = ',')]
+    platform: Vec<String>,
+    /// Only the files of a model, dataset, bucket or sitemap that match; can be repeated
+    #[arg(long, value_name = "GLOB")]
+    include: Vec<String>,
+    /// Leave out the files that match; can be repeated
+    #[arg(long, value_name = "GLOB")]
+    exclude: Vec<String>,
+    /// A file with USER:PASSWORD, KEY_ID:SECRET_KEY or a token, for private content [default: the
+    /// login in SHOAL_LOGIN]
+    #[arg(long, value_name = "FILE")]
+    login_file: Option<PathBuf>,
+    /// The bucket's region, for a login with an access key [default: the site's]
+    #[arg(long, value_name = "REGION")]
+    region: Option<String>,
+}
+
+impl NameArgs {
+    /// A name with these options, as control calls take it.
+    pub(super) fn spec(&self, name: &str, site: Option<&str>) -> Value {
+        json!(NameSpec {
+            name: name.to_owned(),
+            site: site.map(str::to_owned),
+            platforms: self.platform.clone(),
+            include: self.include.clone(),
+            exclude: self.exclude.clone(),
+        })
+    }
+
+    /// Whether a flag selects platforms or files.
+    pub(super) fn selects(&self) -> bool {
+        self.platform.len() + self.include.len() + self.exclude.len() > 0
+    }
+
+    /// The login as control calls take it, if there is one. An access key may have a session token
+    /// after a second colon.
+    pub(super) fn login(&self) -> Result<Option<Value>, CliError> {
+        let text = match &self.login_file {
+            Some(path) => {
+                let file = SecretFile::read(path)
+                    .map_err(|error| CliError::usage(format!("--login-file: {error}")))?;
+                Some(String::from_utf8_lossy(file.bytes()).into_owned())
+            }
+            None => secrets::variable(LOGIN_VARIABLE),
+        };
+        Ok(text.map(|text| match text.trim().split_once(':') {
+            Some((user, password)) => {
+                json!({ "user": user, "password": password, "region": self.region })
+            }
+            None => json!({ "token": text.trim() }),
+        }))
+    }
+}
+
+/// What is wrong with a name, or with a URL by `find_url_fault`.
+pub(super) fn find_name_fault(
+    text: &str,
+    find_url_fault: impl Fn(&str) -> Option<String>,
+) -> Option<String> {
+    match is_name(text) {
+        true => ContentName::parse(text).err().map(|error| error.to_string()),
+        false => find_url_fault(text),
+    }
+}
+
+/// What `shoal prefetch --dry-run --json` prints, and `POST /v1/names/expand` returns.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct ExpansionReport {
+    /// One per name, in the order given.
+    names: Vec<ExpandedName>,
+}
+
+/// What a name stands for.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct ExpandedName {
+    /// The name in its canonical spelling.
+    name: String,
+    /// The site that serves it.
+    site: String,
+    /// The digest of an image, or the commit of a model or dataset.
+    resolved: Option<String>,
+    /// Number of requests.
+    objects: u64,
+    /// The sum of the sizes that are known.
+    bytes: u64,
+    /// Number of objects whose size is known only after they are fetched.
+    #[serde(rename = "unsized")]
+    without_size: u64,
+    /// Entries of a sitemap that are on other hosts.
+    skipped: u64,
+    /// The requests, at most 10,000 per call.
+    requests: Vec<ExpandedRequest>,
+}
+
+/// One request of a name.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct ExpandedRequest {
+    /// The URL.
+    url: String,
+    /// The size, if it is known.
+    bytes: Option<u64>,
+}
+
+impl ExpansionReport {
+    pub(super) fn text(&self) -> String {
+        self.names.iter().map(ExpandedName::text).collect::<Vec<_>>().join("\n")
+    }
+}
+
+impl ExpandedName {
+    fn text(&self) -> String {
+        let columns: &[Column<'_, ExpandedRequest>] = &[
+            (">size", &|request| or_dash(request.bytes.map(format_size))),
+            ("url", &|request| request.url.clone()),
+        ];
+        let note = |count: u64, what: &str| match count {
+            0 => String::new(),
+            count => format!(", {count} {what}"),
+        };
+        format!(
+            "{}{}{}: {} objects, {}{}{}{}\n",
+            format_table(&self.requests, columns),
+            self.name,
+            self.resolved.as_ref().map(|it| format!(" is {it}")).unwrap_or_default(),
+            self.objects,
+            format_size(self.bytes),
+            note(self.without_size, "of unknown size"),
+            note(self.objects.saturating_sub(self.requests.len() as u64), "not listed"),
+            note(self.skipped, "on other hosts left out"),
+        )
+    }
+}

@@ -1,0 +1,222 @@
+//! Expands names in control calls: reads the documents that `shoal_http::names` needs, and checks
+//! every URL against the caller's token.
+//!
+//! Invariants: an expansion reads only manifests, listings, playlists and sitemaps. Names and logins
+//! are never logged.
+
+use http::{HeaderMap, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_http::message::resume::is_transient;
+use shoal_http::names::{
+    self, CallerLogin, Expander, Expansion, NameSpec, NamedRequest, PendingDocument, REQUESTS_MAX,
+    ReadDocument,
+};
+use shoal_proto::units::format_size;
+
+use super::calls::{CallResult, check_count};
+use super::content::{ContentCalls, authorize_url, invalid_url_error};
+use crate::admin::{ControlCall, ControlError};
+use crate::fetch::NamedDocument;
+use crate::tasks;
+
+/// Most names per call.
+pub(super) const NAMES_MAX: usize = 100;
+/// Most requests that the answer of one call lists; further ones are only counted.
+const LISTED_MAX: usize = 10_000;
+/// Most bytes in the URLs of that list.
+const LISTED_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The body of `POST /v1/names/expand`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ExpandBody {
+    names: Vec<NameSpec>,
+    login: Option<CallerLogin>,
+}
+
+/// Where an expansion gets its documents.
+#[derive(Clone, Copy)]
+enum DocumentSource<'a> {
+    /// The read path, which contacts the upstream.
+    Upstream(Option<&'a CallerLogin>),
+    /// The cluster's stored copies, whatever their age.
+    Stored,
+}
+
+impl ContentCalls {
+    /// Lists the requests of names with their sizes; no content is fetched.
+    pub(super) async fn show_expansions(self, call: ControlCall) -> CallResult {
+        let ExpandBody { names, login } = call.parse_body()?;
+        check_count(names.len(), NAMES_MAX, "names")?;
+        let expansions = self.expand_names(&names, login.as_ref(), &call).await?;
+        let mut room = (LISTED_MAX, LISTED_BYTES_MAX);
+        let described: Vec<_> = expansions.iter().map(|it| describe(it, &mut room)).collect();
+        Ok(json!({ "names": described }))
+    }
+
+    /// Expands the names of one call, which share the limit for requests.
+    pub(super) async fn expand_names(
+        &self,
+        specs: &[NameSpec],
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<Vec<Expansion>, ControlError> {
+        for spec in specs {
+            self.check_name(spec, login)?;
+        }
+        let (mut expansions, mut count) = (Vec::new(), 0);
+        for spec in specs {
+            let expansion = self.expand_name(spec, login, Some(call)).await?;
+            count += expansion.requests.len();
+            check_count(count, REQUESTS_MAX, "objects")?;
+            expansions.push(expansion);
+        }
+        Ok(expansions)
+    }
+
+    /// The requests that a name stands for. With `call`, its token must cover all of them.
+    pub(super) async fn expand_name(
+        &self,
+        spec: &NameSpec,
+        login: Option<&CallerLogin>,
+        call: Option<&ControlCall>,
+    ) -> Result<Expansion, ControlError> {
+        let expander = self.check_name(spec, login)?;
+        self.run_expander(expander, DocumentSource::Upstream(login), call).await
+    }
+
+    /// Checks a name as far as that needs no document.
+    pub(super) fn check_name(
+        &self,
+        spec: &NameSpec,
+        login: Option<&CallerLogin>,
+    ) -> Result<Expander, ControlError> {
+        let expander = Expander::new(&self.sites.get(), spec).map_err(invalid_url_error)?;
+        if let Some(login) = login {
+            login.select_form(expander.site()).map_err(invalid_url_error)?;
+        }
+        Ok(expander)
+    }
+
+    /// The requests that a purge of a name covers: those of the version that the upstream has now,
+    /// and those of the version that the cluster has stored. One of them suffices.
+    pub(super) async fn expand_for_purge(
+        &self,
+        expander: Expander,
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<Vec<NamedRequest>, ControlError> {
+        let expander = expander.for_purge();
+        // First, because the upstream's response may replace the stored document.
+        let stored = self.run_expander(expander.clone(), DocumentSource::Stored, Some(call)).await;
+        let current =
+            self.run_expander(expander, DocumentSource::Upstream(login), Some(call)).await;
+        let expansions: Vec<Expansion> = match (current, stored) {
+            (Err(error), Err(_)) => return Err(error),
+            (current, stored) => current.into_iter().chain(stored).collect(),
+        };
+        let mut requests = Vec::new();
+        for expansion in expansions {
+            let by_branch =
+                expansion.requests.iter().filter_map(|it| names::branch_url(&expansion, it));
+            let allowed = by_branch.filter(|url| authorize_url(url, call).is_ok());
+            requests.extend(allowed.map(NamedRequest::new));
+            requests.extend(expansion.requests);
+        }
+        Ok(requests)
+    }
+
+    async fn run_expander(
+        &self,
+        mut expander: Expander,
+        source: DocumentSource<'_>,
+        call: Option<&ControlCall>,
+    ) -> Result<Expansion, ControlError> {
+        let authorize = |url: &ResolvedUrl| call.map_or(Ok(()), |call| authorize_url(url, call));
+        let name = expander.name().to_string();
+        while let Some(pending) = expander.next_document() {
+            authorize(&pending.url)?;
+            let (headers, body) = match self.read_pending(&name, &pending, source).await {
+                Ok(document) => document,
+                Err(_) if expander.may_skip(&pending) => continue,
+                Err(error) => return Err(error),
+            };
+            let added = tasks::blocking("expand", move || {
+                let sha256 = Sha256::digest(&body).into();
+                let document = ReadDocument { headers: &headers, body: &body, sha256 };
+                expander.add_document(&pending, document).map(|()| expander)
+            });
+            let lost =
+                |error: tasks::LostWork| ControlError::unavailable(error.to_string(), "try again");
+            expander = added.await.map_err(lost)?.map_err(invalid_url_error)?;
+        }
+        let expansion = expander.finish().map_err(invalid_url_error)?;
+        expansion.requests.iter().try_for_each(|request| authorize(&request.url))?;
+        Ok(expansion)
+    }
+
+    async fn read_pending(
+        &self,
+        name: &str,
+        pending: &PendingDocument,
+        source: DocumentSource<'_>,
+    ) -> Result<(HeaderMap, Vec<u8>), ControlError> {
+        let (url, bytes_max) = (&pending.url, pending.bytes_max());
+        let problem = |what: &str| format!("{name}: {}: {what}", url.path());
+        let DocumentSource::Upstream(login) = source else {
+            let body = self.fetcher.find_stored_document(url).await;
+            let missing = || ControlError::invalid(problem("it is not stored"), "check the name");
+            return body.map(|body| (HeaderMap::new(), body)).ok_or_else(missing);
+        };
+        let read = Box::pin(self.fetcher.read_document(url, login, bytes_max)).await;
+        let retry = "check the site's origin and the login, and try again";
+        let NamedDocument { status, headers, body } =
+            read.map_err(|why| ControlError::unavailable(problem(&why), retry))?;
+        let answers = problem(&format!("the origin answers {status}"));
+        match status {
+            StatusCode::OK if body.len() <= bytes_max => Ok((headers, body)),
+            StatusCode::OK => Err(ControlError::invalid(
+                problem(&format!("it is longer than {}", format_size(bytes_max as u64))),
+                "check the name, or divide the document",
+            )),
+            _ if is_transient(status) => Err(ControlError::unavailable(answers, retry)),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(ControlError::invalid(
+                answers,
+                "check the name; private content needs a valid login (--login-file) or the site's \
+                 credentials, with credentials.listings for a bucket",
+            )),
+            _ => Err(ControlError::invalid(answers, "check the name")),
+        }
+    }
+}
+
+/// Describes an expansion. `room` is how many requests, and bytes of URLs, may still be listed.
+fn describe(expansion: &Expansion, room: &mut (usize, usize)) -> Value {
+    let Expansion { name, site, resolved, requests, skipped } = expansion;
+    let listed = requests.iter().map_while(|request| {
+        let url = format_url(&request.url);
+        *room = (room.0.checked_sub(1)?, room.1.checked_sub(url.len())?);
+        Some(json!({ "url": url, "bytes": request.bytes }))
+    });
+    let listed: Vec<_> = listed.collect();
+    let is_unsized =
+        |it: &&NamedRequest| it.bytes.is_none() && it.role == names::RequestRole::Content;
+    json!({
+        "name": name,
+        "site": site.name(),
+        "resolved": resolved,
+        "objects": requests.len(),
+        "bytes": expansion.bytes(),
+        "unsized": requests.iter().filter(is_unsized).count(),
+        "skipped": skipped,
+        "requests": listed,
+    })
+}
+
+/// A URL as its clients write it.
+pub(super) fn format_url(url: &ResolvedUrl) -> String {
+    format!("{}://{}{}", if url.secure { "https" } else { "http" }, url.authority, url.target)
+}
