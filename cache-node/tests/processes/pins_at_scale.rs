@@ -104,7 +104,7 @@ fn measure(what: &str, pin: impl FnOnce(&Cluster, &Site)) {
         }
     });
     let setup = ClusterSetup::new(folder.path(), &origin).members(1, 3);
-    let cluster = setup.flags(&["--host", "a.test"]).variable("SHOAL_STORE_BUDGET", "2GiB").start();
+    let cluster = setup.flags(&["--host", "a.test", "--store-budget", "2GiB"]).start();
     let site = cluster.add_site_with(&origin, json!({ "host_header": "client" }));
     print_memory(&cluster, "before");
     let start = Instant::now();

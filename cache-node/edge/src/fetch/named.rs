@@ -95,7 +95,7 @@ impl Fetcher {
         } else if as_site {
             Box::pin(self.read_as_site(request)).await
         } else {
-            Box::pin(self.get(request.clone())).await
+            Box::pin(self.get_unpinned(request.clone())).await
         };
         fetched.map_err(|error| error.to_string())
     }

@@ -112,8 +112,13 @@ impl Expander {
         if is_first {
             let bytes = Some(document.body.len() as u64);
             if !is_digest(&reference) {
-                let role = RequestRole::Pointer;
-                self.add_request(NamedRequest { bytes, role, ..NamedRequest::new(url.clone()) })?;
+                let (role, sha256) = (RequestRole::Pointer, Some(document.sha256));
+                self.add_request(NamedRequest {
+                    bytes,
+                    role,
+                    sha256,
+                    ..NamedRequest::new(url.clone())
+                })?;
             }
             let by_digest = self.image_url(image, "manifests", &digest)?;
             self.add_request(NamedRequest { bytes, ..NamedRequest::new(by_digest) })?;

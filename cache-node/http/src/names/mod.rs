@@ -113,7 +113,7 @@ pub struct NamedRequest {
     pub bytes: Option<u64>,
     /// What the response is for.
     pub role: RequestRole,
-    /// The SHA-256 under which a hub's large file is stored.
+    /// The SHA-256 of a tag's manifest, or that under which a hub's large file is stored.
     pub sha256: Option<Sha256>,
 }
 

@@ -66,6 +66,10 @@ impl Fetcher {
         let request =
             FetchRequest { site: Arc::clone(&named.url.site), authorization: None, ..sent };
         let mut response = self.inner.accept_response(&request, fetched)?;
+        let stated = digest::stated(&response.head);
+        if named.sha256.is_some_and(|listed| !stated.is_empty() && !stated.contains(&listed)) {
+            return Err("the content changed after its name was resolved; pin it again".to_owned());
+        }
         let body = self.store_by_digest(&request, &mut response).await?;
         let CapturedResponse { head, body: stream, is_document } = response;
         let url = &named.url;
