@@ -33,7 +33,7 @@ async fn shoal_and_nginx_are_measured() {
         return;
     }
     let line = "http --against nginx --objects 1KiB --duration 1s --rounds 1 --connections 4 \
-                --idle 0 --misses 0 --json";
+                --idle 0 --misses 0 --only hot-objects --json";
     let output = loadtest(line).await;
     assert_eq!(output.code, 0, "{output:?}");
     let report = output.json();
@@ -49,7 +49,7 @@ async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
     }
     let files = ReportFiles::new();
     let line = "http --tls --objects 1KiB,300KiB --duration 1s --rounds 1 --connections 4 --idle 50 \
-                --misses 20 --first-download";
+                --misses 20 --first-download --shrink 100";
     let output = loadtest(&format!("{line} {} --json", files.flags())).await;
     assert_eq!(output.code, 0, "{output:?}");
     let report = output.json();
@@ -63,6 +63,8 @@ async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
     let copied: Vec<_> = firsts.map(|first| first["copied_ms"].is_u64()).collect();
     assert_eq!(copied, [false, true, false, false], "{report}");
 
+    check_workloads(report["results"]["workloads"].as_array().unwrap());
+
     let mut found = BTreeSet::new();
     collect_keys(&report, "", &mut found);
     assert_eq!(files.check(&found, &["results.runs[]"]), runs.len());
@@ -71,6 +73,24 @@ async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
     let reports = Path::new(env!("CARGO_BIN_EXE_shoal-loadtest")).with_file_name("reports");
     std::fs::create_dir_all(&reports).unwrap();
     std::fs::write(reports.join("http.html"), files.page()).unwrap();
+}
+
+/// Each workload causes the misses and log lines that its description promises.
+fn check_workloads(rows: &[serde_json::Value]) {
+    assert_eq!(rows.len(), 2 * 7, "Shoal and nginx: {rows:?}");
+    for row in rows {
+        let is_shoal = row["server"] == "shoal";
+        let origin_pct = match row["workload"].as_str().unwrap() {
+            "misses" => 100.0..=100.0,
+            "mixed" if is_shoal => 1.0..=10.0,
+            "mixed" => 10.0..=70.0,
+            _ => 0.0..=0.0,
+        };
+        assert!(origin_pct.contains(&row["origin_pct"].as_f64().unwrap()), "{row}");
+        let is_logged = !(is_shoal && row["workload"] == "small-unlogged");
+        assert_eq!(row["logged_pct"].as_f64().unwrap() > 0.0, is_logged, "{row}");
+        assert_eq!(row["ratio"].is_number(), is_shoal, "{row}");
+    }
 }
 
 /// Processes whose command line names the folder.

@@ -28,7 +28,7 @@ impl HttpTestbed<'_> {
         protocol: Protocol,
         object_bytes: u64,
     ) -> Result<Option<HttpRun>> {
-        let Some(url) = server.url(protocol, &hot_object_path(object_bytes)) else {
+        let Some(url) = server.addresses.url(protocol, &hot_object_path(object_bytes)) else {
             return Ok(None);
         };
         let large = object_bytes >= LARGE_FROM_BYTES;
@@ -114,13 +114,19 @@ impl HttpTestbed<'_> {
     }
 
     /// One client thread per CPU that the servers do not use, but at most one per connection.
-    fn threads(&self) -> usize {
+    pub(super) fn threads(&self) -> usize {
         let all = std::thread::available_parallelism().map_or(1, usize::from);
         let client_cores = all.saturating_sub(self.scenario.server_cores);
         client_cores.clamp(1, self.scenario.connections.into())
     }
 
-    async fn run(&self, name: &'static str, args: Vec<String>, time: Duration) -> Result<String> {
+    /// Runs a load generator on the clients' CPUs, and returns its output.
+    pub(super) async fn run(
+        &self,
+        name: &'static str,
+        args: Vec<String>,
+        time: Duration,
+    ) -> Result<String> {
         let mut command = Command::new(require_program("taskset")?);
         command.arg("-c").arg(&self.processors.1).arg(require_program(name)?).args(args);
         command.stdin(Stdio::null()).kill_on_drop(true).process_group(0);

@@ -1,14 +1,16 @@
 //! The competitors' configuration files (PURE), following their own guides: nginx's advice on
-//! caching, keep-alive, sendfile and open files, and Varnish's defaults plus HTTP/2. No server
-//! writes an access log.
+//! caching, keep-alive, sendfile and open files, and Varnish's defaults plus HTTP/2. Only the
+//! workloads use an access log, which nginx buffers.
 //!
 //! `tcp_nopush` keeps its default, off: on loopback, where a segment is 64 KiB, it delays responses
 //! of that size by a 40 ms timer. `sendfile on` delays small HTTP/2 responses by the same amount
 //! and gains nothing there, so it is off for HTTP/2.
 
-use std::{net::SocketAddr, path::Path};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 
 use super::HttpScenario;
+use super::results::Protocol;
 
 /// Minimum size of a cache, in bytes.
 const CACHE_BYTES_MIN: u64 = 4 << 30;
@@ -19,13 +21,16 @@ pub(super) fn cache_bytes(scenario: &HttpScenario) -> u64 {
     CACHE_BYTES_MIN.max(2 * scenario.objects_bytes.iter().sum::<u64>())
 }
 
-/// The configuration of nginx as the origin, serving static files.
+/// The configuration of nginx as the origin. It serves static files, the workloads' objects from a
+/// few bodies per size, and its count of requests.
 pub(super) fn origin(folder: &Path, listen: SocketAddr) -> String {
     let server = format!(
-        "server {{ listen {listen}; root {}; expires 1h; }}",
+        "server {{ listen {listen}; root {}; expires 1h;\n\
+         location ~ ^/objects/([0-9]+)/([0-9]+)/ {{ try_files /body-$1-$2 =404; }}\n\
+         location = /status {{ stub_status; }} }}",
         folder.join("files").display()
     );
-    nginx(folder, 1, &server)
+    nginx(folder, 1, &format!("access_log off;\n{server}"))
 }
 
 /// The addresses that a server listens on.
@@ -36,24 +41,48 @@ pub(super) struct ServerAddresses {
     pub(super) tls: Option<SocketAddr>,
 }
 
-/// nginx as a cache in front of `origin`.
-pub(super) fn cache(
-    folder: &Path,
-    addresses: &ServerAddresses,
-    origin: SocketAddr,
-    scenario: &HttpScenario,
-) -> String {
-    let max_size = cache_bytes(scenario);
+impl ServerAddresses {
+    /// The URL of `path` for `protocol`; `None` if the server does not support that protocol.
+    pub(super) fn url(&self, protocol: Protocol, path: &str) -> Option<String> {
+        let (scheme, address) = match protocol {
+            Protocol::Http1 => ("http", self.http1),
+            Protocol::Http2 => ("http", self.http2),
+            Protocol::Http1Tls | Protocol::Http2Tls => ("https", self.tls?),
+        };
+        Some(format!("{scheme}://{address}{path}"))
+    }
+}
+
+/// The settings of nginx as a cache.
+#[derive(Clone, Debug)]
+pub(super) struct CacheOptions {
+    pub(super) origin: SocketAddr,
+    pub(super) workers: usize,
+    pub(super) cache_bytes: u64,
+    /// The folder with `cert.pem` and `key.pem`.
+    pub(super) tls_folder: PathBuf,
+    pub(super) access_log: Option<PathBuf>,
+}
+
+/// The configuration of nginx as a cache.
+pub(super) fn cache(folder: &Path, addresses: &ServerAddresses, options: &CacheOptions) -> String {
+    let CacheOptions { origin, workers, cache_bytes: max_size, tls_folder, access_log } = options;
     let at = folder.display();
+    // A key takes 128 bytes of the zone, and only the workloads have many.
+    let (log, zone) = match access_log {
+        Some(file) => (format!("{} combined buffer=64k flush=1s", file.display()), "64m"),
+        None => ("off".to_owned(), "16m"),
+    };
     let tls = addresses.tls.map_or(String::new(), |tls| {
-        let files = folder.parent().unwrap_or(folder).display();
+        let files = tls_folder.display();
         format!(
             "listen {tls} ssl http2; ssl_certificate {files}/cert.pem; \
              ssl_certificate_key {files}/key.pem; ssl_protocols TLSv1.2 TLSv1.3;"
         )
     });
     let server = format!(
-        "proxy_cache_path {at}/cache levels=1:2 keys_zone=all:16m max_size={max_size} inactive=1d \
+        "access_log {log};\n\
+         proxy_cache_path {at}/cache levels=1:2 keys_zone=all:{zone} max_size={max_size} inactive=1d \
          use_temp_path=off;\n\
          upstream origin {{ server {origin}; keepalive 64; }}\n\
          proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
@@ -64,7 +93,7 @@ pub(super) fn cache(
         http1 = addresses.http1,
         http2 = addresses.http2,
     );
-    nginx(folder, scenario.server_cores, &server)
+    nginx(folder, *workers, &server)
 }
 
 fn nginx(folder: &Path, workers: usize, servers: &str) -> String {
@@ -77,7 +106,7 @@ fn nginx(folder: &Path, workers: usize, servers: &str) -> String {
         "daemon off;\nworker_processes {workers};\npid {at}/nginx.pid;\nerror_log stderr error;\n\
          events {{ worker_connections 30000; multi_accept on; }}\n\
          http {{\n\
-         access_log off;\nsendfile on;\ntcp_nodelay on;\n\
+         sendfile on;\ntcp_nodelay on;\n\
          keepalive_timeout 1h;\nkeepalive_requests 1000000000;\n\
          open_file_cache max=10000 inactive=1h;\nopen_file_cache_valid 1h;\n\
          default_type application/octet-stream;\n{temp_paths}{servers}\n}}\n"

@@ -7,6 +7,7 @@
 //! | `configs` | the competitors' configuration files |
 //! | `clients`, `parse`, `pace` | the load generators and their output |
 //! | `first_download` | first downloads of a large object |
+//! | `workloads` | many objects, access logs, disk and misses, against nginx |
 //! | `results` | the measured figures |
 //! | `targets` | the performance targets |
 
@@ -19,12 +20,12 @@ mod report;
 pub mod results;
 mod servers;
 pub mod targets;
+pub mod workloads;
 
 use std::{fs::File, io::Write, path::Path, time::Duration};
 
 use anyhow::{Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use shoal_origin::rng::Xoshiro256;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -32,7 +33,7 @@ use crate::{
     runner::{log_progress, medians},
 };
 use clients::LARGE_FROM_BYTES;
-pub use report::{HttpComparison, HttpScenario};
+pub use report::{HttpComparison, HttpPart, HttpScenario};
 use results::{HttpMisses, HttpResults, IdleMemory, Protocol, Server};
 use servers::{HttpTestbed, ServerProcess, fetch};
 
@@ -72,16 +73,30 @@ pub async fn bench(scenario: &HttpScenario, stop: &CancellationToken) -> Result<
 async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResults) -> Result<()> {
     raise_open_files();
     let hashes = write_files(scenario, &folder.join("files"))?;
-    if scenario.tls {
-        write_certificate(folder)?;
-    }
-    let smallest = scenario.objects_bytes.iter().copied().min().unwrap_or(1);
+    write_certificate(folder)?;
     let lab = HttpTestbed::start(scenario, folder, PROBE_PATH).await?;
-    let largest = scenario.objects_bytes.iter().zip(&hashes).max_by_key(|(bytes, _)| **bytes);
+    if scenario.only != Some(HttpPart::Workloads) {
+        measure_hot_objects(&lab, &hashes, results).await?;
+    }
+    for workload in &scenario.workloads {
+        workloads::measure(&lab, *workload, &mut results.workload_runs).await?;
+    }
+    Ok(())
+}
+
+/// Measures hot objects, idle connections and first bytes, without access logs.
+async fn measure_hot_objects(
+    lab: &HttpTestbed<'_>,
+    hashes: &[blake3::Hash],
+    results: &mut HttpResults,
+) -> Result<()> {
+    let scenario = lab.scenario;
+    let smallest = scenario.objects_bytes.iter().copied().min().unwrap_or(1);
+    let largest = scenario.objects_bytes.iter().zip(hashes).max_by_key(|(bytes, _)| **bytes);
     if let Some((bytes, hash)) = largest.filter(|_| scenario.first_download) {
         let mut all = Vec::new();
         for _ in 0..scenario.rounds {
-            all.push(first_download::round(&lab, *bytes, *hash).await?);
+            all.push(first_download::round(lab, *bytes, *hash).await?);
         }
         let of_server = |at: usize| medians(all.iter().map(|round| &round[at]));
         results.first_downloads = (0..all[0].len()).filter_map(of_server).collect();
@@ -91,10 +106,10 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
         log_progress(&format!("{name}: starting"));
         let mut server = lab.start_server(*name).await?;
         results.idle.extend(measure_idle(scenario, &mut server, &hot_object_path(smallest)).await?);
-        warm(scenario, &mut server, &hashes).await?;
+        warm(scenario, &mut server, hashes).await?;
         servers.push(server);
     }
-    measure_misses(scenario, &lab, &servers, &mut results.misses).await?;
+    measure_misses(scenario, lab, &servers, &mut results.misses).await?;
     let protocols = match scenario.tls {
         true => &[Protocol::Http1, Protocol::Http2, Protocol::Http1Tls, Protocol::Http2Tls][..],
         false => &[Protocol::Http1, Protocol::Http2],
@@ -136,29 +151,32 @@ fn half_nginx_rate(results: &HttpResults, object_bytes: u64) -> f64 {
 /// Writes the origin's files, and returns the hashes of the hot objects in the scenario's order.
 fn write_files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Hash>> {
     std::fs::create_dir_all(folder)?;
-    let mut rng = Xoshiro256::new(1, 0);
     let mut hashes = Vec::new();
     for object in &scenario.objects_bytes {
-        let mut file = File::create(folder.join(&hot_object_path(*object)[1..]))?;
-        let mut hasher = blake3::Hasher::new();
-        for start in (0..*object).step_by(PIECE_BYTES as usize) {
-            let mut piece = vec![0; (object - start).min(PIECE_BYTES) as usize];
-            blake3::Hasher::new()
-                .update(&rng.next_u64().to_le_bytes())
-                .finalize_xof()
-                .fill(&mut piece);
-            hasher.update(&piece);
-            file.write_all(&piece)?;
-        }
-        // Otherwise the kernel would write the file back while servers are measured.
-        file.sync_all()?;
-        hashes.push(hasher.finalize());
+        hashes.push(write_random_file(&folder.join(&hot_object_path(*object)[1..]), *object)?);
     }
+    workloads::write_files(scenario, folder)?;
     std::fs::write(folder.join(&PROBE_PATH[1..]), "probe")?;
     for miss in 0..scenario.misses {
         std::fs::write(folder.join(format!("miss-{miss}")), vec![b'x'; MISS_BYTES])?;
     }
     Ok(hashes)
+}
+
+/// Writes bytes that depend only on the file's name, and returns their hash.
+fn write_random_file(path: &Path, bytes: u64) -> Result<blake3::Hash> {
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+    let mut random = blake3::Hasher::new().update(name).finalize_xof();
+    let (mut file, mut hasher) = (File::create(path)?, blake3::Hasher::new());
+    for start in (0..bytes).step_by(PIECE_BYTES as usize) {
+        let mut piece = vec![0; (bytes - start).min(PIECE_BYTES) as usize];
+        random.fill(&mut piece);
+        hasher.update(&piece);
+        file.write_all(&piece)?;
+    }
+    // Otherwise the kernel would write the file back while servers are measured.
+    file.sync_all()?;
+    Ok(hasher.finalize())
 }
 
 fn write_certificate(folder: &Path) -> Result<()> {

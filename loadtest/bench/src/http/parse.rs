@@ -1,4 +1,4 @@
-//! Parses the output of wrk and h2load (PURE).
+//! Parses the output of wrk, h2load and nginx (PURE).
 
 /// Factors that convert times such as `402.00us`, `1.08ms`, `2.32s` and `1.50m` to microseconds.
 const MICROS: [(&str, f64); 4] = [("us", 1.0), ("ms", 1e3), ("s", 1e6), ("m", 60e6)];
@@ -78,6 +78,11 @@ pub(super) fn h2load(text: &str) -> Option<LoadToolSummary> {
 pub(super) fn h2load_log(text: &str) -> Option<(u64, u64)> {
     let took = |line: &str| line.split('\t').nth(2)?.trim().parse::<u64>().ok();
     percentiles(text.lines().filter_map(took).collect())
+}
+
+/// The number of requests on the page of nginx's `stub_status`.
+pub(super) fn nginx_requests(page: &str) -> Option<u64> {
+    page.lines().nth(2)?.split_whitespace().nth(2)?.parse().ok()
 }
 
 /// The median and the 99th percentile.

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
@@ -16,10 +16,22 @@ use shoal_proto::limits::OBJECT_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
 
 use super::results::{HttpResults, HttpRun, Protocol, Server};
+use super::workloads::results::WorkloadMedians;
+use super::workloads::{self, Workload};
 use crate::runner::{BenchOutcome, BenchReport, Benchmark, bar, to_json_rows};
 
 /// Maximum objects in one run.
 const OBJECTS_MAX: usize = 8;
+
+/// A part of the benchmark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum HttpPart {
+    /// One object at a time, idle connections and first bytes, without access logs.
+    HotObjects,
+    /// The workloads, against nginx.
+    Workloads,
+}
 
 /// Flags of `http`.
 #[derive(Clone, Debug, Args, Serialize, JsonSchema)]
@@ -27,12 +39,21 @@ const OBJECTS_MAX: usize = 8;
 One node, configured as by `shoal up`, and the competitors run in front of the same nginx origin, on loopback.
 All servers get the same processors; the clients (wrk and h2load) get the remaining ones. Debian packages:
 nginx-light, varnish, wrk, nghttp2-client, util-linux; `ci/deps.sh http` installs them. Build with --release
-for meaningful figures.")]
+for meaningful figures. The mixed workload needs 10 GB in the temporary directory.")]
 pub struct HttpScenario {
     /// Servers to compare with.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',', default_value = "nginx,varnish")]
     pub against: Vec<Server>,
-    /// Measure over TLS too, where the server supports it.
+    /// Run only this part [default: both].
+    #[arg(long, value_name = "PART")]
+    pub only: Option<HttpPart>,
+    /// Workloads to measure, with access logs and a browser's headers [default: all].
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
+    pub workloads: Vec<Workload>,
+    /// Divide the workloads' objects, requests and memory by this number, for a quick trial.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = whole(1..=100_usize))]
+    pub shrink: usize,
+    /// Measure hot objects over TLS too, where the server supports it.
     #[arg(long)]
     pub tls: bool,
     /// Processors of each server.
@@ -116,6 +137,14 @@ impl Benchmark for HttpScenario {
     fn check(&mut self) -> Result<(), UsageError> {
         self.against.sort_unstable();
         self.against.dedup();
+        match (self.only, self.workloads.is_empty()) {
+            (Some(HttpPart::HotObjects), false) => {
+                let conflict = "--only hot-objects excludes --workloads; remove one of them";
+                return Err(UsageError::new(conflict));
+            }
+            (Some(HttpPart::HotObjects), true) | (_, false) => {}
+            (_, true) => self.workloads = Workload::value_variants().to_vec(),
+        }
         match self.objects_bytes.len() {
             1..=OBJECTS_MAX => Ok(()),
             count => {
@@ -129,7 +158,8 @@ impl Benchmark for HttpScenario {
         stop: &CancellationToken,
     ) -> anyhow::Result<BenchOutcome<HttpComparison>> {
         let results = super::bench(self, stop).await?;
-        let (targets, interrupted) = (super::targets::evaluate(&results), results.interrupted);
+        let (mut targets, interrupted) = (super::targets::evaluate(&results), results.interrupted);
+        targets.extend(workloads::results::evaluate(&results.workloads));
         let found = HttpComparison { ratios: ratios(&results), results };
         Ok(BenchOutcome { results: found, targets, interrupted, failed: false })
     }
@@ -147,7 +177,8 @@ impl Benchmark for HttpScenario {
         );
         let mut sheet = report.base_sheet("A node's edge compared with other caches", setting);
         sheet.findings = summary_sentences(&found.ratios);
-        let bars = found.results.medians.iter().map(bar_of).collect();
+        let workloads = found.results.workloads.iter().map(workload_bar);
+        let bars = workloads.chain(found.results.medians.iter().map(bar_of)).collect();
         let title = "Requests per second of processor time; more is better";
         sheet.sections.insert(0, ReportSection::bars(title, bars));
         sheet.sections.extend(tables(found));
@@ -163,6 +194,12 @@ fn bar_of(run: &HttpRun) -> Bar {
     let group = format!("{}, {}", run.protocol, show_bytes(run.object_bytes));
     let rate = run.requests_per_core_s;
     bar(&group, &run.server.to_string(), run.server == Server::Shoal, rate, show_number(rate))
+}
+
+fn workload_bar(row: &WorkloadMedians) -> Bar {
+    let (group, server) = (row.medians.workload.to_string(), row.medians.server);
+    let rate = row.medians.requests_per_core_s;
+    bar(&group, &server.to_string(), server == Server::Shoal, rate, show_number(rate))
 }
 
 /// One sentence per competitor, about the first object over HTTP/1.1.
@@ -186,7 +223,7 @@ fn summary_sentences(ratios: &[HttpRatio]) -> Vec<String> {
     ratios.iter().enumerate().filter(is_first).map(sentence).collect()
 }
 
-fn tables(found: &HttpComparison) -> [ReportSection; 6] {
+fn tables(found: &HttpComparison) -> [ReportSection; 7] {
     let HttpComparison { ratios, results } = found;
     let run = "server | protocol | object: object_bytes | req/s: requests_per_s | GB/s: gb_per_s | \
          p50: p50_us | p99: p99_us | cores: busy_cores | \
@@ -198,7 +235,10 @@ fn tables(found: &HttpComparison) -> [ReportSection; 6] {
     let first =
         "server | copies | object: object_bytes | rate: bytes_per_s | copied after: copied_ms";
     let idle = "server | connections | memory before: rss_before_bytes | memory: rss_bytes";
+    let workload = "workload | server | req/core s: requests_per_core_s | ratio | \
+         req/s: requests_per_s | to the origin: origin_pct | logged: logged_pct | memory: rss_bytes";
     [
+        ReportSection::from_rows("Workloads", workload, &results.workloads),
         ReportSection::from_rows("Hot objects", run, &results.medians),
         ReportSection::from_rows("Shoal relative to others", ratio, ratios),
         ReportSection::from_rows("At half of nginx's rate", paced, &results.paced),
@@ -257,6 +297,9 @@ mod tests {
             ("--misses 10001", "--misses"),
             ("--objects 65GiB", "--objects"),
             ("--against squid", "--against"),
+            ("--shrink 0", "--shrink"),
+            ("--workloads large", "--workloads"),
+            ("--only hot-objects --workloads disk", "--workloads"),
         ]);
     }
 }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 
+use super::workloads::results::{WorkloadMedians, WorkloadRun, summarize};
 use crate::runner::medians;
 
 /// A server that is measured.
@@ -152,6 +153,10 @@ pub struct HttpResults {
     pub first_downloads: Vec<FirstDownload>,
     /// Memory with connections that are idle.
     pub idle: Vec<IdleMemory>,
+    /// Medians of each workload and kind of server.
+    pub workloads: Vec<WorkloadMedians>,
+    /// Every round of the workloads, in order.
+    pub workload_runs: Vec<WorkloadRun>,
     /// True when a signal ended it early.
     pub interrupted: bool,
 }
@@ -165,6 +170,7 @@ impl HttpResults {
         let firsts = self.runs.iter().enumerate().filter(is_first);
         let all = firsts.map(|(_, first)| self.runs.iter().filter(move |it| key(it) == key(first)));
         self.medians = all.filter_map(medians).collect();
+        self.workloads = summarize(&self.workload_runs);
     }
 
     /// The median run of a server.

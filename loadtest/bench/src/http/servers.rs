@@ -15,8 +15,8 @@ use shoal_load::clock::{Clock, retry};
 use shoal_load::cluster::setup::{self, UpOptions};
 use shoal_load::process::{ManagedProcess, find_program, find_shoal, usage};
 
-use super::configs::{self, ServerAddresses};
-use super::results::{Protocol, Server};
+use super::configs::{self, CacheOptions, ServerAddresses};
+use super::results::Server;
 use crate::connection::BenchConnection;
 use crate::http::HttpScenario;
 
@@ -41,16 +41,6 @@ pub(super) struct ServerProcess {
 }
 
 impl ServerProcess {
-    /// The URL of `path` for `protocol`; `None` if the server does not support that protocol.
-    pub(super) fn url(&self, protocol: Protocol, path: &str) -> Option<String> {
-        let (scheme, address) = match protocol {
-            Protocol::Http1 => ("http", self.addresses.http1),
-            Protocol::Http2 => ("http", self.addresses.http2),
-            Protocol::Http1Tls | Protocol::Http2Tls => ("https", self.addresses.tls?),
-        };
-        Some(format!("{scheme}://{address}{path}"))
-    }
-
     /// Resource usage of the server and its descendants.
     pub(super) fn usage(&self) -> usage::ResourceUsage {
         usage::read_process_tree(self.process.pid())
@@ -62,7 +52,8 @@ impl ServerProcess {
     }
 }
 
-async fn wait_for(
+/// Fetches `path` until the process answers or exits, and returns the body's hash.
+pub(super) async fn wait_for(
     process: &mut ManagedProcess,
     address: SocketAddr,
     path: &str,
@@ -120,7 +111,7 @@ pub(super) fn require_program(name: &'static str) -> Result<PathBuf> {
 }
 
 /// A loopback address with a free port.
-fn free_address() -> Result<SocketAddr> {
+pub(super) fn free_address() -> Result<SocketAddr> {
     let address = TcpListener::bind(("127.0.0.1", 0)).and_then(|listener| listener.local_addr());
     Ok(address?)
 }
@@ -178,7 +169,8 @@ impl<'a> HttpTestbed<'a> {
         let process = match name {
             Server::Shoal => return self.shoal(folder, addresses, nodes).await,
             Server::Nginx => {
-                let config = configs::cache(folder, &addresses, self.origin, self.scenario);
+                let options = self.cache_options(configs::cache_bytes(self.scenario));
+                let config = configs::cache(folder, &addresses, &options);
                 nginx("nginx", &self.processors.0, folder, &config)?
             }
             Server::Varnish => {
@@ -193,6 +185,27 @@ impl<'a> HttpTestbed<'a> {
             second_admin: None,
             _other_members: Vec::new(),
         })
+    }
+
+    /// The settings of nginx as a cache of this size, without an access log.
+    pub(super) fn cache_options(&self, cache_bytes: u64) -> CacheOptions {
+        let (origin, workers) = (self.origin, self.scenario.server_cores);
+        let tls_folder = self.folder.clone();
+        CacheOptions { origin, workers, cache_bytes, tls_folder, access_log: None }
+    }
+
+    /// The flags that make a node listen on these addresses.
+    pub(super) fn edge_args(&self, addresses: &ServerAddresses) -> Vec<String> {
+        let mut args = vec![
+            format!("--edge-listen={}", addresses.http1),
+            format!("--connections-max={CONNECTIONS_MAX}"),
+        ];
+        if let Some(tls) = addresses.tls {
+            args.push(format!("--edge-tls-listen={tls}"));
+            args.push(format!("--edge-tls-cert={}", self.folder.join("cert.pem").display()));
+            args.push(format!("--edge-tls-key={}", self.folder.join("key.pem").display()));
+        }
+        args
     }
 
     fn varnish(&self, folder: &Path, addresses: &ServerAddresses) -> Result<ManagedProcess> {
@@ -243,14 +256,7 @@ impl<'a> HttpTestbed<'a> {
                 .await
                 .context("the second node is not ready")?;
         }
-        let mut args = up.member_args("node-0");
-        args.push(format!("--edge-listen={}", addresses.http1));
-        args.push(format!("--connections-max={CONNECTIONS_MAX}"));
-        if let Some(tls) = addresses.tls {
-            args.push(format!("--edge-tls-listen={tls}"));
-            args.push(format!("--edge-tls-cert={}", self.folder.join("cert.pem").display()));
-            args.push(format!("--edge-tls-key={}", self.folder.join("key.pem").display()));
-        }
+        let args = [up.member_args("node-0"), self.edge_args(&addresses)].concat();
         let process = start_pinned("shoal", servers, &up.program, &args, node_folder)?;
         Ok(ServerProcess {
             name: Server::Shoal,
@@ -262,7 +268,13 @@ impl<'a> HttpTestbed<'a> {
     }
 }
 
-fn nginx(name: &str, processors: &str, folder: &Path, config: &str) -> Result<ManagedProcess> {
+/// Starts nginx with this configuration.
+pub(super) fn nginx(
+    name: &str,
+    processors: &str,
+    folder: &Path,
+    config: &str,
+) -> Result<ManagedProcess> {
     let file = folder.join("nginx.conf");
     fs::write(&file, config)?;
     let args = ["-c", &file.display().to_string()].map(str::to_owned);
@@ -270,7 +282,7 @@ fn nginx(name: &str, processors: &str, folder: &Path, config: &str) -> Result<Ma
 }
 
 /// Starts a program pinned to `processors`, with its log in `folder`.
-fn start_pinned(
+pub(super) fn start_pinned(
     name: &str,
     processors: &str,
     program: &Path,

@@ -29,7 +29,7 @@ pub struct UpOptions {
     pub program: PathBuf,
     /// The working folder, created if necessary. The cluster's files go into its `tier` subfolder.
     pub folder: PathBuf,
-    /// Number of super-nodes.
+    /// Number of super-nodes; with 0, the nodes have `role = "auto"`.
     pub super_nodes: u16,
     /// Number of nodes.
     pub nodes: u16,
@@ -111,12 +111,14 @@ pub async fn start_cluster(options: &UpOptions) -> Result<(ManagedProcess, UpOut
     let mut args = vec![
         "up".to_owned(),
         "--json".to_owned(),
-        format!("--nodes={nodes}"),
-        format!("--super-nodes={super_nodes}"),
         format!("--base-port={}", base_port()?),
         format!("--data-dir={}", folder.join("tier").display()),
         origin.as_ref().map_or("--demo-origin".to_owned(), |url| format!("--origin={url}")),
     ];
+    match super_nodes {
+        0 => args.push(format!("--auto={nodes}")),
+        _ => args.extend([format!("--nodes={nodes}"), format!("--super-nodes={super_nodes}")]),
+    }
     args.extend(insecure.then(|| "--insecure".to_owned()));
     args.extend_from_slice(more);
     let mut up = ManagedProcess::start("shoal up", program, &args, &folder.join("up.log"), true)?;

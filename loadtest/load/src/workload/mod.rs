@@ -10,7 +10,7 @@ mod catalog;
 mod rate;
 mod request_spec;
 pub mod trace;
-mod zipf;
+pub mod zipf;
 
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 

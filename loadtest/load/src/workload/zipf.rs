@@ -5,13 +5,13 @@
 
 /// The popularity of a fixed number of objects.
 #[derive(Clone, Debug)]
-pub(super) struct Zipf {
+pub struct Zipf {
     cumulative: Vec<f64>,
 }
 
 impl Zipf {
     /// Popularity of `objects` objects with the given exponent; 0 is uniform.
-    pub(super) fn new(objects: usize, exponent: f64) -> Self {
+    pub fn new(objects: usize, exponent: f64) -> Self {
         let mut sum = 0.0;
         let cumulate = |rank: usize| {
             sum += (rank as f64).powf(-exponent);
@@ -21,7 +21,7 @@ impl Zipf {
     }
 
     /// The object at `position`, which is in `0..1`.
-    pub(super) fn pick(&self, position: f64) -> usize {
+    pub fn pick(&self, position: f64) -> usize {
         let target = position * self.cumulative.last().copied().unwrap_or(0.0);
         let object = self.cumulative.partition_point(|&sum| sum <= target);
         object.min(self.cumulative.len().saturating_sub(1))

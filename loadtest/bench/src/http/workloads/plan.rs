@@ -1,0 +1,208 @@
+//! The workloads, and the requests that each sends (PURE).
+
+use clap::ValueEnum;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use shoal_load::workload::zipf::Zipf;
+use shoal_origin::rng::Xoshiro256;
+use strum::Display;
+
+use crate::http::results::Protocol;
+
+/// The default of `store.memory`, in bytes.
+const MEMORY_BYTES: u64 = 192 << 20;
+/// The smallest valid `store.memory`, in bytes.
+const MEMORY_BYTES_MIN: u64 = 1 << 20;
+/// Different bodies per size. With only one, a store that compresses would have less to do.
+pub(super) const BODIES_PER_SIZE: usize = 61;
+/// Sizes of a web site's objects in bytes, each with its percentage: a median of 4 KiB, and a mean
+/// of 24 KiB.
+const WEB_SIZES: &[(u64, usize)] =
+    &[(1 << 10, 30), (4 << 10, 25), (12 << 10, 22), (40 << 10, 15), (120 << 10, 7), (600 << 10, 1)];
+/// The exponent of the mixed workload's popularity.
+const ZIPF_EXPONENT: f64 = 0.9;
+
+/// A way in which people use a cache.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Display, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum Workload {
+    /// 2,000 objects of 1 KiB over HTTP/1.1.
+    Small,
+    /// The same, without Shoal's access log.
+    SmallUnlogged,
+    /// 2,000 objects of 1 KiB over TLS and HTTP/2.
+    SmallTls,
+    /// 2,000 objects of 20 kB over TLS and HTTP/2.
+    MediumTls,
+    /// 4,000 objects of 256 KiB, five times Shoal's memory cache, on one connection.
+    Disk,
+    /// Objects of 20 kB that are all new, on one connection.
+    Misses,
+    /// Three servers, TLS and HTTP/2: 100,000 objects of mixed sizes and Zipf popularity, ten times
+    /// a node's memory cache, and 5 % new objects.
+    Mixed,
+}
+
+/// The servers, objects and clients of a workload.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WorkloadPlan {
+    /// Nodes of Shoal, and instances of nginx.
+    pub(super) servers: u16,
+    pub(super) protocol: Protocol,
+    /// Whether Shoal writes an access log. nginx always does.
+    pub(super) logged: bool,
+    /// Shoal's `store.memory`, per node.
+    pub(super) memory_bytes: u64,
+    /// Objects that are cached before the first round.
+    pub(super) objects: usize,
+    /// Sizes in bytes, each with its percentage of the objects.
+    pub(super) sizes: &'static [(u64, usize)],
+    pub(super) traffic: Traffic,
+}
+
+/// What the clients request in a round.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Traffic {
+    /// Each connection repeats all objects in order until the time is over.
+    Cycle {
+        /// Overrides `--connections`.
+        connections: Option<u16>,
+    },
+    /// Each connection sends a list of its own, once.
+    Lists {
+        /// Connections per server.
+        connections: usize,
+        /// Concurrent requests per connection.
+        streams: u16,
+        /// Requests per connection.
+        requests: usize,
+        /// The percentage of requests for objects that no server has.
+        new_pct: usize,
+    },
+}
+
+impl Workload {
+    /// The plan, with all numbers of objects and requests divided by `shrink`.
+    pub(super) fn plan(self, shrink: usize) -> WorkloadPlan {
+        let count = |full: usize| full.div_ceil(shrink);
+        let small = WorkloadPlan {
+            servers: 1,
+            protocol: Protocol::Http1,
+            logged: true,
+            memory_bytes: (MEMORY_BYTES / shrink as u64).max(MEMORY_BYTES_MIN),
+            objects: count(2_000),
+            sizes: &[(1 << 10, 100)],
+            traffic: Traffic::Cycle { connections: None },
+        };
+        let tls = WorkloadPlan { protocol: Protocol::Http2Tls, ..small };
+        let lists = |connections, streams, requests, new_pct| Traffic::Lists {
+            connections,
+            streams,
+            requests: count(requests),
+            new_pct,
+        };
+        match self {
+            Self::Small => small,
+            Self::SmallUnlogged => WorkloadPlan { logged: false, ..small },
+            Self::SmallTls => tls,
+            Self::MediumTls => WorkloadPlan { sizes: &[(20_000, 100)], ..tls },
+            Self::Disk => WorkloadPlan {
+                objects: count(4_000),
+                sizes: &[(256 << 10, 100)],
+                traffic: Traffic::Cycle { connections: Some(1) },
+                ..small
+            },
+            Self::Misses => {
+                let traffic = lists(1, 1, 8_000, 100);
+                WorkloadPlan { objects: 0, sizes: &[(20_000, 100)], traffic, ..small }
+            }
+            Self::Mixed => {
+                let (objects, traffic) = (count(100_000), lists(4, 6, 2_500, 5));
+                let plan = WorkloadPlan { servers: 3, objects, sizes: WEB_SIZES, traffic, ..tls };
+                let memory_bytes = (plan.cached_bytes() / 10).max(MEMORY_BYTES_MIN);
+                WorkloadPlan { memory_bytes, ..plan }
+            }
+        }
+    }
+}
+
+impl WorkloadPlan {
+    /// The size of all objects that are cached before the first round.
+    pub(super) fn cached_bytes(&self) -> u64 {
+        (0..self.objects).map(|object| self.size_bytes(object)).sum()
+    }
+
+    /// An object's size. Every 100 consecutive objects have the exact mix, in a scattered order, so
+    /// that size does not depend on popularity.
+    fn size_bytes(&self, object: usize) -> u64 {
+        let repeated = self.sizes.iter().flat_map(|(bytes, pct)| std::iter::repeat_n(*bytes, *pct));
+        repeated.cycle().nth(object * 37 % 100).unwrap_or_default()
+    }
+
+    /// An object's path, which tells the origin the file to send.
+    pub(super) fn path(&self, object: usize) -> String {
+        format!("/objects/{}/{}/{object}.bin", self.size_bytes(object), object % BODIES_PER_SIZE)
+    }
+
+    /// The paths that cache each object once, as one list per server.
+    pub(super) fn warm_up_lists(&self) -> Vec<Vec<String>> {
+        let servers = usize::from(self.servers);
+        let list = |first| (first..self.objects).step_by(servers).map(|it| self.path(it)).collect();
+        (0..servers).map(list).collect()
+    }
+
+    /// The paths of a round, as one list per client. All servers get the same lists, and no new
+    /// object is in two lists or rounds.
+    pub(super) fn round_lists(&self, round: u16) -> Vec<Vec<String>> {
+        let Traffic::Lists { connections, requests, new_pct, .. } = self.traffic else {
+            return self.warm_up_lists();
+        };
+        let clients = connections * usize::from(self.servers);
+        let zipf = Zipf::new(self.objects, ZIPF_EXPONENT);
+        let mut rng = Xoshiro256::new(1, round.into());
+        let first_new = self.objects + usize::from(round) * clients * requests;
+        let mut new_objects = first_new..;
+        let mut next_path = || {
+            let new = (rng.below(100) < new_pct).then(|| new_objects.next()).flatten();
+            self.path(new.unwrap_or_else(|| zipf.pick(rng.unit())))
+        };
+        (0..clients).map(|_| (0..requests).map(|_| next_path()).collect()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn mixed_objects_are_ten_times_the_memory() {
+        let plan = Workload::Mixed.plan(100);
+        assert_eq!(plan.cached_bytes(), 10 * 2_434 * 1024);
+        assert_eq!(plan.memory_bytes, plan.cached_bytes() / 10);
+    }
+
+    #[test]
+    fn five_percent_of_mixed_requests_are_new_and_never_repeated() {
+        let plan = Workload::Mixed.plan(10);
+        let cached: BTreeSet<_> = plan.warm_up_lists().concat().into_iter().collect();
+        assert_eq!(cached.len(), 10_000);
+        let requests: Vec<_> = (0..3).flat_map(|round| plan.round_lists(round).concat()).collect();
+        let new: Vec<_> = requests.iter().filter(|path| !cached.contains(*path)).collect();
+        assert_eq!(new.len(), new.iter().collect::<BTreeSet<_>>().len());
+        let new_pct = 100.0 * new.len() as f64 / requests.len() as f64;
+        assert!((4.3..5.7).contains(&new_pct), "{new_pct}");
+    }
+
+    #[test]
+    fn all_misses_differ() {
+        let plan = Workload::Misses.plan(100);
+        let paths: BTreeSet<_> =
+            (0..3).flat_map(|round| plan.round_lists(round).concat()).collect();
+        assert_eq!(paths.len(), 3 * 80);
+    }
+}
