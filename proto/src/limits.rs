@@ -68,6 +68,8 @@ pub const BITMAP_BYTES_MAX: usize = CHUNKS_MAX.div_ceil(8) as usize;
 pub const LOCATE_OBJECTS_MAX: usize = 1_024;
 /// Maximum number of leases in one renewal.
 pub const RENEW_LEASES_MAX: usize = 4_096;
+/// Maximum number of object heads in one publication.
+pub const PUBLISH_HEADS_MAX: usize = 128;
 /// Maximum number of fences that are kept and sent; older ones are merged into one fence for their
 /// site.
 pub const FENCES_MAX: usize = 8_192;

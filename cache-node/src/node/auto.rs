@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
+use shoal_proto::{NodeId, RpcError};
 use tokio::sync::watch;
 
 use super::capability::CapabilityMeter;
 use super::{NodeError, RunningMember, disk, selection};
 use crate::admin::StatusDocument;
-use crate::directory::FollowedTier;
+use crate::directory::{FollowedTier, LocalHome};
 use crate::files::{self, FileError};
 use crate::identity::IdentityError;
 use crate::membership::{ClusterView, ConfiguredRole, Role};
@@ -148,6 +148,18 @@ impl AutoRole {
     /// The super-node of this process, if it is running.
     pub(super) fn super_node(&self) -> watch::Receiver<Option<Arc<SuperNode>>> {
         self.node.subscribe()
+    }
+
+    /// Lets the node's misses query the super-node of this process without an RPC.
+    pub(super) fn local_home(&self) -> LocalHome {
+        let running = self.node.subscribe();
+        Box::new(move |request| {
+            let node = running.borrow().clone();
+            Box::pin(async move {
+                let node = node.ok_or_else(|| RpcError::retry("no super-node runs here"))?;
+                node.acquire_locally(request).await
+            })
+        })
     }
 
     /// The node's capabilities.

@@ -12,8 +12,8 @@
 //! | `support` | whether members of other versions can read a site |
 //! | `reminder` | PURE: rate-limits log lines about a lasting failure |
 //!
-//! A super-node queries its own index through the same RPCs as any other member: `supernode` and
-//! `directory` do not import each other.
+//! `supernode` and `directory` do not import each other. A super-node queries its own index through
+//! the same RPCs as any other member, except for the lookup of a miss ([`directory::LocalHome`]).
 
 #[cfg(test)]
 mod arbitrary;

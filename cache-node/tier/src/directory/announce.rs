@@ -10,8 +10,8 @@ use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, NodeId, ObjectId, ObjectKey, ObjectRef};
 use tokio::sync::mpsc;
 
-use super::Directory;
 use super::homes::SuperNodeClient;
+use super::{BUSY_GATHER_MS, Directory};
 use crate::ms;
 
 /// Most changes that wait to be sent. If the queue is full, callers wait.
@@ -72,7 +72,8 @@ impl Directory {
     pub(super) async fn send_changes(self: Arc<Self>, mut changes: mpsc::Receiver<HoldingChange>) {
         let mut batch = Vec::new();
         while changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
-            tokio::time::sleep(ms(GATHER_MS)).await;
+            let gather_ms = if self.is_busy() { BUSY_GATHER_MS } else { GATHER_MS };
+            tokio::time::sleep(ms(gather_ms)).await;
             while batch.len() < ANNOUNCE_CHANGES_MAX
                 && let Ok(change) = changes.try_recv()
             {

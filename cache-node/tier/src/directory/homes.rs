@@ -7,7 +7,8 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use shoal_proto::limits::RPC_MESSAGE_BYTES_MAX;
+use shoal_proto::limits::{RPC_DEADLINE_MS, RPC_MESSAGE_BYTES_MAX};
+use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::{ErrorKind, NodeId, ObjectKey, RpcError};
 use tonic::{Response, Status};
@@ -86,6 +87,24 @@ impl Directory {
         let ranked = placement::rank(key, voters.iter().map(|member| member.id));
         let ranked = self.avoided.move_failed_last(ranked).into_iter();
         ranked.filter_map(|id| voters.iter().find(|member| member.id == id).cloned()).collect()
+    }
+
+    /// Queries the super-node in this process if it is the key's home. After a failure, it is tried
+    /// last like any other super-node.
+    pub(super) async fn acquire_at_local_home(
+        &self,
+        key: &ObjectKey,
+        request: &v1::AcquireRequest,
+    ) -> Option<v1::AcquireReply> {
+        let (local_home, me) = (self.local_home.get()?, self.node_id());
+        if self.homes(key).first()?.id != me || !self.has_session_lease() {
+            return None;
+        }
+        let answer = tokio::time::timeout(ms(RPC_DEADLINE_MS), local_home(request.clone())).await;
+        let reply = answer.ok().and_then(Result::ok);
+        self.avoided.record(me, reply.is_none());
+        self.metrics.failures.inc_by(reply.is_none().into());
+        reply
     }
 
     /// Sends `request` to the key's home, then to the next super-nodes, until one answers or the

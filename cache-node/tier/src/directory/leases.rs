@@ -3,6 +3,9 @@
 //!
 //! All leases of one home are renewed in one call, and all homes are called at once, so that a
 //! hanging home delays no other.
+//!
+//! A busy node reports a new lease to the second home only if the fill lasts longer than
+//! [`REPORT_AFTER_MS`]. Most fills have ended by then.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -14,6 +17,7 @@ use parking_lot::Mutex;
 use shoal_proto::limits::{FILL_LEASE_MS, FILL_RENEW_MS, RENEW_LEASES_MAX, RPC_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectKey};
+use tokio::sync::mpsc;
 
 use super::{Directory, GrantedLease, Grantor};
 use crate::membership::Member;
@@ -27,6 +31,11 @@ const SHADOW_DEADLINE_MS: u64 = 250;
 /// How many leases are reported concurrently to a home that does not adopt unknown leases on
 /// renewal.
 const REPORTS_AT_ONCE: usize = 32;
+/// How long a busy node waits before it reports new leases to their second homes, in milliseconds.
+const REPORT_AFTER_MS: u64 = 100;
+
+/// A lease with its key.
+type KeyedLease = (ObjectKey, GrantedLease);
 
 /// The leases held now.
 #[derive(Debug, Default)]
@@ -62,9 +71,56 @@ impl Directory {
     /// home is unreachable or slow.
     pub(super) async fn hold_lease(&self, key: ObjectKey, lease: GrantedLease) {
         self.held_leases.insert(key, lease);
-        if let Some(second) = self.homes(&key).get(1) {
+        let homes = self.homes(&key);
+        let Some(second) = homes.get(1) else { return };
+        if !self.is_busy() || self.new_leases.try_send((key, lease)).is_err() {
             self.shadow(second, self.shadow_request(key, lease), SHADOW_DEADLINE_MS).await;
         }
+    }
+
+    /// Reports the new leases of a busy node to their second homes, unless they end soon.
+    pub(super) async fn report_new_leases(self: Arc<Self>, mut queue: mpsc::Receiver<KeyedLease>) {
+        let mut leases = Vec::new();
+        while queue.recv_many(&mut leases, RENEW_LEASES_MAX).await > 0 {
+            tokio::time::sleep(ms(REPORT_AFTER_MS)).await;
+            leases.retain(|(key, lease)| self.holds_lease(*key, *lease));
+            let by_home = self.group_by_home(std::mem::take(&mut leases), 1);
+            let reports = by_home.iter().map(|(home, leases)| self.renew_at(home, leases));
+            // The next renewal reaches a slow home.
+            let _ = tokio::time::timeout(ms(SHADOW_DEADLINE_MS), join_all(reports)).await;
+        }
+    }
+
+    /// Removes leases whose objects were published up to `position`, and ends them at their homes.
+    pub(super) async fn end_published_leases(&self, leases: Vec<KeyedLease>, position: u64) {
+        leases.iter().for_each(|(key, lease)| self.held_leases.remove(*key, *lease));
+        let by_home = self.group_by_home(leases, 0);
+        let ended = by_home.iter().map(|(home, leases)| {
+            let request = v1::RenewRequest {
+                node_id: self.config.me.node_id,
+                leases: Vec::new(),
+                published: leases.iter().map(lease_to_wire).collect(),
+                published_position: position,
+            };
+            self.send_renewal(home, request)
+        });
+        join_all(ended).await;
+    }
+
+    /// Groups leases by the homes that know them, except the first `skipped` homes of each key.
+    fn group_by_home(
+        &self,
+        leases: Vec<KeyedLease>,
+        skipped: usize,
+    ) -> Vec<(Member, Vec<KeyedLease>)> {
+        let mut by_home: HashMap<NodeId, (Member, Vec<KeyedLease>)> = HashMap::new();
+        for (key, lease) in leases {
+            for home in self.homes(&key).into_iter().take(HOMES_NOTIFIED).skip(skipped) {
+                let (_, leases) = by_home.entry(home.id).or_insert_with(|| (home, Vec::new()));
+                leases.push((key, lease));
+            }
+        }
+        by_home.into_values().collect()
     }
 
     /// Removes a lease that has ended, and reports this to the key's homes.
@@ -101,15 +157,8 @@ impl Directory {
     pub(super) async fn renew_leases(self: Arc<Self>) {
         loop {
             tokio::time::sleep(ms(FILL_RENEW_MS.into())).await;
-            let mut by_home: HashMap<NodeId, (Member, Vec<(ObjectKey, GrantedLease)>)> =
-                HashMap::new();
-            for (key, lease) in self.held_leases.granted_by(Grantor::Tier) {
-                for home in self.homes(&key).into_iter().take(HOMES_NOTIFIED) {
-                    let (_, leases) = by_home.entry(home.id).or_insert_with(|| (home, Vec::new()));
-                    leases.push((key, lease));
-                }
-            }
-            let renewed = by_home.values().flat_map(|(home, leases)| {
+            let by_home = self.group_by_home(self.held_leases.granted_by(Grantor::Tier), 0);
+            let renewed = by_home.iter().flat_map(|(home, leases)| {
                 leases.chunks(RENEW_LEASES_MAX).map(|part| self.renew_at(home, part))
             });
             join_all(renewed).await;
@@ -119,28 +168,39 @@ impl Directory {
     /// Renews leases at one home. A home of an older version does not adopt unknown leases with a
     /// renewal, so these are reported one by one.
     async fn renew_at(&self, home: &Member, leases: &[(ObjectKey, GrantedLease)]) {
-        let to_wire = |(key, lease): &(ObjectKey, GrantedLease)| v1::LeaseRef {
-            key: key.to_wire(),
-            lease_id: lease.id.0,
-            fence_position: lease.fence_position,
+        let renewal = v1::RenewRequest {
+            node_id: self.config.me.node_id,
+            leases: leases.iter().map(lease_to_wire).collect(),
+            ..Default::default()
         };
-        let leases_wire = leases.iter().map(to_wire).collect();
-        let renewal = v1::RenewRequest { node_id: self.config.me.node_id, leases: leases_wire };
-        let renewed = async {
-            let mut client = self.index_client(home)?;
-            with_deadline(ms(RPC_DEADLINE_MS), client.renew(renewal)).await
-        };
-        let lost: HashSet<u64> = match renewed.await {
-            Ok(reply) => reply.lost.into_iter().map(|lease| lease.lease_id).collect(),
-            Err(error) => {
-                tracing::debug!(home = home.name, %error, "leases were not renewed");
-                return;
-            }
-        };
+        let Some(reply) = self.send_renewal(home, renewal).await else { return };
+        let lost: HashSet<u64> = reply.lost.into_iter().map(|lease| lease.lease_id).collect();
         let unknown = leases.iter().filter(|(_, lease)| lost.contains(&lease.id.0));
         let request = |(key, lease): &(ObjectKey, GrantedLease)| self.shadow_request(*key, *lease);
         let reports: Vec<_> =
             unknown.map(|held| self.shadow(home, request(held), RPC_DEADLINE_MS)).collect();
         futures::stream::iter(reports).buffer_unordered(REPORTS_AT_ONCE).collect::<()>().await;
     }
+
+    async fn send_renewal(
+        &self,
+        home: &Member,
+        request: v1::RenewRequest,
+    ) -> Option<v1::RenewReply> {
+        let renewed = async {
+            let mut client = self.index_client(home)?;
+            with_deadline(ms(RPC_DEADLINE_MS), client.renew(request)).await
+        };
+        match renewed.await {
+            Ok(reply) => Some(reply),
+            Err(error) => {
+                tracing::debug!(home = home.name, %error, "leases were not renewed or ended");
+                None
+            }
+        }
+    }
+}
+
+fn lease_to_wire((key, lease): &KeyedLease) -> v1::LeaseRef {
+    v1::LeaseRef { key: key.to_wire(), lease_id: lease.id.0, fence_position: lease.fence_position }
 }

@@ -1,5 +1,6 @@
 //! A node's client of the tier. It receives members, fences and sites, looks up the holders and
-//! fillers of keys, and announces what this node holds. It uses the tier only through its RPCs.
+//! fillers of keys, and announces what this node holds. It uses the tier only through its RPCs,
+//! and through a [`LocalHome`].
 //!
 //! | file | purpose |
 //! |---|---|
@@ -11,6 +12,8 @@
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
 //! | `leases` | renews this node's fill leases at two homes |
+//! | `publications` | publishes the fills of a busy node in batches |
+//! | `miss_rate` | PURE: whether this node is busy with misses |
 //! | `followed` | stores on disk which tier this node follows |
 //! | `announce`, `holders` | reports what this node holds; queries what other nodes hold |
 //! | `tierless` | home nodes, while no super-node answers |
@@ -25,6 +28,8 @@ mod holders;
 mod homes;
 mod labels;
 mod leases;
+mod miss_rate;
+mod publications;
 mod purge;
 mod session;
 mod sites;
@@ -33,12 +38,14 @@ mod tests;
 mod tierless;
 mod types;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use shoal_proto::limits::{RPC_DEADLINE_MS, VERIFY_DEADLINE_MS, WRITE_DEADLINE_MS};
+use shoal_proto::limits::{
+    RENEW_LEASES_MAX, RPC_DEADLINE_MS, VERIFY_DEADLINE_MS, WRITE_DEADLINE_MS,
+};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::{Manifest, ManifestId, NodeId, ObjectKey, RpcError};
@@ -50,7 +57,7 @@ pub use followed::FollowedTier;
 pub use holders::{ChunkHolder, OTHERS_OBJECTS_MAX, OtherHolders};
 pub use tierless::HomeService;
 pub use types::{
-    AcquireHints, AcquireOutcome, DirectoryConfig, GrantedLease, Grantor, NodeHooks,
+    AcquireHints, AcquireOutcome, DirectoryConfig, GrantedLease, Grantor, LocalHome, NodeHooks,
     SecretFingerprint, SitesHook, StoredObjectLookup,
 };
 
@@ -72,6 +79,15 @@ use crate::{clock, ms};
 const TIERLESS_AFTER_MS: u64 = 500;
 /// Interval at which the lease is polled during that wait, in milliseconds.
 const LEASE_POLL_INTERVAL_MS: u64 = 25;
+/// How long a busy node collects publications and announcements for one batch, in milliseconds.
+const BUSY_GATHER_MS: u64 = 50;
+
+/// The receiving ends of the queues that the directory's tasks serve.
+struct DirectoryQueues {
+    changes: mpsc::Receiver<HoldingChange>,
+    publications: mpsc::Receiver<publications::QueuedPublication>,
+    new_leases: mpsc::Receiver<(ObjectKey, GrantedLease)>,
+}
 
 /// A node's client of the tier.
 pub struct Directory {
@@ -101,6 +117,11 @@ pub struct Directory {
     /// This node is about to leave.
     draining: watch::Sender<bool>,
     changes: mpsc::Sender<HoldingChange>,
+    publications: mpsc::Sender<publications::QueuedPublication>,
+    /// The leases of a busy node that their second homes do not know yet.
+    new_leases: mpsc::Sender<(ObjectKey, GrantedLease)>,
+    miss_rate: Mutex<miss_rate::MissRate>,
+    local_home: OnceLock<LocalHome>,
     backlog: Mutex<backlog::Backlog>,
     held_leases: leases::HeldLeases,
     /// Super-nodes that failed a moment ago.
@@ -117,11 +138,16 @@ impl Directory {
         metrics: DirectoryMetrics,
         local: NodeHooks,
     ) -> Arc<Self> {
-        let (directory, changes) = Self::new(config, channels.clone(), metrics, local);
+        let (directory, queues) = Self::new(config, channels.clone(), metrics, local);
+        let DirectoryQueues { changes, publications, new_leases } = queues;
         let directory = Arc::new(directory);
         tasks.spawn_until_stopped("directory-session", directory.clone().keep_session());
         tasks.spawn_until_stopped("directory-leases", directory.clone().renew_leases());
         tasks.spawn_until_stopped("directory-announce", directory.clone().send_changes(changes));
+        let publishing = directory.clone().send_publications(publications);
+        tasks.spawn_until_stopped("directory-publish", publishing);
+        let reporting = directory.clone().report_new_leases(new_leases);
+        tasks.spawn_until_stopped("directory-new-leases", reporting);
         tasks.spawn_until_stopped("home-nodes", directory.clone().renew_at_home_nodes());
         directory
     }
@@ -131,11 +157,13 @@ impl Directory {
         channels: Channels,
         metrics: DirectoryMetrics,
         local: NodeHooks,
-    ) -> (Self, mpsc::Receiver<HoldingChange>) {
+    ) -> (Self, DirectoryQueues) {
         let position = config.fence_position;
         let mut fences = FenceTable::after_pass(position);
         fences.begin_tier(config.followed.get().map_or(0, |tier| tier.first_position()));
-        let (changes, queue) = mpsc::channel(announce::QUEUE_MAX);
+        let changes = mpsc::channel(announce::QUEUE_MAX);
+        let publications = mpsc::channel(publications::QUEUE_MAX);
+        let new_leases = mpsc::channel(RENEW_LEASES_MAX);
         let directory = Self {
             channels,
             metrics,
@@ -151,7 +179,11 @@ impl Directory {
             sites_revision: local.sites.revision.into(),
             last_session_id: AtomicU64::new(0),
             draining: watch::Sender::default(),
-            changes,
+            changes: changes.0,
+            publications: publications.0,
+            new_leases: new_leases.0,
+            miss_rate: Mutex::default(),
+            local_home: OnceLock::new(),
             backlog: Mutex::default(),
             held_leases: Default::default(),
             avoided: RecentFailures::default(),
@@ -159,7 +191,18 @@ impl Directory {
             config,
             local,
         };
-        (directory, queue)
+        let (changes, publications, new_leases) = (changes.1, publications.1, new_leases.1);
+        (directory, DirectoryQueues { changes, publications, new_leases })
+    }
+
+    /// Sets how the super-node in this process is queried. Only the first call has an effect.
+    pub fn set_local_home(&self, local_home: LocalHome) {
+        self.local_home.get_or_init(|| local_home);
+    }
+
+    /// Whether this node has a sustained high rate of misses.
+    pub fn is_busy(&self) -> bool {
+        self.miss_rate.lock().is_busy(clock::monotonic())
     }
 
     /// Reports with the next heartbeat whether this node is about to leave.
@@ -237,7 +280,11 @@ impl Directory {
     ) -> Result<AcquireOutcome, RpcError> {
         let request = self.acquire_request(key, site, hints);
         let start = clock::monotonic();
+        self.miss_rate.lock().record(start);
         let reply = loop {
+            if let Some(reply) = self.acquire_at_local_home(&key, &request).await {
+                break reply;
+            }
             // While this node has a session lease, the tier exists, but may be slow or electing a
             // leader. Waiting delays this request. Continuing without the tier could fetch the same
             // bytes from the origin twice.
@@ -344,6 +391,7 @@ impl Directory {
             node_id: self.config.me.node_id,
             lease_id: lease.map_or(0, |lease| lease.id.0),
             head: Some(head),
+            more: Vec::new(),
         };
         let (node_lease, tier_lease) = match lease {
             Some(lease) if lease.grantor == Grantor::Node => (Some(lease), None),
@@ -357,6 +405,11 @@ impl Directory {
         if !self.has_session_lease() {
             self.backlog.lock().record(key, PendingChange::Publish(manifest.object_id()));
             return Ok(true);
+        }
+        if let Some(lease) = tier_lease.filter(|_| self.is_busy())
+            && let Some(is_current) = self.publish_in_batch(key, lease, &request).await
+        {
+            return Ok(is_current);
         }
         let reply = self.call(&key, WRITE_DEADLINE_MS, &request, SuperNodeClient::publish).await?;
         if let Some(lease) = tier_lease {

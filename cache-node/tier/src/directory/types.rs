@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use shoal_proto::wire::{self, v1};
 use shoal_proto::{
     ClusterId, LeaseId, Manifest, ManifestId, NodeId, ObjectId, ObjectKey, RpcError,
@@ -104,6 +105,13 @@ pub enum Grantor {
 
 /// Returns the object that the local store holds for a key.
 pub type StoredObjectLookup = Arc<dyn Fn(&ObjectKey) -> Option<ObjectId> + Send + Sync>;
+
+/// Sends `Acquire` to the super-node in this process, without an RPC.
+pub type LocalHome = Box<
+    dyn Fn(v1::AcquireRequest) -> BoxFuture<'static, Result<v1::AcquireReply, RpcError>>
+        + Send
+        + Sync,
+>;
 
 /// Delivers site updates to the node.
 #[derive(Clone)]

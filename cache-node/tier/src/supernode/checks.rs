@@ -3,13 +3,15 @@
 
 use shoal_proto::id::OBJECT_REF_BYTES;
 use shoal_proto::limits::{
-    ANNOUNCE_BYTES_MAX, ANNOUNCE_CHANGES_MAX, LOCATE_OBJECTS_MAX, MEMBERS_MAX, RENEW_LEASES_MAX,
+    ANNOUNCE_BYTES_MAX, ANNOUNCE_CHANGES_MAX, LOCATE_OBJECTS_MAX, MEMBERS_MAX, PUBLISH_HEADS_MAX,
+    RENEW_LEASES_MAX,
 };
 use shoal_proto::wire::{WireError, check_node_info, id_from, v1};
-use shoal_proto::{ClusterId, ObjectKey, ObjectRef, RpcError};
+use shoal_proto::{ClusterId, LeaseId, NodeId, ObjectKey, ObjectRef, RpcError};
 
 use super::index::{check_head, check_partial, count_changes, count_refs};
 use crate::fences::FenceRule;
+use crate::home::LeaseClaim;
 
 /// Holder changes are split into commands of at most this size, in bytes.
 const HOLDERS_COMMAND_BYTES: usize = 256 * 1024;
@@ -44,19 +46,39 @@ pub(super) fn check_standbys(
     Ok(reply.standbys)
 }
 
-/// Returns the leases to be renewed, each with its key.
+/// Returns the leases in `field` of a renewal, each with its key.
 pub(super) fn parse_leases(
-    request: v1::RenewRequest,
+    field: &'static str,
+    leases: Vec<v1::LeaseRef>,
 ) -> Result<Vec<(ObjectKey, v1::LeaseRef)>, WireError> {
-    let count = request.leases.len();
+    let count = leases.len();
     if count > RENEW_LEASES_MAX {
-        return Err(WireError::field("leases", count, "at most 4,096"));
+        return Err(WireError::field(field, count, "at most 4,096"));
     }
-    request.leases.into_iter().map(|lease| Ok((id_from("key", &lease.key)?, lease))).collect()
+    leases.into_iter().map(|lease| Ok((id_from("key", &lease.key)?, lease))).collect()
+}
+
+/// Returns all publications of a request in their order, each with the lease that it ends.
+pub(super) fn parse_publications(
+    mut request: v1::PublishRequest,
+) -> Result<Vec<(LeaseClaim, v1::IndexHead)>, WireError> {
+    let (node, more) = (NodeId(request.node_id), std::mem::take(&mut request.more));
+    if more.len() >= PUBLISH_HEADS_MAX {
+        return Err(WireError::field(
+            "more",
+            more.len(),
+            format!("fewer than {PUBLISH_HEADS_MAX}"),
+        ));
+    }
+    let parse = |one: v1::PublishRequest| {
+        let (key, head) = check_published_head(one.head, node.0)?;
+        Ok((LeaseClaim { key, id: LeaseId(one.lease_id), node }, head))
+    };
+    std::iter::once(request).chain(more).map(parse).collect()
 }
 
 /// Checks a new head, which `publisher` publishes.
-pub(super) fn check_published_head(
+fn check_published_head(
     head: Option<v1::IndexHead>,
     publisher: u64,
 ) -> Result<(ObjectKey, v1::IndexHead), WireError> {
@@ -183,6 +205,17 @@ mod tests {
             publisher_node_id: 2,
             ..Default::default()
         };
-        assert_eq!(check_published_head(Some(forged), 3).unwrap_err().field, "publisher_node_id");
+        let publish = |node_id, more| v1::PublishRequest {
+            node_id,
+            lease_id: 1,
+            head: Some(forged.clone()),
+            more,
+        };
+        let refused = |request| parse_publications(request).unwrap_err().field;
+        assert_eq!(refused(publish(3, Vec::new())), "publisher_node_id");
+        assert_eq!(refused(publish(2, vec![publish(2, Vec::new()); PUBLISH_HEADS_MAX])), "more");
+        let mut foreign = publish(3, Vec::new());
+        foreign.head.as_mut().unwrap().publisher_node_id = 3;
+        assert_eq!(refused(publish(2, vec![foreign])), "publisher_node_id");
     }
 }

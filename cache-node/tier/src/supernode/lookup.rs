@@ -93,7 +93,8 @@ pub(super) async fn publish(
         known.object_id != head.object_id && known.fresh_until_ms > head.fresh_until_ms
     };
     if lease.id == LeaseId(0) && known.is_some_and(is_outdated) {
-        return Ok(v1::PublishReply { position: env.index().digest().position, current: false });
+        let position = env.index().digest().position;
+        return Ok(v1::PublishReply { position, current: false, more_current: Vec::new() });
     }
     env.leases(|now_ms, leases| leases.publish_begun(now_ms, lease, WRITE_DEADLINE_MS));
     let published = async {
@@ -104,5 +105,6 @@ pub(super) async fn publish(
     let published = published.await;
     env.leases(|now_ms, leases| leases.publish_ended(now_ms, lease, published.is_ok()));
     let outcome = published?;
-    Ok(v1::PublishReply { position: outcome.position, current: !outcome.reply.refused })
+    let (position, current) = (outcome.position, !outcome.reply.refused);
+    Ok(v1::PublishReply { position, current, more_current: Vec::new() })
 }

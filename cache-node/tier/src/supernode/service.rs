@@ -61,6 +61,49 @@ impl IndexService {
     }
 }
 
+impl SuperNode {
+    /// Answers `Acquire` for the node in this process, which needs no authentication.
+    ///
+    /// # Errors
+    /// `Retry` when the caller must ask another super-node.
+    pub async fn acquire_locally(
+        &self,
+        request: v1::AcquireRequest,
+    ) -> Result<v1::AcquireReply, RpcError> {
+        self.check_not_diverged()?;
+        self.answer_acquire(request).await
+    }
+
+    async fn answer_acquire(
+        &self,
+        request: v1::AcquireRequest,
+    ) -> Result<v1::AcquireReply, RpcError> {
+        let v1::AcquireRequest { fence_position, only_look, .. } = request;
+        // The answer must reflect every fence that the caller knows.
+        self.raft.wait_applied(fence_position, ms(RPC_DEADLINE_MS / 2)).await?;
+        let ask = KeyQuery::try_from(request)?;
+        // A super-node that is out of touch may still list purged objects.
+        self.wait_in_touch().await?;
+        match only_look {
+            true => home::peek(self, &ask).await,
+            false => home::acquire(self, &ask).await,
+        }
+    }
+
+    async fn publish_head(
+        &self,
+        (lease, head): (LeaseClaim, v1::IndexHead),
+    ) -> Result<v1::PublishReply, RpcError> {
+        let known = match lease.id {
+            LeaseId(0) => {
+                self.read(move |index| index.head(&lease.key).map_err(RpcError::bug)).await?
+            }
+            _ => None,
+        };
+        lookup::publish(self, lease, known, head).await
+    }
+}
+
 #[tonic::async_trait]
 impl v1::index_server::Index for IndexService {
     type SessionStream = rpc::UnbufferedStream<v1::SessionDown>;
@@ -101,17 +144,7 @@ impl v1::index_server::Index for IndexService {
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> IndexReply<v1::AcquireReply> {
         let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
-        let v1::AcquireRequest { fence_position, only_look, .. } = *request.get_ref();
-        // The answer must reflect every fence that the caller knows.
-        node.raft.wait_applied(fence_position, ms(RPC_DEADLINE_MS / 2)).await?;
-        let ask = KeyQuery::try_from(request.into_inner())?;
-        // A super-node that is out of touch may still list purged objects.
-        node.wait_in_touch().await?;
-        let reply = match only_look {
-            true => home::peek(&*node, &ask).await?,
-            false => home::acquire(&*node, &ask).await?,
-        };
-        Ok(Response::new(reply))
+        Ok(Response::new(node.answer_acquire(request.into_inner()).await?))
     }
 
     async fn shadow(&self, request: Request<v1::ShadowRequest>) -> IndexReply<v1::ShadowReply> {
@@ -129,8 +162,16 @@ impl v1::index_server::Index for IndexService {
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> IndexReply<v1::RenewReply> {
         let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
-        let mut lost = checks::parse_leases(request.into_inner())?;
+        let request = request.into_inner();
+        let mut lost = checks::parse_leases("leases", request.leases)?;
+        let published = checks::parse_leases("published", request.published)?;
+        // Without the lease and the head, this home would grant a second fill.
+        node.raft.wait_applied(request.published_position, ms(RPC_DEADLINE_MS / 2)).await?;
         node.leases(|now_ms, leases| {
+            for (key, lease) in published {
+                let claim = LeaseClaim { key, id: LeaseId(lease.lease_id), node: caller.id };
+                leases.publish_ended(now_ms, claim, true);
+            }
             lost.retain(|(key, lease)| {
                 let claim = LeaseClaim { key: *key, id: LeaseId(lease.lease_id), node: caller.id };
                 !match lease.fence_position {
@@ -144,15 +185,17 @@ impl v1::index_server::Index for IndexService {
     }
 
     async fn publish(&self, request: Request<v1::PublishRequest>) -> IndexReply<v1::PublishReply> {
-        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
-        let request = request.into_inner();
-        let (key, head) = checks::check_published_head(request.head, request.node_id)?;
-        let lease = LeaseClaim { key, id: LeaseId(request.lease_id), node: caller.id };
-        let known = match request.lease_id {
-            0 => node.read(move |index| index.head(&key).map_err(RpcError::bug)).await?,
-            _ => None,
-        };
-        Ok(Response::new(lookup::publish(&*node, lease, known, head).await?))
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        let publications = checks::parse_publications(request.into_inner())?;
+        let published = publications.into_iter().map(|one| node.publish_head(one));
+        // None is cancelled after another's failure, since each must update its lease.
+        let replies = futures::future::join_all(published).await;
+        let replies = replies.into_iter().collect::<Result<Vec<_>, _>>()?;
+        Ok(Response::new(v1::PublishReply {
+            position: replies.iter().map(|reply| reply.position).max().unwrap_or_default(),
+            current: replies.first().is_some_and(|reply| reply.current),
+            more_current: replies.iter().skip(1).map(|reply| reply.current).collect(),
+        }))
     }
 
     async fn release(&self, request: Request<v1::ReleaseRequest>) -> IndexReply<v1::ReleaseReply> {

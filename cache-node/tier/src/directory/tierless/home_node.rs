@@ -100,7 +100,7 @@ impl Directory {
             table.insert_holder(now_ms, (key, object), node, Acquisition::JustFilled)
         });
         self.leases(|now_ms, leases| leases.publish_ended(now_ms, lease, true));
-        Ok(v1::PublishReply { position: 0, current: true })
+        Ok(v1::PublishReply { current: true, ..Default::default() })
     }
 
     /// Handles a node's report that it has ended its lease without an object.

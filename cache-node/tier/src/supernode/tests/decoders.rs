@@ -21,17 +21,19 @@ proptest! {
             prop_assert!(ask.failed.len() <= MEMBERS_MAX);
         }
         if let Some(request) = try_decode::<v1::RenewRequest>(&bytes)
-            && let Ok(leases) = checks::parse_leases(request)
+            && let Ok(leases) = checks::parse_leases("leases", request.leases)
         {
             prop_assert!(leases.len() <= RENEW_LEASES_MAX);
         }
         if let Some(request) = try_decode::<v1::PublishRequest>(&bytes)
-            && let Ok((key, head)) = checks::check_published_head(request.head, request.node_id)
+            && let Ok(publications) = checks::parse_publications(request.clone())
         {
-            prop_assert_eq!(key.as_bytes().as_slice(), head.key.as_ref());
-            prop_assert!(head.chunk_count <= CHUNKS_MAX && head.length <= OBJECT_BYTES_MAX);
-            prop_assert!(head.site.len() <= NAME_BYTES_MAX);
-            prop_assert_eq!(head.publisher_node_id, request.node_id);
+            for (lease, head) in publications {
+                prop_assert_eq!(lease.key.as_bytes().as_slice(), head.key.as_ref());
+                prop_assert!(head.chunk_count <= CHUNKS_MAX && head.length <= OBJECT_BYTES_MAX);
+                prop_assert!(head.site.len() <= NAME_BYTES_MAX);
+                prop_assert_eq!(head.publisher_node_id, request.node_id);
+            }
         }
         if let Some(request) = try_decode::<v1::AnnounceRequest>(&bytes) {
             let node = request.node_id;

@@ -153,7 +153,7 @@ async fn lease_of_a_lost_filler_goes_to_the_node_that_reports_it() {
         lease_id,
         ..Default::default()
     });
-    let renew = v1::RenewRequest { node_id: 11, leases: leases.to_vec() };
+    let renew = v1::RenewRequest { node_id: 11, leases: leases.to_vec(), ..Default::default() };
     assert_eq!(a.client.renew(renew).await.unwrap().into_inner().lost.len(), 2);
 
     // A filler whose process is gone altogether does not answer.
@@ -229,5 +229,28 @@ async fn the_index_survives_a_restart_and_leases_do_not() {
     let _a = rig.member("a", 11, &tier).await;
     have(b.acquire(key(1), |_| {}).await);
     fill(b.acquire(key(2), |_| {}).await);
+    tier.kill().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_published_lease_ends_only_after_its_position_is_applied() {
+    let rig = TierRig::new();
+    let tier = rig.single().await;
+    let mut a = rig.member("a", 11, &tier).await;
+    let mut b = rig.member("b", 12, &tier).await;
+    let lease_id = fill(a.acquire(key(1), |_| {}).await).lease_id;
+    let published = |node_id, published_position| v1::RenewRequest {
+        node_id,
+        leases: Vec::new(),
+        published: vec![v1::LeaseRef { key: key(1).to_wire(), lease_id, fence_position: 0 }],
+        published_position,
+    };
+    let applied = tier.node.status().applied;
+    b.client.renew(published(12, applied)).await.unwrap();
+    assert_eq!(tier.node.status().leases, 1, "another node ended the lease");
+    assert!(a.client.renew(published(11, applied + 1_000)).await.is_err());
+    follow(b.acquire(key(1), |_| {}).await);
+    a.client.renew(published(11, applied)).await.unwrap();
+    assert_eq!(tier.node.status().leases, 0);
     tier.kill().await;
 }

@@ -105,3 +105,25 @@ async fn a_purge_waits_until_leases_of_a_lost_tier_have_expired() {
     assert!(waited >= lease, "leases of the lost tier may still hold after {waited:?}");
     tier.kill().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_refuses_only_the_covered_heads_of_a_batch() {
+    let rig = TierRig::new();
+    let tier = rig.single().await;
+    let mut a = rig.member("a", 11, &tier).await;
+    let mut b = rig.member("b", 12, &tier).await;
+    let purged = purge_site(a.client.clone(), 11, "docs").await.position;
+    let publication = |n: u8, fence_position| {
+        let head = v1::IndexHead { publisher_node_id: 11, ..head(key(n), n, fence_position) };
+        v1::PublishRequest { node_id: 11, lease_id: n.into(), head: Some(head), more: Vec::new() }
+    };
+    let more = vec![publication(2, 0), publication(3, purged)];
+    let batch = v1::PublishRequest { more, ..publication(1, purged) };
+    let reply = a.client.publish(batch).await.unwrap().into_inner();
+    assert_eq!((reply.current, reply.more_current), (true, vec![false, true]));
+    for (n, is_found) in [(1, true), (2, false), (3, true)] {
+        let answer = b.acquire(key(n), |_| {}).await;
+        assert_eq!(matches!(answer, Answer::Have(_)), is_found, "key {n}: {answer:?}");
+    }
+    tier.kill().await;
+}
