@@ -279,6 +279,7 @@ impl CacheNode {
     fn keep_copies(&self, running: &RunningMember, session: &Tasks) -> Result<(), NodeError> {
         let (store, directory) = (&self.counters.store, &self.directory);
         holdings::report(store, directory, session);
+        session.spawn_until_stopped("reused-copies", self.fetcher.clone().copy_reused_objects());
         let handoff = HandoffRunner::new(store.clone(), directory.clone(), self.fetcher.clone());
         let metrics = RepairMetrics::new(&running.metrics)?;
         let cluster = &running.config.cluster;
@@ -339,6 +340,7 @@ async fn follow_tier(
         followed: followed.map_err(IdentityError::File)?,
         secret: SecretFingerprint::new(cache.secret.as_bytes(), config.cluster.secret_file.clone()),
     };
+    let local_home = auto.as_ref().map(|auto| auto.local_home());
     let (counted, store) = (counters.clone(), counters.store.clone());
     let stats = move || -> v1::NodeStats {
         let capability = auto.as_ref().map(|auto| auto.capability(counted.moved_bytes()));
@@ -351,6 +353,9 @@ async fn follow_tier(
     let local = NodeHooks { stats: Arc::new(stats), held: Arc::new(held), sites: current_sites };
     let metrics = DirectoryMetrics::new(&running.metrics)?;
     let directory = Directory::start(following, channels, &groups.session, metrics, local);
+    if let Some(local_home) = local_home {
+        directory.set_local_home(local_home);
+    }
     groups.session.spawn_until_stopped("sites", sites.clone().persist_and_seed(directory.clone()));
     Ok(directory)
 }

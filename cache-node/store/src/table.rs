@@ -19,6 +19,7 @@ use super::body::{Body, Disk, Reclaim};
 use super::budget::{Budget, Reservation};
 use super::eviction::{Ghost, S3Fifo};
 use super::record::{BodyLocation, BodyRow, ObjectRecord};
+use super::reuse::ReusedObjects;
 use super::{FileId, charge, cut, lock};
 use crate::metrics::StoreMetrics;
 
@@ -77,6 +78,8 @@ pub(super) struct TableEntry {
     reader: Mutex<Weak<Body>>,
     /// Whether the object was requested after it was stored.
     wanted: AtomicBool,
+    /// Whether its next request is reported to [`ReusedObjects`].
+    pub(super) is_watched: AtomicBool,
     /// How often it was spared as a last copy since its last use.
     spares: AtomicU8,
     /// Number of other holders, if reported since the object was last spared.
@@ -96,6 +99,7 @@ impl TableEntry {
             reservation,
             reader: Mutex::new(reader),
             wanted: AtomicBool::new(false),
+            is_watched: AtomicBool::new(false),
             spares: AtomicU8::new(0),
             others: None,
         }
@@ -219,6 +223,7 @@ pub(super) struct ObjectTable {
     eviction: S3Fifo<KeyPrefix>,
     /// The evicted objects that a store with 50 percent more budget would still contain.
     departed: Ghost,
+    pub(super) reused: ReusedObjects,
     metrics: StoreMetrics,
 }
 
@@ -236,7 +241,8 @@ impl ObjectTable {
             eviction.on_restore(key_prefix(key), entry.bytes());
         }
         let departed = Ghost::new(budget_bytes / 2, objects_max / 2);
-        Self { entries: objects.into_iter().collect(), eviction, departed, metrics }
+        let reused = ReusedObjects::default();
+        Self { entries: objects.into_iter().collect(), eviction, departed, reused, metrics }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -271,6 +277,7 @@ impl ObjectTable {
         let entry = self.entries.get(key)?;
         self.eviction.on_use(&key_prefix(key));
         entry.on_use();
+        self.reused.record(&entry.is_watched, key, &entry.object_id);
         Some(entry)
     }
 
@@ -363,7 +370,7 @@ impl ObjectTable {
 
     /// Removes the next victim; `None` if all are in use.
     pub(super) fn take_victim(&mut self, victims: Victims) -> Option<(ObjectKey, TableEntry)> {
-        let Self { entries, eviction, departed, metrics } = self;
+        let Self { entries, eviction, departed, metrics, .. } = self;
         let (promoted, mut passed) = (eviction.promoted(), 0);
         let victim = eviction.victim_sparing(|shortened, is_next| {
             let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };

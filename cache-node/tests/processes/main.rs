@@ -16,6 +16,7 @@ mod admission;
 mod bad_origins;
 mod buckets;
 mod budget;
+mod busy_nodes;
 mod certificates;
 mod client_features;
 mod client_tls;

@@ -75,6 +75,8 @@ pub(crate) struct FlightJob {
     pub(crate) seeks_stale: bool,
     /// The flight is pulling that stale copy.
     pub(crate) takes_stale: bool,
+    /// The filled object is copied only after its second request.
+    pub(crate) defers_copies: bool,
     pub(crate) known: AcquireHints,
     /// The object that the flight last tried to pull. The excluded holders lack only this object.
     pub(crate) pulled_object: Option<ObjectId>,
@@ -121,6 +123,7 @@ impl FlightJob {
             gained_reader: false,
             seeks_stale: false,
             takes_stale: false,
+            defers_copies: false,
             known: AcquireHints::default(),
             pulled_object: None,
             slow_holders: SlowHolders::default(),

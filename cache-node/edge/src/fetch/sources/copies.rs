@@ -4,7 +4,7 @@
 //! An object of more than a few chunks is copied after its first readers have it, since a copy
 //! takes as much CPU, disk and network as the first download. If the origin is slow, the object is
 //! copied while it grows. If the filling node is lost before the copy, the origin sends the object
-//! again.
+//! again. [`super::deferred_copies`] describes when a small object is copied later.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

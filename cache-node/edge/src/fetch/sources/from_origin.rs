@@ -182,7 +182,10 @@ impl FlightJob {
         self.entry.live(live.clone());
         // Other nodes follow the fill, so that no byte is lost with this node.
         if is_ever_fresh(&live.head().freshness) && live.lease().is_some() {
-            self.request_early_copies(&live);
+            self.defers_copies = self.should_defer_copies(&live);
+            if !self.defers_copies {
+                self.request_early_copies(&live);
+            }
         }
         live
     }
@@ -225,6 +228,9 @@ impl FlightJob {
                     self.flight.delay_next_lease();
                 }
                 self.flight.land();
+                if self.defers_copies {
+                    self.inner.store.watch_reuse(&self.key(), stored.object_id());
+                }
                 self.publish(stored.manifest()).await;
                 self.request_late_copies(live, stored.object_id());
             }

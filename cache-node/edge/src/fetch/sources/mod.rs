@@ -8,6 +8,7 @@
 //! | `stale_copies` | stale objects on other nodes, for validations and outages |
 //! | `slow_peers` | leaves holders that are silent or slow |
 //! | `copies` | requests, takes and hands off copies |
+//! | `deferred_copies` | copies small objects of a busy node at their second request |
 //! | `from_origin` | the origin |
 //! | `validate` | asks the origin whether an object is still current |
 //! | `individual` | requests that cannot share a response |
@@ -17,6 +18,7 @@
 //! | `verify` | compares bodies with their digests |
 
 pub(super) mod copies;
+pub(super) mod deferred_copies;
 pub(super) mod failure;
 pub(super) mod fill_body;
 pub(super) mod followed_bytes;

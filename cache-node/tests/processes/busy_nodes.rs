@@ -1,0 +1,86 @@
+//! Tests a node with a sustained high rate of misses: it publishes in batches, and copies small
+//! objects only after their second request.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+const CLIENTS: usize = 16;
+/// Requests per client; together far more than a node treats as a burst.
+const REQUESTS: usize = 16;
+const OBJECTS: usize = CLIENTS * REQUESTS;
+
+fn list_targets() -> Vec<String> {
+    (0..OBJECTS).map(|number| format!("/o/700/busy-{number}")).collect()
+}
+
+/// Requests every target once from a node, and returns the bodies.
+fn fetch_all(cluster: &Cluster, node: usize) -> Vec<Vec<u8>> {
+    let fetch = |targets: &[String]| {
+        let mut client = cluster.edge(node);
+        let replies = targets.iter().map(|target| client.get(target).unwrap());
+        let checked = replies.inspect(|reply| assert_eq!(reply.head.status, 200));
+        checked.map(|reply| reply.body).collect::<Vec<_>>()
+    };
+    let targets = list_targets();
+    thread::scope(|scope| {
+        let clients: Vec<_> =
+            targets.chunks(REQUESTS).map(|part| scope.spawn(move || fetch(part))).collect();
+        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
+    })
+}
+
+fn sum_metric(cluster: &Cluster, members: &[&str], metric: &str) -> f64 {
+    members.iter().map(|member| cluster.metric(member, metric)).sum()
+}
+
+#[test]
+fn small_objects_are_copied_after_their_second_request() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    let bodies = fetch_all(&cluster, 0);
+    until("all objects are published", DEADLINE, || {
+        (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+    });
+    let count_copies = || cluster.metric("node-1", "shoal_store_objects");
+    assert!(count_copies() < OBJECTS as f64, "objects with one request were all copied");
+
+    until("all reused objects are copied", DEADLINE, || {
+        assert!(fetch_all(&cluster, 0) == bodies);
+        (count_copies() == OBJECTS as f64).then_some(())
+    });
+    cluster.kill("node-0");
+    assert!(fetch_all(&cluster, 1) == bodies);
+    assert_eq!(origin.requests(), OBJECTS as u64, "an object was fetched again");
+}
+
+/// The nodes are super-nodes too, so each is the home of some of its own misses.
+#[test]
+fn objects_are_filled_once_while_publications_are_batched() {
+    const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
+    until("three voters", DEADLINE, || {
+        let has_all_voters = |node: &&str| {
+            let status = cluster.fetch_own_status(node).unwrap();
+            status["members"].as_array().unwrap().iter().all(|member| member["voter"] == true)
+        };
+        NODES.iter().all(has_all_voters).then_some(())
+    });
+    let (first, second) = thread::scope(|scope| {
+        let other = scope.spawn(|| fetch_all(&cluster, 1));
+        (fetch_all(&cluster, 0), other.join().unwrap())
+    });
+    assert!(first == second);
+    until("all leases have ended", DEADLINE, || {
+        (sum_metric(&cluster, &NODES, "shoal_index_leases") == 0.0).then_some(())
+    });
+    assert!(fetch_all(&cluster, 2) == first);
+    assert_eq!(origin.requests(), OBJECTS as u64, "an object was fetched twice");
+}
