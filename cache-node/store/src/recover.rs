@@ -94,6 +94,7 @@ pub(super) fn open(
         budget,
         metrics,
         losses: broadcast::channel(LOSSES_MAX).0,
+        file_ids: Default::default(),
         partials: Arc::new(Semaphore::new(PARTIALS_MAX)),
         table: RwLock::new(table),
         evict_turn: Arc::default(),

@@ -14,10 +14,11 @@ use super::absent::Absent;
 use super::body::{Body, Disk};
 use super::budget::{Budget, Reservation};
 use super::error::{Fault, Full, Result, StoreError};
+use super::file_ids::FileIds;
 use super::memory::CachedManifest;
 use super::record::ObjectRecord;
 use super::table::{ObjectLookup, ObjectTable, TableEntry, Victims};
-use super::{FileId, lock, read, write};
+use super::{lock, read, write};
 use crate::metrics::StoreMetrics;
 use crate::{clock, tasks};
 
@@ -34,6 +35,7 @@ pub(super) struct StoreState {
     pub(super) budget: Arc<Budget>,
     pub(super) metrics: StoreMetrics,
     pub(super) losses: broadcast::Sender<(ObjectKey, ObjectId)>,
+    pub(super) file_ids: FileIds,
     pub(super) partials: Arc<Semaphore>,
     pub(super) table: RwLock<ObjectTable>,
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,
@@ -60,8 +62,8 @@ impl StoreState {
 
     /// Creates a body with a number of its own, for which `bytes` are reserved.
     pub(super) fn new_body(&self, bytes: u64) -> Result<Arc<Body>> {
-        let id =
-            FileId::random().map_err(|e| StoreError::body(&self.dir, "generate a file name", e))?;
+        let issued = self.file_ids.issue();
+        let id = issued.map_err(|e| StoreError::body(&self.dir, "generate a file name", e))?;
         Ok(Body::new(id, &self.disk, &self.budget, bytes))
     }
 
