@@ -2,7 +2,7 @@
 //! offset. If the length is known, space is allocated in advance, so that chunks are contiguous and
 //! a full disk is detected before the first write.
 //!
-//! Invariants: a file's number is random and never reused. No file stays open between accesses, so
+//! Invariants: a file's number is never reused. No file stays open between accesses, so
 //! that objects in use need no descriptors. Names are derived from numbers only, so that no input
 //! affects a path, and symbolic links are not followed. This module does not know keys, manifests,
 //! hashes or the budget.

@@ -12,6 +12,8 @@
 //! | [`object`] | an object in use by a reader |
 //! | [`shared`], [`removal`], [`room`] | commits, removals, evictions |
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
+//! | [`file_ids`] | numbers the bodies |
+//! | [`reuse`] | reports the next request for an object |
 //! | [`catalog`], [`bodies`], [`body`] | the data on disk |
 //! | [`database`], [`health`] | the catalog's RocksDB; recovery after a failed write |
 //! | [`memory`], [`slices`] | the memory cache; limits on what readers hold of it |
@@ -50,6 +52,7 @@ mod cut;
 mod database;
 mod error;
 pub mod eviction;
+mod file_ids;
 mod full_start;
 mod health;
 mod memory;
@@ -61,6 +64,7 @@ mod pieces;
 mod record;
 mod recover;
 mod removal;
+mod reuse;
 mod room;
 mod scrub;
 mod shared;

@@ -11,6 +11,7 @@ mod missing_chunks;
 mod pass_through;
 mod replace;
 mod restart;
+mod reuse;
 mod round_trip;
 #[path = "../../../../ci/skip.rs"]
 mod skip;
