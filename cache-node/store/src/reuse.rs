@@ -44,6 +44,6 @@ impl Store {
 
     /// Takes the watched objects that were requested since the last call.
     pub fn take_reused(&self) -> Vec<(ObjectKey, ObjectId)> {
-        std::mem::take(&mut *lock(&read(&self.shared.table).reused.0))
+        std::mem::take(&mut *lock(&self.shared.reused.0))
     }
 }

@@ -17,6 +17,7 @@ use super::error::{Fault, Full, Result, StoreError};
 use super::file_ids::FileIds;
 use super::memory::CachedManifest;
 use super::record::ObjectRecord;
+use super::reuse::ReusedObjects;
 use super::table::{ObjectLookup, ObjectTable, TableEntry, Victims};
 use super::{lock, read, write};
 use crate::metrics::StoreMetrics;
@@ -36,6 +37,7 @@ pub(super) struct StoreState {
     pub(super) metrics: StoreMetrics,
     pub(super) losses: broadcast::Sender<(ObjectKey, ObjectId)>,
     pub(super) file_ids: FileIds,
+    pub(super) reused: ReusedObjects,
     pub(super) partials: Arc<Semaphore>,
     pub(super) table: RwLock<ObjectTable>,
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,
@@ -69,7 +71,7 @@ impl StoreState {
 
     /// Finds an object for a reader, which then uses it. Never waits for the disk.
     pub(super) fn find(&self, key: &ObjectKey) -> Option<ObjectLookup> {
-        read(&self.table).find(key, &self.disk, &self.budget)
+        read(&self.table).find(key, &self.disk, &self.budget, &self.reused)
     }
 
     /// Like [`StoreState::find`], but also counts misses that a larger store would have avoided.

@@ -223,7 +223,6 @@ pub(super) struct ObjectTable {
     eviction: S3Fifo<KeyPrefix>,
     /// The evicted objects that a store with 50 percent more budget would still contain.
     departed: Ghost,
-    pub(super) reused: ReusedObjects,
     metrics: StoreMetrics,
 }
 
@@ -241,8 +240,7 @@ impl ObjectTable {
             eviction.on_restore(key_prefix(key), entry.bytes());
         }
         let departed = Ghost::new(budget_bytes / 2, objects_max / 2);
-        let reused = ReusedObjects::default();
-        Self { entries: objects.into_iter().collect(), eviction, departed, reused, metrics }
+        Self { entries: objects.into_iter().collect(), eviction, departed, metrics }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -259,8 +257,9 @@ impl ObjectTable {
         key: &ObjectKey,
         disk: &Arc<Disk>,
         budget: &Arc<Budget>,
+        reused: &ReusedObjects,
     ) -> Option<ObjectLookup> {
-        let entry = self.on_use(key)?;
+        let entry = self.on_use(key, reused)?;
         let mut reader = lock(&entry.reader);
         let body = reader.upgrade().unwrap_or_else(|| {
             let body = Body::new(entry.file, disk, budget, entry.bytes());
@@ -273,11 +272,11 @@ impl ObjectTable {
     }
 
     /// Counts a use of an object.
-    pub(super) fn on_use(&self, key: &ObjectKey) -> Option<&TableEntry> {
+    pub(super) fn on_use(&self, key: &ObjectKey, reused: &ReusedObjects) -> Option<&TableEntry> {
         let entry = self.entries.get(key)?;
         self.eviction.on_use(&key_prefix(key));
         entry.on_use();
-        self.reused.record(&entry.is_watched, key, &entry.object_id);
+        reused.record(&entry.is_watched, key, &entry.object_id);
         Some(entry)
     }
 
@@ -370,7 +369,7 @@ impl ObjectTable {
 
     /// Removes the next victim; `None` if all are in use.
     pub(super) fn take_victim(&mut self, victims: Victims) -> Option<(ObjectKey, TableEntry)> {
-        let Self { entries, eviction, departed, metrics, .. } = self;
+        let Self { entries, eviction, departed, metrics } = self;
         let (promoted, mut passed) = (eviction.promoted(), 0);
         let victim = eviction.victim_sparing(|shortened, is_next| {
             let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };

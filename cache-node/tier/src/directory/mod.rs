@@ -12,8 +12,8 @@
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
 //! | `leases` | renews this node's fill leases at two homes |
-//! | `publications` | publishes the fills of a busy node in batches |
-//! | `miss_rate` | PURE: whether this node is busy with misses |
+//! | `batches` | publishes the fills of a busy node in batches |
+//! | `busy` | PURE: whether this node is busy with misses |
 //! | `followed` | stores on disk which tier this node follows |
 //! | `announce`, `holders` | reports what this node holds; queries what other nodes hold |
 //! | `tierless` | home nodes, while no super-node answers |
@@ -22,14 +22,14 @@
 
 mod announce;
 mod backlog;
+mod batches;
 mod budget;
+mod busy;
 mod followed;
 mod holders;
 mod homes;
 mod labels;
 mod leases;
-mod miss_rate;
-mod publications;
 mod purge;
 mod session;
 mod sites;
@@ -85,7 +85,7 @@ const BUSY_GATHER_MS: u64 = 50;
 /// The receiving ends of the queues that the directory's tasks serve.
 struct DirectoryQueues {
     changes: mpsc::Receiver<HoldingChange>,
-    publications: mpsc::Receiver<publications::QueuedPublication>,
+    publications: mpsc::Receiver<batches::QueuedPublication>,
     new_leases: mpsc::Receiver<(ObjectKey, GrantedLease)>,
 }
 
@@ -117,10 +117,10 @@ pub struct Directory {
     /// This node is about to leave.
     draining: watch::Sender<bool>,
     changes: mpsc::Sender<HoldingChange>,
-    publications: mpsc::Sender<publications::QueuedPublication>,
+    publications: mpsc::Sender<batches::QueuedPublication>,
     /// The leases of a busy node that their second homes do not know yet.
     new_leases: mpsc::Sender<(ObjectKey, GrantedLease)>,
-    miss_rate: Mutex<miss_rate::MissRate>,
+    miss_rate: Mutex<busy::MissRate>,
     local_home: OnceLock<LocalHome>,
     backlog: Mutex<backlog::Backlog>,
     held_leases: leases::HeldLeases,
@@ -162,7 +162,7 @@ impl Directory {
         let mut fences = FenceTable::after_pass(position);
         fences.begin_tier(config.followed.get().map_or(0, |tier| tier.first_position()));
         let changes = mpsc::channel(announce::QUEUE_MAX);
-        let publications = mpsc::channel(publications::QUEUE_MAX);
+        let publications = mpsc::channel(batches::QUEUE_MAX);
         let new_leases = mpsc::channel(RENEW_LEASES_MAX);
         let directory = Self {
             channels,
