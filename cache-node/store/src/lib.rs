@@ -212,7 +212,7 @@ impl Store {
         if !wanted(described.manifest.head()) {
             return None;
         }
-        table.on_use(key);
+        table.on_use(key, &self.shared.reused);
         memory.on_use_of_whole(file);
         Some(Hit { described, body })
     }
