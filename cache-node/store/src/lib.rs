@@ -12,6 +12,8 @@
 //! | [`object`] | an object in use by a reader |
 //! | [`shared`], [`removal`], [`room`] | commits, removals, evictions |
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
+//! | [`file_ids`] | numbers the bodies |
+//! | [`reuse`] | reports the next request for an object |
 //! | [`catalog`], [`bodies`], [`body`] | the data on disk |
 //! | [`database`], [`health`] | the catalog's RocksDB; recovery after a failed write |
 //! | [`memory`], [`slices`] | the memory cache; limits on what readers hold of it |
@@ -52,6 +54,7 @@ mod cut;
 mod database;
 mod error;
 pub mod eviction;
+mod file_ids;
 mod full_start;
 mod health;
 mod memory;
@@ -64,6 +67,7 @@ mod protection;
 mod record;
 mod recover;
 mod removal;
+mod reuse;
 mod room;
 mod scrub;
 mod shared;
@@ -211,7 +215,7 @@ impl Store {
         if !wanted(described.manifest.head()) {
             return None;
         }
-        table.on_use(key);
+        table.on_use(key, &self.shared.reused);
         memory.on_use_of_whole(file);
         Some(Hit { described, body })
     }

@@ -14,10 +14,12 @@ use super::absent::Absent;
 use super::body::{Body, Disk};
 use super::budget::{Budget, Reservation};
 use super::error::{Fault, Full, Result, StoreError};
+use super::file_ids::FileIds;
 use super::memory::CachedManifest;
 use super::record::ObjectRecord;
+use super::reuse::ReusedObjects;
 use super::table::{ObjectLookup, ObjectTable, TableEntry, Victims};
-use super::{FileId, lock, read, write};
+use super::{lock, read, write};
 use crate::metrics::StoreMetrics;
 use crate::{clock, tasks};
 
@@ -34,6 +36,8 @@ pub(super) struct StoreState {
     pub(super) budget: Arc<Budget>,
     pub(super) metrics: StoreMetrics,
     pub(super) losses: broadcast::Sender<(ObjectKey, ObjectId)>,
+    pub(super) file_ids: FileIds,
+    pub(super) reused: ReusedObjects,
     pub(super) partials: Arc<Semaphore>,
     pub(super) table: RwLock<ObjectTable>,
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,
@@ -60,14 +64,14 @@ impl StoreState {
 
     /// Creates a body with a number of its own, for which `bytes` are reserved.
     pub(super) fn new_body(&self, bytes: u64) -> Result<Arc<Body>> {
-        let id =
-            FileId::random().map_err(|e| StoreError::body(&self.dir, "generate a file name", e))?;
+        let issued = self.file_ids.issue();
+        let id = issued.map_err(|e| StoreError::body(&self.dir, "generate a file name", e))?;
         Ok(Body::new(id, &self.disk, &self.budget, bytes))
     }
 
     /// Finds an object for a reader, which then uses it. Never waits for the disk.
     pub(super) fn find(&self, key: &ObjectKey) -> Option<ObjectLookup> {
-        read(&self.table).find(key, &self.disk, &self.budget)
+        read(&self.table).find(key, &self.disk, &self.budget, &self.reused)
     }
 
     /// Like [`StoreState::find`], but also counts misses that a larger store would have avoided.

@@ -19,6 +19,7 @@ use super::body::{Body, Disk, Reclaim};
 use super::budget::{Budget, Reservation};
 use super::eviction::{Ghost, S3Fifo};
 use super::record::{BodyLocation, BodyRow, ObjectRecord};
+use super::reuse::ReusedObjects;
 use super::{FileId, charge, cut, lock};
 use crate::metrics::StoreMetrics;
 
@@ -79,6 +80,8 @@ pub(super) struct TableEntry {
     reader: Mutex<Weak<Body>>,
     /// Whether the object was requested after it was stored.
     wanted: AtomicBool,
+    /// Whether its next request is reported to [`ReusedObjects`].
+    pub(super) is_watched: AtomicBool,
     /// How often it was spared as a last copy since its last use.
     spares: AtomicU8,
     /// Number of other holders, if reported since the object was last spared.
@@ -99,6 +102,7 @@ impl TableEntry {
             reservation,
             reader: Mutex::new(reader),
             wanted: AtomicBool::new(false),
+            is_watched: AtomicBool::new(false),
             spares: AtomicU8::new(0),
             others: None,
         }
@@ -272,8 +276,9 @@ impl ObjectTable {
         key: &ObjectKey,
         disk: &Arc<Disk>,
         budget: &Arc<Budget>,
+        reused: &ReusedObjects,
     ) -> Option<ObjectLookup> {
-        let entry = self.on_use(key)?;
+        let entry = self.on_use(key, reused)?;
         let mut reader = lock(&entry.reader);
         let body = reader.upgrade().unwrap_or_else(|| {
             let body = Body::new(entry.file, disk, budget, entry.bytes());
@@ -286,10 +291,11 @@ impl ObjectTable {
     }
 
     /// Counts a use of an object.
-    pub(super) fn on_use(&self, key: &ObjectKey) -> Option<&TableEntry> {
+    pub(super) fn on_use(&self, key: &ObjectKey, reused: &ReusedObjects) -> Option<&TableEntry> {
         let entry = self.entries.get(key)?;
         self.eviction.on_use(&key_prefix(key));
         entry.on_use();
+        reused.record(&entry.is_watched, key, &entry.object_id);
         Some(entry)
     }
 

@@ -12,6 +12,7 @@ mod pass_through;
 mod protection;
 mod replace;
 mod restart;
+mod reuse;
 mod round_trip;
 #[path = "../../../../ci/skip.rs"]
 mod skip;
