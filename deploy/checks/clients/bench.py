@@ -65,6 +65,19 @@ class Case:
     public: bool = False
     # No permission can be remembered, so the client must fail while the upstream is stopped.
     closed: bool = False
+    # The arguments of a `shoal prefetch` before the first client, and its login.
+    prefetch: tuple = ()
+    login: str = ""
+
+
+def prefetched(prepare, *arguments, login=""):
+    """The same row after a prefetch. `{origin}` in an argument stands for the origin's host."""
+    def prepare_prefetched(bench):
+        case = prepare(bench)
+        host = case.origin.removeprefix("http://")
+        return dataclasses.replace(case, prefetch=tuple(it.format(origin=host) for it in arguments),
+                                   login=login)
+    return prepare_prefetched
 
 
 class Origin:

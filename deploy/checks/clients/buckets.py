@@ -10,7 +10,7 @@ import pyarrow.parquet
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from bench import Case, originals, run
+from bench import Case, originals, prefetched, run
 from lab import Trouble, eventually, fetch, free_port
 
 # Clients download by ranges from 8 MiB on.
@@ -219,6 +219,11 @@ def upload_parts(bench):
 
 
 ROWS = {"s3": ("aws s3 cp, signed", signed(without_key)),
+        "s3-prefetch": ("aws s3 cp, prefetch with a login", prefetched(
+            signed(without_key), "s3://bucket/models/", "--site", STORE, login=f"{KEY_ID}:{SECRET_KEY}")),
+        "s3-key-prefetch": ("aws s3 cp, prefetch by a site's key", prefetched(
+            signed(lambda bench: (*with_key(bench), "--site", "credentials.listings=true")),
+            "s3://bucket/models/", "--site", STORE)),
         "s3-boto3": ("boto3, signed", library(without_key)),
         "s3-parquet": ("pyarrow, a column of Parquet", parquet),
         "s3-rclone": ("rclone copy", rclone),

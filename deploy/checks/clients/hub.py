@@ -9,7 +9,7 @@ import re
 import urllib.parse
 import uuid
 
-from bench import ELSEWHERE, SIGNED, Case, digest, originals, run
+from bench import ELSEWHERE, SIGNED, Case, digest, originals, prefetched, run
 
 COMMIT = "4f1c2d3e5a6b7c8d9e0f1a2b3c4d5e6f7a8b9c0d"
 MODEL = "team/model"
@@ -223,4 +223,7 @@ ROWS = {"hub": ("hf download", public(MODEL)),
         "hub-renamed": ("hf download, an old name", public(OTHER_NAMES[0])),
         "hub-case": ("hf download, another case", public(OTHER_NAMES[1])),
         "hub-private": ("hf download, private model", private),
+        "hub-prefetch": ("hf download, after a prefetch", prefetched(public(MODEL), f"model:{MODEL}")),
+        "hub-private-prefetch": ("hf download, prefetch with a login",
+                                 prefetched(private, f"model:{MODEL}", login=READER)),
         "lfs": ("git-lfs, Authorization", lfs)}

@@ -7,7 +7,7 @@ import pathlib
 import tempfile
 import time
 
-from bench import ELSEWHERE, RESIGNED, SIGNED, Case, digest, originals, run
+from bench import ELSEWHERE, RESIGNED, SIGNED, Case, digest, originals, prefetched, run
 from lab import Trouble, eventually, fetch, free_port
 from packages import archive
 from tokens import IMAGE, USER, Tokens
@@ -211,10 +211,13 @@ ROWS = {
     "registry": ("skopeo, anonymous", anonymous(skopeo)),
     "registry-containerd": ("containerd, anonymous", anonymous(None)),
     "mirror": ("containerd, mirror by ns", mirror),
+    "mirror-prefetch": ("containerd, after a prefetch", prefetched(mirror, f"image:{{origin}}/{IMAGE}:1")),
     "mirror-silent": ("containerd, mirror never answers", useless_mirror(Silent)),
     "mirror-stalls": ("containerd, mirror stops in layers", useless_mirror(Stalling)),
     "tokens": ("skopeo, Bearer tokens", with_tokens(skopeo)),
     "tokens-containerd": ("containerd, Bearer tokens", with_tokens(None)),
+    "tokens-prefetch": ("containerd, prefetch with a login",
+                        prefetched(with_tokens(None), f"image:{{origin}}/{IMAGE}:1", login=USER)),
     "redirects": ("skopeo, blobs on another host", redirecting(skopeo)),
     "redirects-containerd": ("containerd, blobs on another host", redirecting(None)),
 }

@@ -14,14 +14,16 @@ import packages
 import registries
 import repositories
 import web
-from bench import Bench, arrived, forget
+from bench import Bench, arrived, forget, run
 from changes import EXPIRY_S
-from lab import Cluster, Trouble
+from lab import BIN, Cluster, Trouble
 
 # Of the content's bytes may leave the origin for node 1.
 SHARE_MAX = 0.01
 # Of the content's bytes may leave the origin for node 0. Some clients read more than they keep.
 COLD_SHARE_MAX = 1.2
+# May leave the origin for a client after a prefetch: listings, challenges and probes of one byte.
+PREFETCHED_BYTES_MAX = 4_096
 # Rows for CI, which take a minute together.
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
@@ -33,7 +35,12 @@ def measure(case, bench, result):
     cluster = Cluster(bench.lab, "cluster", "--super-nodes", "1", "--nodes", "2",
                       "--origin", case.origin, *case.flags)
     result["content"] = sum(case.originals.values())
+    if case.prefetch:
+        run(bench.new_home(), BIN / "shoal", "prefetch", *case.prefetch, SHOAL_ADMIN=cluster.nodes[0].admin,
+            SHOAL_TOKEN=cluster.token, **({"SHOAL_LOGIN": case.login} if case.login else {}))
     requests, sent = bench.cost()
+    if case.prefetch and sent > COLD_SHARE_MAX * result["content"]:
+        raise Trouble("content left the origin more than once for the prefetch")
     for number, node in enumerate(cluster.nodes):
         home = bench.new_home()
         began = time.monotonic()
@@ -54,6 +61,8 @@ def measure(case, bench, result):
         requests, sent = now_requests, now_sent
     if result["node_0"]["bytes"] > COLD_SHARE_MAX * result["content"]:
         raise Trouble("content left the origin more than once for node 0")
+    if case.prefetch and result["node_0"]["bytes"] > PREFETCHED_BYTES_MAX:
+        raise Trouble(f"after the prefetch, node 0 cost the origin {result['node_0']['bytes']} bytes")
     share = result["node_1"]["bytes"] / result["content"]
     if share > SHARE_MAX:
         raise Trouble(f"node 1 cost the origin {share:.0%} of the bytes")

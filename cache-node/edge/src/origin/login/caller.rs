@@ -37,7 +37,7 @@ impl OriginClient {
             LoginForm::AccessKey { id, secret, session, region } => {
                 let session = session.map(str::to_owned);
                 let key = AccessKey { id: id.to_owned(), secret: secret.to_owned(), session };
-                return sign_request(site, &request, &key, region).await;
+                return sign_request(site, request, &key, region).await;
             }
         };
         Ok(value.into_iter().map(|value| (AUTHORIZATION, value)).collect())
@@ -70,7 +70,7 @@ impl OriginClient {
 
 async fn sign_request(
     site: &Site,
-    request: &OriginRequest,
+    request: OriginRequest,
     key: &AccessKey,
     region: &str,
 ) -> Result<HeaderMap, String> {
