@@ -5,6 +5,7 @@
 //! replaced: unlike the rules for cache keys, a false match here costs only detail in a log.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
 use percent_encoding::percent_decode_str;
 
@@ -26,18 +27,32 @@ const SECRET_PREFIXES: &str = "x-amz- x-goog- x-oss-";
 const BESIDE_SIGNATURE: &str =
     "expires policy saoid sdd se si sip ske skoid sks skt sktid skv sp spr sr srt ss st sv";
 
+/// [`SECRET_PARTS`], [`SECRET_WORDS`] and [`SECRET_PREFIXES`] as lists. Splitting them for every
+/// name would take longer than the search.
+static SECRET_LISTS: LazyLock<[Vec<&str>; 3]> = LazyLock::new(|| {
+    [SECRET_PARTS, SECRET_WORDS, SECRET_PREFIXES].map(|names| names.split(' ').collect())
+});
+
 /// Redacts a path with its query. `extra_names` are further secret parameters, in any letter case;
 /// `*` in them matches any text.
 pub fn redact_target(target: &str, extra_names: &[String]) -> String {
     let names = SecretNames(extra_names);
     let Some((path, query)) = target.split_once('?') else { return names.redact_path(target) };
-    let name_of = |pair: &str| decode(split_pair(pair).0).unwrap_or_default().to_ascii_lowercase();
-    let is_signed = query.split('&').any(|pair| matches!(&*name_of(pair), "sig" | "signature"));
-    let pairs = query.split('&').map(|pair| {
-        let is_beside = is_signed && BESIDE_SIGNATURE.split(' ').any(|it| it == name_of(pair));
-        names.redact_pair(pair, is_beside)
-    });
-    format!("{}?{}", names.redact_path(path), pairs.collect::<Vec<_>>().join("&"))
+    let is_named = |pair: &str, names: &str| {
+        let name = decode(split_pair(pair).0).unwrap_or_default();
+        names
+            .as_bytes()
+            .split(|byte| *byte == b' ')
+            .any(|it| it.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let is_signed = query.split('&').any(|pair| is_named(pair, "sig signature"));
+    let mut redacted = names.redact_path(path);
+    redacted.reserve(query.len() + 1);
+    for (index, pair) in query.split('&').enumerate() {
+        redacted.push(if index == 0 { '?' } else { '&' });
+        redacted += &names.redact_pair(pair, is_signed && is_named(pair, BESIDE_SIGNATURE));
+    }
+    redacted
 }
 
 /// Redacts the path of a target, and leaves the query out.
@@ -56,6 +71,9 @@ pub fn redact_authority(authority: &str) -> Cow<'_, str> {
 /// Redacts the quoted strings of a header value, such as the `key` of another cache in
 /// `Cache-Status`.
 pub fn redact_quoted(value: &str, extra_names: &[String]) -> String {
+    if !value.contains('"') {
+        return value.to_owned();
+    }
     let parts = value.split('"').enumerate().map(|(index, part)| match index % 2 {
         0 => part.to_owned(),
         _ => redact_target(part, extra_names),
@@ -69,6 +87,9 @@ struct SecretNames<'a>(&'a [String]);
 
 impl SecretNames<'_> {
     fn redact_path(self, path: &str) -> String {
+        if is_plain(path) {
+            return path.to_owned();
+        }
         let mut segments: Vec<String> = Vec::new();
         for segment in path.split('/') {
             // The authority of a URL inside the path.
@@ -97,9 +118,10 @@ impl SecretNames<'_> {
         let Some(name) = decode(name) else { return true };
         let lower = name.to_ascii_lowercase();
         let letters: String = lower.chars().filter(char::is_ascii_alphabetic).collect();
-        let is_word = |word: &str| SECRET_WORDS.split(' ').any(|secret| secret == word);
-        SECRET_PARTS.split(' ').any(|part| letters.contains(part))
-            || SECRET_PREFIXES.split(' ').any(|prefix| lower.starts_with(prefix))
+        let [parts, words, prefixes] = &*SECRET_LISTS;
+        let is_word = |word: &str| words.contains(&word);
+        parts.iter().any(|part| letters.contains(part))
+            || prefixes.iter().any(|prefix| lower.starts_with(prefix))
             || is_word(&letters)
             || separate_words(&name).split(' ').any(is_word)
             || self.0.iter().any(|extra| glob_matches(&extra.to_ascii_lowercase(), &lower))
@@ -107,6 +129,9 @@ impl SecretNames<'_> {
 
     /// Whether `text` contains a URL's password, a JWT, or a secret parameter or JSON member.
     fn has_embedded_secret(self, text: &str) -> bool {
+        if is_plain(text) {
+            return false;
+        }
         let Some(text) = decode(text) else { return true };
         let has_user = text
             .rsplit_once('@')
@@ -121,17 +146,26 @@ impl SecretNames<'_> {
     }
 }
 
+/// Whether `text` lacks what every secret needs: a name with a value, a user, the start of a JWT, or
+/// an encoding that could hide these. Most paths do.
+fn is_plain(text: &str) -> bool {
+    !text.bytes().any(|byte| matches!(byte, b'=' | b'"' | b'@' | b'%')) && !text.contains("eyJ")
+}
+
 fn split_pair(pair: &str) -> (&str, Option<&str>) {
     pair.split_once('=').map_or((pair, None), |(name, value)| (name, Some(value)))
 }
 
 /// Removes all layers of percent-encoding; `None` if there are too many.
-fn decode(text: &str) -> Option<String> {
+fn decode(text: &str) -> Option<Cow<'_, str>> {
+    if !text.contains('%') {
+        return Some(Cow::Borrowed(text));
+    }
     let mut text = text.to_owned();
     for _ in 0..=DECODINGS_MAX {
         let decoded = percent_decode_str(&text).decode_utf8_lossy();
         if decoded == text {
-            return Some(text);
+            return Some(Cow::Owned(text));
         }
         text = decoded.into_owned();
     }
