@@ -1,7 +1,7 @@
 //! The cluster that all runs share: one super-node and two nodes of the real binary.
 //!
-//! Node 0 serves hits from memory on the fast path. Node 1 has little memory and an access log, so
-//! it serves from disk, and always through hyper.
+//! Node 0 serves hits from memory on the fast path. Node 1 has an access log, and so little memory
+//! that it mostly serves from disk.
 
 use std::fs::{self, File};
 use std::io::Write;

@@ -185,6 +185,32 @@ fn find_span_chain(spans: &[CollectedSpan], node: &str) -> Option<[CollectedSpan
     Some([edge, client_span, server_span])
 }
 
+/// Checks that a hit on the fast path has a span if, and only if, its trace is sampled.
+fn check_spans_of_plain_hits(cluster: &Cluster, collector: &Collector) {
+    until("the small object is in memory", DEADLINE, || {
+        let reply = cluster.edge(0).get("/small").unwrap();
+        reply.head.header("cache-status").ends_with("detail=memory").then_some(())
+    });
+    let url = cluster.edge_url(0);
+    let host = url.trim_start_matches("http://");
+    let mut stream = TcpStream::connect(host).unwrap();
+    for (id, flags) in [("unsampled", "00"), ("sampled", "01")] {
+        let request = format!(
+            "GET /small HTTP/1.1\r\nHost: {host}\r\nX-Request-Id: {id}\r\n\
+             Traceparent: 00-{TRACE}-{CALLER}-{flags}\r\n\r\n"
+        );
+        stream.write_all(request.as_bytes()).unwrap();
+    }
+    let find_span = |id: &str| {
+        let has_id = |span: &CollectedSpan| span.attributes["shoal.request_id"] == id;
+        collector.spans().into_iter().filter(|span| span.parent == CALLER).find(has_id)
+    };
+    let span = until("the sampled hit's span", DEADLINE, || find_span("sampled"));
+    let values = ["url.path", "shoal.tier", "http.response.status_code"];
+    assert_eq!(values.map(|key| &*span.attributes[key]), ["/small", "memory", "200"]);
+    assert!(find_span("unsampled").is_none());
+}
+
 #[test]
 #[ignore = "needs a collector: make test-system"]
 fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
@@ -245,6 +271,7 @@ fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
         assert_eq!((&*hit.parent, &*hit.attributes["shoal.tier"]), ("", "memory"));
         Some(())
     });
+    check_spans_of_plain_hits(&cluster, &collector);
     assert!(cluster.metric(name, "shoal_otlp_spans_total") > 0.0);
     assert_eq!(cluster.metric(name, "shoal_otlp_spans_lost_total"), 0.0);
     assert!(cluster.stop().success());

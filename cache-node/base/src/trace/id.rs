@@ -43,9 +43,11 @@ impl RequestIds {
     /// Generates an id of 32 hexadecimal digits that does not reveal how many came before.
     pub fn next(&self) -> HeaderValue {
         let count = self.counter.fetch_add(GOLDEN, Ordering::Relaxed);
-        let text = format!("{:016x}{:016x}", mix(self.seed), mix(count));
+        let number = (u128::from(mix(self.seed)) << 64) | u128::from(mix(count));
+        let digit = |at: usize| b"0123456789abcdef"[(number >> (124 - 4 * at)) as usize % 16];
+        let text: [u8; 32] = std::array::from_fn(digit);
         // Hexadecimal digits are always a valid header value.
-        HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("0"))
+        HeaderValue::from_bytes(&text).unwrap_or_else(|_| HeaderValue::from_static("0"))
     }
 }
 

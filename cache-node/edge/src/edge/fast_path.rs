@@ -29,7 +29,11 @@ use tokio_util::sync::CancellationToken;
 use super::handlers::health;
 use super::handlers::hit::{self, CONDITIONS};
 use super::request::admission;
+use super::request::request_head::RequestHead;
+use super::request::request_trace::RequestTrace;
 use super::request::route::{RequestRoute, is_host};
+use super::response::access_log::PendingAccessEntry;
+use super::response::respond::SerializedHead;
 use super::transport::head_scanner::HEADERS_MAX;
 use super::transport::stream::ParkedConnection;
 use super::{Edge, EdgeConfig, ReadPath};
@@ -37,7 +41,7 @@ use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::metrics::ResponseSource;
 use crate::socket::Socket;
-use crate::trace::{self, REQUEST_ID};
+use crate::trace::{self, REQUEST_ID, Span};
 
 /// Bytes per read: most heads fit.
 const READ_BYTES: usize = 4 * 1024;
@@ -46,6 +50,15 @@ const READ_BYTES: usize = 4 * 1024;
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 /// Headers that affect message framing or the connection, and therefore need hyper.
 const FRAMING: [HeaderName; 4] = [CONTENT_LENGTH, TRANSFER_ENCODING, EXPECT, UPGRADE];
+
+/// A response whose head is in [`PlainClient::out`]. Dropping it logs it and ends its span.
+struct PlainResponse {
+    head_bytes: usize,
+    /// The part of the body that was not copied after the head.
+    body: Bytes,
+    log: Option<Box<PendingAccessEntry>>,
+    _span: Option<Span>,
+}
 
 /// A client connection that has not been handed to hyper.
 pub(crate) struct PlainClient {
@@ -107,7 +120,7 @@ impl PlainClient {
         let mut stopped = pin!(stop.cancelled());
         loop {
             while !self.read.is_empty() {
-                let Some(body) = self.prepare_response(edge) else {
+                let Some(mut response) = self.prepare_response(edge) else {
                     return Some(ParkedConnection {
                         socket: self.socket,
                         client: self.address,
@@ -118,9 +131,13 @@ impl PlainClient {
                 };
                 let sent = tokio::select! {
                     biased;
-                    sent = self.send(&body) => sent,
-                    () = abort.cancelled() => return None,
+                    sent = self.send(&response.body) => sent,
+                    () = abort.cancelled() => Err(ErrorKind::ConnectionAborted.into()),
                 };
+                if let Some(log) = &mut response.log {
+                    log.entry.bytes = self.sent.saturating_sub(response.head_bytes) as u64;
+                    log.entry.whole = sent.is_ok();
+                }
                 if let Err(error) = sent {
                     tracing::debug!(%error, "a client's connection ended early");
                     return None;
@@ -132,13 +149,10 @@ impl PlainClient {
         }
     }
 
-    /// Builds the response to the next request. Returns the part of the body that was not copied,
-    /// or `None` if the request needs hyper.
-    fn prepare_response<R: ReadPath>(&mut self, edge: &Edge<R>) -> Option<Bytes> {
+    /// Builds the response to the next request; `None` if the request needs hyper.
+    fn prepare_response<R: ReadPath>(&mut self, edge: &Edge<R>) -> Option<PlainResponse> {
         let start = clock::monotonic();
-        // The access log and tracing need more request details than this path parses.
-        let is_logged_or_traced = edge.access.is_some() || trace::is_exported();
-        if is_logged_or_traced || edge.leaving.load(Ordering::Relaxed) {
+        if edge.leaving.load(Ordering::Relaxed) {
             return None;
         }
         let (target, end) = find_target(&self.read)?;
@@ -152,24 +166,24 @@ impl PlainClient {
         }
         let secure = matches!(self.socket, Socket::Right(_));
         let observed = ClientEndpoint { address: self.address, secure, authority: &lines.host };
+        let request = RequestHead::plain_get(target, &lines.headers);
         let target = || Ok(Cow::Borrowed(target));
         let mut address = RequestRoute::find(edge, &lines.headers, observed, target).ok()?;
         if edge.signing_keys.is_outdated(&address.site) {
             return None;
         }
         admission::admit(edge, &mut address, &Method::GET, &lines.headers).ok()?;
-        let (head, mut body, status) = hit::serialized_response(edge, &address, &lines.headers)?;
+        let (head, mut body) = hit::serialized_response(edge, &address, &lines.headers)?;
         // This comes last, so that a request that goes to hyper is not charged twice.
         if !edge.limiter.try_request(&address, &lines.headers) {
             return None;
         }
-        self.out.clear();
-        self.out.extend_from_slice(&head);
-        if let Some(id) = &lines.id {
-            self.out
-                .extend([REQUEST_ID.as_str().as_bytes(), b": ", id.as_bytes(), b"\r\n"].concat());
-        }
-        self.out.extend_from_slice(b"\r\n");
+        let mut log = PendingAccessEntry::begin(edge, start, &request, self.address);
+        let mut request_trace = RequestTrace::new(edge, lines.id.clone());
+        request_trace.sample_span(&request, secure);
+        request_trace.record_status(head.status, ResponseSource::Memory);
+        write_head(&mut self.out, &head, request_trace.id.as_ref());
+        let (head_bytes, status) = (self.out.len(), head.status.as_u16());
         self.since = clock::monotonic();
         let took = self.since.saturating_duration_since(start);
         let sent = edge.metrics.record_response(
@@ -179,6 +193,10 @@ impl PlainClient {
             took,
         );
         sent.add(body.len() as u64);
+        if let Some(log) = &mut log {
+            let outcome = (head.status, ResponseSource::Memory);
+            log.record_response(outcome, head.read_cache_status(), request_trace.id, took);
+        }
         if body.len() <= COPIED_BYTES_MAX {
             self.out.extend_from_slice(&std::mem::take(&mut body));
         }
@@ -189,7 +207,7 @@ impl PlainClient {
             self.timer.as_mut().reset((self.since + self.park_after.min(self.head_max)).into());
             self.waker = None;
         }
-        Some(body)
+        Some(PlainResponse { head_bytes, body, log, _span: request_trace.span })
     }
 
     /// Sends the composed response.
@@ -274,6 +292,18 @@ impl PlainClient {
         }
         Poll::Pending
     }
+}
+
+/// Replaces the contents of `out` by a complete head, with the request's id if it has one.
+fn write_head(out: &mut Vec<u8>, head: &SerializedHead, id: Option<&HeaderValue>) {
+    out.clear();
+    out.extend_from_slice(&head.text);
+    if let Some(id) = id {
+        for part in [REQUEST_ID.as_str().as_bytes(), b": ", id.as_bytes(), b"\r\n"] {
+            out.extend_from_slice(part);
+        }
+    }
+    out.extend_from_slice(b"\r\n");
 }
 
 /// The header lines of a request, including the terminating empty line.

@@ -30,9 +30,10 @@ use super::handlers::fallback_timeouts::FallbackDeadline;
 use super::handlers::{health, hit, legacy_keys, purge, tunnel};
 use super::request::admission;
 use super::request::client_request::ClientRequest;
+use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
 use super::request::route::{self, CacheRequest, RequestRoute};
-use super::response::access_log::{PendingAccessEntry, millis};
+use super::response::access_log::PendingAccessEntry;
 use super::response::body::{self, ClientBody};
 use super::response::filters;
 use super::response::respond::{self, Reply};
@@ -42,6 +43,7 @@ use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched, OriginRequest};
 use crate::origin::OriginError;
 use crate::signed_url::remove_signature_cookies;
+use crate::trace;
 
 type ServiceResult = Result<Response<ClientBody>, Infallible>;
 /// A ready or pending response. Ready responses are stored inline, without allocation.
@@ -67,7 +69,7 @@ fn route_and_answer<R: ReadPath>(
     has_reloaded: bool,
 ) -> ResponseFuture {
     let address = match health::reply(edge, &request) {
-        Some(reply) => return Either::Left(ready(finisher.finish(edge, reply))),
+        Some(reply) => return finisher.finish_now(edge, &request, reply),
         None => route::route_request(edge, &request, connection),
     };
     let found = match address {
@@ -95,7 +97,7 @@ fn route_and_answer<R: ReadPath>(
         }
     };
     let client_request = match found {
-        Either::Left(reply) => return Either::Left(ready(finisher.finish(edge, reply))),
+        Either::Left(reply) => return finisher.finish_now(edge, &request, reply),
         Either::Right(client_request) => client_request,
     };
     let trace = finisher.request_trace.ensure_span(edge, &request, connection.secure);
@@ -148,22 +150,34 @@ impl ResponseFinisher {
         if version < Version::HTTP_2 {
             connection.next_body.set(request.body().size_hint().exact());
         }
-        let log = edge.access.as_ref();
+        let log = edge.access.as_ref().and_then(|_| {
+            let head = RequestHead::new(request, &edge.mark);
+            PendingAccessEntry::begin(edge, start, &head, connection.client)
+        });
         Self {
             start,
             is_head: *request.method() == Method::HEAD,
             is_from_child: chain::is_from_child(request.headers()),
             version,
             closes: request.headers().contains_key(TRANSFER_ENCODING),
-            request_trace: RequestTrace::new(edge, request, connection.secure),
-            log: log.map(|log| {
-                let mut pending =
-                    PendingAccessEntry::new(log, start, request, &edge.mark, connection.client);
-                edge.sites.with(|sites| pending.apply_sites(sites, request.headers()));
-                Box::new(pending)
-            }),
+            request_trace: RequestTrace::new(edge, trace::client_request_id(request.headers())),
+            log,
             in_flight: connection.begin_request(),
         }
+    }
+
+    /// Finishes a response that needed no waiting.
+    fn finish_now<R>(
+        mut self,
+        edge: &Edge<R>,
+        request: &Request<Incoming>,
+        reply: Reply,
+    ) -> ResponseFuture {
+        if trace::is_exported() {
+            let secure = self.in_flight.connection.secure;
+            self.request_trace.sample_span(&RequestHead::new(request, &edge.mark), secure);
+        }
+        Either::Left(ready(self.finish(edge, reply)))
     }
 
     /// Counts, logs and sends a response.
@@ -191,15 +205,11 @@ impl ResponseFinisher {
         }
         let is_complete = response.body().is_end_stream();
         self.in_flight.set_blocked(!is_complete);
-        if let Some(PendingAccessEntry { entry, .. }) = self.log.as_deref_mut() {
-            let cache_status = response.headers().get(respond::CACHE_STATUS);
-            entry.cache = cache_status
-                .map_or(String::new(), |it| String::from_utf8_lossy(it.as_bytes()).into_owned());
-            entry.status = response.status();
-            entry.tier = tier.name();
-            entry.request_id = self.request_trace.id;
-            entry.first_byte_ms = millis(took);
-            entry.whole = is_complete;
+        if let Some(log) = &mut self.log {
+            let cache_status = response.headers().get(respond::CACHE_STATUS).cloned();
+            let id = self.request_trace.id;
+            log.record_response((response.status(), tier), cache_status, id, took);
+            log.entry.whole = is_complete;
         }
         let body = response.body_mut();
         body.sent = Some(sent);

@@ -25,7 +25,7 @@ use crate::clock;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::request::route::{CacheRequest, RequestRoute};
 use crate::edge::response::filters;
-use crate::edge::response::respond::{self, Reply};
+use crate::edge::response::respond::{self, Reply, SerializedHead};
 use crate::edge::transport::connection::ClientConnection;
 use crate::edge::{Edge, ReadPath};
 use crate::fetch::{FetchedObject, Hit, HitQuery};
@@ -64,18 +64,18 @@ pub(crate) fn reply<R: ReadPath, B: Body>(
     Either::Left(reply.filtered(site, front))
 }
 
-/// The response to a plain `GET` for the whole object, if it is in memory. Returns the serialised
-/// HTTP/1.1 head without its final empty line, the body, and the status.
+/// The response to a plain `GET` for the whole object, if it is in memory. Returns the head for
+/// HTTP/1.1, and the body.
 pub(crate) fn serialized_response<R: ReadPath>(
     edge: &Edge<R>,
     address: &RequestRoute<'_>,
     headers: &HeaderMap,
-) -> Option<(Bytes, Bytes, u16)> {
+) -> Option<(SerializedHead, Bytes)> {
     let now_ms = clock::unix_ms();
     let hit = find(edge, address, (&Method::GET, headers), now_ms).ok()?;
     let head =
         hit.note(|_| CachedHeaders::default())?.text(address, &hit, edge.chain_id, now_ms)?;
-    Some((head, hit.body().clone(), hit.manifest().head().status))
+    Some((head, hit.body().clone()))
 }
 
 /// Finds the response in memory if it qualifies for a fast path: it needs no authorisation, the
@@ -116,7 +116,7 @@ fn ages(head: &ObjectHead, now_ms: u64) -> Ages {
 struct CachedHeaders {
     headers: RwLock<Option<(Ages, HeaderMap)>>,
     /// The serialised HTTP/1.1 head, and the site whose filters were applied to it.
-    text: RwLock<Option<(Ages, Weak<Site>, Bytes)>>,
+    text: RwLock<Option<(Ages, Weak<Site>, SerializedHead)>>,
 }
 
 impl CachedHeaders {
@@ -140,7 +140,7 @@ impl CachedHeaders {
         hit: &Hit,
         chain_id: Option<ChainId>,
         now_ms: u64,
-    ) -> Option<Bytes> {
+    ) -> Option<SerializedHead> {
         let RequestRoute { site, front, .. } = address;
         let head = hit.manifest().head();
         let ages = ages(head, now_ms);

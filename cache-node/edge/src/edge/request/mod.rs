@@ -8,10 +8,12 @@
 //! | `client_request` | the request, as the handlers receive it |
 //! | `route` | finds its site, target and cache key |
 //! | `request_trace` | its id and its span |
+//! | `request_head` | what the access log and spans record of it |
 
 pub(super) mod admission;
 pub(super) mod client_limiter;
 pub(super) mod client_request;
+pub(super) mod request_head;
 pub(super) mod request_trace;
 pub(super) mod route;
 pub(super) mod signing_keys;

@@ -1,13 +1,13 @@
-//! Identifies a request: its id and, on the general path or if traces are collected, its span.
+//! Identifies a request: its id and, on the general path or if its trace is sampled, its span.
 //!
-//! Invariants: a hit creates neither id nor span unless the access log or a collector needs them. A
-//! client that sends an id always receives it back.
+//! Invariants: a hit creates no id unless the access log or a collector needs it, and no span unless
+//! that is exported. A client that sends an id always receives it back.
 
 use http::header::HOST;
-use http::{HeaderValue, Request, Response, Version};
-use shoal_http::uri::raw_target::RawTargetMark;
+use http::{HeaderValue, Request, Response, StatusCode, Version};
 use shoal_http::uri::redact::{redact_authority, redact_path};
 
+use super::request_head::RequestHead;
 use crate::edge::Edge;
 use crate::metrics::ResponseSource;
 use crate::trace::{self, KeyValue, REQUEST_ID, Span, SpanKind, Trace};
@@ -19,16 +19,18 @@ pub(crate) struct RequestTrace {
 }
 
 impl RequestTrace {
-    /// Creates only what a hit needs.
-    pub(crate) fn new<R, B>(edge: &Edge<R>, request: &Request<B>, secure: bool) -> Self {
-        let exported = trace::is_exported();
-        let id = trace::client_request_id(request.headers());
-        let id = id.or_else(|| (exported || edge.access.is_some()).then(|| edge.ids.next()));
-        let mut request_trace = Self { id, span: None };
-        if exported {
-            request_trace.ensure_span(edge, request, secure);
+    /// Creates only what a hit needs. `sent_id` is the client's own id for the request.
+    pub(crate) fn new<R>(edge: &Edge<R>, sent_id: Option<HeaderValue>) -> Self {
+        let needs_id = trace::is_exported() || edge.access.is_some();
+        Self { id: sent_id.or_else(|| needs_id.then(|| edge.ids.next())), span: None }
+    }
+
+    /// Creates the span of a request that needs no further step, if its trace is sampled.
+    pub(crate) fn sample_span(&mut self, request: &RequestHead<'_>, secure: bool) {
+        if let (Some(id), None) = (&self.id, &self.span) {
+            let attributes = |trace: &Trace| describe_request(request, secure, trace);
+            self.span = Span::begin_sampled(id, request.headers, name_span(request), attributes);
         }
-        request_trace
     }
 
     /// Creates the id and the span if they are missing, and returns the trace.
@@ -39,9 +41,12 @@ impl RequestTrace {
         secure: bool,
     ) -> Trace {
         let id = self.id.get_or_insert_with(|| edge.ids.next());
-        let span = self
-            .span
-            .get_or_insert_with(|| start_server_span(id.clone(), request, secure, &edge.mark));
+        let span = self.span.get_or_insert_with(|| {
+            let head = RequestHead::new(request, &edge.mark);
+            let trace = Trace::from_request(id.clone(), head.headers);
+            let attributes = || describe_request(&head, secure, &trace);
+            trace.span(name_span(&head), SpanKind::Server, attributes)
+        });
         span.trace().clone()
     }
 
@@ -50,8 +55,12 @@ impl RequestTrace {
         if let Some(id) = &self.id {
             response.headers_mut().insert(REQUEST_ID, id.clone());
         }
+        self.record_status(response.status(), tier);
+    }
+
+    /// Adds the response's status and source to the span.
+    pub(crate) fn record_status(&mut self, status: StatusCode, tier: ResponseSource) {
         let Some(span) = &mut self.span else { return };
-        let status = response.status();
         span.set(|| KeyValue::new("http.response.status_code", i64::from(status.as_u16())));
         span.set(|| KeyValue::new("shoal.tier", tier.name()));
         if status.is_server_error() {
@@ -61,34 +70,29 @@ impl RequestTrace {
     }
 }
 
-/// The span of a client's request, following OpenTelemetry's semantic conventions for HTTP servers.
-/// Only the path of the URL is recorded, since a query may contain secrets.
-fn start_server_span<B>(
-    id: HeaderValue,
-    request: &Request<B>,
-    secure: bool,
-    mark: &RawTargetMark,
-) -> Span {
-    let trace = Trace::from_request(id, request.headers());
-    let method = trace::method(request.method());
-    let name = if method == trace::OTHER { "HTTP" } else { method };
-    trace.span(name, SpanKind::Server, || {
-        let named = request.uri().host();
-        let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-        let version = match request.version() {
-            Version::HTTP_2 => "2",
-            Version::HTTP_10 => "1.0",
-            _ => "1.1",
-        };
-        let target = mark.decode(request.uri().path_and_query().map_or("/", |it| it.as_str()));
-        let address = redact_authority(named.or(host).unwrap_or_default());
-        vec![
-            KeyValue::new("http.request.method", method),
-            KeyValue::new("url.path", redact_path(&target, &[])),
-            KeyValue::new("url.scheme", if secure { "https" } else { "http" }),
-            KeyValue::new("server.address", address.into_owned()),
-            KeyValue::new("network.protocol.version", version),
-            trace::request_id(&trace),
-        ]
-    })
+fn name_span(request: &RequestHead<'_>) -> &'static str {
+    let method = trace::method(request.method);
+    if method == trace::OTHER { "HTTP" } else { method }
+}
+
+/// The attributes of a request's span, following OpenTelemetry's semantic conventions for HTTP
+/// servers. Only the path of the URL is recorded, since a query may contain secrets.
+fn describe_request(request: &RequestHead<'_>, secure: bool, trace: &Trace) -> Vec<KeyValue> {
+    let named = request.authority.map(|authority| authority.host());
+    let host = request.headers.get(HOST).and_then(|host| host.to_str().ok());
+    let version = match request.version {
+        Version::HTTP_2 => "2",
+        Version::HTTP_10 => "1.0",
+        _ => "1.1",
+    };
+    let target = if request.target.is_empty() { "/" } else { &*request.target };
+    let address = redact_authority(named.or(host).unwrap_or_default());
+    vec![
+        KeyValue::new("http.request.method", trace::method(request.method)),
+        KeyValue::new("url.path", redact_path(target, &[])),
+        KeyValue::new("url.scheme", if secure { "https" } else { "http" }),
+        KeyValue::new("server.address", address.into_owned()),
+        KeyValue::new("network.protocol.version", version),
+        trace::request_id(trace),
+    ]
 }

@@ -3,32 +3,30 @@
 //!
 //! Invariants: there is no log unless a file is configured. Client addresses are truncated unless
 //! the operator wants them complete. Passwords, signatures and tokens in URLs are removed. An entry is
-//! always one line, whatever the client sent. Requests never wait for the log: lines for which
-//! there is no room are counted and dropped.
+//! always one line, whatever the client sent.
 
+use std::borrow::Cow;
+use std::io::{self, Write};
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::{HOST, REFERER, USER_AGENT};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use prometheus::IntCounter;
-use serde_json::json;
 use shoal_http::message::date;
 use shoal_http::site::{Site, Sites};
-use shoal_http::uri::raw_target::RawTargetMark;
 use shoal_http::uri::redact::{redact_authority, redact_quoted, redact_target};
-use tokio::fs::File;
-use tokio::io::{AsyncWriteExt, BufWriter};
-use tokio::sync::{mpsc, watch};
 
+use super::access_queue::{AccessLineSender, AccessLines, open_queue};
 use crate::clock;
+use crate::edge::Edge;
+use crate::edge::request::request_head::RequestHead;
+use crate::metrics::ResponseSource;
 
-/// Maximum number of lines waiting to be written.
-const LINES_MAX: usize = 8_192;
-/// Bytes collected before they are written.
-const BUFFER_BYTES: usize = 64 * 1024;
+/// Initial capacity of a line in bytes; most lines fit.
+const LINE_BYTES: usize = 512;
 /// Longest `Referer` or `User-Agent` that is logged, in bytes; longer ones are logged as absent.
 const HEADER_BYTES_MAX: usize = 4 * 1024;
 
@@ -60,20 +58,7 @@ pub enum AccessAddresses {
 pub struct AccessLog {
     format: AccessFormat,
     addresses: AccessAddresses,
-    lines: mpsc::Sender<String>,
-    lost: IntCounter,
-}
-
-/// The lines waiting to be written.
-pub struct AccessLines {
-    lines: mpsc::Receiver<String>,
-    path: PathBuf,
-    file: BufWriter<File>,
-}
-
-async fn open(path: &Path) -> std::io::Result<BufWriter<File>> {
-    let file = File::options().append(true).create(true).open(path).await?;
-    Ok(BufWriter::with_capacity(BUFFER_BYTES, file))
+    lines: AccessLineSender,
 }
 
 impl AccessLog {
@@ -85,55 +70,9 @@ impl AccessLog {
         path: &Path,
         (format, addresses): (AccessFormat, AccessAddresses),
         lost: IntCounter,
-    ) -> std::io::Result<(Self, AccessLines)> {
-        let (sender, lines) = mpsc::channel(LINES_MAX);
-        let waiting = AccessLines { lines, path: path.to_owned(), file: open(path).await? };
-        Ok((Self { format, addresses, lines: sender, lost }, waiting))
-    }
-
-    fn write(&self, entry: &AccessEntry) {
-        let line = match self.format {
-            AccessFormat::Json => entry.json(self.addresses),
-            AccessFormat::Common => entry.common(self.addresses),
-            AccessFormat::Combined => entry.combined(self.addresses),
-        };
-        if self.lines.try_send(line).is_err() {
-            self.lost.inc();
-        }
-    }
-}
-
-impl AccessLines {
-    /// Writes lines until the [`AccessLog`] is dropped. Reopens the file by its name whenever
-    /// `reopen` changes, for log rotation.
-    pub async fn write(mut self, mut reopen: watch::Receiver<u64>) {
-        loop {
-            let line = tokio::select! {
-                biased;
-                Ok(()) = reopen.changed() => {
-                    let path = self.path.display();
-                    if let Err(error) = self.file.flush().await {
-                        tracing::warn!(%path, %error, "the last lines of the old access log are lost");
-                    }
-                    match open(&self.path).await {
-                        Ok(opened) => self.file = opened,
-                        Err(error) => {
-                            tracing::warn!(%path, %error, "cannot reopen the access log");
-                        }
-                    }
-                    continue;
-                }
-                line = self.lines.recv() => line,
-            };
-            let Some(line) = line else { return };
-            let mut written = self.file.write_all(line.as_bytes()).await;
-            if self.lines.is_empty() {
-                written = written.and(self.file.flush().await);
-            }
-            if let Err(error) = written {
-                tracing::warn!(%error, "the access log could not be written");
-            }
-        }
+    ) -> io::Result<(Self, AccessLines)> {
+        let (sender, lines) = open_queue(path, lost).await?;
+        Ok((Self { format, addresses, lines: sender }, lines))
     }
 }
 
@@ -148,72 +87,118 @@ pub(crate) struct AccessEntry {
     /// Captured only for the combined format, like `user_agent`.
     referer: Option<String>,
     user_agent: Option<String>,
-    pub(crate) status: StatusCode,
+    status: StatusCode,
     /// The whole `Cache-Status`, including this cache's part.
-    pub(crate) cache: String,
-    pub(crate) tier: &'static str,
-    pub(crate) request_id: Option<HeaderValue>,
-    pub(crate) first_byte_ms: f64,
+    cache: Option<HeaderValue>,
+    tier: &'static str,
+    request_id: Option<HeaderValue>,
+    first_byte_ms: f64,
     took_ms: f64,
     pub(crate) bytes: u64,
     /// Whether all announced bytes were handed over.
     pub(crate) whole: bool,
 }
 
+/// Writes a JSON object with these members. `json!` would first build a map, which takes as long as
+/// the rest of a hit.
+macro_rules! write_json_object {
+    ($line:ident, $first_key:literal: $first:expr, $($key:literal: $value:expr,)*) => {
+        $line.extend_from_slice(concat!("{\"", $first_key, "\":").as_bytes());
+        serde_json::to_writer(&mut *$line, &$first)?;
+        $(
+            $line.extend_from_slice(concat!(",\"", $key, "\":").as_bytes());
+            serde_json::to_writer(&mut *$line, &$value)?;
+        )*
+        $line.push(b'}');
+    };
+}
+
 impl AccessEntry {
-    fn json(&self, addresses: AccessAddresses) -> String {
-        let line = json!({
-            "time_ms": self.at_ms,
-            "client": format_client_address(self.client, addresses),
-            "method": self.method.as_str(),
-            "host": self.host,
-            "target": self.target,
-            "version": format!("{:?}", self.version),
-            "status": self.status.as_u16(),
-            "bytes": self.bytes,
-            "whole": self.whole,
-            "cache": redact_quoted(&self.cache, &[]),
-            "tier": self.tier,
-            "request_id": self.request_id.as_ref().and_then(|id| id.to_str().ok()),
-            "first_byte_ms": self.first_byte_ms,
-            "took_ms": self.took_ms,
-        });
-        format!("{line}\n")
+    /// Formats the entry as a line, with its line feed.
+    fn format_line(&self, format: AccessFormat, addresses: AccessAddresses) -> io::Result<Vec<u8>> {
+        let mut line = Vec::with_capacity(LINE_BYTES);
+        let client = mask_address(self.client, addresses);
+        match format {
+            AccessFormat::Json => self.write_json(&mut line, client)?,
+            AccessFormat::Common | AccessFormat::Combined => {
+                self.write_common(&mut line, client)?
+            }
+        }
+        if format == AccessFormat::Combined {
+            let [referer, user_agent] = [&self.referer, &self.user_agent]
+                .map(|value| escape(value.as_deref().unwrap_or("-")));
+            write!(line, " \"{referer}\" \"{user_agent}\"")?;
+        }
+        line.push(b'\n');
+        Ok(line)
     }
 
-    fn common(&self, addresses: AccessAddresses) -> String {
-        let client =
-            format_client_address(self.client, addresses).unwrap_or_else(|| "-".to_owned());
+    fn write_json(&self, line: &mut Vec<u8>, client: Option<IpAddr>) -> io::Result<()> {
+        let cache = self.cache.as_ref().map(read_text).unwrap_or_default();
+        write_json_object!(
+            line,
+            "bytes": self.bytes,
+            "cache": redact_quoted(&cache, &[]),
+            "client": client,
+            "first_byte_ms": self.first_byte_ms,
+            "host": self.host,
+            "method": self.method.as_str(),
+            "request_id": self.request_id.as_ref().and_then(|id| id.to_str().ok()),
+            "status": self.status.as_u16(),
+            "target": self.target,
+            "tier": self.tier,
+            "time_ms": self.at_ms,
+            "took_ms": self.took_ms,
+            "version": format_args!("{:?}", self.version),
+            "whole": self.whole,
+        );
+        Ok(())
+    }
+
+    fn write_common(&self, line: &mut Vec<u8>, client: Option<IpAddr>) -> io::Result<()> {
+        match client {
+            Some(client) => write!(line, "{client}")?,
+            None => line.push(b'-'),
+        }
         // "Sun, 06 Nov 1994 08:49:37 GMT" as "06/Nov/1994:08:49:37 +0000".
         let date = date::format(self.at_ms);
-        let words: Vec<&str> = date.split(' ').collect();
-        let [_, day, month, year, time, _] = words[..] else { return String::new() };
-        let (method, target) = (self.method.as_str(), escaped(&self.target));
+        let [day, month, year, time] =
+            [5..7, 8..11, 12..16, 17..25].map(|part| date.get(part).unwrap_or_default());
+        let (method, target) = (self.method.as_str(), escape(&self.target));
         let (version, status, bytes) = (self.version, self.status.as_u16(), self.bytes);
-        format!(
-            "{client} - - [{day}/{month}/{year}:{time} +0000] \
-             \"{method} {target} {version:?}\" {status} {bytes}\n"
+        write!(
+            line,
+            " - - [{day}/{month}/{year}:{time} +0000] \
+             \"{method} {target} {version:?}\" {status} {bytes}"
         )
     }
+}
 
-    fn combined(&self, addresses: AccessAddresses) -> String {
-        let [referer, user_agent] =
-            [&self.referer, &self.user_agent].map(|value| escaped(value.as_deref().unwrap_or("-")));
-        format!("{} \"{referer}\" \"{user_agent}\"\n", self.common(addresses).trim_end())
+/// Replaces quotes, backslashes and all but printable ASCII by `\xNN`, as web servers do.
+fn escape(text: &str) -> Cow<'_, str> {
+    let is_plain = |byte: u8| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'\\';
+    if text.bytes().all(is_plain) {
+        return Cow::Borrowed(text);
     }
+    let mut escaped = String::with_capacity(2 * text.len());
+    for byte in text.bytes() {
+        match is_plain(byte) {
+            true => escaped.push(char::from(byte)),
+            false => escaped += &format!("\\x{byte:02x}"),
+        }
+    }
+    Cow::Owned(escaped)
 }
 
-fn escaped(text: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'"' | b'\\' => format!("\\x{byte:02x}"),
-        b' '..=b'~' => char::from(byte).into(),
-        _ => format!("\\x{byte:02x}"),
-    };
-    text.bytes().map(escape).collect()
+fn read_text(value: &HeaderValue) -> Cow<'_, str> {
+    let bytes = value.as_bytes();
+    // The strict check is faster for ASCII.
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
-fn format_client_address(client: Option<IpAddr>, addresses: AccessAddresses) -> Option<String> {
-    let shown = match (addresses, client?.to_canonical()) {
+/// Returns as much of a client's address as may be logged.
+fn mask_address(client: Option<IpAddr>, addresses: AccessAddresses) -> Option<IpAddr> {
+    Some(match (addresses, client?.to_canonical()) {
         (AccessAddresses::None, _) => return None,
         (AccessAddresses::Full, client) => client,
         (AccessAddresses::Truncated, IpAddr::V4(v4)) => {
@@ -222,8 +207,7 @@ fn format_client_address(client: Option<IpAddr>, addresses: AccessAddresses) -> 
         (AccessAddresses::Truncated, IpAddr::V6(v6)) => {
             IpAddr::V6((u128::from(v6) & (u128::MAX << 80)).into())
         }
-    };
-    Some(shown.to_string())
+    })
 }
 
 /// An entry that is written when it is dropped, whatever happened to the response until then.
@@ -234,34 +218,41 @@ pub(crate) struct PendingAccessEntry {
 }
 
 impl PendingAccessEntry {
-    /// Captures the logged fields of a request before it is validated.
-    pub(crate) fn new<B>(
+    /// Captures the logged fields of a request before it is validated; `None` without a log.
+    pub(crate) fn begin<R>(
+        edge: &Edge<R>,
+        start: Instant,
+        request: &RequestHead<'_>,
+        client: Option<IpAddr>,
+    ) -> Option<Box<Self>> {
+        let mut pending = Box::new(Self::new(edge.access.as_ref()?, start, request, client));
+        edge.sites.with(|sites| pending.apply_sites(sites, request.headers));
+        Some(pending)
+    }
+
+    fn new(
         log: &Arc<AccessLog>,
         start: Instant,
-        request: &Request<B>,
-        mark: &RawTargetMark,
+        request: &RequestHead<'_>,
         client: Option<IpAddr>,
     ) -> Self {
-        let uri = request.uri();
-        let host = request.headers().get(HOST).map(|host| String::from_utf8_lossy(host.as_bytes()));
-        let named = uri.authority().map(|authority| authority.as_str().into()).or(host);
-        let target = uri.path_and_query().map_or("", |target| target.as_str());
+        let host = || request.headers.get(HOST).map(read_text);
+        let named = request.authority.map(|authority| authority.as_str().into()).or_else(host);
         let read_header = |name: HeaderName| {
-            let headers = (log.format == AccessFormat::Combined).then_some(request.headers())?;
-            let value = headers.get(name).filter(|value| value.len() <= HEADER_BYTES_MAX)?;
-            Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
+            let headers = (log.format == AccessFormat::Combined).then_some(request.headers)?;
+            headers.get(name).filter(|value| value.len() <= HEADER_BYTES_MAX).map(read_text)
         };
         let entry = AccessEntry {
             at_ms: clock::wall_ms(),
             client,
-            method: request.method().clone(),
+            method: request.method.clone(),
             host: redact_authority(&named.unwrap_or_default()).into_owned(),
-            target: redact_target(&mark.decode(target), &[]),
-            version: request.version(),
+            target: redact_target(&request.target, &[]),
+            version: request.version,
             referer: read_header(REFERER).map(|url| redact_target(&url, &[])),
-            user_agent: read_header(USER_AGENT),
+            user_agent: read_header(USER_AGENT).map(Cow::into_owned),
             status: StatusCode::OK,
-            cache: String::new(),
+            cache: None,
             tier: "",
             request_id: None,
             first_byte_ms: 0.0,
@@ -272,9 +263,23 @@ impl PendingAccessEntry {
         Self { entry, log: Arc::clone(log), start }
     }
 
+    /// Captures the logged fields of the response's head, which was ready after `first_byte`.
+    pub(crate) fn record_response(
+        &mut self,
+        (status, tier): (StatusCode, ResponseSource),
+        cache_status: Option<HeaderValue>,
+        request_id: Option<HeaderValue>,
+        first_byte: Duration,
+    ) {
+        let entry = &mut self.entry;
+        (entry.status, entry.tier) = (status, tier.name());
+        (entry.cache, entry.request_id) = (cache_status, request_id);
+        entry.first_byte_ms = millis(first_byte);
+    }
+
     /// Applies what depends on sites: the client's address behind trusted proxies, and the
     /// parameters that the sites of the request and of its `Referer` list as credentials.
-    pub(crate) fn apply_sites(&mut self, sites: &Sites, headers: &HeaderMap) {
+    fn apply_sites(&mut self, sites: &Sites, headers: &HeaderMap) {
         let entry = &mut self.entry;
         let find_site = |authority: &str| sites.find(authority.rsplit('@').next()?);
         if let Some(site) = find_site(&entry.host) {
@@ -299,18 +304,33 @@ fn redact_for_site(url: &mut String, site: &Site) {
 impl Drop for PendingAccessEntry {
     fn drop(&mut self) {
         self.entry.took_ms = millis(clock::since(self.start));
-        self.log.write(&self.entry);
+        // Writing to memory cannot fail.
+        if let Ok(line) = self.entry.format_line(self.log.format, self.log.addresses) {
+            self.log.lines.send(&line);
+        }
     }
 }
 
 /// Converts a duration to milliseconds with microsecond precision.
-pub(crate) fn millis(took: Duration) -> f64 {
+fn millis(took: Duration) -> f64 {
     (took.as_secs_f64() * 1e6).round() / 1e3
 }
 
 #[cfg(test)]
 mod tests {
+    use http::Request;
+    use serde_json::json;
+    use shoal_http::uri::raw_target::RawTargetMark;
+
     use super::*;
+
+    fn format_line(
+        entry: &AccessEntry,
+        format: AccessFormat,
+        addresses: AccessAddresses,
+    ) -> String {
+        String::from_utf8(entry.format_line(format, addresses).unwrap()).unwrap()
+    }
 
     fn entry(target: &str, client: &str) -> AccessEntry {
         AccessEntry {
@@ -323,7 +343,7 @@ mod tests {
             referer: None,
             user_agent: Some("b \"c\"".into()),
             status: StatusCode::OK,
-            cache: "shoal; hit".into(),
+            cache: Some(HeaderValue::from_static("shoal; hit")),
             tier: "memory",
             request_id: Some(HeaderValue::from_static("a-1")),
             first_byte_ms: 0.25,
@@ -335,7 +355,8 @@ mod tests {
 
     #[test]
     fn common_format_matches_web_servers() {
-        let line = entry("/a?b=\"c\"\\\n", "192.0.2.77").common(AccessAddresses::Truncated);
+        let entry = entry("/a?b=\"c\"\\\n", "192.0.2.77");
+        let line = format_line(&entry, AccessFormat::Common, AccessAddresses::Truncated);
         assert_eq!(
             line,
             "192.0.2.0 - - [06/Nov/1994:08:49:37 +0000] \
@@ -346,7 +367,7 @@ mod tests {
     #[test]
     fn combined_format_adds_referer_and_user_agent() {
         assert_eq!(
-            entry("/a", "192.0.2.77").combined(AccessAddresses::Full),
+            format_line(&entry("/a", "192.0.2.77"), AccessFormat::Combined, AccessAddresses::Full),
             "192.0.2.77 - - [06/Nov/1994:08:49:37 +0000] \
              \"GET /a HTTP/1.1\" 200 10 \"-\" \"b \\x22c\\x22\"\n"
         );
@@ -354,12 +375,17 @@ mod tests {
 
     #[test]
     fn json_format_is_one_object_per_line() {
-        let line = entry("/a\"\n", "192.0.2.77").json(AccessAddresses::Full);
-        assert_eq!(line.matches('\n').count(), 1);
-        let read: serde_json::Value = serde_json::from_str(&line).unwrap();
-        assert_eq!((&read["client"], &read["target"]), (&json!("192.0.2.77"), &json!("/a\"\n")));
-        assert_eq!(read["request_id"], json!("a-1"));
-        assert_eq!((&read["status"], &read["tier"]), (&json!(200), &json!("memory")));
+        let entry = entry("/a\"\n", "192.0.2.77");
+        let mut expected = json!({
+            "bytes": 10, "cache": "shoal; hit", "client": "192.0.2.77", "first_byte_ms": 0.25,
+            "host": "a.test", "method": "GET", "request_id": "a-1", "status": 200,
+            "target": "/a\"\n", "tier": "memory", "time_ms": 784_111_777_000_u64, "took_ms": 1.5,
+            "version": "HTTP/1.1", "whole": true,
+        });
+        let line = |addresses| format_line(&entry, AccessFormat::Json, addresses);
+        assert_eq!(line(AccessAddresses::Full), format!("{expected}\n"));
+        expected["client"] = json!(null);
+        assert_eq!(line(AccessAddresses::None), format!("{expected}\n"));
     }
 
     #[tokio::test]
@@ -369,33 +395,32 @@ mod tests {
         for format in [AccessFormat::Json, AccessFormat::Common, AccessFormat::Combined] {
             let lost = IntCounter::new("lost", "lost").unwrap();
             let opened = AccessLog::open(&path, (format, AccessAddresses::None), lost).await;
-            let (log, mut lines) = opened.map(|(log, lines)| (Arc::new(log), lines)).unwrap();
+            let (log, lines) = opened.map(|(log, lines)| (Arc::new(log), lines)).unwrap();
             for (target, host) in [
                 ("http://me:hunter2@a.test/file", "a.test"),
                 ("/file", "me:hunter2@a.test"),
                 ("/file;jsessionid=hunter2?jwt=hunter2&next=http://me:hunter2@b.test", "a.test"),
             ] {
                 let request = Request::get(target).header(HOST, host);
-                let request = request.header("referer", "http://me:hunter2@b.test").body(());
-                let mut pending = PendingAccessEntry::new(
-                    &log,
-                    clock::monotonic(),
-                    &request.unwrap(),
-                    &mark,
-                    None,
-                );
-                pending.entry.cache = "cdn; key=\"/file?code=hunter2\"".to_owned();
-                drop(pending);
-                let line = lines.lines.recv().await.unwrap();
-                assert!(line.contains("/file") && !line.contains("hunter2"), "{line}");
+                let request =
+                    request.header("referer", "http://me:hunter2@b.test").body(()).unwrap();
+                let head = RequestHead::new(&request, &mark);
+                let mut pending = PendingAccessEntry::new(&log, clock::monotonic(), &head, None);
+                let cache_status = HeaderValue::from_static("cdn; key=\"/file?code=hunter2\"");
+                pending.entry.cache = Some(cache_status);
             }
+            drop(log);
+            lines.write(tokio::sync::watch::channel(0).1).await;
         }
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(text.lines().filter(|line| line.contains("/file")).count(), 9, "{text}");
+        assert!(!text.contains("hunter2"), "{text}");
     }
 
     #[test]
     fn addresses_are_truncated_to_their_networks() {
         let format = |client: &str, addresses| {
-            format_client_address(Some(client.parse().unwrap()), addresses)
+            mask_address(Some(client.parse().unwrap()), addresses).map(|it| it.to_string())
         };
         let truncated = |client| format(client, AccessAddresses::Truncated).unwrap();
         assert_eq!(truncated("192.0.2.77"), "192.0.2.0");
@@ -403,23 +428,6 @@ mod tests {
         assert_eq!(truncated("2001:db8:1:2:3::4"), "2001:db8:1::");
         assert_eq!(format("192.0.2.77", AccessAddresses::None), None);
         assert_eq!(format("192.0.2.77", AccessAddresses::Full).as_deref(), Some("192.0.2.77"));
-        assert_eq!(format_client_address(None, AccessAddresses::Full), None);
-    }
-
-    #[tokio::test]
-    async fn lines_reach_the_file_and_requests_never_wait() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("access.log");
-        let lost = IntCounter::new("lost", "lost").unwrap();
-        let options = (AccessFormat::Common, AccessAddresses::Truncated);
-        let (log, lines) = AccessLog::open(&path, options, lost.clone()).await.unwrap();
-        for _ in 0..LINES_MAX + 5 {
-            log.write(&entry("/", "192.0.2.1"));
-        }
-        assert_eq!(lost.get(), 5);
-        drop(log);
-        lines.write(watch::channel(0).1).await;
-        let text = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(text.lines().count(), LINES_MAX);
+        assert_eq!(mask_address(None, AccessAddresses::Full), None);
     }
 }

@@ -9,8 +9,10 @@
 //! | `body` | bodies to and from clients |
 //! | `buffer` | buffers between slow clients and origins |
 //! | `access_log` | one line per response |
+//! | `access_queue` | writes these lines to their file in batches |
 
 pub(super) mod access_log;
+mod access_queue;
 pub(super) mod body;
 pub(super) mod buffer;
 pub(super) mod filters;

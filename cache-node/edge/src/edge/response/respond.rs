@@ -4,6 +4,7 @@
 //! Invariants: `Date`, `Expires` and unknown headers are sent as the origin sent them, hop-by-hop
 //! headers never. `Content-Length` is sent if and only if the length is known.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -240,33 +241,56 @@ pub(crate) fn hit_headers(head: &ObjectHead, now_ms: u64) -> HeaderMap {
     headers
 }
 
-/// The head of a whole hit in memory as it is sent over HTTP/1.1, without the empty line at its end.
-/// `None` if hyper has to complete it.
+/// The head of a whole hit in memory as it is sent over HTTP/1.1.
+#[derive(Clone)]
+pub(crate) struct SerializedHead {
+    /// All lines except the request id and the empty line at the end.
+    pub(crate) text: Bytes,
+    pub(crate) status: StatusCode,
+    /// Where the value of `Cache-Status` is in `text`.
+    cache_status: Range<usize>,
+}
+
+impl SerializedHead {
+    /// The value of `Cache-Status`, for the access log.
+    pub(crate) fn read_cache_status(&self) -> Option<HeaderValue> {
+        HeaderValue::from_maybe_shared(self.text.slice(self.cache_status.clone())).ok()
+    }
+}
+
+/// Serialises the head of a whole hit in memory; `None` if hyper has to complete it.
 pub(crate) fn serialize_hit_head(
     (site, front): (&Site, ClientEndpoint<'_>),
     head: &ObjectHead,
     length: usize,
     chain_id: Option<ChainId>,
     now_ms: u64,
-) -> Option<Bytes> {
+) -> Option<SerializedHead> {
     let status = object_status(head);
     let mut headers = hit_headers(head, now_ms);
     filters::edit(site, front, &mut headers);
     if let Some(id) = chain_id {
         id.name_in_response(false, &mut headers);
     }
-    if !headers.contains_key(DATE) || is_bodyless(&Method::GET, status) {
+    // The request's id replaces one that the site sets.
+    let is_final = headers.contains_key(DATE) && !headers.contains_key(REQUEST_ID);
+    if !is_final || is_bodyless(&Method::GET, status) {
         return None;
     }
     headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
     let reason = status.canonical_reason()?;
     let mut text = format!("HTTP/1.1 {} {reason}\r\n", status.as_u16()).into_bytes();
+    let mut cache_status = 0..0;
     for (name, value) in &headers {
-        for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
-            text.extend_from_slice(part);
+        text.extend_from_slice(name.as_str().as_bytes());
+        text.extend_from_slice(b": ");
+        if *name == CACHE_STATUS {
+            cache_status = text.len()..text.len() + value.len();
         }
+        text.extend_from_slice(value.as_bytes());
+        text.extend_from_slice(b"\r\n");
     }
-    Some(text.into())
+    Some(SerializedHead { text: text.into(), status, cache_status })
 }
 
 /// The response for a whole object in memory, with prepared `headers`.

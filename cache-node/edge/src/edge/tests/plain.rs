@@ -1,14 +1,20 @@
 //! Tests of the fast path: hits on keep-alive connections, which are answered without hyper.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
+use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
 
 use super::rig::*;
-use crate::edge::EdgeConfig;
+use crate::edge::fast_path::PlainClient;
+use crate::edge::transport::stream::ParkedConnection;
+use crate::edge::{AccessAddresses, AccessFormat, AccessLog, Edge, EdgeConfig, serve};
+use crate::socket::Socket;
 
 /// Returns the path as the body, fresh for a minute. For `/large` the path is repeated, so that
 /// both send paths are used.
@@ -63,6 +69,66 @@ async fn hits_are_the_same_however_their_requests_arrive() {
         assert!(answers.iter().all(|answer| answer == by_hyper), "{:?}", answers[0].0);
     }
     assert_eq!(log.lock().unwrap().len(), 2, "the origin is asked once for each");
+}
+
+/// Sends a request to the fast path alone, and returns the response.
+async fn send_to_fast_path(edge: &Edge<Arc<FakeReadPath>>, request: &str) -> RawResponse {
+    let (listener, address) = bind().await;
+    let mut client = TcpStream::connect(address).await.unwrap();
+    client.write_all(request.as_bytes()).await.unwrap();
+    client.shutdown().await.unwrap();
+    let socket = Socket::Left(listener.accept().await.unwrap().0);
+    let opened = ParkedConnection::open(socket, Some(address.ip()), Duration::from_secs(30));
+    let plain = PlainClient::new(opened.await.unwrap().0, &edge.config);
+    let (never, mut text) = (CancellationToken::new(), String::new());
+    let served = async { plain.serve(edge, &never, &never).await.is_none() };
+    let (is_served, read) = tokio::join!(served, client.read_to_string(&mut text));
+    assert!(is_served, "the request was left to hyper");
+    RawResponse { text, reset: read.is_err() }
+}
+
+#[tokio::test]
+async fn logged_hits_stay_on_the_fast_path_and_get_the_same_lines() {
+    let (rig, _) = EdgeRig::new(paths).await;
+    let targets = ["/a?token=hunter2", "/large"];
+    for target in targets {
+        rig.get(target, "").await;
+    }
+    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 2).await;
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("access.log");
+    let Edge { sites, read_path, metrics, .. } = &*rig.edge;
+    let options = (AccessFormat::Json, AccessAddresses::Truncated);
+    let opened = AccessLog::open(&path, options, metrics.access_lines_lost.clone()).await;
+    let (log, lines) = opened.unwrap();
+    let config = EdgeConfig::default();
+    let mut edge = Edge::new(config, sites.clone(), [7; 32], read_path.clone(), metrics.clone());
+    edge.access = Some(Arc::new(log));
+    let (edge, (listener, address)) = (Arc::new(edge), bind().await);
+    rig.tasks.spawn("edge", serve(listener, Arc::clone(&edge), rig.tasks.clone()));
+    rig.tasks.spawn("access-log", lines.write(tokio::sync::watch::channel(0).1));
+    let read_line = async |response: RawResponse| {
+        let id = response.header("x-request-id").unwrap();
+        let read = || std::fs::read_to_string(&path).unwrap();
+        until(|| read().contains(id) && read().ends_with('\n')).await;
+        let text = read();
+        let line = text.lines().find(|line| line.contains(id)).unwrap();
+        let mut entry: Value = serde_json::from_str(line).unwrap();
+        assert_eq!(entry["cache"].take(), response.cache_status());
+        assert_eq!(entry["request_id"].take(), id);
+        assert_eq!(entry["bytes"], response.body().len());
+        for time in ["time_ms", "first_byte_ms", "took_ms"] {
+            assert!(entry[time].take().is_number(), "{line}");
+        }
+        entry
+    };
+    for target in targets {
+        let request = format!("GET {target} HTTP/1.1\r\nHost: a.test\r\n\r\n");
+        let entry = read_line(send_to_fast_path(&edge, &request).await).await;
+        assert_eq!(entry, read_line(rig.send_to(address, &request).await).await);
+        assert_eq!(entry["target"], target.replace("hunter2", "*"));
+        assert_eq!(entry["whole"], true);
+    }
 }
 
 #[tokio::test]
