@@ -20,6 +20,7 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{pread, retry_on_intr};
 
+use super::cached_read::supports_cached_reads;
 use super::error::{Fault, Result, StoreError};
 use super::slices::Buffers;
 use super::{FileId, lock};
@@ -42,6 +43,8 @@ pub(super) fn make_directory(path: &Path) -> io::Result<()> {
 pub(super) struct Bodies {
     dir: PathBuf,
     pub(super) buffers: Buffers,
+    /// Whether the file system can read cached files without waiting.
+    pub(super) supports_cached_reads: bool,
     /// Files created by this process and not removed, until the search for orphaned files has
     /// ended.
     created: Mutex<Option<HashSet<FileId>>>,
@@ -52,6 +55,7 @@ pub(super) struct Bodies {
 impl Bodies {
     pub(super) fn new(dir: PathBuf) -> Arc<Self> {
         Arc::new(Self {
+            supports_cached_reads: supports_cached_reads(&dir),
             dir,
             buffers: Buffers::default(),
             created: Mutex::new(Some(HashSet::new())),

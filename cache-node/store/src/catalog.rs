@@ -63,7 +63,7 @@ pub(super) struct RemovedRecord {
 #[derive(Debug)]
 pub(super) struct Catalog {
     /// `None` if it could not be opened again after a failed write.
-    db: RwLock<Option<DB>>,
+    pub(super) db: RwLock<Option<DB>>,
     /// Whether the disk accepts writes.
     pub(super) health: Health,
     path: PathBuf,
@@ -462,7 +462,7 @@ fn fault(path: &Path, error: &rocksdb::Error) -> Fault {
     }
 }
 
-fn decode_manifest(bytes: &[u8]) -> Result<Manifest, Fault> {
+pub(super) fn decode_manifest(bytes: &[u8]) -> Result<Manifest, Fault> {
     let wire = v1::Manifest::decode(bytes);
     let wire = wire.map_err(|error| Fault::Damaged(error.to_string()))?;
     Manifest::try_from(wire).map_err(|error| Fault::Damaged(error.to_string()))

@@ -9,7 +9,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | [`partial`], [`pass_through`] | an object being filled; passing it on if the disk refuses it |
-//! | [`object`] | an object in use by a reader |
+//! | [`object`], [`cached_read`] | an object in use by a reader; reads that need no waiting |
 //! | [`shared`], [`removal`], [`room`] | commits, removals, evictions |
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
 //! | [`file_ids`] | numbers the bodies |
@@ -33,7 +33,7 @@
 //! - Everything that objects need (bodies, manifests, records) stays within the budget, also while
 //!   they are filled, or read after their removal.
 //! - An object is replaced in one step. Readers of the previous version continue.
-//! - All disk work runs on the blocking pool. Lookups in memory never wait.
+//! - All work that may wait for the disk runs on the blocking pool. Lookups in memory never wait.
 //! - An operation completes even if its future is dropped.
 //!
 //! This crate does not know the index, peers, HTTP or freshness. [`Store::note_others`] reports how
@@ -46,6 +46,7 @@ mod absent;
 mod bodies;
 mod body;
 mod budget;
+mod cached_read;
 mod catalog;
 mod charge;
 mod cut;
@@ -186,7 +187,8 @@ impl Store {
     pub async fn get(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
         for _ in 0..LOOKUPS_MAX {
             let found = self.shared.find_wanted(key)?;
-            let mut described = self.shared.disk.memory.manifest(found.body.id());
+            let in_memory = self.shared.disk.memory.manifest(found.body.id());
+            let mut described = in_memory.or_else(|| self.shared.load_cached(key, &found));
             if described.is_none() {
                 let (key, found) = (*key, found.clone());
                 let load = move |shared: &Arc<StoreState>| shared.load(&key, &found);

@@ -134,6 +134,9 @@ impl StoredObject {
         if let Some(chunk) = self.shared.disk.memory.chunk(self.body.id(), index) {
             return Ok((chunk, ResponseSource::Memory));
         }
+        if let Some(chunk) = self.read_cached_body(hash) {
+            return Ok((chunk, ResponseSource::Disk));
+        }
         let object = self.clone();
         let read = move |shared: &Arc<StoreState>| {
             let manifest = &object.described.manifest;

@@ -25,6 +25,11 @@ pub(crate) struct DiskFaults {
 }
 
 impl DiskFaults {
+    /// Whether an operation is about to fail. Cached reads are then skipped, to reach the disk.
+    pub(crate) fn is_armed(&self) -> bool {
+        lock(&self.next).is_some()
+    }
+
     /// Called before each operation; the one chosen by `fail_next` fails once.
     pub(crate) fn inject(&self, file: FileId, operation: FileOperation) -> io::Result<()> {
         let mut next = lock(&self.next);

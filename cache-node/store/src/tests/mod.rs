@@ -1,6 +1,7 @@
 //! Tests with a real disk and a real catalog.
 
 mod budget;
+mod cached_reads;
 mod damage;
 mod disk_full;
 mod faults;
@@ -9,6 +10,7 @@ mod last_copies;
 mod million;
 mod missing_chunks;
 mod pass_through;
+mod read_chunks;
 mod replace;
 mod restart;
 mod reuse;

@@ -1,0 +1,52 @@
+//! Tests of reads that bypass the blocking pool.
+
+use rustix::fs::{Advice, fadvise};
+
+use super::*;
+
+#[test]
+fn cached_object_is_read_while_the_blocking_pool_is_busy() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.max_blocking_threads(1).enable_all().build().unwrap().block_on(async {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path(), 64 * MIB, 0).await;
+        if !store.shared.disk.bodies.supports_cached_reads {
+            return skip::skip("the temporary directory is not on ext4, XFS or Btrfs");
+        }
+        put(&store, 1, CHUNK).await;
+        put(&store, 2, CHUNK + 1).await;
+        let large = store.get(&key(2)).await.unwrap();
+        let (_release, released) = std::sync::mpsc::channel::<()>();
+        let busy = tasks::blocking("busy", move || released.recv());
+        assert!(poll_once(busy).is_none());
+
+        let small = poll_once(store.get(&key(1))).flatten().expect("the manifest is cached");
+        let chunk = poll_once(small.read_chunk(0)).expect("the body is cached").unwrap();
+        assert!(chunk == (body(1, CHUNK), metrics::ResponseSource::Disk));
+        assert!(poll_once(large.read_chunk(0)).is_none(), "large objects use the pool");
+    });
+}
+
+fn poll_once<F: Future>(future: F) -> Option<F::Output> {
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    match std::pin::pin!(future).poll(&mut context) {
+        std::task::Poll::Ready(output) => Some(output),
+        std::task::Poll::Pending => None,
+    }
+}
+
+#[tokio::test]
+async fn object_is_read_from_disk_if_it_is_not_cached_or_only_in_part() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 64 * MIB, 0).await;
+    put(&store, 1, CHUNK).await;
+    store.close().await;
+    drop(store);
+    let store = open(dir.path(), 64 * MIB, 0).await;
+    let file = std::fs::File::open(files(dir.path()).pop().unwrap().0).unwrap();
+    for cached_bytes in [0, CHUNK as u64 / 2] {
+        fadvise(&file, cached_bytes, None, Advice::DontNeed).unwrap();
+        assert_stored(&store, 1, CHUNK).await;
+    }
+    assert_eq!(store.shared.metrics.corrupt_chunks.get(), 0);
+}
