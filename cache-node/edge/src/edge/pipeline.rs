@@ -38,6 +38,7 @@ use super::response::body::{self, ClientBody};
 use super::response::filters;
 use super::response::respond::{self, Reply};
 use super::transport::connection::{ClientConnection, InFlightRequest};
+use super::transport::http2;
 use super::{Edge, ReadPath};
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched, OriginRequest};
@@ -195,6 +196,9 @@ impl ResponseFinisher {
         self.request_trace.record_response(&mut response, tier);
         if let Some(id) = edge.chain_id {
             id.name_in_response(self.is_from_child, response.headers_mut());
+        }
+        if self.version == Version::HTTP_2 {
+            http2::exclude_from_header_table(response.headers_mut());
         }
         let is_leaving = self.version < Version::HTTP_2 && edge.leaving.load(Ordering::Relaxed);
         if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || is_leaving) {

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use http::{HeaderMap, HeaderName};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
@@ -23,6 +24,20 @@ use crate::clock;
 use crate::edge::EdgeConfig;
 use crate::idle_timer::IdleTimer;
 use crate::socket::Socket;
+use crate::trace::REQUEST_ID;
+
+/// Response headers whose values rarely repeat on a connection.
+static UNIQUE_HEADERS: [HeaderName; 2] = [REQUEST_ID, HeaderName::from_static("cache-status")];
+
+/// Keeps [`UNIQUE_HEADERS`] out of HPACK's table. There they would evict values that do repeat, and
+/// h2 would compare each new value with all earlier ones, which took a tenth of a hit's CPU time.
+pub(crate) fn exclude_from_header_table(headers: &mut HeaderMap) {
+    for name in &UNIQUE_HEADERS {
+        if let Some(value) = headers.get_mut(name) {
+            value.set_sensitive(true);
+        }
+    }
+}
 
 /// The socket underneath h2, shared between h2 and the task that flushes it.
 pub(crate) struct Http2Socket {
