@@ -1,6 +1,7 @@
 //! Tests with a real disk and a real catalog.
 
 mod budget;
+mod cached_reads;
 mod damage;
 mod disk_full;
 mod faults;
@@ -10,6 +11,7 @@ mod million;
 mod missing_chunks;
 mod pass_through;
 mod protection;
+mod read_chunks;
 mod replace;
 mod restart;
 mod reuse;
