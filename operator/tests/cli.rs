@@ -34,7 +34,7 @@ fn definitions_are_printed_as_documents() {
     let printed = text(&crds.stdout);
     let documents: Vec<_> =
         printed.split("---\n").filter(|document| !document.is_empty()).collect();
-    assert_eq!(documents.len(), 6, "{printed}");
+    assert_eq!(documents.len(), 7, "{printed}");
     for document in documents {
         assert!(document.contains("kind: CustomResourceDefinition"), "{document}");
     }
