@@ -338,6 +338,13 @@ fn a_sitemap_expands_to_the_pages_of_its_own_site() {
 }
 
 #[test]
+fn a_link_cannot_select_another_registry() {
+    let sitemap = "<urlset><url><loc>/v2/a/manifests/1?ns=docker.io</loc></url></urlset>";
+    let found = expand(json!({ "name": "sitemap:http://images/s" }), |_| (sitemap.to_owned(), ""));
+    assert!(found.unwrap_err().contains("mirror of several registries"));
+}
+
+#[test]
 fn requests_are_grouped_under_their_names() {
     let sites = sites_with(&[]);
     let blob = format!("http://images/v2/a/b/blobs/{}", digest("a"));

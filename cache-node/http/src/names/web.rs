@@ -7,6 +7,7 @@ use super::base::{NameBase, has_own_host};
 use super::expander::{DocumentKind, Expander};
 use super::{NamedRequest, ReadDocument, name_error, xml};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+use crate::upstream;
 use crate::uri::reference::{relative, split_reference};
 use crate::uri::target;
 
@@ -88,6 +89,11 @@ impl Expander {
         from: &ResolvedUrl,
         reference: &str,
     ) -> Result<Option<ResolvedUrl>, ResolveError> {
+        if upstream::routes_by_query(&self.base.site) {
+            // A link could select another registry, which would then get the caller's login.
+            let problem = format!("{} is on a mirror of several registries", self.name);
+            return Err(name_error(problem, "use a site without registries"));
+        }
         let reference = reference.replace(' ', "%20");
         let (scheme, authority, path) = split_reference(&reference);
         let site = &self.base.site;
