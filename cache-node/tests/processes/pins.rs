@@ -56,7 +56,7 @@ fn lost_copies_are_replaced_without_the_origin_or_reported() {
 
     let lost = wait_for_keepers(&cluster, &NODES, 2)[0];
     let left: Vec<_> = NODES.into_iter().filter(|node| *node != lost).collect();
-    let [_first, second] =
+    let [_first, mut second] =
         [0, 1].map(|at| cluster.restart_with(left[at], "cluster", "repair_after = \"1s\""));
     cluster.stop_member(lost);
     wait_for_keepers(&cluster, &left, 2);
