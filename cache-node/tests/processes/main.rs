@@ -45,6 +45,7 @@ mod membership;
 mod mirrors;
 mod mixed_versions;
 mod model_hub;
+mod names;
 mod nginx;
 mod nginx_over_tls;
 mod origin_tls;
