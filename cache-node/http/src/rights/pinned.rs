@@ -111,8 +111,8 @@ impl AnswerMark {
     }
 }
 
-/// Whether an answer is the variant for a request. Answers are not encoded, which suits every client.
-/// The clients of registries and model hubs accept the representation that a pin requests.
+/// Whether an answer is the variant for a request. Answers are not encoded, which suits every
+/// client. The clients of registries and model hubs accept the representation that a pin requests.
 pub fn selects(
     secret: &[u8; 32],
     policy: &RequestPolicy,

@@ -1,5 +1,5 @@
-//! Pinned content on the read path. [`shoal_http::rights::pinned`] describes the *answers* that pins
-//! consist of; the node's keeper decides which nodes protect them.
+//! Pinned content on the read path. [`shoal_http::rights::pinned`] describes the *answers* that
+//! pins consist of; the node's keeper decides which nodes protect them.
 //!
 //! | module | purpose |
 //! |---|---|
