@@ -4,6 +4,7 @@
 //! stream. Every call has a deadline; see [`with_deadline`].
 
 mod lane;
+mod lane_socket;
 mod listener;
 mod probe;
 mod record;
@@ -23,7 +24,8 @@ use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Response, Status};
 use tower_layer::{Identity, Stack};
 
-pub use lane::{LANE, Lane, LaneCaller, LaneConnector, LaneEnd, ReceiveWatermark, ServesLanes};
+pub use lane::{LANE, Lane, LaneCaller, LaneConnector, LaneEnd, ServesLanes};
+pub use lane_socket::{LaneSocket, ReceiveWatermark};
 pub use listener::{ClusterListener, serve_at};
 pub use probe::probe_certificate_refusal;
 pub use record::Channel;

@@ -2,7 +2,7 @@
 //! `unsafe` code.
 //!
 //! `vmsplice` sends large hits without a copy; no library knows how long their memory must stay
-//! unchanged. `SO_RCVLOWAT` wakes the receiver of a chunk every 64 KiB instead of for every
+//! unchanged. `SO_RCVLOWAT` wakes the receiver of a chunk every 256 KiB instead of for every
 //! packet, which on slow connections took nearly a third of a node's CPU time.
 
 use std::fmt;

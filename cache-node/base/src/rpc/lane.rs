@@ -2,8 +2,6 @@
 //! same port and with the same identities. `shoal-swarm` defines the frames; to this module, a lane
 //! is a byte stream with an authenticated name.
 
-use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use super::lane_socket::LaneSocket;
 use super::refusals::RefusalRecorder;
 use crate::tls::{HTTP2, MemberIdentity, Security, expected_name, member_name};
 
@@ -36,45 +35,7 @@ pub trait ServesLanes: Send + Sync + 'static {
 }
 
 /// The client side of a lane.
-pub type LaneEnd = tokio_rustls::client::TlsStream<BufReader<TcpStream>>;
-
-/// Adjusts a lane's receive low-water mark, so that a reader that expects much data is woken once
-/// for many packets.
-#[derive(Debug)]
-pub struct ReceiveWatermark {
-    socket: OwnedFd,
-    /// The socket's current low-water mark, in bytes.
-    mark: u32,
-}
-
-impl ReceiveWatermark {
-    /// Creates the watermark of a lane whose reader expects no data yet.
-    ///
-    /// # Errors
-    /// When the process has too many open files.
-    pub fn new(end: &LaneEnd) -> io::Result<Self> {
-        let socket = end.get_ref().0.get_ref().as_fd().try_clone_to_owned()?;
-        Ok(Self { socket, mark: 1 })
-    }
-
-    /// Sets how many bytes the reader still expects, before each read; 0 if it does not know.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    pub fn set_expected_bytes(&mut self, bytes: usize) -> io::Result<()> {
-        // Up to one record of 16 KiB may already be in the TLS buffers.
-        let mark = match bytes {
-            81_920.. => 65_536,
-            32_768.. => 16_384,
-            _ => 1,
-        };
-        if mark != self.mark {
-            shoal_kernel::set_receive_mark(&self.socket, mark)?;
-            self.mark = mark;
-        }
-        Ok(())
-    }
-}
+pub type LaneEnd = tokio_rustls::client::TlsStream<BufReader<LaneSocket>>;
 
 /// The server side of a lane.
 pub struct Lane {
@@ -137,7 +98,7 @@ impl LaneConnector {
             let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;
             enable_keep_alive(&socket);
-            let socket = BufReader::with_capacity(READ_BYTES, socket);
+            let socket = BufReader::with_capacity(READ_BYTES, LaneSocket::new(socket));
             self.0.connector(&[LANE, HTTP2]).connect(expected, socket).await
         };
         let failed = |why: String| RpcError::new(ErrorKind::Retry, format!("{name}: {why}"));

@@ -201,12 +201,8 @@ async fn drive(end: LaneEnd, mut to_send: mpsc::Receiver<Frame>, requests: Reque
     let watermark = ReceiveWatermark::new(&end);
     let (mut reader, mut writer) = tokio::io::split(end);
     let reading = async {
-        let mut patience = match watermark {
-            Ok(patience) => patience,
-            Err(error) => return lost(error),
-        };
         loop {
-            if let Err(error) = read_frame(&mut reader, &mut patience, &requests).await {
+            if let Err(error) = read_frame(&mut reader, &watermark, &requests).await {
                 return error;
             }
         }
@@ -234,7 +230,7 @@ impl From<BadFrame> for RpcError {
 
 async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),
-    watermark: &mut ReceiveWatermark,
+    watermark: &ReceiveWatermark,
     requests: &Requests,
 ) -> Result<(), RpcError> {
     let mut header = [0; HEADER_BYTES];
@@ -275,7 +271,7 @@ async fn read_frame(
 /// Reads exactly `length` bytes into their final buffer.
 async fn read_bytes(
     reader: &mut (impl AsyncRead + Unpin),
-    watermark: &mut ReceiveWatermark,
+    watermark: &ReceiveWatermark,
     length: u32,
 ) -> io::Result<Bytes> {
     let length = length as usize;
@@ -283,12 +279,12 @@ async fn read_bytes(
     while bytes.len() < length {
         let missing = length - bytes.len();
         let mut rest = (&mut bytes).limit(missing);
-        watermark.set_expected_bytes(missing)?;
+        watermark.set_expected_bytes(missing);
         if tokio::time::timeout(IDLE, reader.read_buf(&mut rest)).await?? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    watermark.set_expected_bytes(0)?;
+    watermark.set_expected_bytes(0);
     Ok(bytes.freeze())
 }
 
