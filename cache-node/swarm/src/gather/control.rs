@@ -55,6 +55,11 @@ impl GatherRun<'_> {
             }
             self.swarm.mark_present(index);
         }
+        // The filling node's own reports of its chunks are batched, and would delay the request. If
+        // it took over the fill and lacks this chunk, it leaves the chunk out of its response.
+        if let Some(filler) = self.filler {
+            self.swarm.peer_has(filler, index, 1);
+        }
         self.set_known_chunks(index + 1, false);
         Ok(())
     }

@@ -81,6 +81,26 @@ async fn earlier_versions_copies_and_downloads_get_only_hashes() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn announced_chunk_is_requested_without_a_report_from_the_filler() {
+    let (filler, taker) = (node(1).await, node(2).await);
+    let (_entry, filled) = begin_fill(&filler, Some(LENGTH)).await;
+    let live = taker.begin(Some(LENGTH), None).await;
+    live.set_growth(filled.growth());
+    // Without the wake-up of `Live::put_chunk`, the filler serves the chunk but never reports it.
+    let chunk = body(CHUNK_BYTES);
+    let hash = ChunkHash::from_chunk(&chunk);
+    crate::store::PartialObject::put_chunk(&filled, 0, chunk, hash).await.unwrap();
+    let announced = FillEvent::Chunk { index: 0, hash, data: Bytes::new() };
+    let events = futures::stream::iter([Ok(announced)]).chain(futures::stream::pending()).boxed();
+    let (gatherer, mut progress) = (taker.gatherer(&[]), live.watch());
+    let others = crate::OtherFollowers::default();
+    tokio::select! {
+        ended = gatherer.follow(&filler.me, &live, others, events) => panic!("{ended:?}"),
+        arrived = progress.wait_for(|_| live.has_chunk(0)) => assert!(arrived.is_ok()),
+    };
+}
+
 #[tokio::test]
 async fn repeated_pieces_must_agree_and_fit_into_their_chunk() {
     let live = node(1).await.begin(Some(8), None).await;
