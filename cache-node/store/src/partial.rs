@@ -216,6 +216,7 @@ impl PartialObject {
                 .and_then(|()| file.write_at(&data, partial.offset(index)))
                 .and_then(|()| partial.sync_when_due(bytes));
             written.map_err(|error| error.while_writing(&shared.dir, bytes))?;
+            shared.disk.memory.forget_chunks(file.id, partial.passing.take_read_chunks());
             shared.disk.memory.copy_chunk(file.id, index, &data);
             Ok(partial.record(index, data.len(), hash, growth))
         };

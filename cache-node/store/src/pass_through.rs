@@ -7,10 +7,12 @@
 //! the disk nor the budget.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use shoal_proto::limits::CHUNKS_MAX;
 use shoal_proto::{ChunkHash, Manifest};
 use tokio::sync::Notify;
 
@@ -22,6 +24,9 @@ use super::partial::PartialObject;
 const HELD_CHUNKS_MAX: usize = 8;
 /// How long to wait for an expected reader, or for other nodes to fetch a chunk.
 const READER_WAIT: Duration = Duration::from_secs(5);
+/// Number of chunks behind the slowest reader of a growing object that stay in the memory cache,
+/// for other nodes that lag behind.
+pub(super) const CACHED_BEHIND_READERS_CHUNKS: u32 = 64;
 
 /// The chunks of one object that are held in memory, and their readers.
 #[derive(Debug, Default)]
@@ -45,6 +50,8 @@ struct PassThroughWindow {
     has_followers: bool,
     /// Other nodes have fetched nothing for [`READER_WAIT`], so they are ignored.
     ignores_followers: bool,
+    /// The chunks before this one were returned by [`PassThrough::take_read_chunks`].
+    read_until: u32,
 }
 
 #[derive(Debug)]
@@ -123,6 +130,17 @@ impl PassThrough {
     /// Whether the chunk was dropped from memory.
     pub(super) fn has_dropped(&self, index: u32) -> bool {
         lock(&self.window).dropped.contains(&index)
+    }
+
+    /// Returns the chunks that all readers have left far behind, each only once. The memory cache
+    /// drops them, so that one large download neither fills it nor needs new pages for every chunk.
+    pub(super) fn take_read_chunks(&self) -> Range<u32> {
+        let mut window = lock(&self.window);
+        // A reader of a range may wait beyond the last possible chunk.
+        let slowest = window.readers.values().min().map_or(0, |chunk| CHUNKS_MAX.min(*chunk));
+        let from = window.read_until;
+        window.read_until = from.max(slowest.saturating_sub(CACHED_BEHIND_READERS_CHUNKS));
+        from..window.read_until
     }
 
     /// Changes the window, and wakes all waiters.

@@ -1,0 +1,29 @@
+//! A large object that is read while it is filled does not occupy the memory cache.
+
+use super::*;
+use crate::pass_through::CACHED_BEHIND_READERS_CHUNKS;
+
+#[tokio::test]
+async fn chunks_leave_memory_far_behind_the_slowest_reader_and_stay_readable() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 128 * MIB, 64 * MIB).await;
+    let (count, chunk) = (CACHED_BEHIND_READERS_CHUNKS + 4, body(1, CHUNK));
+    let hash = ChunkHash::from_chunk(&chunk);
+    let partial = store.begin(head(1, Some(count as usize * CHUNK))).await.unwrap();
+    let first_cached =
+        || (0..count).find(|index| store.shared.disk.memory.has_chunk(partial.body.id(), *index));
+    for index in 0..count - 3 {
+        partial.put_chunk(index, chunk.clone(), hash).await.unwrap();
+    }
+    assert_eq!(first_cached(), Some(0), "an object without readers stays in memory");
+    let (slow, fast) = (partial.begin_reading(0), partial.begin_reading(count - 3));
+    partial.put_chunk(count - 3, chunk.clone(), hash).await.unwrap();
+    assert_eq!(first_cached(), Some(0), "the slow reader needs all chunks");
+    fast.advance(count - 2);
+    drop(slow);
+    partial.put_chunk(count - 2, chunk.clone(), hash).await.unwrap();
+    assert_eq!(first_cached(), Some(2));
+    assert!(partial.read_chunk(0).await.unwrap() == chunk);
+    partial.put_chunk(count - 1, chunk.clone(), hash).await.unwrap();
+    assert_eq!(first_cached(), Some(0), "a chunk that was read again stays in memory");
+}
