@@ -11,6 +11,7 @@ mod error_pages;
 mod failures;
 mod floods;
 mod forwarding;
+mod header_table;
 mod health;
 mod hostile;
 mod idle;
