@@ -7,9 +7,11 @@ use std::time::Duration;
 use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
 
 const DEADLINE: Duration = Duration::from_secs(60);
-const CLIENTS: usize = 16;
-/// Requests per client; together far more than a node treats as a burst.
-const REQUESTS: usize = 16;
+/// Twice the misses that may arrive at once before a node is busy, so that a slow machine also
+/// reaches that state.
+const CLIENTS: usize = 128;
+/// Requests per client.
+const REQUESTS: usize = 2;
 const OBJECTS: usize = CLIENTS * REQUESTS;
 
 fn list_targets() -> Vec<String> {
