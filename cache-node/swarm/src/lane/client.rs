@@ -216,6 +216,8 @@ async fn drive(end: LaneEnd, mut to_send: mpsc::Receiver<Frame>, requests: Reque
         RpcError::new(ErrorKind::Retry, "the lane is no longer used")
     };
     let error = tokio::select! { error = reading => error, error = writing => error };
+    // Closed first: a request that is added after the loop below would never get an answer.
+    to_send.close();
     for waiting in std::mem::take(&mut *requests.lock()).into_values() {
         // If the channel is full, the caller notices the end after it has taken the chunks.
         let _ = waiting.to.try_send(Err(error.clone()));

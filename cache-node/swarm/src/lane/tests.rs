@@ -270,5 +270,7 @@ async fn a_member_that_stops_ends_its_lanes() {
     take(&taker.peers, &holder.me, wanted(&manifest), &[0]).await.unwrap();
     assert!(holder.tasks.shutdown(DEADLINE).await, "a lane blocks the shutdown");
     let ended = take(&taker.peers, &holder.me, wanted(&manifest), &[0]).await;
-    assert_eq!(ended.unwrap_err().kind, ErrorKind::Retry);
+    let error = ended.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Retry);
+    assert!(!error.message.contains("silent"), "the request waited for its time limit: {error}");
 }
