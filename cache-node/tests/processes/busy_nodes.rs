@@ -4,22 +4,21 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, until, whole_turn, wide_turn};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Twice the misses that may arrive at once before a node is busy, so that a slow machine also
 /// reaches that state.
-const CLIENTS: usize = 128;
-/// Requests per client.
-const REQUESTS: usize = 2;
-const OBJECTS: usize = CLIENTS * REQUESTS;
+const OBJECTS: usize = 128;
+/// Clients of a node that need not become busy.
+const FEW_CLIENTS: usize = 4;
 
 fn list_targets() -> Vec<String> {
     (0..OBJECTS).map(|number| format!("/o/700/busy-{number}")).collect()
 }
 
-/// Requests every target once from a node, and returns the bodies.
-fn fetch_all(cluster: &Cluster, node: usize) -> Vec<Vec<u8>> {
+/// Requests every target once from a node with this many clients, and returns the bodies.
+fn fetch_all(cluster: &Cluster, node: usize, clients: usize) -> Vec<Vec<u8>> {
     let fetch = |targets: &[String]| {
         let mut client = cluster.edge(node);
         let replies = targets.iter().map(|target| client.get(target).unwrap());
@@ -28,8 +27,10 @@ fn fetch_all(cluster: &Cluster, node: usize) -> Vec<Vec<u8>> {
     };
     let targets = list_targets();
     thread::scope(|scope| {
-        let clients: Vec<_> =
-            targets.chunks(REQUESTS).map(|part| scope.spawn(move || fetch(part))).collect();
+        let clients: Vec<_> = targets
+            .chunks(OBJECTS / clients)
+            .map(|part| scope.spawn(move || fetch(part)))
+            .collect();
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     })
 }
@@ -44,7 +45,7 @@ fn small_objects_are_copied_after_their_second_request() {
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
-    let bodies = fetch_all(&cluster, 0);
+    let bodies = fetch_all(&cluster, 0, OBJECTS);
     until("all objects are published", DEADLINE, || {
         (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
     });
@@ -52,11 +53,11 @@ fn small_objects_are_copied_after_their_second_request() {
     assert!(count_copies() < OBJECTS as f64, "objects with one request were all copied");
 
     until("all reused objects are copied", DEADLINE, || {
-        assert!(fetch_all(&cluster, 0) == bodies);
+        assert!(fetch_all(&cluster, 0, FEW_CLIENTS) == bodies);
         (count_copies() == OBJECTS as f64).then_some(())
     });
     cluster.kill("node-0");
-    assert!(fetch_all(&cluster, 1) == bodies);
+    assert!(fetch_all(&cluster, 1, FEW_CLIENTS) == bodies);
     assert_eq!(origin.requests(), OBJECTS as u64, "an object was fetched again");
 }
 
@@ -64,7 +65,8 @@ fn small_objects_are_copied_after_their_second_request() {
 #[test]
 fn objects_are_filled_once_while_publications_are_batched() {
     const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
-    let _turn = wide_turn();
+    // Members that miss their deadlines fill objects again.
+    let _turn = whole_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
@@ -76,13 +78,13 @@ fn objects_are_filled_once_while_publications_are_batched() {
         NODES.iter().all(has_all_voters).then_some(())
     });
     let (first, second) = thread::scope(|scope| {
-        let other = scope.spawn(|| fetch_all(&cluster, 1));
-        (fetch_all(&cluster, 0), other.join().unwrap())
+        let other = scope.spawn(|| fetch_all(&cluster, 1, FEW_CLIENTS));
+        (fetch_all(&cluster, 0, OBJECTS), other.join().unwrap())
     });
     assert!(first == second);
     until("all leases have ended", DEADLINE, || {
         (sum_metric(&cluster, &NODES, "shoal_index_leases") == 0.0).then_some(())
     });
-    assert!(fetch_all(&cluster, 2) == first);
+    assert!(fetch_all(&cluster, 2, FEW_CLIENTS) == first);
     assert_eq!(origin.requests(), OBJECTS as u64, "an object was fetched twice");
 }
