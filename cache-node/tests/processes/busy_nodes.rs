@@ -35,6 +35,10 @@ fn fetch_all(cluster: &Cluster, node: usize, clients: usize) -> Vec<Vec<u8>> {
     })
 }
 
+fn sum_metric(cluster: &Cluster, members: &[&str], metric: &str) -> f64 {
+    members.iter().map(|member| cluster.metric(member, metric)).sum()
+}
+
 #[test]
 fn small_objects_are_copied_after_their_second_request() {
     let _turn = wide_turn();
@@ -57,23 +61,29 @@ fn small_objects_are_copied_after_their_second_request() {
     assert_eq!(origin.requests(), OBJECTS as u64, "an object was fetched again");
 }
 
-/// The busy node is also the only home. With several homes, one that misses a deadline on a loaded
-/// machine may cause a second fill.
+/// The nodes are super-nodes too, so each is the home of some of its own misses.
 #[test]
 fn objects_are_filled_once_while_publications_are_batched() {
+    const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
     // Members that miss their deadlines fill objects again.
     let _turn = whole_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let flags = ["--auto", "3", "--super-nodes-wanted", "1"];
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&flags).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
+    until("three voters", DEADLINE, || {
+        let has_all_voters = |node: &&str| {
+            let status = cluster.fetch_own_status(node).unwrap();
+            status["members"].as_array().unwrap().iter().all(|member| member["voter"] == true)
+        };
+        NODES.iter().all(has_all_voters).then_some(())
+    });
     let (first, second) = thread::scope(|scope| {
         let other = scope.spawn(|| fetch_all(&cluster, 1, FEW_CLIENTS));
         (fetch_all(&cluster, 0, OBJECTS), other.join().unwrap())
     });
     assert!(first == second);
     until("all leases have ended", DEADLINE, || {
-        (cluster.metric("node-0", "shoal_index_leases") == 0.0).then_some(())
+        (sum_metric(&cluster, &NODES, "shoal_index_leases") == 0.0).then_some(())
     });
     assert!(fetch_all(&cluster, 2, FEW_CLIENTS) == first);
     assert_eq!(origin.requests(), OBJECTS as u64, "an object was fetched twice");

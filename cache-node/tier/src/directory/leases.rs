@@ -3,9 +3,6 @@
 //!
 //! All leases of one home are renewed in one call, and all homes are called at once, so that a
 //! hanging home delays no other.
-//!
-//! A busy node reports a new lease to the second home only if the fill lasts longer than
-//! [`REPORT_AFTER_MS`]. Most fills have ended by then.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -17,7 +14,6 @@ use parking_lot::Mutex;
 use shoal_proto::limits::{FILL_LEASE_MS, FILL_RENEW_MS, RENEW_LEASES_MAX, RPC_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectKey};
-use tokio::sync::mpsc;
 
 use super::{Directory, GrantedLease, Grantor};
 use crate::membership::Member;
@@ -31,8 +27,6 @@ const SHADOW_DEADLINE_MS: u64 = 250;
 /// How many leases are reported concurrently to a home that does not adopt unknown leases on
 /// renewal.
 const REPORTS_AT_ONCE: usize = 32;
-/// How long a busy node waits before it reports new leases to their second homes, in milliseconds.
-const REPORT_AFTER_MS: u64 = 100;
 
 /// A lease with its key.
 type KeyedLease = (ObjectKey, GrantedLease);
@@ -71,30 +65,15 @@ impl Directory {
     /// home is unreachable or slow.
     pub(super) async fn hold_lease(&self, key: ObjectKey, lease: GrantedLease) {
         self.held_leases.insert(key, lease);
-        let homes = self.homes(&key);
-        let Some(second) = homes.get(1) else { return };
-        if !self.is_busy() || self.new_leases.try_send((key, lease)).is_err() {
+        if let Some(second) = self.homes(&key).get(1) {
             self.shadow(second, self.shadow_request(key, lease), SHADOW_DEADLINE_MS).await;
-        }
-    }
-
-    /// Reports the new leases of a busy node to their second homes, unless they end soon.
-    pub(super) async fn report_new_leases(self: Arc<Self>, mut queue: mpsc::Receiver<KeyedLease>) {
-        let mut leases = Vec::new();
-        while queue.recv_many(&mut leases, RENEW_LEASES_MAX).await > 0 {
-            tokio::time::sleep(ms(REPORT_AFTER_MS)).await;
-            leases.retain(|(key, lease)| self.holds_lease(*key, *lease));
-            let by_home = self.group_by_home(std::mem::take(&mut leases), 1);
-            let reports = by_home.iter().map(|(home, leases)| self.renew_at(home, leases));
-            // The next renewal reaches a slow home.
-            let _ = tokio::time::timeout(ms(SHADOW_DEADLINE_MS), join_all(reports)).await;
         }
     }
 
     /// Removes leases whose objects were published up to `position`, and ends them at their homes.
     pub(super) async fn end_published_leases(&self, leases: Vec<KeyedLease>, position: u64) {
         leases.iter().for_each(|(key, lease)| self.held_leases.remove(*key, *lease));
-        let by_home = self.group_by_home(leases, 0);
+        let by_home = self.group_by_home(leases);
         let ended = by_home.iter().map(|(home, leases)| {
             let request = v1::RenewRequest {
                 node_id: self.config.me.node_id,
@@ -107,15 +86,11 @@ impl Directory {
         join_all(ended).await;
     }
 
-    /// Groups leases by the homes that know them, except the first `skipped` homes of each key.
-    fn group_by_home(
-        &self,
-        leases: Vec<KeyedLease>,
-        skipped: usize,
-    ) -> Vec<(Member, Vec<KeyedLease>)> {
+    /// Groups leases by the homes that know them.
+    fn group_by_home(&self, leases: Vec<KeyedLease>) -> Vec<(Member, Vec<KeyedLease>)> {
         let mut by_home: HashMap<NodeId, (Member, Vec<KeyedLease>)> = HashMap::new();
         for (key, lease) in leases {
-            for home in self.homes(&key).into_iter().take(HOMES_NOTIFIED).skip(skipped) {
+            for home in self.homes(&key).into_iter().take(HOMES_NOTIFIED) {
                 let (_, leases) = by_home.entry(home.id).or_insert_with(|| (home, Vec::new()));
                 leases.push((key, lease));
             }
@@ -157,7 +132,7 @@ impl Directory {
     pub(super) async fn renew_leases(self: Arc<Self>) {
         loop {
             tokio::time::sleep(ms(FILL_RENEW_MS.into())).await;
-            let by_home = self.group_by_home(self.held_leases.granted_by(Grantor::Tier), 0);
+            let by_home = self.group_by_home(self.held_leases.granted_by(Grantor::Tier));
             let renewed = by_home.iter().flat_map(|(home, leases)| {
                 leases.chunks(RENEW_LEASES_MAX).map(|part| self.renew_at(home, part))
             });

@@ -43,9 +43,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use shoal_proto::limits::{
-    RENEW_LEASES_MAX, RPC_DEADLINE_MS, VERIFY_DEADLINE_MS, WRITE_DEADLINE_MS,
-};
+use shoal_proto::limits::{RPC_DEADLINE_MS, VERIFY_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::{Manifest, ManifestId, NodeId, ObjectKey, RpcError};
@@ -86,7 +84,6 @@ const BUSY_GATHER_MS: u64 = 50;
 struct DirectoryQueues {
     changes: mpsc::Receiver<HoldingChange>,
     publications: mpsc::Receiver<batches::QueuedPublication>,
-    new_leases: mpsc::Receiver<(ObjectKey, GrantedLease)>,
 }
 
 /// A node's client of the tier.
@@ -118,8 +115,6 @@ pub struct Directory {
     draining: watch::Sender<bool>,
     changes: mpsc::Sender<HoldingChange>,
     publications: mpsc::Sender<batches::QueuedPublication>,
-    /// The leases of a busy node that their second homes do not know yet.
-    new_leases: mpsc::Sender<(ObjectKey, GrantedLease)>,
     miss_rate: Mutex<busy::MissRate>,
     local_home: OnceLock<LocalHome>,
     backlog: Mutex<backlog::Backlog>,
@@ -139,15 +134,13 @@ impl Directory {
         local: NodeHooks,
     ) -> Arc<Self> {
         let (directory, queues) = Self::new(config, channels.clone(), metrics, local);
-        let DirectoryQueues { changes, publications, new_leases } = queues;
+        let DirectoryQueues { changes, publications } = queues;
         let directory = Arc::new(directory);
         tasks.spawn_until_stopped("directory-session", directory.clone().keep_session());
         tasks.spawn_until_stopped("directory-leases", directory.clone().renew_leases());
         tasks.spawn_until_stopped("directory-announce", directory.clone().send_changes(changes));
         let publishing = directory.clone().send_publications(publications);
         tasks.spawn_until_stopped("directory-publish", publishing);
-        let reporting = directory.clone().report_new_leases(new_leases);
-        tasks.spawn_until_stopped("directory-new-leases", reporting);
         tasks.spawn_until_stopped("home-nodes", directory.clone().renew_at_home_nodes());
         directory
     }
@@ -163,7 +156,6 @@ impl Directory {
         fences.begin_tier(config.followed.get().map_or(0, |tier| tier.first_position()));
         let changes = mpsc::channel(announce::QUEUE_MAX);
         let publications = mpsc::channel(batches::QUEUE_MAX);
-        let new_leases = mpsc::channel(RENEW_LEASES_MAX);
         let directory = Self {
             channels,
             metrics,
@@ -181,7 +173,6 @@ impl Directory {
             draining: watch::Sender::default(),
             changes: changes.0,
             publications: publications.0,
-            new_leases: new_leases.0,
             miss_rate: Mutex::default(),
             local_home: OnceLock::new(),
             backlog: Mutex::default(),
@@ -191,8 +182,7 @@ impl Directory {
             config,
             local,
         };
-        let (changes, publications, new_leases) = (changes.1, publications.1, new_leases.1);
-        (directory, DirectoryQueues { changes, publications, new_leases })
+        (directory, DirectoryQueues { changes: changes.1, publications: publications.1 })
     }
 
     /// Sets how the super-node in this process is queried. Only the first call has an effect.
