@@ -173,8 +173,12 @@ impl HoldingsReporter {
                 // The node missed a purge, or other nodes have a newer object.
                 let refused = stored.manifest().head().fence_position;
                 let as_old = move |head: &ObjectHead| head.fence_position <= refused;
-                if let Err(error) = self.store.remove_where(vec![key], as_old).await {
+                if let Err(error) = self.store.remove_unprotected(key, as_old).await {
                     tracing::warn!(%error, "an outdated object could not be removed");
+                }
+                // A pinned object stays until a hard fence removes it, and others must find it.
+                if self.store.is_protected(&key, stored.object_id()) {
+                    self.announce(key, stored.object_id()).await;
                 }
             }
             Err(error) => {

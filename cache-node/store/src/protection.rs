@@ -7,11 +7,12 @@
 
 use std::sync::Arc;
 
-use shoal_proto::{ObjectId, ObjectKey};
+use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 
 use super::error::{Fault, Result, StoreError};
 use super::shared::StoreState;
-use super::{Store, read, write};
+use super::table::ObjectTable;
+use super::{Store, StoredObject, read, write};
 
 impl Store {
     /// Protects objects. Returns for each whether it is protected now: false if it is not stored,
@@ -52,6 +53,24 @@ impl Store {
         table.get(key).is_some_and(|entry| entry.is_protected && entry.object_id == object)
     }
 
+    /// Removes the object under `key` if it is not protected and `which` accepts its head. Returns
+    /// whether it was removed.
+    ///
+    /// # Errors
+    /// When the disk write fails.
+    pub async fn remove_unprotected(
+        &self,
+        key: ObjectKey,
+        which: impl Fn(&ObjectHead) -> bool + Send + 'static,
+    ) -> Result<bool> {
+        let shared = Arc::clone(&self.shared);
+        let is_removable = move |head: &ObjectHead| {
+            let is_protected = read(&shared.table).get(&key).is_some_and(|it| it.is_protected);
+            !is_protected && which(head)
+        };
+        Ok(self.remove_where(vec![key], is_removable).await? > 0)
+    }
+
     /// All protected objects, in key order.
     pub fn list_protected(&self) -> Vec<(ObjectKey, ObjectId)> {
         read(&self.shared.table).list_protected()
@@ -68,9 +87,12 @@ impl Store {
     }
 
     /// Reads an object's chunks from disk, bypassing the memory cache, and checks their hashes.
-    /// A damaged object is dropped. Returns the number of intact bytes read.
+    /// A damaged object is dropped. Returns the number of intact bytes read. Does not count as a
+    /// use.
     pub async fn verify(&self, key: &ObjectKey) -> u64 {
-        let Some(object) = self.get(key).await else { return 0 };
+        let wanted = *key;
+        let open = move |shared: &Arc<StoreState>| shared.open_unused(&wanted);
+        let Ok(Some(object)) = self.shared.run("store-verify", open).await else { return 0 };
         let mut verified_bytes = 0;
         for index in object.held().into_iter().flatten() {
             let (object, key) = (Arc::clone(&object), *key);
@@ -95,6 +117,16 @@ impl Store {
 }
 
 impl StoreState {
+    /// Opens an object with the manifest from disk, without counting a use. Blocks.
+    fn open_unused(self: &Arc<Self>, key: &ObjectKey) -> Result<Option<Arc<StoredObject>>> {
+        let found = read(&self.table)
+            .get(key)
+            .map(|entry| ObjectTable::open_entry(entry, &self.disk, &self.budget));
+        let Some(found) = found else { return Ok(None) };
+        let described = self.load(key, &found)?;
+        Ok(described.map(|described| StoredObject::from_lookup(Arc::clone(self), described, found)))
+    }
+
     /// Changes an object's protection; false if it is not stored whole. Blocks.
     fn set_protected(&self, key: &ObjectKey, object: ObjectId, is_protected: bool) -> Result<bool> {
         let _turn = self.commit_turn();

@@ -278,7 +278,15 @@ impl ObjectTable {
         budget: &Arc<Budget>,
         reused: &ReusedObjects,
     ) -> Option<ObjectLookup> {
-        let entry = self.on_use(key, reused)?;
+        Some(Self::open_entry(self.on_use(key, reused)?, disk, budget))
+    }
+
+    /// Opens an object for a reader, without counting a use.
+    pub(super) fn open_entry(
+        entry: &TableEntry,
+        disk: &Arc<Disk>,
+        budget: &Arc<Budget>,
+    ) -> ObjectLookup {
         let mut reader = lock(&entry.reader);
         let body = reader.upgrade().unwrap_or_else(|| {
             let body = Body::new(entry.file, disk, budget, entry.bytes());
@@ -287,7 +295,7 @@ impl ObjectTable {
         });
         let TableEntry { object_id, generation, .. } = *entry;
         let (charge_bytes, absent) = (entry.bytes(), entry.absent.clone());
-        Some(ObjectLookup { body, object_id, generation, charge_bytes, absent })
+        ObjectLookup { body, object_id, generation, charge_bytes, absent }
     }
 
     /// Counts a use of an object.

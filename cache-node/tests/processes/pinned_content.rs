@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::common::{
-    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Site,
+    AfterReply, Cluster, ClusterSetup, Origin, Reply, ScriptedOrigin, ScriptedRequest, Site,
     generate_bytes, turn, until,
 };
 
@@ -23,6 +23,11 @@ const WORKS: u16 = 200;
 const CHANGED: u16 = 1;
 const HANGS: u16 = 2;
 const LACKS_TOKENS: u16 = 3;
+const LACKS_IMAGES: u16 = 4;
+const IS_PRIVATE: u16 = 5;
+/// The headers of a client that has fetched an anonymous token.
+const GUEST: &[(&str, &str)] = &[("authorization", "Bearer guest")];
+const TAG: &str = "/v2/open/app/manifests/1";
 
 /// Status, header lines and body.
 type UpstreamAnswer = (u16, String, Vec<u8>);
@@ -64,26 +69,40 @@ impl PinnedUpstream {
         self.site.edge(node).request(method, target, headers).unwrap()
     }
 
-    /// Waits until a node serves `body`: it may not know the newest pin yet.
-    fn expect(&self, node: usize, target: &str, body: &[u8]) {
+    /// Waits for a status. A node may not know the newest pin yet, or take a stall for an outage.
+    fn wait_for(&self, node: usize, request: (&str, &str, &[(&str, &str)]), status: u16) -> Reply {
+        let (method, target, headers) = request;
+        until(&format!("node-{node} answers {method} {target} with {status}"), DEADLINE, || {
+            Some(self.send(node, method, target, headers)).filter(|it| it.head.status == status)
+        })
+    }
+
+    /// Waits until a node serves `body`.
+    fn expect(&self, node: usize, (target, headers): (&str, &[(&str, &str)]), body: &[u8]) {
         until(&format!("node-{node} serves {target}"), DEADLINE, || {
-            let reply = self.send(node, "GET", target, &[]);
+            let reply = self.send(node, "GET", target, headers);
             (reply.head.status == 200 && reply.body == body).then_some(())
         });
     }
 
-    /// Creates a pin with one copy, waits until it is ready, and returns its path.
+    /// Creates a pin, waits until it is ready, and returns its path.
     fn pin(&self, cluster: &Cluster, mut pin: Value) -> String {
-        (pin["site"], pin["copies"]) = (json!(self.site.name()), json!(1));
-        let created = cluster.call("node-0", ("POST", "/v1/pins"), &pin);
-        let path = format!("/v1/pins/{}", created["id"].as_str().unwrap());
-        until("the pin is ready", DEADLINE, || {
-            let pin = cluster.call("node-0", ("GET", &path), &Value::Null);
-            assert_ne!(pin["state"], "failed", "{pin}");
-            (pin["state"] == "ready").then_some(())
-        });
-        path
+        pin["site"] = json!(self.site.name());
+        let pin = build_pin(cluster, pin);
+        assert_eq!(pin["state"], "ready", "{pin}");
+        format!("/v1/pins/{}", pin["id"].as_str().unwrap())
     }
+}
+
+/// Creates a pin with one copy, and returns its status once it is ready or has failed.
+fn build_pin(cluster: &Cluster, mut pin: Value) -> Value {
+    pin["copies"] = json!(1);
+    let created = cluster.call("node-0", ("POST", "/v1/pins"), &pin);
+    let path = format!("/v1/pins/{}", created["id"].as_str().unwrap());
+    until("the pin is built", DEADLINE, || {
+        let pin = cluster.call("node-0", ("GET", &path), &Value::Null);
+        (pin["state"] == "ready" || pin["state"] == "failed").then_some(pin)
+    })
 }
 
 fn write_answer(
@@ -122,10 +141,11 @@ fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> Up
         return (
             status,
             "Content-Type: application/json".to_owned(),
-            json!({ "token": token }).to_string().into_bytes(),
+            json!({ "token": token, "expires_in": 1 }).to_string().into_bytes(),
         );
     }
-    let needed = if request.target.starts_with("/v2/team/") { "bearer member" } else { "bearer " };
+    let is_private = state == IS_PRIVATE || request.target.starts_with("/v2/team/");
+    let needed = if is_private { "bearer member" } else { "bearer " };
     if !request.head.contains(needed) {
         let host = request.head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
         return (
@@ -133,6 +153,10 @@ fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> Up
             format!("WWW-Authenticate: Bearer realm=\"http://{host}/token\",service=\"r\""),
             Vec::new(),
         );
+    }
+    if request.target.contains("/tags/list") || state == LACKS_IMAGES {
+        let status = if request.target.contains("/tags/list") { 200 } else { 404 };
+        return (status, "Content-Type: application/json".to_owned(), b"{}".to_vec());
     }
     let is_blob = request.target.contains("/blobs/");
     let body = match is_blob {
@@ -167,45 +191,66 @@ fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
     let (registry, manifest) = (start_registry(&cluster, &layer), describe_image(&layer));
     cluster.stop_member("node-1");
     let pin = registry.pin(&cluster, json!({ "name": "image:open/app:1" }));
-    let tag = "/v2/open/app/manifests/1";
+    let digest = format!("sha256:{}", sha256(&manifest));
     let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(&layer));
 
+    // A working registry decides, also with its challenge.
     registry.set(CHANGED);
-    let current = registry.send(0, "GET", tag, &[("authorization", "Bearer guest")]);
-    assert_eq!(current.body, describe_image(b"newer"), "a working registry decides");
-    assert_eq!(registry.send(0, "HEAD", tag, &[]).head.status, 401, "and so does its challenge");
+    registry.expect(0, (TAG, GUEST), &describe_image(b"newer"));
+    registry.wait_for(0, ("HEAD", TAG, &[]), 401);
     registry.set(503);
     let _node = cluster.revive("node-1");
-    registry.expect(1, "/v2/", b"");
-    for state in [503, 404, LACKS_TOKENS] {
+    for (state, headers) in [(503, &[][..]), (LACKS_TOKENS, &[]), (LACKS_IMAGES, GUEST)] {
         registry.set(state);
-        registry.expect(1, tag, &manifest);
-        let head = registry.send(1, "HEAD", tag, &[]).head;
-        assert_eq!(head.header("docker-content-digest"), format!("sha256:{}", sha256(&manifest)));
+        registry.expect(1, (TAG, headers), &manifest);
+        let head = registry.wait_for(1, ("HEAD", TAG, headers), 200).head;
+        assert_eq!(head.header("docker-content-digest"), digest);
         assert_eq!(head.header("content-length"), manifest.len().to_string());
         assert_eq!((head.header("x-account"), head.header("shoal-pinned")), ("", ""));
-        registry.expect(
-            1,
-            &format!("/v2/open/app/manifests/sha256:{}", sha256(&manifest)),
-            &manifest,
-        );
-        registry.expect(1, &blob, &layer);
+        registry.expect(1, (&format!("/v2/open/app/manifests/{digest}"), headers), &manifest);
+        registry.expect(1, (&blob, headers), &layer);
     }
+    assert_eq!(registry.send(1, "GET", &blob.replace("/app/", "/other/"), GUEST).head.status, 404);
     registry.set(HANGS);
-    registry.expect(1, tag, &manifest);
-    registry.set(404);
-    assert_eq!(registry.send(1, "GET", &blob.replace("/app/", "/other/"), &[]).head.status, 404);
+    registry.expect(1, (TAG, &[]), &manifest);
+    registry.set(503);
     cluster.call("node-0", ("DELETE", &pin), &Value::Null);
-    until("the tag is gone", DEADLINE, || {
-        (registry.send(1, "GET", tag, &[]).head.status == 404).then_some(())
-    });
+    registry.wait_for(1, ("GET", TAG, &[]), 503);
+}
+
+#[test]
+fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let cluster = start_cluster(folder.path());
+    let registry = start_registry(&cluster, b"layer");
+    registry.pin(&cluster, json!({ "name": "image:open/app:1" }));
+    let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(b"layer"));
+    // Node 0 sees the upstream in a state; then both nodes must answer `expected` in an outage.
+    let show_then_fail = |state: u16, (target, status): (&str, u16), expected: u16| {
+        until(&format!("after state {state}, an outage gives {expected}"), DEADLINE, || {
+            registry.set(state);
+            registry.wait_for(0, ("GET", target, GUEST), status);
+            // A guest's check may follow the response.
+            thread::sleep(Duration::from_millis(200));
+            registry.set(503);
+            let requests = [(0, TAG), (1, TAG), (1, blob.as_str())];
+            let statuses =
+                requests.map(|(node, it)| registry.send(node, "GET", it, &[]).head.status);
+            (statuses == [expected; 3]).then_some(())
+        });
+    };
+    show_then_fail(LACKS_IMAGES, ("/v2/open/app/manifests/unknown", 404), 200);
+    show_then_fail(IS_PRIVATE, ("/v2/open/app/manifests/unpinned", 401), 503);
+    show_then_fail(WORKS, (TAG, 200), 200);
+    // This registry hides a private repository.
+    show_then_fail(404, (TAG, 404), 503);
 }
 
 #[test]
 fn a_private_image_stays_closed_unless_its_pin_opens_it() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let cluster = start_cluster(folder.path());
-    let registry = start_registry(&cluster, b"layer");
+    let (registry, unpinned) = (start_registry(&cluster, b"layer"), start_registry(&cluster, b""));
     let login = json!({ "user": "ann", "password": "secret" });
     registry.pin(&cluster, json!({ "name": "image:team/closed:1", "login": login }));
     registry.pin(
@@ -213,52 +258,71 @@ fn a_private_image_stays_closed_unless_its_pin_opens_it() {
         json!({ "name": "image:team/shown:1", "login": login, "outage_readers": "anyone" }),
     );
     let blob = format!("blobs/sha256:{}", sha256(b"layer"));
-    let guest = [("authorization", "Bearer guest")];
-    assert_eq!(registry.send(0, "GET", "/v2/team/shown/manifests/1", &guest).head.status, 401);
-    for state in [503, 404] {
+    // Members must get their challenge, or they would never see a moved tag.
+    registry.wait_for(0, ("GET", "/v2/team/shown/manifests/1", &[]), 401);
+    for (state, node) in [401, 404, 503].into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
         registry.set(state);
-        for node in [0, 1] {
-            registry.expect(node, &format!("/v2/team/shown/{blob}"), b"layer");
-            for target in ["manifests/1", &blob] {
-                let reply =
-                    registry.send(node, "GET", &format!("/v2/team/closed/{target}"), &guest);
-                assert_eq!(reply.head.status, state, "{target}");
-            }
+        registry.expect(node, (&format!("/v2/team/shown/{blob}"), GUEST), b"layer");
+        for target in ["manifests/1", &blob] {
+            let reply = registry.send(node, "GET", &format!("/v2/team/closed/{target}"), GUEST);
+            assert_eq!(reply.head.status, state, "{target}");
         }
     }
+    unpinned.set(503);
+    registry.expect(1, ("/v2/", &[]), b"");
+    assert_eq!(unpinned.send(1, "GET", "/v2/", &[]).head.status, 503);
+}
+
+/// A model hub. The branch of `org/moving` moves once its files have been listed.
+fn start_hub(cluster: &Cluster) -> PinnedUpstream {
+    let site = json!({
+        "preset": "huggingface", "follow": [], "links": [], "registries": [],
+        "ttl": { "stale_if_error_s": 0 }, "rights": { "remember_s": 0 },
+    });
+    let has_moved = AtomicBool::new(false);
+    PinnedUpstream::start(cluster, site, move |request, _| {
+        let json = "Content-Type: application/json\r\nETag: W/\"1\"".to_owned();
+        let tree = json!([{ "type": "file", "path": "config.json", "size": 6 }]);
+        let moves = request.target.contains("/moving/tree/");
+        let is_moved = has_moved.fetch_or(moves, Ordering::Relaxed);
+        let revision = json!({ "sha": if is_moved { "f".repeat(40) } else { COMMIT.to_owned() } });
+        match &request.target {
+            target if target.contains("/revision/") => (200, json, revision.to_string().into()),
+            target if target.contains("/tree/") => (200, json, tree.to_string().into()),
+            _ => (200, format!("ETag: \"c\"\r\nX-Repo-Commit: {COMMIT}"), b"config".to_vec()),
+        }
+    })
 }
 
 #[test]
 fn a_pinned_model_is_served_by_branch_and_by_commit() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let cluster = start_cluster(folder.path());
-    let site = json!({
-        "preset": "huggingface", "follow": [], "links": [], "registries": [],
-        "ttl": { "stale_if_error_s": 0 }, "rights": { "remember_s": 0 },
-    });
-    let revision = json!({ "sha": COMMIT }).to_string().into_bytes();
-    let document = revision.clone();
-    let hub = PinnedUpstream::start(&cluster, site, move |request, _| {
-        let json = "Content-Type: application/json\r\nETag: W/\"1\"".to_owned();
-        let tree = json!([{ "type": "file", "path": "config.json", "size": 6 }]);
-        match &request.target {
-            target if target.contains("/revision/") => (200, json, document.clone()),
-            target if target.contains("/tree/") => (200, json, tree.to_string().into_bytes()),
-            _ => (200, format!("ETag: \"c\"\r\nX-Repo-Commit: {COMMIT}"), b"config".to_vec()),
-        }
-    });
+    let hub = start_hub(&cluster);
     hub.pin(&cluster, json!({ "name": "model:org/m" }));
-    for state in [503, 404] {
+    hub.pin(&cluster, json!({ "name": "model:org/open", "outage_readers": "anyone" }));
+    let moved = build_pin(&cluster, json!({ "name": "model:org/moving", "site": hub.site.name() }));
+    assert!(moved["error"].as_str().unwrap().contains("pin it again"), "{moved}");
+    let revision = json!({ "sha": COMMIT }).to_string();
+    for (state, model) in [(503, "org/m"), (401, "org/open"), (404, "org/open")] {
         hub.set(state);
-        hub.expect(1, "/api/models/org/m/revision/main", &revision);
+        hub.expect(1, (&format!("/api/models/{model}/revision/main"), &[]), revision.as_bytes());
         for name in [COMMIT, "main"] {
-            let file = format!("/org/m/resolve/{name}/config.json");
-            hub.expect(1, &file, b"config");
-            let head = hub.send(1, "HEAD", &file, &[]).head;
+            let file = format!("/{model}/resolve/{name}/config.json");
+            hub.expect(1, (&file, &[]), b"config");
+            let head = hub.wait_for(1, ("HEAD", &file, &[]), 200).head;
             let described = ["x-repo-commit", "etag", "content-length"].map(|it| head.header(it));
             assert_eq!(described, [COMMIT, "\"c\"", "6"]);
         }
     }
+    // Hubs hide a private model from other users behind a 404.
+    let by_stranger = ("GET", "/org/m/resolve/main/config.json", GUEST);
+    until("the hidden model stays closed in an outage", DEADLINE, || {
+        hub.set(404);
+        hub.wait_for(1, by_stranger, 404);
+        hub.set(503);
+        (hub.send(0, "GET", by_stranger.1, &[]).head.status == 503).then_some(())
+    });
 }
 
 #[test]
@@ -273,18 +337,48 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
     let url = format!("http://{}.test/a", web.site.name());
     web.pin(&cluster, json!({ "name": url }));
     web.set(CHANGED);
-    (0..2).for_each(|node| web.expect(node, "/a", b"second"));
+    (0..2).for_each(|node| web.expect(node, ("/a", &[]), b"second"));
     web.set(404);
     cluster.call(
         "node-0",
         ("POST", "/v1/purge"),
         &json!({ "purges": [{ "url": url }], "soft": true }),
     );
-    (0..2).for_each(|node| web.expect(node, "/a", b"first"));
-    assert_eq!(web.send(1, "GET", "/a", &[("range", "bytes=1-2")]).body, b"ir");
+    (0..2).for_each(|node| web.expect(node, ("/a", &[]), b"first"));
+    assert_eq!(web.wait_for(1, ("GET", "/a", &[("range", "bytes=1-2")]), 206).body, b"ir");
     assert_eq!(web.send(1, "GET", "/a", &[("accept-language", "de")]).head.status, 404);
+    web.set(403);
+    assert_eq!(web.send(1, "GET", "/a", &[]).head.status, 403);
+    web.set(404);
     cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": [{ "url": url }] }));
     for node in [0, 1] {
         assert_eq!(web.send(node, "GET", "/a", &[]).head.status, 404);
     }
+}
+
+#[test]
+fn a_pinned_object_in_parts_outlasts_a_flood() {
+    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
+    let cluster = setup.flags(&["--store-budget", "24MiB"]).start();
+    let (large, unpinned) = ("/o/9000000/large", "/o/1000000/unpinned");
+    let get = |target: &str, range: &str| {
+        let headers = Some(("range", range)).filter(|_| !range.is_empty());
+        cluster.edge(0).request("GET", target, headers.as_slice()).unwrap()
+    };
+    // A request for a range makes the node store the object in parts.
+    assert_eq!(get(large, "bytes=2000000-2000099").head.status, 206);
+    let pin = build_pin(&cluster, json!({ "name": format!("{}{large}", cluster.edge_url(0)) }));
+    assert_eq!(pin["state"], "ready", "{pin}");
+    assert_eq!(get(unpinned, "").head.status, 200);
+    for number in (0..48).flat_map(|number| [number; 2]) {
+        assert_eq!(get(&format!("/o/1000000/flood-{number}"), "").head.status, 200);
+        // The first part stays, so that a response can begin although the others are evicted.
+        assert_eq!(get(large, "bytes=0-99").head.status, 206);
+    }
+    let body = origin.body(large);
+    drop(origin);
+    assert_eq!(get(unpinned, "").head.status, 502);
+    assert!(get(large, "").body == body, "the whole object differs");
+    assert_eq!(get(large, "bytes=8000000-8000099").body, body[8_000_000..8_000_100]);
 }

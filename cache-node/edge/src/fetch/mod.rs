@@ -46,6 +46,7 @@ use shoal_swarm::{Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
 pub use named::NamedDocument;
+pub use pinned::CapturedRequest;
 pub use prefetch::{NamedObject, PREFETCH_QUEUE_MAX};
 pub use purges::PurgeResult;
 pub(crate) use request::miss_gate::{MissCharge, MissGate};
@@ -116,6 +117,8 @@ pub(crate) struct FetcherState {
     /// Locks that let only one request at a time ask the origin for a given permission.
     probes: Locks<PermissionKey, SharedProbe>,
     recorder: FindingRecorder,
+    /// Locks that allow one background check of a guest per pinned URL or repository.
+    guest_checks: Locks<shoal_proto::ObjectKey>,
     slow_origins: SlowOrigins,
     pending_copies: PendingCopies,
     names: Arc<NameRecords>,
@@ -144,6 +147,7 @@ impl Fetcher {
             permissions: Permissions::default(),
             probes: Locks::default(),
             recorder: FindingRecorder::default(),
+            guest_checks: Locks::default(),
             slow_origins: SlowOrigins::default(),
             pending_copies: PendingCopies::default(),
             names: Arc::default(),

@@ -85,13 +85,14 @@ impl FetcherState {
         gone
     }
 
-    /// Removes the key's stored object if `should_remove` accepts its head.
+    /// Removes the key's stored object if `should_remove` accepts its head. A pinned object is left
+    /// to [`Fetcher::apply_fences`], which also marks its pins.
     pub(crate) async fn remove(
         &self,
         key: ObjectKey,
         should_remove: impl Fn(&ObjectHead) -> bool + Send + 'static,
     ) {
-        if let Err(error) = self.store.remove_where(vec![key], should_remove).await {
+        if let Err(error) = self.store.remove_unprotected(key, should_remove).await {
             tracing::warn!(%error, "an object that is no longer valid could not be removed");
         }
     }

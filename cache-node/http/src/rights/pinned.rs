@@ -6,7 +6,8 @@
 //! digest never changes, so its answer has no body and only refers to that object.
 //!
 //! Invariants: an answer has only headers that all readers may get. Its mark never reaches a
-//! client, and an origin cannot set it.
+//! client, and an origin cannot set it. Unless a pin is open, it keeps content for longer than the
+//! site would, but for no further readers: see [`may_everybody_read`].
 
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, StatusCode};
@@ -14,6 +15,7 @@ use shoal_proto::{Header, ObjectHead, ObjectId, ObjectKey};
 
 use super::headers::is_stored;
 use crate::caching::vary;
+use crate::config::access::OutagePolicy;
 use crate::hash::{add_part, to_key};
 use crate::message::resume::is_transient;
 use crate::site::Site;
@@ -22,6 +24,8 @@ use crate::uri::target;
 
 /// The stored header that contains an [`AnswerMark`].
 const MARK_HEADER: &str = "shoal-pinned";
+/// The mark of an answer that contains its body.
+const OWN_BODY: &str = "own";
 /// Headers that differ between two responses with the same content.
 const VOLATILE_HEADERS: [&str; 3] = ["age", "date", "expires"];
 
@@ -68,8 +72,6 @@ pub fn answer_key(
 /// What an answer records besides the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnswerMark {
-    /// Clients without credentials could read the response when it was pinned.
-    pub is_public: bool,
     /// The object that has the body, and its length, if the answer itself does not.
     pub body: Option<(ObjectKey, ObjectId, u64)>,
 }
@@ -84,9 +86,8 @@ impl AnswerMark {
             "link" => is_document,
             name => is_stored(site, name),
         });
-        let readers = if self.is_public { "public" } else { "private" };
-        let body = self.body.map(|(key, object, length)| format!(" {key} {object} {length}"));
-        let value = format!("{readers}{}", body.unwrap_or_default());
+        let body = self.body.map(|(key, object, length)| format!("{key} {object} {length}"));
+        let value = body.unwrap_or_else(|| OWN_BODY.to_owned());
         headers.push(Header { name: MARK_HEADER.to_owned(), value: value.into() });
         headers
     }
@@ -95,8 +96,8 @@ impl AnswerMark {
     /// not an answer.
     pub fn split(answer: &ObjectHead) -> Option<(Self, ObjectHead)> {
         let words: Vec<_> = str::from_utf8(answer.header(MARK_HEADER)?).ok()?.split(' ').collect();
-        let body = match words[1..] {
-            [] => None,
+        let body = match words[..] {
+            [OWN_BODY] => None,
             [key, object, length] => {
                 Some((key.parse().ok()?, object.parse().ok()?, length.parse().ok()?))
             }
@@ -107,7 +108,7 @@ impl AnswerMark {
         head.length = body.map(|(_, _, length)| length).or(head.length);
         // Caches behind this one must not take it for a current response.
         head.freshness.lifetime_ms = 0;
-        Some((Self { is_public: words[0] == "public", body }, head))
+        Some((Self { body }, head))
     }
 }
 
@@ -131,18 +132,51 @@ pub enum OriginLapse {
     Outage,
     /// The origin does not respond in time.
     Slow,
-    /// The origin no longer has the content.
+    /// The origin answers `401` or `403`.
+    Refused,
+    /// The origin answers `404` or `410`: it has deleted the content, or hides it from the client.
+    Missing,
+    /// A registry lacks the content, and shows its repository to clients without credentials.
     Deleted,
 }
 
 impl OriginLapse {
-    /// Interprets a status. A refusal is never a lapse.
+    /// Interprets a status.
     pub fn from_status(status: StatusCode) -> Option<Self> {
         match status {
-            StatusCode::NOT_FOUND | StatusCode::GONE => Some(Self::Deleted),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Some(Self::Refused),
+            StatusCode::NOT_FOUND | StatusCode::GONE => Some(Self::Missing),
             _ => is_transient(status).then_some(Self::Outage),
         }
     }
+
+    /// Whether the origin has not decided about the client.
+    pub fn is_undecided(self) -> bool {
+        matches!(self, Self::Outage | Self::Slow)
+    }
+}
+
+/// Whether the site's rules let every client read an answer. `is_public`: the origin showed the
+/// content to clients without credentials when it was pinned, and has not refused one since.
+pub fn may_everybody_read(site: &Site, lapse: OriginLapse, is_public: bool) -> bool {
+    match lapse {
+        OriginLapse::Refused => false,
+        _ if !site.origin_authorizes() => true,
+        OriginLapse::Missing => false,
+        OriginLapse::Deleted => is_public,
+        OriginLapse::Outage | OriginLapse::Slow => {
+            is_public && site.rights.unreachable != OutagePolicy::Refuse
+        }
+    }
+}
+
+/// For a registry's manifest or blob: the target that lists the first tag of its repository.
+pub fn tags_target(policy: &RequestPolicy, target: &str) -> Option<String> {
+    policy.scope.as_ref()?;
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let repository = path.rsplitn(3, '/').nth(2)?;
+    let separator = if query.is_empty() { "" } else { "&" };
+    Some(format!("{repository}/tags/list?n=1{separator}{query}"))
 }
 
 /// For the file of a model hub's branch: the target of the document that names the branch's commit,
@@ -205,9 +239,9 @@ mod tests {
     #[test]
     fn an_answer_has_no_header_of_the_caller_and_no_mark_of_the_origin() {
         let sent =
-            "etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann> | shoal-pinned: public";
+            "etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann> | shoal-pinned: own";
         let key = ObjectKey::new([1; 32]);
-        let mark = AnswerMark { is_public: false, body: Some((key, ObjectId::new([2; 32]), 9)) };
+        let mark = AnswerMark { body: Some((key, ObjectId::new([2; 32]), 9)) };
         let answer = ObjectHead {
             key,
             site: "a".to_owned(),
@@ -222,6 +256,34 @@ mod tests {
         let (read, head) = AnswerMark::split(&answer).unwrap();
         assert_eq!((read, head.length), (mark, Some(9)));
         assert_eq!(head.headers, hop::to_stored(&headers("etag: \"1\"")));
+    }
+
+    #[test]
+    fn a_repository_has_one_lookup_key_however_its_registry_is_selected() {
+        let mirror = site("digests = true\nregistries = [\"docker.io\", \"other.test\"]");
+        let lookup = |target: &str| {
+            let site = Arc::clone(&mirror).for_target(target);
+            let policy = classify(&site, target, &HeaderMap::new());
+            let tags = tags_target(&policy, target).unwrap();
+            lookup_key(&SECRET, (&site, &policy), (&ObjectKey::new([1; 32]), "edge", &tags))
+        };
+        let app = lookup("/v2/team/app/manifests/1");
+        assert_eq!(app, lookup("/v2/team/app/manifests/2?ns=docker.io"));
+        assert_ne!(app, lookup("/v2/team/app/manifests/1?ns=other.test"));
+        assert_ne!(app, lookup("/v2/team/other/manifests/1"));
+    }
+
+    #[test]
+    fn a_pin_has_no_more_readers_than_its_site_allows() {
+        use OriginLapse::{Deleted, Missing, Outage, Refused, Slow};
+        let served = |site: &Site, is_public| {
+            let lapses = [Outage, Slow, Refused, Missing, Deleted].into_iter();
+            lapses.filter(|it| may_everybody_read(site, *it, is_public)).collect::<Vec<_>>()
+        };
+        let (refusing, public) = (site(""), site("rights.unreachable = \"public\""));
+        assert_eq!(served(&public, true), [Outage, Slow, Deleted]);
+        assert_eq!(served(&refusing, true), [Deleted]);
+        assert_eq!(served(&public, false), []);
     }
 
     #[test]

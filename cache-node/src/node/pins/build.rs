@@ -17,6 +17,7 @@ use shoal_proto::wire::v1::change_pin::Change;
 use shoal_tier::pins::{PinnedObject, encode_page};
 
 use super::PinKeeper;
+use crate::fetch::CapturedRequest;
 
 /// Most requests of one build that are fetched at the same time.
 const CONCURRENT_CAPTURES_MAX: usize = 16;
@@ -35,6 +36,8 @@ pub(super) struct PinBuild {
     pub(super) copies: usize,
     pub(super) quota_bytes: u64,
     pub(super) requests: Vec<NamedRequest>,
+    /// The digest or commit that the name was expanded for.
+    pub(super) resolved: Option<String>,
     pub(super) login: Option<CallerLogin>,
     pub(super) registration: BuildRegistration,
 }
@@ -75,6 +78,7 @@ impl PinKeeper {
 
     async fn build_pin(&self, build: &PinBuild) -> Result<(), String> {
         let (mut rest, mut pages, mut listed) = (&build.requests[..], 0, HashSet::new());
+        let mut is_public = true;
         while !rest.is_empty() {
             let batch_bytes = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
             let count = count_batch(rest.iter().map(|request| request.bytes), batch_bytes);
@@ -82,7 +86,10 @@ impl PinKeeper {
             let captures: Vec<_> = batch.iter().map(|it| self.capture(build, it)).collect();
             let captures =
                 futures::stream::iter(captures).buffer_unordered(CONCURRENT_CAPTURES_MAX);
-            let mut objects: Vec<PinnedObject> = captures.try_concat().await?;
+            let captured: Vec<CapturedRequest> = captures.try_collect().await?;
+            is_public &= captured.iter().all(|request| request.is_public);
+            let mut objects: Vec<PinnedObject> =
+                captured.into_iter().flat_map(|request| request.objects).collect();
             let versions: Vec<_> = objects.iter().map(|it| (it.key, it.object)).collect();
             objects.retain(|object| listed.insert(*object));
             for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
@@ -103,7 +110,7 @@ impl PinKeeper {
             }
             rest = later;
         }
-        self.change_build(build, Change::Complete(v1::PinCompletion {})).await
+        self.change_build(build, Change::Complete(v1::PinCompletion { is_public })).await
     }
 
     async fn change_build(&self, build: &PinBuild, change: Change) -> Result<(), String> {
@@ -116,11 +123,13 @@ impl PinKeeper {
         &self,
         build: &PinBuild,
         request: &NamedRequest,
-    ) -> Result<Vec<PinnedObject>, String> {
+    ) -> Result<CapturedRequest, String> {
+        let (resolved, login) = (build.resolved.as_deref(), build.login.as_ref());
         let failed = |cause: &str| format!("{}: {cause}", request.url.path());
         for _ in 0..CAPTURE_ATTEMPTS_MAX {
-            let captured = self.parts.fetcher.capture_for_pin(request, build.login.as_ref()).await;
-            let objects = captured.map_err(|cause| failed(&cause))?;
+            let captured = self.parts.fetcher.capture_for_pin(request, resolved, login).await;
+            let CapturedRequest { objects, is_public } =
+                captured.map_err(|cause| failed(&cause))?;
             // Nothing releases a captured object, so the lock is not needed for its protection.
             let mut protection = self.protection.lock().await;
             let captured = protection.captured.entry(build.serial).or_default();
@@ -129,7 +138,7 @@ impl PinKeeper {
             let versions = objects.iter().map(|it| (it.key, it.object)).collect();
             let protected = self.parts.store.protect(versions).await;
             if !protected.map_err(|error| failed(&error.to_string()))?.contains(&false) {
-                return Ok(objects);
+                return Ok(CapturedRequest { objects, is_public });
             }
         }
         Err(failed("the node could not keep the response in its store"))

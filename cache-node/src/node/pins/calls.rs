@@ -96,6 +96,7 @@ impl PinCalls {
             id_hash: self.hash_id(&id).to_vec().into(),
             copies: copies as u32,
             is_open,
+            site: site.to_owned(),
             builder_node_id: self.content.directory.node_id().0,
             expected_bytes: expansion.bytes(),
             sealed_description: sealer.seal_message(&sealing_key(serial), &description)?,
@@ -107,8 +108,9 @@ impl PinCalls {
             return Err(ControlError::conflict(refusal, QUOTA_REMEDY));
         }
         tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
-        let requests = expansion.requests;
-        let build = PinBuild { serial, copies, quota_bytes, requests, login, registration };
+        let (requests, resolved) = (expansion.requests, expansion.resolved);
+        let build =
+            PinBuild { serial, copies, quota_bytes, requests, resolved, login, registration };
         self.content.tasks.spawn_until_stopped("pin-build", self.keeper.clone().run_build(build));
         calls::json(self.read_status(&id).await?)
     }

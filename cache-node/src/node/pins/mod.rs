@@ -176,6 +176,7 @@ impl PinKeeper {
             return Ok(());
         }
         directory.report_purged_pins().await?;
+        directory.report_guests().await?;
         if directory.are_pins_outdated() || !directory.read_pins(PinMirror::is_consistent) {
             directory.update_pins().await?;
         }

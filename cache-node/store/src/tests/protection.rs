@@ -105,12 +105,26 @@ async fn removal_ends_protection_and_incomplete_objects_get_none() {
 }
 
 #[tokio::test]
+async fn removing_an_outdated_object_spares_a_protected_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 8 * MIB, 0).await;
+    let object = put_protected(&store, 1, 100).await;
+    assert!(!store.remove_unprotected(key(1), |_| true).await.unwrap());
+    assert_stored(&store, 1, 100).await;
+    store.unprotect(vec![(key(1), object)]).await.unwrap();
+    assert!(!store.remove_unprotected(key(1), |_| false).await.unwrap());
+    assert!(store.remove_unprotected(key(1), |_| true).await.unwrap());
+}
+
+#[tokio::test]
 async fn verification_finds_damage_that_the_memory_cache_hides() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 8 * MIB, 8 * MIB).await;
     let object = put_protected(&store, 1, 2 * CHUNK).await;
     assert_stored(&store, 1, 2 * CHUNK).await;
+    store.watch_reuse(&key(1), object);
     assert_eq!(store.verify(&key(1)).await, 2 * CHUNK as u64);
+    assert_eq!(store.take_reused(), [], "verification is not a use");
     let (path, _) = files(dir.path()).pop().unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(b"damage", CHUNK as u64).unwrap();

@@ -71,7 +71,7 @@ use crate::membership::changes::ViewChanges;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::DirectoryMetrics;
 pub use crate::pins::PinnedObject;
-pub use crate::pins::mirror::PinnedMatch;
+pub use crate::pins::mirror::{GuestAccess, PinnedMatch};
 use crate::rpc::Channels;
 use crate::tasks::Tasks;
 use crate::{clock, ms};

@@ -86,6 +86,39 @@ impl Directory {
         Ok(())
     }
 
+    /// Whether a site has a complete pin.
+    pub fn has_site_pins(&self, site: &str) -> bool {
+        let complete = v1::PinPhase::Complete;
+        self.read_pins(|pins| {
+            pins.records().iter().any(|pin| pin.phase() == complete && pin.site == site)
+        })
+    }
+
+    /// Notes whether the origin refuses guests, for the public pins that have one of the lookup
+    /// keys. It applies on this node at once, and on others after [`Directory::report_guests`].
+    pub fn note_guests(&self, lookups: &[ObjectKey], is_refused: bool) {
+        self.pins.mirror.write().note_guests(lookups, is_refused);
+    }
+
+    /// Writes what [`Directory::note_guests`] has changed to the index.
+    ///
+    /// # Errors
+    /// When the tier could not commit it in time; the next call tries again.
+    pub async fn report_guests(&self) -> Result<(), RpcError> {
+        let noted = self.read_pins(|pins| pins.unreported_refusals.clone());
+        if noted.is_empty() {
+            return Ok(());
+        }
+        for (serial, is_refused) in noted.clone() {
+            let change = Some(v1::change_pin::Change::GuestsRefused(is_refused));
+            self.change_pin(v1::ChangePin { quota_bytes: 0, serial, change }).await?;
+        }
+        self.update_pins().await?;
+        let mut mirror = self.pins.mirror.write();
+        mirror.unreported_refusals.retain(|serial, value| noted.get(serial) != Some(&*value));
+        Ok(())
+    }
+
     /// Whether a super-node has reported other pins than the mirror has.
     pub fn are_pins_outdated(&self) -> bool {
         let announced = self.pins.announced.load(Ordering::Relaxed);

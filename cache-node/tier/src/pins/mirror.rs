@@ -4,7 +4,7 @@
 //! Invariant: an object counts as unpinned only while the mirror equals a state of the index. So a
 //! node that restarts, or is in the middle of an update, releases nothing.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use shoal_proto::wire::v1::{PinPhase, PinRecord};
 use shoal_proto::{ObjectId, ObjectKey};
@@ -19,6 +19,19 @@ pub struct PinnedMatch {
     pub pinned: PinnedObject,
     /// Some pin of this object lets anyone read it during an outage.
     pub is_open: bool,
+    /// What is known about the content of that newest pin.
+    pub guests: GuestAccess,
+}
+
+/// Whether the origin shows a pin's content to *guests*: clients without credentials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GuestAccess {
+    /// It did not when the content was pinned, or it does not authorise clients.
+    Never,
+    /// It did then, and has not refused a guest since.
+    Allowed,
+    /// It did then, but has refused a guest since.
+    Withdrawn,
 }
 
 /// What all pins of an object require together.
@@ -50,6 +63,8 @@ pub struct PinMirror {
     is_consistent: bool,
     /// How often objects were dropped from the mirror.
     removals: u64,
+    /// Per pin, a value of `is_refused` that this node has found and the index may lack.
+    pub(crate) unreported_refusals: BTreeMap<u64, bool>,
 }
 
 impl PinMirror {
@@ -75,14 +90,47 @@ impl PinMirror {
 
     /// Returns the answer that complete pins have for a lookup key.
     pub fn find_answer(&self, lookup: &ObjectKey) -> Option<PinnedMatch> {
-        let answers = || {
-            self.find_entries(lookup).filter(|(record, pinned)| {
-                record.phase() == PinPhase::Complete && pinned.lookup == *lookup
-            })
-        };
-        let (_, pinned) = answers().max_by_key(|(record, _)| record.began_position)?;
+        let answers = || self.find_answers(lookup);
+        let (newest, pinned) = answers().max_by_key(|(record, _)| record.began_position)?;
         let is_open = answers().any(|(record, other)| record.is_open && other == pinned);
-        Some(PinnedMatch { pinned: *pinned, is_open })
+        Some(PinnedMatch { pinned: *pinned, is_open, guests: self.guest_access(newest) })
+    }
+
+    /// Returns the highest [`GuestAccess`] of the complete pins that have one of the lookup keys.
+    pub fn find_guest_access(&self, lookups: &[ObjectKey]) -> GuestAccess {
+        let answers = lookups.iter().flat_map(|lookup| self.find_answers(lookup));
+        answers.map(|(record, _)| self.guest_access(record)).max().unwrap_or(GuestAccess::Never)
+    }
+
+    /// Notes whether the origin refuses guests, for the public pins that have one of the lookup
+    /// keys.
+    pub(crate) fn note_guests(&mut self, lookups: &[ObjectKey], is_refused: bool) {
+        let before = if is_refused { GuestAccess::Allowed } else { GuestAccess::Withdrawn };
+        let changed: Vec<_> = lookups
+            .iter()
+            .flat_map(|lookup| self.find_answers(lookup))
+            .filter(|(record, _)| self.guest_access(record) == before)
+            .map(|(record, _)| (record.serial, is_refused))
+            .collect();
+        self.unreported_refusals.extend(changed);
+    }
+
+    fn guest_access(&self, record: &PinRecord) -> GuestAccess {
+        match self.unreported_refusals.get(&record.serial).unwrap_or(&record.is_refused) {
+            _ if !record.is_public => GuestAccess::Never,
+            false => GuestAccess::Allowed,
+            true => GuestAccess::Withdrawn,
+        }
+    }
+
+    /// Returns the entries of complete pins that have this lookup key.
+    fn find_answers<'a>(
+        &'a self,
+        lookup: &'a ObjectKey,
+    ) -> impl Iterator<Item = (&'a PinRecord, &'a PinnedObject)> {
+        self.find_entries(lookup).filter(move |(record, pinned)| {
+            record.phase() == PinPhase::Complete && pinned.lookup == *lookup
+        })
     }
 
     /// Returns what the pins of an object require; `None` if it has none.

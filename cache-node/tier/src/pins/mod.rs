@@ -30,7 +30,8 @@ const ENTRY_BYTES: usize = 3 * HASH_BYTES + 8;
 /// One object of a pin. The object under `key` never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PinnedObject {
-    /// The key by which the read path searches; differs from `key` for a snapshot of a response.
+    /// The key by which the read path searches: that of a request for its answer, that of the
+    /// repository for an image's manifest, and otherwise `key`.
     pub lookup: ObjectKey,
     /// The key under which nodes store the object.
     pub key: ObjectKey,

@@ -160,7 +160,8 @@ impl PinRecords {
             (Change::AddPage(page), PinPhase::Building) => {
                 return self.add_page(record, page, request.quota_bytes);
             }
-            (Change::Complete(_), PinPhase::Building) => {
+            (Change::Complete(completion), PinPhase::Building) => {
+                record.is_public = completion.is_public;
                 record.set_phase(PinPhase::Complete);
                 let health = v1::PinHealth { copies_present: record.copies, missing_objects: 0 };
                 record.health = Some(health);
@@ -175,6 +176,7 @@ impl PinRecords {
                 record.sealed_failure = sealed.clone();
                 dropped = Some(known.clone());
             }
+            (Change::GuestsRefused(refused), PinPhase::Complete) => record.is_refused = *refused,
             (Change::Health(health), PinPhase::Complete) => record.health = Some(*health),
             (Change::Purged(_), PinPhase::Building | PinPhase::Complete) => record.is_purged = true,
             _ => return Err(PinRefusal::Obsolete),
@@ -185,7 +187,7 @@ impl PinRecords {
     fn begin(&self, request: &v1::ChangePin, new: &PinRecord) -> Result<PinWrites, PinRefusal> {
         if new.id_hash.len() != HASH_BYTES
             || !(1..=PIN_COPIES_MAX).contains(&new.copies)
-            || new.sealed_description.len() > PIN_SEALED_BYTES_MAX
+            || new.sealed_description.len().max(new.site.len()) > PIN_SEALED_BYTES_MAX
         {
             return Err(PinRefusal::Invalid);
         }
@@ -194,6 +196,7 @@ impl PinRecords {
             id_hash: new.id_hash.clone(),
             copies: new.copies,
             is_open: new.is_open,
+            site: new.site.clone(),
             builder_node_id: new.builder_node_id,
             expected_bytes: new.expected_bytes,
             sealed_description: new.sealed_description.clone(),

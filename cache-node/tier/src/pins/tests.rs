@@ -8,7 +8,7 @@ use shoal_proto::wire::v1::{self, KeepAnswer, PinPhase, PinRecord};
 use shoal_proto::{NodeId, ObjectId, ObjectKey};
 
 use super::copies::{CopySurvey, KeeperCandidate, ReleaseLedger, select_targets};
-use super::mirror::PinMirror;
+use super::mirror::{GuestAccess, PinMirror};
 use super::records::{PinRecords, PinRefusal};
 use super::{PinnedObject, decode_page, encode_page};
 
@@ -35,7 +35,7 @@ pub(crate) fn page(number: u32, objects: &[PinnedObject]) -> Change {
     Change::AddPage(v1::PinPage { serial: 0, number, objects: encode_page(objects) })
 }
 
-pub(crate) const COMPLETE: Change = Change::Complete(v1::PinCompletion {});
+pub(crate) const COMPLETE: Change = Change::Complete(v1::PinCompletion { is_public: true });
 
 fn phases(records: &PinRecords) -> Vec<(u64, PinPhase)> {
     records.iter().map(|record| (record.serial, record.phase())).collect()
@@ -123,6 +123,21 @@ fn newest_complete_pin_answers_and_openness_stays_with_its_version() {
     mirror_pin(&mut mirror, PinRecord { serial: 3, ..complete }, &[new]);
     assert_eq!(answer(&mirror), Some((new, false)));
     assert_eq!(mirror.find_answer(&old.key), None, "a snapshot's own key answers nothing");
+}
+
+#[test]
+fn refusal_closes_a_public_pin_at_once_and_nothing_opens_a_private_one() {
+    let (mut mirror, phase) = (PinMirror::default(), PinPhase::Complete.into());
+    for (serial, is_public) in [(1, true), (2, false), (3, true)] {
+        let record = PinRecord { serial, is_public, phase, ..PinRecord::default() };
+        mirror_pin(&mut mirror, record, &[pinned(serial)]);
+    }
+    let keys = [1, 2, 3].map(|number| pinned(number).key);
+    let access = |mirror: &PinMirror| keys.map(|key| mirror.find_answer(&key).unwrap().guests);
+    mirror.note_guests(&keys[..2], true);
+    assert_eq!(access(&mirror), [GuestAccess::Withdrawn, GuestAccess::Never, GuestAccess::Allowed]);
+    mirror.note_guests(&keys, false);
+    assert_eq!(access(&mirror), [GuestAccess::Allowed, GuestAccess::Never, GuestAccess::Allowed]);
 }
 
 #[test]

@@ -1,31 +1,25 @@
 //! Turns the response to a URL into the objects that a pin keeps.
 //!
-//! Invariants: only a complete `200` is captured. An answer is marked as public only if the site
-//! shares the response, or if the origin shows the same content to a guest. Purges of the URL, its
-//! prefixes and its tags cover the answer.
+//! Invariants: only a complete `200` is captured, and only in the version that its name was expanded
+//! for. Purges of the URL, its prefixes and its tags cover the answer.
 
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use http::header::{CONTENT_TYPE, ETAG};
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::directives::ResponseDirectives;
 use shoal_http::caching::{parts, vary};
-use shoal_http::config::credentials::Credentials;
 use shoal_http::message::{digest, hop, resume};
-use shoal_http::names::{CallerLogin, NamedRequest};
+use shoal_http::names::{CallerLogin, NamedRequest, RequestRole};
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights::pinned::{self, AnswerMark};
-use shoal_http::rights::public::guest_headers;
-use shoal_http::rights::{
-    AccessDecision, AuthProbe, Permission, PermissionBasis, ProbeResult, may_serve,
-};
 use shoal_http::site::Site;
-use shoal_http::upstream;
 use shoal_proto::limits::LABELS_MAX;
 use shoal_proto::manifest::chunk_size_for;
-use shoal_proto::{Freshness, Labels, ObjectHead};
+use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
+use super::fallback::REPO_COMMIT;
 use crate::clock;
 use crate::directory::PinnedObject;
 use crate::fetch::flights::flight::wait_for_outcome;
@@ -40,6 +34,18 @@ use crate::store::StoredObject;
 const ANSWER_LIFETIME_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
 /// Most attempts to store an answer that another pin stores at the same time.
 const STORE_ATTEMPTS_MAX: u32 = 3;
+/// Longest manifest of a tag, or document of a revision, in bytes.
+const POINTER_BYTES_MAX: usize = 64 * 1024 * 1024;
+const CHANGED: &str = "the content changed after its name was resolved; pin it again";
+
+/// What a pin keeps for one request.
+#[derive(Debug)]
+pub struct CapturedRequest {
+    /// The objects on this node that answer the request. They are not protected yet.
+    pub objects: Vec<PinnedObject>,
+    /// The origin authorises each client, and shows this response to clients without credentials.
+    pub is_public: bool,
+}
 
 /// A response that is being captured.
 struct CapturedResponse {
@@ -49,27 +55,63 @@ struct CapturedResponse {
     is_document: bool,
 }
 
+impl CapturedResponse {
+    /// Checks that a tag or branch has not moved, since it would then name content that the pin
+    /// lacks. A branch's document gets its commit as a header.
+    async fn check_version(
+        &mut self,
+        named: &NamedRequest,
+        resolved: Option<&str>,
+    ) -> Result<(), String> {
+        let is_revision = named.url.site.model_hub && named.url.path().contains("/revision/");
+        if named.role != RequestRole::Pointer || !(is_revision || named.sha256.is_some()) {
+            let stated = digest::stated(&self.head);
+            let differs =
+                named.sha256.is_some_and(|it| !stated.is_empty() && !stated.contains(&it));
+            return if differs { Err(CHANGED.to_owned()) } else { Ok(()) };
+        }
+        let mut body = Vec::new();
+        while body.len() <= POINTER_BYTES_MAX
+            && let Some(piece) = self.body.next().await
+        {
+            body.extend_from_slice(&piece.map_err(|error| error.to_string())?);
+        }
+        let commit = if is_revision { pinned::read_commit(&body) } else { None };
+        let is_same = match named.sha256 {
+            Some(listed) => ring::digest::digest(&ring::digest::SHA256, &body).as_ref() == listed,
+            // A list of files has no commit, and the repository may be called `revision`.
+            None => commit.as_deref().map_or(body.starts_with(b"["), |it| Some(it) == resolved),
+        };
+        if !is_same || body.len() > POINTER_BYTES_MAX {
+            return Err(CHANGED.to_owned());
+        }
+        if let Some(commit) = commit {
+            self.head.headers.retain(|header| header.name != REPO_COMMIT);
+            self.head.headers.push(Header { name: REPO_COMMIT.to_owned(), value: commit.into() });
+        }
+        self.body = Box::pin(stream::iter([Ok(bytes::Bytes::from(body))]));
+        Ok(())
+    }
+}
+
 impl Fetcher {
-    /// Fetches one request of a name, and returns the objects on this node that answer it while the
-    /// origin fails. They are not protected yet.
+    /// Fetches one request of a name that was expanded for the digest or commit `resolved`.
     ///
     /// # Errors
     /// When the response is not a `200` that may be kept, or there is no room for it.
     pub async fn capture_for_pin(
         &self,
         named: &NamedRequest,
+        resolved: Option<&str>,
         login: Option<&CallerLogin>,
-    ) -> Result<Vec<PinnedObject>, String> {
+    ) -> Result<CapturedRequest, String> {
         let fence_position = self.inner.directory.fence_position();
         let (sent, fetched) = Box::pin(self.send_named(&named.url, login, Method::GET)).await?;
         // The site of `sent` may have the caller's credentials.
         let request =
             FetchRequest { site: Arc::clone(&named.url.site), authorization: None, ..sent };
         let mut response = self.inner.accept_response(&request, fetched)?;
-        let stated = digest::stated(&response.head);
-        if named.sha256.is_some_and(|listed| !stated.is_empty() && !stated.contains(&listed)) {
-            return Err("the content changed after its name was resolved; pin it again".to_owned());
-        }
+        response.check_version(named, resolved).await?;
         let body = self.store_by_digest(&request, &mut response).await?;
         let CapturedResponse { head, body: stream, is_document } = response;
         let url = &named.url;
@@ -84,8 +126,7 @@ impl Fetcher {
             }
             None => clock::random_u64().map_err(|error| error.to_string())?.to_le_bytes().to_vec(),
         };
-        let headers =
-            AnswerMark { is_public, body }.add_to(&request.site, head.headers, is_document);
+        let headers = AnswerMark { body }.add_to(&request.site, head.headers, is_document);
         let lookup = self.inner.lookup_key(&request);
         let length = if body.is_some() { Some(0) } else { head.length };
         let answer = ObjectHead {
@@ -109,9 +150,16 @@ impl Fetcher {
             object: stored.object_id(),
             bytes: stored.manifest().length(),
         };
-        let body =
-            body.map(|(key, object, bytes)| PinnedObject { lookup: key, key, object, bytes });
-        Ok(std::iter::once(answer).chain(body).collect())
+        // A refusal of any of its tags must find the pins of a repository.
+        let is_manifest = request.target.contains("/manifests/");
+        let repository = self.inner.repository_key(&request).filter(|_| is_manifest);
+        let body = body.map(|(key, object, bytes)| PinnedObject {
+            lookup: repository.unwrap_or(key),
+            key,
+            object,
+            bytes,
+        });
+        Ok(CapturedRequest { objects: std::iter::once(answer).chain(body).collect(), is_public })
     }
 
     /// If the response is stored under its digest, reads its body, and returns the whole object.
@@ -194,77 +242,6 @@ impl FetcherState {
             200 => Ok(response),
             status => Err(format!("the origin answers {status}")),
         }
-    }
-
-    /// Whether clients without credentials may read a response.
-    async fn is_public(
-        &self,
-        request: &FetchRequest,
-        (head, is_document): (&ObjectHead, bool),
-        is_anonymous: bool,
-    ) -> Result<bool, String> {
-        let FetchRequest { site, policy, .. } = request;
-        // An origin that sees client addresses may trust the node's address more than a client's.
-        if !site.origin_authorizes() || site.forwarded.is_enabled() {
-            return Ok(!site.origin_authorizes());
-        }
-        let Some(shown) = self.probe_for_pin(request).await? else { return Ok(false) };
-        if is_document {
-            let tag = shown.headers.get(ETAG).map(|tag| tag.as_bytes());
-            let has_same_tag = tag.is_some() && tag == head.header("etag").map(|tag| &tag[..]);
-            return Ok(has_same_tag || (is_anonymous && !request.fills_as_site()));
-        }
-        let (permission, _) =
-            Permission::from_response(shown.head(), shown.source, &HeaderMap::new());
-        let locator = permission.locator(policy);
-        let decision = may_serve(policy, (&permission, PermissionBasis::Current), (head, locator));
-        // A guest may be redirected to another file with the same entity-tag.
-        let is_same_place =
-            locator.is_none() || request.with_locator(&self.secret, locator).key == head.key;
-        Ok(decision == AccessDecision::Serve && is_same_place)
-    }
-
-    /// Repeats a request without any credentials. Returns the response unless it is a refusal.
-    ///
-    /// # Errors
-    /// When the origin or its token server cannot decide.
-    pub(super) async fn probe_for_pin(
-        &self,
-        request: &FetchRequest,
-    ) -> Result<Option<OriginResponse>, String> {
-        let FetchRequest { site, policy, key, target, client_authority, .. } = request;
-        let mut guest = Site::clone(site);
-        guest.credentials = match policy.scope {
-            Some(_) => Credentials::for_guest(site),
-            None => Credentials::default(),
-        };
-        let headers = guest_headers(&request.headers);
-        let policy = Arc::new(upstream::classify(site, target, &headers));
-        let plan = AuthProbe::plan(&policy, (&Method::GET, target, &HeaderMap::new()), None);
-        let plain = FetchRequest::new(
-            (Arc::new(guest), policy),
-            *key,
-            target.clone(),
-            client_authority.clone(),
-        );
-        let guest = FetchRequest { headers, is_probe: true, ..plain }.in_background();
-        for probe in plan {
-            let response = self.send_as_client(probe.method, &guest, probe.conditions).await;
-            let mut response = response.map_err(|error| error.to_string())?;
-            // An empty file has no first byte.
-            if response.status == StatusCode::RANGE_NOT_SATISFIABLE {
-                let whole = self.send_as_client(Method::GET, &guest, HeaderMap::new()).await;
-                response = whole.map_err(|error| error.to_string())?;
-            }
-            match ProbeResult::from_status(response.status) {
-                ProbeResult::Allowed => return Ok(Some(response)),
-                ProbeResult::Refused => {}
-                ProbeResult::Unavailable => {
-                    return Err(format!("the origin answers {}", response.status));
-                }
-            }
-        }
-        Ok(None)
     }
 
     /// Stores and publishes an answer, unless this node has it already.

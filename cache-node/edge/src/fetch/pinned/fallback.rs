@@ -1,27 +1,25 @@
 //! Serves a pin's answer when the origin fails, hangs, or has deleted the content. The answer also
 //! replaces a stale copy: a tag's newer response may name layers that no node has.
 //!
-//! Invariants: a refusal is never overridden, except a registry's challenge for a token that its
-//! token server cannot issue. A private answer reaches a client only if the pin is open to all, or
-//! if the site accepts the client's earlier permission for exactly these bytes. A node without a
-//! session lease may have missed a purge, so it uses answers only while the origin fails.
+//! Invariants: a client gets an answer only if the pin is open, if [`pinned::may_everybody_read`]
+//! allows it, or if the site accepts the client's earlier permission for exactly these bytes. A node
+//! without a session lease may have missed a purge, so it uses answers only while the origin fails.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::{TryStreamExt, stream};
+use futures::stream;
 use http::{Method, StatusCode};
 use shoal_http::caching::serve;
 use shoal_http::keys::key::object_key;
 use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
-use shoal_http::rights::{AccessDecision, ContentLocator, PermissionBasis, may_serve};
+use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
 use shoal_http::upstream;
 use shoal_proto::{ObjectHead, ObjectKey};
 
 use crate::clock;
-use crate::directory::PinnedMatch;
+use crate::directory::{GuestAccess, PinnedMatch};
 use crate::fetch::private::outage::ping_response;
 use crate::fetch::request::grant::Authorization;
 use crate::fetch::request::types::{
@@ -35,22 +33,37 @@ use crate::fetch::{Fetcher, FetcherState};
 const MIRROR_WAIT: Duration = Duration::from_secs(3);
 /// Added to the site's limit, so that the ordinary read path notices a slow origin first.
 const WAIT_MARGIN: Duration = Duration::from_millis(100);
-/// How long a registry's token server has to issue a guest's token.
-const TOKEN_WAIT: Duration = Duration::from_secs(2);
-/// Longest document of a model hub in which a commit is looked up, in bytes.
-const REVISION_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// The header in which a model hub names the commit of a response.
-const REPO_COMMIT: &str = "x-repo-commit";
+pub(super) const REPO_COMMIT: &str = "x-repo-commit";
 
-/// How pins answer a request.
+/// How pins concern a request.
 enum PinnedRoute {
-    Answer(PinnedMatch),
+    /// Its URL is pinned, or belongs to the repository of a public pin.
+    Direct,
     /// The file of a model hub's branch: the branch's pinned document, and the file's target before
     /// and after the commit.
     Branch(PinnedMatch, [String; 2]),
-    /// A client's test of its connection.
+    /// A client's test of its connection, on a site with pins.
     Ping,
+}
+
+/// Who may read an answer.
+enum AnswerReaders {
+    Everybody,
+    /// The client, if this permission from before the outage covers the answer.
+    Permitted(Arc<Permission>),
+}
+
+impl AnswerReaders {
+    fn include(&self, request: &FetchRequest, head: &ObjectHead) -> bool {
+        let Self::Permitted(permission) = self else { return true };
+        let (held, locator) =
+            ((&**permission, PermissionBasis::Outage), permission.locator(&request.policy));
+        // Entity-tags behind different redirects cannot be compared.
+        !matches!(locator, Some(ContentLocator::Redirect(_)))
+            && may_serve(&request.policy, held, (head, locator)) == AccessDecision::Serve
+    }
 }
 
 impl FetcherState {
@@ -67,38 +80,86 @@ impl FetcherState {
         FetchRequest { key, policy, target, ..request.clone() }
     }
 
-    fn find_answer(&self, request: &FetchRequest) -> Option<PinnedMatch> {
+    pub(super) fn find_answer(&self, request: &FetchRequest) -> Option<PinnedMatch> {
         self.directory.find_pinned(&self.lookup_key(request))
     }
 
     fn route_to_pin(&self, request: &FetchRequest) -> Option<PinnedRoute> {
-        if let Some(answer) = self.find_answer(request) {
-            return Some(PinnedRoute::Answer(answer));
+        let is_in_public_repository = || {
+            request.policy.scope.is_some() && self.find_guest_access(request) != GuestAccess::Never
+        };
+        if self.find_answer(request).is_some() || is_in_public_repository() {
+            return Some(PinnedRoute::Direct);
         }
         if upstream::ping_headers(&request.site, &request.target).is_some() {
-            return Some(PinnedRoute::Ping);
+            return self.directory.has_site_pins(request.site.name()).then_some(PinnedRoute::Ping);
         }
         let (document, around) = pinned::split_branch_file(&request.site, &request.target)?;
         Some(PinnedRoute::Branch(self.find_answer(&self.retarget(request, document))?, around))
     }
 
-    /// Whether the site lets this client read `head` under a permission from before the outage.
-    fn was_permitted(&self, request: &FetchRequest, head: &ObjectHead) -> bool {
+    /// The request under which pins know the content: a branch's file is pinned by its commit.
+    async fn follow_route(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        route: &PinnedRoute,
+    ) -> Option<FetchRequest> {
+        let PinnedRoute::Branch(document, [before, after]) = route else {
+            return Some(request.clone());
+        };
+        let read = FetchRequest { key: document.pinned.key, range: None, ..request.clone() };
+        let found = self.find_pinned_object(&read, document.pinned.object).await?;
+        let commit = str::from_utf8(found.head().header(REPO_COMMIT)?).ok()?;
+        Some(self.retarget(request, format!("{before}{commit}{after}")))
+    }
+
+    /// Who may read an answer after this lapse; `None` if the client certainly may not.
+    fn find_readers(
+        &self,
+        request: &FetchRequest,
+        answer: PinnedMatch,
+        lapse: OriginLapse,
+    ) -> Option<AnswerReaders> {
+        let is_public = answer.guests == GuestAccess::Allowed;
+        if answer.is_open || pinned::may_everybody_read(&request.site, lapse, is_public) {
+            return Some(AnswerReaders::Everybody);
+        }
         let earlier = self.find_earlier_permission(request, &Authorization::new(self, request));
-        earlier.is_some_and(|permission| {
-            let (held, locator) =
-                ((&*permission, PermissionBasis::Outage), permission.locator(&request.policy));
-            // Entity-tags behind different redirects cannot be compared.
-            !matches!(locator, Some(ContentLocator::Redirect(_)))
-                && may_serve(&request.policy, held, (head, locator)) == AccessDecision::Serve
-        })
+        earlier.filter(|_| lapse.is_undecided()).map(AnswerReaders::Permitted)
+    }
+
+    /// Finds out what a client's refusal or missing content means; `None` if the client must get
+    /// the origin's response. `is_challenge`: a registry asks a client without a token for one.
+    async fn examine_refusal(
+        self: &Arc<Self>,
+        (request, route): (&FetchRequest, &PinnedRoute),
+        lapse: OriginLapse,
+        is_challenge: bool,
+    ) -> Option<OriginLapse> {
+        let request = self.follow_route(request, route).await?;
+        if !is_challenge && self.find_guest_access(&request) == GuestAccess::Never {
+            return Some(lapse);
+        }
+        let of_guest = self.wait_for_guest(request.clone().without_client()).await;
+        match of_guest {
+            // The client could not get a token either.
+            Some(OriginLapse::Outage) if is_challenge => of_guest,
+            // A client that comes back with a token must see a moved tag. But the token server of a
+            // deleted public repository may issue none.
+            _ if is_challenge => {
+                (self.find_answer(&request)?.guests == GuestAccess::Withdrawn).then_some(lapse)
+            }
+            Some(OriginLapse::Deleted) if lapse == OriginLapse::Missing => of_guest,
+            _ => Some(lapse),
+        }
     }
 }
 
 impl Fetcher {
     /// Like [`Fetcher::get_unpinned`], but falls back to the answer of a pin.
     pub(crate) async fn get_or_pinned(&self, request: FetchRequest) -> Result<Fetched> {
-        let route = self.inner.route_to_pin(&request);
+        let inner = &self.inner;
+        let route = inner.route_to_pin(&request);
         let Some(route) = route.filter(|_| !serve::wants_origin(&request.client)) else {
             return Box::pin(self.get_unpinned(request)).await;
         };
@@ -107,17 +168,38 @@ impl Fetcher {
             fetched = Box::pin(self.get_unpinned(request.clone())) => fetched,
             answer = Box::pin(self.wait_for_pinned(&request, &route)) => return Ok(answer),
         };
-        let is_challenge = request.policy.scope.is_some()
-            && request.user().is_none()
-            && matches!(&fetched, Ok(Fetched::Pass(it)) if it.status == StatusCode::UNAUTHORIZED);
-        let mut lapse = find_lapse(&route, &fetched);
-        if is_challenge && Box::pin(self.is_token_server_down(&request)).await {
-            lapse = Some(OriginLapse::Outage);
-        }
-        let Some(lapse) = lapse else {
-            return Box::pin(self.complete_from_pin(&request, &route, fetched)).await;
+        let passed = if let Ok(Fetched::Pass(it)) = &fetched { Some(it.status) } else { None };
+        let is_registry = request.policy.scope.is_some();
+        let lapse = find_lapse(&route, &fetched);
+        let lapse = match lapse {
+            Some(lapse) if lapse.is_undecided() => Some(lapse),
+            Some(lapse) => {
+                let is_challenge = is_registry
+                    && request.user().is_none()
+                    && passed == Some(StatusCode::UNAUTHORIZED);
+                Box::pin(inner.examine_refusal((&request, &route), lapse, is_challenge)).await
+            }
+            None => {
+                // A redirect may lead to a login page, and a repository may be public again.
+                if passed.is_some_and(|it| it.is_redirection() && it != StatusCode::NOT_MODIFIED)
+                    || (is_registry && inner.find_guest_access(&request) == GuestAccess::Withdrawn)
+                {
+                    inner.start_guest_check(&request);
+                }
+                return Box::pin(self.complete_from_pin(&request, fetched)).await;
+            }
         };
+        let Some(lapse) = lapse else { return fetched };
         Box::pin(self.read_pinned(&request, &route, lapse)).await.map_or(fetched, Ok)
+    }
+
+    /// Reads the pinned answer to a request. No permission is checked, so it may only be used to
+    /// find what a purge covers.
+    pub(crate) async fn read_pinned_unchecked(
+        &self,
+        request: &FetchRequest,
+    ) -> Option<FetchedObject> {
+        self.read_answer(request, self.inner.find_answer(request)?, AnswerReaders::Everybody).await
     }
 
     /// Returns the answer once the origin has kept the request waiting for `ttl.stale_after_ms`.
@@ -133,82 +215,64 @@ impl Fetcher {
         std::future::pending().await
     }
 
-    /// Whether a registry or its token server fails a guest, who could then not answer a challenge.
-    async fn is_token_server_down(&self, request: &FetchRequest) -> bool {
-        let probed = tokio::time::timeout(TOKEN_WAIT, self.inner.probe_for_pin(request)).await;
-        !matches!(probed, Ok(Ok(_)))
-    }
-
     /// Takes the body of a response in parts from the pin, if that has the same version. Some parts
     /// may have been evicted, and the origin may fail when they are needed.
     async fn complete_from_pin(
         &self,
         request: &FetchRequest,
-        route: &PinnedRoute,
         fetched: Result<Fetched>,
     ) -> Result<Fetched> {
         let Ok(Fetched::Object(mut object)) = fetched else { return fetched };
         let may_lack_bytes = matches!(object.body, BodySource::Streams(_))
             || self.inner.store.holding(&object.head.key).is_some_and(|(_, held)| held.is_some());
-        if let PinnedRoute::Answer(answer) = route
-            && may_lack_bytes
+        if may_lack_bytes
             && object.lookup == Lookup::Hit
             && request.method == Method::GET
             && !request.site.origin_authorizes()
-            && let Some(tag) = strong_tag(&object.head)
-            && let Some(pinned) = self.read_answer(request, *answer).await
-            && (strong_tag(&pinned.head), pinned.head.length) == (Some(tag), object.head.length)
             && object.head.header("content-encoding").is_none()
+            && let Some(tag) = strong_tag(&object.head)
+            && let Some(answer) = self.inner.find_answer(request)
+            && let Some(pinned) = self.read_answer(request, answer, AnswerReaders::Everybody).await
+            && (strong_tag(&pinned.head), pinned.head.length) == (Some(tag), object.head.length)
         {
             object.body = pinned.body;
         }
         Ok(Fetched::Object(object))
     }
 
+    /// Reads the answer that replaces the origin's response, if the client may get one.
     async fn read_pinned(
         &self,
         request: &FetchRequest,
         route: &PinnedRoute,
         lapse: OriginLapse,
     ) -> Option<Fetched> {
-        if lapse != OriginLapse::Outage && !self.inner.directory.has_session_lease() {
+        let inner = &self.inner;
+        if lapse != OriginLapse::Outage && !inner.directory.has_session_lease() {
             return None;
         }
-        let mut object = match route {
-            PinnedRoute::Answer(answer) => self.read_answer(request, *answer).await?,
-            PinnedRoute::Branch(document, [before, after]) => {
-                let commit = self.read_pinned_commit(request, *document).await?;
-                let file = self.inner.retarget(request, format!("{before}{commit}{after}"));
-                self.read_answer(&file, self.inner.find_answer(&file)?).await?
-            }
-            PinnedRoute::Ping if lapse == OriginLapse::Deleted => return None,
-            PinnedRoute::Ping => return ping_response(request, clock::unix_ms()),
-        };
-        object.lookup = Lookup::Stale(match lapse {
-            OriginLapse::Slow => StaleReason::OriginSlow,
-            OriginLapse::Outage | OriginLapse::Deleted => StaleReason::OriginError,
-        });
+        if matches!(route, PinnedRoute::Ping) {
+            return ping_response(request, clock::unix_ms());
+        }
+        let request = inner.follow_route(request, route).await?;
+        let answer = inner.find_answer(&request)?;
+        let readers = inner.find_readers(&request, answer, lapse)?;
+        let mut object = self.read_answer(&request, answer, readers).await?;
+        object.lookup = Lookup::Stale(StaleReason::OriginError);
+        if lapse == OriginLapse::Slow {
+            object.lookup = Lookup::Stale(StaleReason::OriginSlow);
+            // Nobody waits for the origin's response, which may be a refusal.
+            inner.start_guest_check(&request);
+        }
         Some(Fetched::Object(object))
     }
 
-    /// The commit that a branch had when it was pinned. The document does not reach the client.
-    async fn read_pinned_commit(
-        &self,
-        request: &FetchRequest,
-        document: PinnedMatch,
-    ) -> Option<String> {
-        let whole = FetchRequest { method: Method::GET, range: None, ..request.clone() };
-        let document = PinnedMatch { is_open: true, ..document };
-        let document = (document.pinned.bytes <= REVISION_BYTES_MAX).then_some(document)?;
-        let body = self.read_answer(&whole, document).await?.body(None);
-        pinned::read_commit(&body.try_collect::<Vec<Bytes>>().await.ok()?.concat())
-    }
-
-    /// Reads an answer, if the client may get it.
+    /// Reads an answer, if the client is one of its readers.
     async fn read_answer(
         &self,
         request: &FetchRequest,
         answer: PinnedMatch,
+        readers: AnswerReaders,
     ) -> Option<FetchedObject> {
         let inner = &self.inner;
         // Without the tier, the holders of single chunks are unknown.
@@ -216,8 +280,9 @@ impl Fetcher {
         let mut read = FetchRequest { key: answer.pinned.key, range, ..request.clone() };
         let mut found = inner.find_pinned_object(&read, answer.pinned.object).await?;
         let (mark, mut head) = AnswerMark::split(found.head())?;
-        let may_read = mark.is_public || answer.is_open || inner.was_permitted(request, &head);
-        if !may_read || !pinned::selects(&inner.secret, &request.policy, &head, &request.headers) {
+        if !readers.include(request, &head)
+            || !pinned::selects(&inner.secret, &request.policy, &head, &request.headers)
+        {
             return None;
         }
         if let Some((key, object, _)) = mark.body {
@@ -252,7 +317,10 @@ fn find_lapse(route: &PinnedRoute, fetched: &Result<Fetched>) -> Option<OriginLa
             (response.status, response.headers.contains_key(REPO_COMMIT))
         }
     };
-    // The branch has moved on, and its new commit must not get files of the pinned one.
-    let has_moved = names_commit && matches!(route, PinnedRoute::Branch(..));
-    OriginLapse::from_status(status).filter(|lapse| *lapse != OriginLapse::Deleted || !has_moved)
+    OriginLapse::from_status(status).filter(|lapse| match route {
+        PinnedRoute::Direct => true,
+        // The branch has moved on, and its new commit must not get files of the pinned one.
+        PinnedRoute::Branch(..) => *lapse != OriginLapse::Missing || !names_commit,
+        PinnedRoute::Ping => lapse.is_undecided(),
+    })
 }

@@ -5,8 +5,12 @@
 //! |---|---|
 //! | `capture` | turns the response to a URL into an answer |
 //! | `fallback` | serves answers when the origin fails or has deleted the content |
+//! | `guests` | finds out whether the origin shows pinned content to clients without credentials |
 //! | `transfer` | gets pinned objects from other nodes |
 
 mod capture;
 mod fallback;
+mod guests;
 mod transfer;
+
+pub use capture::CapturedRequest;

@@ -294,9 +294,6 @@ impl FlightJob {
     /// response is not stored.
     pub(crate) async fn remove_stale(&mut self) {
         let Some(stale) = self.stale.take() else { return };
-        if self.inner.store.is_protected(&self.key(), stale.object_id()) {
-            return;
-        }
         let freshness = stale.manifest().head().freshness;
         self.inner.remove(self.key(), move |head| head.freshness == freshness).await;
     }
