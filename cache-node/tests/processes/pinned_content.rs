@@ -36,7 +36,7 @@ type UpstreamAnswer = (u16, String, Vec<u8>);
 struct PinnedUpstream {
     site: Site,
     state: Arc<AtomicU16>,
-    _origin: ScriptedOrigin,
+    origin: ScriptedOrigin,
 }
 
 impl PinnedUpstream {
@@ -58,7 +58,11 @@ impl PinnedUpstream {
                 }
                 state => write_answer(request, out, script(request, state)),
             });
-        Self { site: cluster.add_site_with(origin.url(), site), state, _origin: origin }
+        Self { site: cluster.add_site_with(origin.url(), site), state, origin }
+    }
+
+    fn name_image(&self, reference: &str) -> String {
+        format!("image:{}/{reference}", self.origin.url().trim_start_matches("http://"))
     }
 
     fn set(&self, state: u16) {
@@ -190,7 +194,7 @@ fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
     let layer = generate_bytes(1, 700_000);
     let (registry, manifest) = (start_registry(&cluster, &layer), describe_image(&layer));
     cluster.stop_member("node-1");
-    let pin = registry.pin(&cluster, json!({ "name": "image:open/app:1" }));
+    let pin = registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     let digest = format!("sha256:{}", sha256(&manifest));
     let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(&layer));
 
@@ -223,7 +227,7 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let cluster = start_cluster(folder.path());
     let registry = start_registry(&cluster, b"layer");
-    registry.pin(&cluster, json!({ "name": "image:open/app:1" }));
+    registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(b"layer"));
     // Node 0 sees the upstream in a state; then both nodes must answer `expected` in an outage.
     let show_then_fail = |state: u16, (target, status): (&str, u16), expected: u16| {
@@ -252,10 +256,10 @@ fn a_private_image_stays_closed_unless_its_pin_opens_it() {
     let cluster = start_cluster(folder.path());
     let (registry, unpinned) = (start_registry(&cluster, b"layer"), start_registry(&cluster, b""));
     let login = json!({ "user": "ann", "password": "secret" });
-    registry.pin(&cluster, json!({ "name": "image:team/closed:1", "login": login }));
+    registry.pin(&cluster, json!({ "name": registry.name_image("team/closed:1"), "login": login }));
     registry.pin(
         &cluster,
-        json!({ "name": "image:team/shown:1", "login": login, "outage_readers": "anyone" }),
+        json!({ "name": registry.name_image("team/shown:1"), "login": login, "outage_readers": "anyone" }),
     );
     let blob = format!("blobs/sha256:{}", sha256(b"layer"));
     // Members must get their challenge, or they would never see a moved tag.
