@@ -3,8 +3,9 @@
 //! also drain, fill up, restart and are destroyed. Keepers agree among themselves, so this part of
 //! a seed does not involve the tier.
 //!
-//! Checked: an object always has a protected copy, unless a node that kept it was destroyed; after
-//! the faults, each object that still exists has exactly its copies, spread over the zones.
+//! Checked: an object always has a protected copy, unless its last keeper was destroyed, or one that
+//! a running survey may have counted; after the faults, each object that still exists has exactly
+//! its copies, spread over the zones.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +35,8 @@ struct SimCopy {
     survey: Option<(SurveyTicket, CopySurvey, Vec<KeeperCandidate>)>,
     /// Queries of that survey that have no answer yet.
     awaited: usize,
+    /// A keeper of the object was destroyed during that survey.
+    has_missed_loss: bool,
 }
 
 #[derive(Default)]
@@ -65,7 +68,7 @@ struct KeeperWorld {
     copies: usize,
     nodes: Vec<SimKeeper>,
     messages: Vec<KeepMessage>,
-    /// Objects of which a keeper was destroyed.
+    /// Objects that may lose their last copy because a keeper was destroyed.
     is_exposed: [bool; OBJECTS],
 }
 
@@ -89,6 +92,7 @@ pub(super) fn find_violation(
         if let Some(object) = (0..OBJECTS).find(is_lost) {
             return Some((LAST_COPY, format!("object {object} at step {step}")));
         }
+        world.end_exposures();
     }
     world.heal().map(|what| (COPIES_HEAL, what))
 }
@@ -100,6 +104,16 @@ fn key(object: usize) -> ObjectKey {
 impl KeeperWorld {
     fn find_keepers(&self, object: usize) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].copies[object].is_protected).collect()
+    }
+
+    /// An object is safe again once it has a keeper, and no survey can count a destroyed one.
+    fn end_exposures(&mut self) {
+        for object in 0..OBJECTS {
+            let mut copies = self.nodes.iter().map(|node| &node.copies[object]);
+            let is_safe = copies.clone().any(|copy| copy.is_protected)
+                && !copies.any(|copy| copy.survey.is_some() && copy.has_missed_loss);
+            self.is_exposed[object] &= !is_safe;
+        }
     }
 
     fn live_nodes(&self) -> Vec<KeeperCandidate> {
@@ -146,8 +160,11 @@ impl KeeperWorld {
     fn destroy(&mut self, node: usize) {
         self.restart(node);
         self.nodes[node].is_destroyed = true;
-        for (copy, is_exposed) in self.nodes[node].copies.iter_mut().zip(&mut self.is_exposed) {
-            *is_exposed |= std::mem::take(copy).is_protected;
+        for object in 0..OBJECTS {
+            if std::mem::take(&mut self.nodes[node].copies[object]).is_protected {
+                self.is_exposed[object] = true;
+                self.nodes.iter_mut().for_each(|it| it.copies[object].has_missed_loss = true);
+            }
         }
     }
 
@@ -159,6 +176,7 @@ impl KeeperWorld {
         let ticket = keeper.ledger.begin_survey([key(object)]);
         let survey = CopySurvey::new(key(object), self.copies, false, Some(NodeId(node as u64)));
         keeper.copies[object].survey = Some((ticket, survey, keeper.view.clone()));
+        keeper.copies[object].has_missed_loss = false;
         self.continue_survey(node, object);
     }
 
