@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::StatusCode;
 use serde_json::Value;
 use shoal_proto::NodeId;
+use shoal_tier::pins::knows_pins;
 use tokio::sync::watch;
 
 use super::calls::CallResult;
@@ -68,11 +69,12 @@ impl Relay {
         member.up && member.caches() && protects_token
     }
 
-    /// Finds a node whose admin listener answers. Draining nodes come last, since they stop soon.
+    /// Finds a node whose admin listener answers. Draining nodes come late, since they stop soon.
+    /// Nodes of release 0.1 come last, since they lack some calls.
     async fn find_node(&self) -> Result<Member, ControlError> {
         let view = self.view.borrow().clone();
         let mut nodes: Vec<_> = view.members.iter().filter(|it| self.may_call(it)).collect();
-        nodes.sort_by_key(|node| node.draining);
+        nodes.sort_by_key(|node| (!knows_pins(&node.version), node.draining));
         let mut why = match self.is_secure {
             true => "no node with an HTTPS admin listener is up".to_owned(),
             false => "no node is up".to_owned(),
