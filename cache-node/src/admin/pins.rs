@@ -4,6 +4,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Longest id of a pin, in bytes.
+pub const ID_BYTES_MAX: usize = 128;
+
+/// Whether a text can be the id of a pin. No name of content can, since names contain a colon.
+pub fn is_pin_id(text: &str) -> bool {
+    text.len() <= ID_BYTES_MAX
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
 /// The state of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -75,6 +85,9 @@ pub struct PinStatus {
     pub missing_objects: u64,
     /// Who may read private content while the origin is down.
     pub outage_readers: OutageReaders,
+    /// The content was public, but the origin has since refused a client without credentials. The
+    /// pin no longer serves such clients.
+    pub is_closed_to_guests: bool,
     /// The progress of the pin or of its replacement; null unless one is being built.
     pub building: Option<PinProgress>,
     /// Why the last attempt to build the pin failed; kept for an hour.

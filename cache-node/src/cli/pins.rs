@@ -12,7 +12,7 @@ use super::control::ControlArgs;
 use super::exit::CliError;
 use super::names::NameArgs;
 use super::output::{Column, format_table, print_as, progress_bar, show_progress};
-use crate::admin::pins::{OutageReaders, PinList, PinProgress, PinStatus};
+use crate::admin::pins::{OutageReaders, PinList, PinProgress, PinStatus, is_pin_id};
 use crate::text::units::format_size;
 
 /// Path of the control calls.
@@ -49,7 +49,7 @@ pub(super) struct PinArgs {
 /// `shoal unpin`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct UnpinArgs {
-    /// The pin's name or id
+    /// The pin's id, or its name if the token also has the scope read
     #[arg(value_name = "PIN")]
     pin: String,
     #[command(flatten)]
@@ -92,8 +92,12 @@ pub(super) fn run_pin(args: &PinArgs) -> Result<(), CliError> {
 /// Removes a pin, and prints what it was.
 pub(super) fn run_unpin(args: &UnpinArgs) -> Result<(), CliError> {
     let pin = args.control.run(async {
-        let list: PinList = args.control.call(Method::GET, PATH, Value::Null).await?;
-        let pin = find_pin(list.pins, &args.pin)?;
+        let pin: PinStatus = if is_pin_id(&args.pin) {
+            args.control.call(Method::GET, &format!("{PATH}/{}", args.pin), Value::Null).await?
+        } else {
+            let list: PinList = args.control.call(Method::GET, PATH, Value::Null).await?;
+            find_pin(list.pins, &args.pin)?
+        };
         let path = format!("{PATH}/{}", pin.id);
         args.control.call::<Value>(Method::DELETE, &path, Value::Null).await?;
         Ok(pin)
@@ -107,10 +111,10 @@ pub(super) fn run_list(args: &PinsArgs) -> Result<(), CliError> {
     print_as(args.control.json, &list, || format_list(&list))
 }
 
-/// Finds the only pin with this id or name.
+/// Finds the only pin with this name.
 fn find_pin(mut pins: Vec<PinStatus>, wanted: &str) -> Result<PinStatus, CliError> {
     let name = ContentName::parse(wanted).ok().map(|name| name.to_string());
-    pins.retain(|pin| pin.id == wanted || pin.name == wanted || Some(&pin.name) == name.as_ref());
+    pins.retain(|pin| pin.name == wanted || Some(&pin.name) == name.as_ref());
     if pins.len() > 1 {
         let ids: Vec<_> = pins.iter().map(|pin| pin.id.as_str()).collect();
         let message = format!("{wanted} has several pins; give one of the ids {}", ids.join(", "));
@@ -158,6 +162,9 @@ fn format_note(pin: &PinStatus) -> Option<String> {
     let note = match (&pin.error, pin.building, pin.missing_objects) {
         (Some(error), ..) => format!("the last attempt failed: {error}"),
         (_, Some(progress), _) => format_progress(progress),
+        (.., 0) if pin.is_closed_to_guests => {
+            "the origin now refuses clients without credentials, and so does the pin".to_owned()
+        }
         (.., 0) => return None,
         (.., missing) => format!("no live node has {missing} of its objects; pin it again"),
     };

@@ -1,26 +1,58 @@
-//! Tests the life of a pin in a cluster: its copies after a loss and a drain, its refusals, and its
-//! end by a purge or by `shoal unpin`.
+//! Tests the life of a pin in a cluster: where its copies are, their repair, its refusals and
+//! failures, and its end by a purge or by `shoal unpin`.
 
+use std::fmt::Write as _;
+use std::fs;
+use std::io::Write;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Cluster, ClusterSetup, FinishedCommand, Origin, turn, until};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, FinishedCommand, Origin, OriginGate, ScriptedOrigin,
+    run, shoal, turn, until,
+};
 
-const DEADLINE: Duration = Duration::from_secs(40);
-const BODY_BYTES: f64 = 700_000.0;
+const DEADLINE: Duration = Duration::from_secs(60);
+const BODY_BYTES: usize = 700_000;
 const TARGET: &str = "/o/700000/pinned";
-const LARGE_TARGET: &str = "/o/5000000/large";
 const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
 
-fn start(folder: &tempfile::TempDir, origin: &Origin) -> Cluster {
-    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
-    setup.flags(&["--store-budget", "16MiB"]).start()
+/// Three nodes, each with 8 MiB for pins.
+fn start(folder: &tempfile::TempDir, origin: &str) -> Cluster {
+    let setup = ClusterSetup::new(folder.path(), origin).members(1, 3);
+    setup.flags(&["--store-budget", "16MiB"]).variable("SHOAL_REPAIR_AFTER", "1s").start()
+}
+
+/// `/COUNT.xml` is a sitemap of the pages `/0` to `/COUNT-1`. The page with the number `held`
+/// waits for the gate.
+fn start_pages(held: usize, gate: OriginGate) -> ScriptedOrigin {
+    ScriptedOrigin::start(move |request, out| {
+        let name = &request.target[1..];
+        let body = if let Some(count) = name.strip_suffix(".xml") {
+            let (mut urls, host) = (String::new(), out.local_addr()?);
+            for page in 0..count.parse().unwrap_or(0) {
+                write!(urls, "<url><loc>http://{host}/{page}</loc></url>").unwrap();
+            }
+            format!("<urlset>{urls}</urlset>").into_bytes()
+        } else {
+            vec![b'x'; BODY_BYTES]
+        };
+        if name == held.to_string() {
+            gate.wait();
+        }
+        let lines = "ETag: \"1\"\r\nCache-Control: max-age=600";
+        write!(out, "HTTP/1.1 200 OK\r\n{lines}\r\nContent-Length: {}\r\n\r\n", body.len())?;
+        out.write_all(&body).map(|()| AfterReply::Keep)
+    })
+}
+
+fn url(cluster: &Cluster, target: &str) -> String {
+    format!("{}{target}", cluster.edge_url(0))
 }
 
 fn pin(cluster: &Cluster, target: &str, flags: &[&str]) -> FinishedCommand {
-    let url = format!("{}{target}", cluster.edge_url(0));
-    cluster.control("super-0", &[&["pin", &url, "--json"], flags].concat())
+    cluster.control("super-0", &[&["pin", &url(cluster, target), "--json"], flags].concat())
 }
 
 fn read_report(finished: &FinishedCommand) -> Value {
@@ -28,115 +60,203 @@ fn read_report(finished: &FinishedCommand) -> Value {
     serde_json::from_str(&finished.output).unwrap()
 }
 
-/// Waits until exactly `count` of the nodes protect the body, and returns them.
-fn wait_for_keepers<'a>(cluster: &Cluster, nodes: &[&'a str], count: usize) -> Vec<&'a str> {
-    until(&format!("{count} of {nodes:?} keep the object"), DEADLINE, || {
-        let keeps = |node: &&str| cluster.metric(node, "shoal_pinned_bytes") >= BODY_BYTES;
-        Some(nodes.iter().copied().filter(keeps).collect::<Vec<_>>()).filter(|it| it.len() == count)
+fn assert_fails(finished: &FinishedCommand, words: &str) {
+    let FinishedCommand { code, output, errors } = finished;
+    assert!(*code == Some(1) && errors.contains(words), "{words}: {output}{errors}");
+}
+
+/// The number of bodies that each node protects.
+fn count_bodies(cluster: &Cluster, nodes: &[&str]) -> Vec<usize> {
+    let count = |node: &&str| cluster.metric(node, "shoal_pinned_bytes") as usize / BODY_BYTES;
+    nodes.iter().map(count).collect()
+}
+
+/// Waits until the nodes protect exactly `total` bodies together, and returns those that have any.
+fn wait_for_bodies<'a>(cluster: &Cluster, nodes: &[&'a str], total: usize) -> Vec<&'a str> {
+    let counts = until(&format!("{nodes:?} keep {total} bodies"), DEADLINE, || {
+        Some(count_bodies(cluster, nodes)).filter(|counts| counts.iter().sum::<usize>() == total)
+    });
+    nodes.iter().zip(counts).filter(|(_, count)| *count > 0).map(|(node, _)| *node).collect()
+}
+
+fn wait_for_state(cluster: &Cluster, node: &str, id: &str, state: &str) -> Value {
+    until(&format!("{node} reports that {id} is {state}"), DEADLINE, || {
+        let pin = cluster.call(node, ("GET", &format!("/v1/pins/{id}")), &json!({}));
+        let is_counted = cluster.fetch_own_status(node)?["pins"][state] == 1;
+        (pin["state"] == state && is_counted).then_some(pin)
     })
 }
 
-fn wait_for_state(cluster: &Cluster, node: &str, state: &str) {
-    until(&format!("{node} reports a pin that is {state}"), DEADLINE, || {
-        let is_listed = cluster.call(node, ("GET", "/v1/pins/a"), &json!({}))["state"] == state;
-        let metric = cluster.metric(node, "shoal_pins");
-        (is_listed && cluster.fetch_own_status(node)?["pins"][state] == 1 && metric == 1.0)
-            .then_some(())
-    });
+fn except(node: &str) -> Vec<&'static str> {
+    NODES.into_iter().filter(|other| *other != node).collect()
 }
 
 #[test]
 fn lost_copies_are_replaced_without_the_origin_or_reported() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
-    let cluster = start(&folder, &origin);
+    let cluster = start(&folder, origin.url());
     let report = read_report(&pin(&cluster, TARGET, &["--id", "a"]));
-    assert_eq!((&report["state"], &report["copies_present"]), (&json!("ready"), &json!(2)));
+    assert_eq!((&report["state"], &report["copies"]), (&json!("ready"), &json!(2)));
     drop(origin);
 
-    let lost = wait_for_keepers(&cluster, &NODES, 2)[0];
-    let left: Vec<_> = NODES.into_iter().filter(|node| *node != lost).collect();
-    let [_first, mut second] =
-        [0, 1].map(|at| cluster.restart_with(left[at], "cluster", "repair_after = \"1s\""));
-    cluster.stop_member(lost);
-    wait_for_keepers(&cluster, &left, 2);
-    wait_for_state(&cluster, left[0], "ready");
+    let lost = wait_for_bodies(&cluster, &NODES, 2)[0];
+    cluster.kill(lost);
+    let left = wait_for_bodies(&cluster, &except(lost), 2);
+    wait_for_state(&cluster, left[0], "a", "ready");
 
-    second.terminate();
-    wait_for_state(&cluster, left[0], "degraded");
-    assert_eq!(cluster.status(left[0])["pins"]["degraded"], 1);
+    cluster.stop_member(left[1]);
+    assert_eq!(wait_for_state(&cluster, left[0], "a", "degraded")["copies_present"], 1);
+    until("the metric and `shoal status` count the pin", DEADLINE, || {
+        let metric = cluster.metric(left[0], "shoal_pins{state=\"degraded\"}");
+        (metric == 1.0 && cluster.status(left[0])["pins"]["degraded"] == 1).then_some(())
+    });
+}
+
+#[test]
+fn every_object_has_a_copy_in_each_zone() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let origin = start_pages(usize::MAX, OriginGate::default());
+    let cluster = start(&folder, origin.url());
+    let name = format!("sitemap:{}/10.xml", origin.url());
+    read_report(&cluster.control("node-0", &["pin", &name, "--id", "a", "--json"]));
+    let _moved = cluster.restart_with("node-2", "node", "zone = \"b\"");
+    until("node-2 has one of the two copies of all pages", DEADLINE, || {
+        let counts = count_bodies(&cluster, &NODES);
+        (counts[2] == 10 && counts[0] + counts[1] == 10).then_some(())
+    });
+    assert_eq!(origin.requests_for("/9").len(), 1);
 }
 
 #[test]
 fn drain_moves_the_only_copy_and_unpin_releases_it() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
-    let cluster = start(&folder, &origin);
+    let cluster = start(&folder, origin.url());
+    read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
+    wait_for_bodies(&cluster, &NODES, 3);
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "1"]));
-    let leaving = wait_for_keepers(&cluster, &NODES, 1)[0];
+    let leaving = wait_for_bodies(&cluster, &NODES, 1)[0];
+    drop(origin);
     read_report(&cluster.control(leaving, &["drain", "--json", "--timeout", "60s"]));
     cluster.kill(leaving);
-    let left: Vec<_> = NODES.into_iter().filter(|node| *node != leaving).collect();
-    wait_for_keepers(&cluster, &left, 1);
+    let left = except(leaving);
+    wait_for_bodies(&cluster, &left, 1);
 
-    let url = format!("{}{TARGET}", cluster.edge_url(0));
-    assert_eq!(read_report(&cluster.control(left[0], &["unpin", &url, "--json"]))["id"], "a");
-    wait_for_keepers(&cluster, &left, 0);
+    let unpinned = cluster.control(left[0], &["unpin", &url(&cluster, TARGET), "--json"]);
+    assert_eq!(read_report(&unpinned)["id"], "a");
+    wait_for_bodies(&cluster, &left, 0);
     let list = read_report(&cluster.control(left[1], &["pins", "--json"]));
     assert_eq!((&list["pins"], &list["used_bytes"]), (&json!([]), &json!(0)));
 }
 
 #[test]
-fn refused_and_failed_pins_keep_nothing_and_a_purge_wins() {
+fn refused_and_failed_pins_keep_nothing() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
-    let cluster = start(&folder, &origin);
+    let cluster = start(&folder, origin.url());
     for (flags, words) in [
         (["--copies", "4"], "copies is 4, and 3 nodes can keep pins"),
         (["--copies", "0"], "copies is 0"),
         (["--id", "a/b"], "id is \"a/b\""),
     ] {
-        let refused = pin(&cluster, TARGET, &flags);
-        assert!(refused.code == Some(1) && refused.errors.contains(words), "{}", refused.errors);
+        assert_fails(&pin(&cluster, TARGET, &flags), words);
     }
     assert_eq!(origin.requests_for(TARGET), 0);
 
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
-    read_report(&pin(&cluster, LARGE_TARGET, &["--id", "b", "--copies", "3"]));
-    let refused = pin(&cluster, LARGE_TARGET, &["--id", "c", "--copies", "3"]);
-    let sizes = "needs 14.3 MiB for all its copies, and 7.6 MiB of the quota of 23.9 MiB are free";
-    assert!(refused.code == Some(1) && refused.errors.contains(sizes), "{}", refused.errors);
-    read_report(&cluster.control("node-0", &["unpin", "b", "--json"]));
-    until("the refused pin keeps nothing", DEADLINE, || {
-        let is_small = |node: &&str| cluster.metric(node, "shoal_pinned_bytes") < 2.0 * BODY_BYTES;
-        NODES.iter().all(is_small).then_some(())
+    let sizes = "needs 22.8 MiB for all its copies, and 21.9 MiB of the quota of 24 MiB are free";
+    assert_fails(&pin(&cluster, "/o/8000000/a", &["--copies", "3"]), sizes);
+    let sizes = "an object has 8.5 MiB, and with copies = 1 a pinned object may have 8 MiB";
+    assert_fails(&pin(&cluster, "/o/9000000/a", &["--copies", "1"]), sizes);
+    assert_fails(&pin(&cluster, "/o/20000000/a", &["--copies", "1"]), "was not pinned");
+    assert_fails(&pin(&cluster, "/no-such-object", &["--id", "a"]), "404");
+
+    let kept = wait_for_state(&cluster, "node-1", "a", "ready");
+    assert_eq!((&kept["copies"], &kept["bytes"]), (&json!(3), &json!(BODY_BYTES)), "{kept}");
+    assert_eq!(wait_for_bodies(&cluster, &NODES, 3), NODES);
+    assert_eq!(cluster.call("node-1", ("GET", "/v1/pins"), &json!({}))["used_bytes"], 2_100_000);
+}
+
+#[test]
+fn pin_outgrows_the_store_of_its_builder_and_fails_when_that_node_dies() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let gate = OriginGate::default();
+    let origin = start_pages(26, gate.clone());
+    let cluster = start(&folder, origin.url());
+    let pin = json!({ "name": format!("sitemap:{}/27.xml", origin.url()), "id": "a", "copies": 1 });
+    cluster.call("node-0", ("POST", "/v1/pins"), &pin);
+    wait_for_bodies(&cluster, &NODES, 26);
+    wait_for_state(&cluster, "node-1", "a", "building");
+
+    cluster.kill("node-0");
+    let failed = wait_for_state(&cluster, "node-1", "a", "failed");
+    assert_eq!(failed["error"], "the node that built the pin is down");
+    wait_for_bodies(&cluster, &NODES[1..], 0);
+    assert_eq!(cluster.call("node-1", ("GET", "/v1/pins"), &json!({}))["used_bytes"], 0);
+    let _revived = cluster.revive("node-0");
+    until("the builder keeps nothing", DEADLINE, || {
+        let has_metrics = cluster.metric("node-0", "shoal_pin_quota_bytes") > 0.0;
+        (has_metrics && cluster.metric("node-0", "shoal_pinned_bytes") == 0.0).then_some(())
     });
-    read_report(&cluster.control("node-0", &["unpin", "c", "--json"]));
+    gate.open();
+}
 
-    let failed = pin(&cluster, "/no-such-object", &["--id", "a"]);
-    assert!(failed.code == Some(1) && failed.errors.contains("404"), "{}", failed.errors);
-    let kept = cluster.call("node-1", ("GET", "/v1/pins/a"), &json!({}));
-    assert_eq!((&kept["state"], &kept["copies"]), (&json!("ready"), &json!(3)), "{kept}");
-    wait_for_keepers(&cluster, &NODES, 3);
+#[test]
+fn purge_wins_over_older_pins_only() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, origin.url());
+    let purge = |arguments: &[&str]| {
+        read_report(
+            &cluster.control("node-0", &[&["purge", "--json", "--yes"], arguments].concat()),
+        )
+    };
+    read_report(&pin(&cluster, TARGET, &["--id", "again", "--copies", "3"]));
+    read_report(&pin(&cluster, "/o/700000/other", &["--id", "old", "--copies", "3"]));
+    wait_for_bodies(&cluster, &NODES, 6);
 
-    let url = format!("{}{TARGET}", cluster.edge_url(0));
-    read_report(&cluster.control("node-0", &["purge", &url, "--json"]));
-    wait_for_keepers(&cluster, &NODES, 0);
-    wait_for_state(&cluster, "node-2", "purged");
+    // Nodes remove what a prefix covers a second later, and so after the next two commands.
+    purge(&["--prefix", &url(&cluster, "/o/")]);
+    read_report(&pin(&cluster, TARGET, &["--id", "again", "--copies", "3"]));
+    purge(&[&url(&cluster, "/unrelated")]);
+    wait_for_state(&cluster, "node-2", "old", "purged");
+    until("each node keeps only the new pin", DEADLINE, || {
+        (count_bodies(&cluster, &NODES) == [1; 3]).then_some(())
+    });
+    wait_for_state(&cluster, "node-2", "again", "ready");
+}
+
+#[test]
+fn purge_marks_a_pin_whose_keeper_was_down() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
+    let cluster = setup.flags(&["--store-budget", "16MiB"]).start();
+    let _other = cluster.restart_with("node-0", "store", "pin_percent = 0");
+    read_report(&pin(&cluster, TARGET, &["--id", "a"]));
+    until("only node-1 keeps the object", DEADLINE, || {
+        (count_bodies(&cluster, &NODES[..2]) == [0, 1]).then_some(())
+    });
+    cluster.stop_member("node-1");
+    read_report(&cluster.control("node-0", &["purge", &url(&cluster, TARGET), "--json"]));
+    wait_for_state(&cluster, "node-0", "a", "lost");
+    let _keeper = cluster.revive("node-1");
+    wait_for_state(&cluster, "node-0", "a", "purged");
 }
 
 #[test]
 fn damaged_copy_is_found_and_replaced() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
-    let cluster = start(&folder, &origin);
+    let cluster = start(&folder, origin.url());
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
     cluster.stop_member("node-1");
-    let folders = std::fs::read_dir(cluster.member_data("node-1").join("store/bodies")).unwrap();
-    for file in folders.flat_map(|folder| std::fs::read_dir(folder.unwrap().path()).unwrap()) {
+    let folders = fs::read_dir(cluster.member_data("node-1").join("store/bodies")).unwrap();
+    for file in folders.flat_map(|folder| fs::read_dir(folder.unwrap().path()).unwrap()) {
         let path = file.unwrap().path();
-        let flipped: Vec<u8> = std::fs::read(&path).unwrap().iter().map(|byte| !byte).collect();
-        std::fs::write(&path, flipped).unwrap();
+        let flipped: Vec<u8> = fs::read(&path).unwrap().iter().map(|byte| !byte).collect();
+        fs::write(&path, flipped).unwrap();
     }
     let _revived = cluster.revive("node-1");
     until("the damage is found, and the copy replaced", DEADLINE, || {
@@ -144,6 +264,56 @@ fn damaged_copy_is_found_and_replaced() {
         let is_copied = cluster.metric("node-1", "shoal_peer_copies_taken_total") > 0.0;
         (is_found && is_copied).then_some(())
     });
-    wait_for_keepers(&cluster, &NODES, 3);
+    wait_for_bodies(&cluster, &NODES, 3);
     assert_eq!(origin.requests_for(TARGET), 1);
+}
+
+#[test]
+fn tokens_reach_only_the_pins_of_their_sites() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let site = cluster.add_site(origin.url());
+    cluster.stop_member("node-0");
+    let mut config = fs::read_to_string(cluster.config_file("node-0")).unwrap();
+    let own = format!("prefetch:site={}", site.name());
+    let part = format!("{own}:prefix=/o/");
+    for (name, scope) in [("team", own.as_str()), ("part", &part), ("reader", "read")] {
+        let file = folder.path().join(name);
+        fs::write(&file, format!("{name:0<32}")).unwrap();
+        let keys = format!("name = {name:?}\nfile = {file:?}\nscopes = [{scope:?}]");
+        writeln!(config, "\n[[admin.tokens]]\n{keys}").unwrap();
+    }
+    fs::write(cluster.config_file("node-0"), config).unwrap();
+    let _node = cluster.revive("node-0");
+    let run_as = |token: &str, arguments: &[&str]| {
+        let mut command = shoal(arguments);
+        command.args(["--json", "--admin", cluster.admin_url("node-0"), "--token-file"]);
+        run(command.arg(folder.path().join(token)))
+    };
+    let (inside, outside) = (format!("http://{}.test/o/9/a", site.name()), url(&cluster, "/o/9/b"));
+    read_report(&pin(&cluster, "/o/9/c", &["--id", "foreign"]));
+
+    let refused: [(&str, &[&str], &str); 8] = [
+        ("reader", &["pin", &inside], "has no scope \"prefetch\""),
+        ("reader", &["unpin", "foreign"], "has no scope \"prefetch\""),
+        ("part", &["pin", &inside], "as a whole"),
+        ("team", &["pin", &outside], "may not prefetch"),
+        ("team", &["pin", &inside, "--id", "foreign"], "may not prefetch"),
+        ("team", &["pin", &inside, "--outage-readers", "anyone"], "sites:site="),
+        ("team", &["unpin", "foreign"], "may not prefetch"),
+        ("team", &["pins"], "has no scope \"read\""),
+    ];
+    for (token, arguments, words) in refused {
+        assert_fails(&run_as(token, arguments), words);
+    }
+    let bearer = format!("Bearer {:0<32}", "team");
+    let mut admin = Client::new(cluster.admin_url("node-0"));
+    let removal = admin.request("DELETE", "/v1/pins/foreign", &[("authorization", &bearer)]);
+    assert_eq!(removal.unwrap().head.status, 403);
+    assert_eq!((origin.requests_for("/o/9/a"), origin.requests_for("/o/9/b")), (0, 0));
+    read_report(&run_as("team", &["pin", &inside, "--id", "own"]));
+    read_report(&run_as("team", &["unpin", "own"]));
+    let pins = read_report(&run_as("reader", &["pins"]))["pins"].take();
+    assert_eq!((&pins[0]["id"], &pins[1]), (&json!("foreign"), &Value::Null));
 }

@@ -318,6 +318,11 @@ impl Fences {
         Some(hard.max(soft)).filter(|newest| subject.fence_position < *newest)
     }
 
+    /// The position of the newest hard fence that covers an object.
+    fn find_hard_fence(&self, subject: &FenceSubject<'_>) -> Option<u64> {
+        Some(self.newest(subject).hard).filter(|hard| subject.fence_position < *hard)
+    }
+
     fn newest(&self, subject: &FenceSubject<'_>) -> NewestPositions {
         let FenceSubject { key, site, labels, every_tag, fence_position: _ } = *subject;
         let mut newest = self.keys.get(key).copied().unwrap_or_default();

@@ -156,7 +156,7 @@ impl Fetcher {
 
     /// Removes the objects under `keys` that a fence covers. Returns how many were removed, or
     /// `None` if some could not be read or removed.
-    async fn remove_fenced(&self, keys: Vec<ObjectKey>) -> Option<u64> {
+    pub async fn remove_fenced(&self, keys: Vec<ObjectKey>) -> Option<u64> {
         let directory = Arc::clone(&self.inner.directory);
         // A newer object under the same key is not covered, and stays.
         let store = Arc::clone(&self.inner.store);
@@ -164,12 +164,12 @@ impl Fetcher {
             if !directory.fences(|fences| fences.should_remove(&head.into())) {
                 return false;
             }
-            if directory.is_purged(head) {
-                directory.note_purged(&head.key);
+            if !store.locate(&head.key).is_some_and(|it| store.is_protected(&head.key, it)) {
                 return true;
             }
+            directory.note_purged(head);
             // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
-            !store.locate(&head.key).is_some_and(|object| store.is_protected(&head.key, object))
+            directory.is_purged(head)
         };
         let removed = self.inner.store.remove_where(keys, is_purged).await;
         removed.inspect_err(|error| tracing::warn!(%error, "purged objects were not removed")).ok()

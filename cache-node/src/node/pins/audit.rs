@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
 use shoal_proto::wire::v1::change_pin::Change;
-use shoal_proto::wire::v1::{self, KeepAnswer, PinHealth, PinPhase, PinRecord};
+use shoal_proto::wire::v1::{self, KeepAnswer, KeepPurpose, PinHealth, PinPhase, PinRecord};
 use shoal_proto::{NodeId, RpcError};
 use shoal_tier::pins::PinnedObject;
 use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, select_targets};
@@ -162,7 +162,7 @@ impl PinKeeper {
             (*pinned, CopySurvey::new(pinned.key, *copies, true, None))
         };
         let surveys: Vec<_> = page.iter().map(begin).collect();
-        let outcomes = self.run_surveys(surveys, candidates).await;
+        let outcomes = self.run_surveys(surveys, candidates, KeepPurpose::Count).await;
         let (mut counted, mut lacking) = (Vec::new(), Vec::new());
         for (object, outcome) in page.into_iter().zip(outcomes) {
             match outcome.is_surplus {
@@ -203,7 +203,7 @@ impl PinKeeper {
         }
         for (node, indexes) in queries {
             let objects = indexes.iter().map(|index| lacking[*index].0.pinned).collect();
-            let answers = self.query_keeper(node, objects, true).await;
+            let answers = self.query_keeper(node, objects, KeepPurpose::Repair).await;
             for (index, answer) in indexes.into_iter().zip(answers) {
                 let keepers = &mut lacking[index].1;
                 if answer == KeepAnswer::Kept && !keepers.contains(&node) {

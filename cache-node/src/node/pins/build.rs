@@ -17,6 +17,7 @@ use shoal_proto::wire::v1::change_pin::Change;
 use shoal_tier::pins::{PinnedObject, encode_page};
 
 use super::PinKeeper;
+use super::quota::{PinQuota, QUOTA_REMEDY};
 use crate::fetch::CapturedRequest;
 
 /// Most requests of one build that are fetched at the same time.
@@ -32,9 +33,8 @@ const ASSUMED_BYTES: u64 = 1024 * 1024;
 
 /// A pin whose record is in the index.
 pub(super) struct PinBuild {
-    pub(super) serial: u64,
     pub(super) copies: usize,
-    pub(super) quota_bytes: u64,
+    pub(super) quota: PinQuota,
     pub(super) requests: Vec<NamedRequest>,
     /// The digest or commit that the name was expanded for.
     pub(super) resolved: Option<String>,
@@ -58,7 +58,7 @@ impl PinKeeper {
     /// Builds a pin, and records the outcome in the index.
     pub(super) async fn run_build(self: Arc<Self>, build: PinBuild) {
         let Ok(_turn) = self.build_turns.acquire().await else { return };
-        let (built, serial) = (self.build_pin(&build).await, build.serial);
+        let (built, serial) = (self.build_pin(&build).await, build.registration.serial);
         self.protection.lock().await.captured.remove(&serial);
         match built {
             Ok(()) => tracing::info!(serial, requests = build.requests.len(), "built a pin"),
@@ -88,34 +88,64 @@ impl PinKeeper {
                 futures::stream::iter(captures).buffer_unordered(CONCURRENT_CAPTURES_MAX);
             let captured: Vec<CapturedRequest> = captures.try_collect().await?;
             is_public &= captured.iter().all(|request| request.is_public);
-            let mut objects: Vec<PinnedObject> =
-                captured.into_iter().flat_map(|request| request.objects).collect();
-            let versions: Vec<_> = objects.iter().map(|it| (it.key, it.object)).collect();
-            objects.retain(|object| listed.insert(*object));
-            for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
-                let page = v1::PinPage { serial: 0, number: pages, objects: encode_page(page) };
-                self.change_build(build, Change::AddPage(page)).await?;
+            let objects: Vec<_> = captured.into_iter().flat_map(|it| it.objects).collect();
+            let new: Vec<_> = objects.iter().copied().filter(|it| listed.insert(*it)).collect();
+            for page in new.chunks(PIN_PAGE_OBJECTS_MAX) {
+                self.add_page(build, pages, page).await?;
                 pages += 1;
             }
-            self.parts.directory.update_pins().await.map_err(|error| error.message)?;
-            self.protection.lock().await.captured.remove(&build.serial);
-            let elsewhere = self.place_all(&versions).await.fewest_elsewhere;
-            let here = usize::from(self.has_room_for_own_copies().await);
-            if let Some(present) = elsewhere.map(|it| it + here).filter(|it| *it < build.copies) {
-                return Err(format!(
-                    "only {present} of {} copies could be placed, because nodes are full, down or \
-                     draining; unpin other content, add nodes, or raise store.pin_percent",
-                    build.copies
-                ));
-            }
+            self.place_batch(build, &objects).await?;
             rest = later;
         }
-        self.change_build(build, Change::Complete(v1::PinCompletion { is_public })).await
+        let refusal =
+            self.change_build(build, Change::Complete(v1::PinCompletion { is_public })).await?;
+        refusal.map_or(Ok(()), Err)
     }
 
-    async fn change_build(&self, build: &PinBuild, change: Change) -> Result<(), String> {
-        let changed = self.change(build.serial, build.quota_bytes, change).await;
-        changed.map_err(|error| error.message)?.map_or(Ok(()), Err)
+    /// Adds objects to the pin, and checks the sizes that the upstream had not listed.
+    async fn add_page(
+        &self,
+        build: &PinBuild,
+        number: u32,
+        objects: &[PinnedObject],
+    ) -> Result<(), String> {
+        let largest_bytes = objects.iter().map(|object| object.bytes).max().unwrap_or(0);
+        let fit = build.quota.check_object(largest_bytes, build.copies);
+        fit.map_err(|error| format!("{}; {}", error.message, error.remedy))?;
+        let page = v1::PinPage { serial: 0, number, objects: encode_page(objects) };
+        let refusal = self.change_build(build, Change::AddPage(page)).await?;
+        refusal.map_or(Ok(()), |refusal| Err(format!("{refusal}; {QUOTA_REMEDY}")))
+    }
+
+    /// Returns once captured objects, which are in the index now, have all their copies.
+    async fn place_batch(&self, build: &PinBuild, objects: &[PinnedObject]) -> Result<(), String> {
+        self.parts.directory.update_pins().await.map_err(|error| error.message)?;
+        let versions: Vec<_> = objects.iter().map(|it| (it.key, it.object)).collect();
+        // A later purge finds the objects in the mirror, and marks the pin.
+        if !versions.iter().all(|(key, object)| self.parts.store.is_protected(key, *object)) {
+            return Err("an object was purged or damaged meanwhile; pin it again".to_owned());
+        }
+        self.protection.lock().await.captured.remove(&build.registration.serial);
+        let elsewhere = self.place_all(&versions).await;
+        let here = usize::from(self.has_room_for_own_copies().await && !self.is_draining());
+        match elsewhere.map(|elsewhere| elsewhere + here) {
+            Some(present) if present < build.copies => Err(format!(
+                "only {present} of {} copies could be placed, because nodes are full, down or \
+                 draining; {QUOTA_REMEDY}",
+                build.copies
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the reason if the index refuses.
+    async fn change_build(
+        &self,
+        build: &PinBuild,
+        change: Change,
+    ) -> Result<Option<String>, String> {
+        let changed = self.change(build.registration.serial, build.quota.total_bytes(), change);
+        changed.await.map_err(|error| error.message)
     }
 
     /// Fetches a request, and protects its objects.
@@ -132,7 +162,7 @@ impl PinKeeper {
                 captured.map_err(|cause| failed(&cause))?;
             // Nothing releases a captured object, so the lock is not needed for its protection.
             let mut protection = self.protection.lock().await;
-            let captured = protection.captured.entry(build.serial).or_default();
+            let captured = protection.captured.entry(build.registration.serial).or_default();
             captured.extend(objects.iter().map(|object| (object.key, object.bytes)));
             drop(protection);
             let versions = objects.iter().map(|it| (it.key, it.object)).collect();

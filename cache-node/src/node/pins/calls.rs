@@ -8,32 +8,28 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::json;
 use shoal_http::names::{CallerLogin, Expansion, NameSpec};
-use shoal_proto::limits::{PIN_COPIES_MAX, PINNED_OBJECTS_MAX};
-use shoal_proto::units::format_size;
+use shoal_proto::limits::PIN_COPIES_MAX;
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_tier::pins::records::charged_bytes;
 
 use super::build::{BuildRegistration, PinBuild};
+use super::quota::{PinQuota, QUOTA_REMEDY};
 use super::states::{PinGroup, derive_state, group_by_id};
 use super::{PinKeeper, sealing_key};
-use crate::admin::pins::{OutageReaders, PinList, PinProgress, PinStatus};
+use crate::admin::pins::{ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinStatus, is_pin_id};
 use crate::admin::tokens::{Target, Verb};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
 use crate::node::calls::{self, CallResult};
 use crate::node::content::ContentCalls;
 
-/// Longest id of a pin, in bytes.
-const ID_BYTES_MAX: usize = 128;
 /// Longest name of a pin, in bytes.
 const NAME_BYTES_MAX: usize = 2_048;
 /// The copies of a pin that states none, if the cluster has so many nodes.
 const DEFAULT_COPIES: usize = 2;
 /// Most pins that one node builds or has queued.
 const BUILDS_MAX: usize = 32;
-const QUOTA_REMEDY: &str =
-    "pin less or with fewer copies, unpin other content, add nodes, or raise store.pin_percent";
 
 /// The body of `POST /v1/pins`.
 #[derive(Deserialize)]
@@ -79,16 +75,16 @@ impl PinCalls {
         }
         let id = id.unwrap_or_else(|| self.derive_id(&spec, &expansion));
         for replaced in self.read_records(&id).await? {
-            call.authorize(Target::Site(&self.open_description(&replaced).site))?;
+            call.authorize(Target::Site(&replaced.site))?;
         }
-        let quotas = self.keeper.query_quotas().await;
-        let copies = copies.map_or(DEFAULT_COPIES.min(quotas.len()).max(1), |it| it as usize);
-        check_fit((expansion.requests.len(), expansion.bytes()), copies, &quotas)?;
-        let (serial, quota_bytes) = (registration.serial, quotas.iter().sum());
+        let quota = self.keeper.query_quota().await;
+        let copies = copies.map_or_else(|| self.choose_copies(&quota), |copies| copies as usize);
+        let sizes: Vec<_> = expansion.requests.iter().map(|it| it.bytes.unwrap_or(0)).collect();
+        quota.check_pin(&sizes, copies)?;
+        let (serial, quota_bytes) = (registration.serial, quota.total_bytes());
         let description = v1::PinDescription {
             id: id.clone(),
             name: expansion.name.clone(),
-            site: site.to_owned(),
             resolved: expansion.resolved.clone().unwrap_or_default(),
         };
         let sealer = &self.keeper.parts.sealer;
@@ -109,15 +105,14 @@ impl PinCalls {
         }
         tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
         let (requests, resolved) = (expansion.requests, expansion.resolved);
-        let build =
-            PinBuild { serial, copies, quota_bytes, requests, resolved, login, registration };
+        let build = PinBuild { copies, quota, requests, resolved, login, registration };
         self.content.tasks.spawn_until_stopped("pin-build", self.keeper.clone().run_build(build));
         calls::json(self.read_status(&id).await?)
     }
 
     pub(in crate::node) async fn list(self, _: ControlCall) -> CallResult {
-        self.content.directory.update_pins().await?;
-        let quota_bytes = self.keeper.query_quotas().await.iter().sum();
+        self.update_mirror().await?;
+        let quota_bytes = self.keeper.query_quota().await.total_bytes();
         let records: Vec<_> =
             self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
         let used_bytes = records.iter().map(|record| charged_bytes(record)).sum();
@@ -141,13 +136,28 @@ impl PinCalls {
             return Err(unknown_pin_error(call.name()));
         }
         for record in &records {
-            call.authorize(Target::Site(&self.open_description(record).site))?;
+            call.authorize(Target::Site(&record.site))?;
         }
         for record in &records {
             self.keeper.change(record.serial, 0, Change::Remove(v1::PinMark {})).await?;
             tracing::info!(caller = call.caller(), serial = record.serial, "unpinned");
         }
         Ok(json!({ "removed": true }))
+    }
+
+    /// Nodes that are only down count, so that their restart does not leave a pin with one copy.
+    fn choose_copies(&self, quota: &PinQuota) -> usize {
+        let down = self.keeper.list_candidates().iter().filter(|node| !node.is_up).count();
+        (quota.count_nodes() + down).clamp(1, DEFAULT_COPIES)
+    }
+
+    async fn update_mirror(&self) -> Result<(), ControlError> {
+        let updated = self.content.directory.update_pins().await;
+        if updated.is_err() {
+            // Names the cause, if it is a super-node that does not have the call.
+            self.content.directory.check_pin_support().await?;
+        }
+        Ok(updated?)
     }
 
     fn register_build(&self) -> Result<BuildRegistration, ControlError> {
@@ -176,7 +186,7 @@ impl PinCalls {
 
     /// Returns the current records of an id.
     async fn read_records(&self, id: &str) -> Result<Vec<Arc<PinRecord>>, ControlError> {
-        self.content.directory.update_pins().await?;
+        self.update_mirror().await?;
         let id_hash = self.hash_id(id);
         Ok(self.content.directory.read_pins(|pins| {
             pins.records().iter().filter(|record| record.id_hash[..] == id_hash).cloned().collect()
@@ -189,14 +199,11 @@ impl PinCalls {
         group.map(|group| self.describe(group)).ok_or_else(|| unknown_pin_error(id))
     }
 
-    /// A description that was sealed under another cluster secret is empty.
-    fn open_description(&self, record: &PinRecord) -> v1::PinDescription {
-        let (sealer, key) = (&self.keeper.parts.sealer, sealing_key(record.serial));
-        sealer.open_message(&key, &record.sealed_description).unwrap_or_default()
-    }
-
     fn describe(&self, PinGroup { shown, attempt }: PinGroup<'_>) -> PinStatus {
-        let v1::PinDescription { id, name, site, resolved } = self.open_description(shown);
+        let sealer = &self.keeper.parts.sealer;
+        let description =
+            sealer.open_message(&sealing_key(shown.serial), &shown.sealed_description);
+        let v1::PinDescription { id, name, resolved } = description.unwrap_or_default();
         let attempt_in = |phase| attempt.filter(|record| record.phase() == phase);
         let building = attempt_in(PinPhase::Building).map(|record| PinProgress {
             objects: record.objects,
@@ -204,7 +211,7 @@ impl PinCalls {
             total_bytes: record.expected_bytes.max(record.bytes),
         });
         let error = attempt_in(PinPhase::Failed).map(|record| {
-            let (sealer, key) = (&self.keeper.parts.sealer, sealing_key(record.serial));
+            let key = sealing_key(record.serial);
             let failure = sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure);
             failure.unwrap_or_default().message
         });
@@ -212,7 +219,7 @@ impl PinCalls {
         PinStatus {
             id,
             name,
-            site,
+            site: shown.site.clone(),
             resolved: Some(resolved).filter(|resolved| !resolved.is_empty()),
             state: derive_state(shown),
             objects: shown.objects,
@@ -221,6 +228,7 @@ impl PinCalls {
             copies_present: health.copies_present,
             missing_objects: health.missing_objects,
             outage_readers: if shown.is_open { OutageReaders::Anyone } else { OutageReaders::Site },
+            is_closed_to_guests: shown.is_public && shown.is_refused && !shown.is_open,
             building,
             error,
         }
@@ -241,60 +249,11 @@ fn check_body(body: &PinBody) -> Result<(), ControlError> {
         let remedy = format!("use 1 to {PIN_COPIES_MAX}");
         return Err(ControlError::invalid(format!("copies is {copies}"), remedy));
     }
-    let is_valid = |id: &&String| {
-        id.len() <= ID_BYTES_MAX
-            && id.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
-    };
-    body.id.as_ref().filter(|id| !is_valid(id)).map_or(Ok(()), |id| {
+    body.id.as_ref().filter(|id| !is_pin_id(id)).map_or(Ok(()), |id| {
         let remedy = format!(
             "use at most {ID_BYTES_MAX} letters, digits, '.', '_' or '-', and begin with a letter \
              or digit"
         );
         Err(ControlError::invalid(format!("id is {id:?}"), remedy))
     })
-}
-
-/// PURE. Checks that nodes with these shares of the quota could keep the pin if it were the only
-/// one. The index checks it against the other pins.
-fn check_fit(
-    (requests, bytes): (usize, u64),
-    copies: usize,
-    quotas: &[u64],
-) -> Result<(), ControlError> {
-    if !(1..=PINNED_OBJECTS_MAX).contains(&(requests as u64)) {
-        let remedy = format!("select 1 to {PINNED_OBJECTS_MAX} objects");
-        return Err(ControlError::invalid(format!("the name has {requests} objects"), remedy));
-    }
-    if copies > quotas.len() {
-        let message = format!("copies is {copies}, and {} nodes can keep pins", quotas.len());
-        let remedy = "use fewer copies, or add nodes; nodes that are down, draining, of release \
-                      0.1, or have store.pin_percent = 0 do not count";
-        return Err(ControlError::invalid(message, remedy));
-    }
-    // A node keeps at most one copy, however large its share is.
-    let usable_bytes: u64 = quotas.iter().map(|quota| bytes.min(*quota)).sum();
-    let needed_bytes = bytes.saturating_mul(copies as u64);
-    if needed_bytes > usable_bytes {
-        let (needed, usable) = (format_size(needed_bytes), format_size(usable_bytes));
-        let message = format!(
-            "the pin needs {needed} for all its copies, and the quota has room for {usable}"
-        );
-        return Err(ControlError::conflict(message, QUOTA_REMEDY));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_large_node_cannot_keep_several_copies() {
-        assert_eq!(check_fit((5, 100), 2, &[100, 50, 50]), Ok(()));
-        let refused = check_fit((5, 100), 2, &[1_000, 50]).unwrap_err();
-        assert!(refused.message.contains("needs 200 B") && refused.message.ends_with("150 B"));
-        assert!(check_fit((5, 100), 3, &[1_000, 1_000]).is_err());
-        assert!(check_fit((0, 0), 1, &[1_000]).is_err());
-    }
 }

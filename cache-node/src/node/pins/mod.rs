@@ -8,6 +8,7 @@
 //! | `place` | sends copies of the objects that this node keeps, and releases surplus ones |
 //! | `service` | answers other keepers |
 //! | `audit` | counts the copies of pins; verifies this node's copies on disk |
+//! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
 //! | `roster` | PURE: the nodes that may keep objects |
 //! | `states` | PURE: the state of a pin |
 //!
@@ -19,6 +20,7 @@ mod audit;
 mod build;
 mod calls;
 mod place;
+mod quota;
 mod roster;
 mod service;
 mod states;
@@ -162,7 +164,7 @@ impl PinKeeper {
             {
                 tracing::debug!(%error, "the pins were not updated");
             }
-            let fingerprint = directory.read_pins(|pins| pins.records().fingerprint());
+            let fingerprint = directory.pins_fingerprint();
             if std::mem::replace(&mut counted_fingerprint, fingerprint) != fingerprint {
                 *self.counts.lock() = directory.read_pins(|pins| states::count(pins.records()));
             }
@@ -175,17 +177,17 @@ impl PinKeeper {
         if !(directory.has_pins() || directory.are_pins_outdated() || self.keeps_objects()) {
             return Ok(());
         }
-        directory.report_purged_pins().await?;
         directory.report_guests().await?;
         if directory.are_pins_outdated() || !directory.read_pins(PinMirror::is_consistent) {
             directory.update_pins().await?;
         }
+        directory.report_purged_pins().await?;
         let removals = Some(directory.read_pins(PinMirror::removals));
         if self.needs_sweep.swap(false, Ordering::Relaxed) || removals != *swept_removals {
             *swept_removals = if self.release_unpinned().await { removals } else { None };
         }
         for serial in self.find_own_abandoned_builds() {
-            self.fail_build(serial, "the node that built the pin was restarted").await?;
+            self.fail_build(serial, "the node that built the pin was interrupted").await?;
         }
         Ok(())
     }
@@ -212,12 +214,15 @@ impl PinKeeper {
     }
 
     fn find_own_abandoned_builds(&self) -> Vec<u64> {
-        let (me, builds) = (self.parts.directory.node_id(), self.builds.lock().clone());
-        self.parts.directory.read_pins(|pins| {
+        let me = self.parts.directory.node_id();
+        let mut serials: Vec<_> = self.parts.directory.read_pins(|pins| {
             let building = pins.records().iter().filter(|it| it.phase() == PinPhase::Building);
-            let own = building.filter(|record| record.builder_node_id == me.0);
-            own.map(|record| record.serial).filter(|serial| !builds.contains(serial)).collect()
-        })
+            building.filter(|it| it.builder_node_id == me.0).map(|it| it.serial).collect()
+        });
+        // Read second, since a build is registered before it has a record.
+        let builds = self.builds.lock();
+        serials.retain(|serial| !builds.contains(serial));
+        serials
     }
 
     /// Ends a build with an error. Does nothing if the build has ended already.

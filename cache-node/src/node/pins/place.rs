@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use futures::future::join_all;
 use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
+use shoal_proto::wire::v1::KeepPurpose;
 use shoal_proto::{NodeId, ObjectKey};
 use shoal_tier::pins::PinnedObject;
 use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, SurveyOutcome};
@@ -17,11 +18,14 @@ use shoal_tier::pins::mirror::{PinDemand, PinMirror};
 
 use super::{PinKeeper, StoredVersion, TICK};
 use crate::clock;
+use crate::fetch::HandoffResult;
 
 /// Interval between two passes over all kept objects while the nodes do not change.
 const PASS_INTERVAL: Duration = Duration::from_secs(600);
 /// That interval while this node drains, and some object has no other keeper.
 const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// After an unpin, the pause before a pass is this many times as long as the last pass took.
+const PASS_PAUSE_FACTOR: u32 = 20;
 /// First pause between two surveys of objects whose copies are under way; doubled up to [`TICK`].
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// How long targets may make no progress before others replace them, besides the transfer's time.
@@ -33,19 +37,14 @@ const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// Most requests for copies that are sent at the same time.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-/// The result of placing objects.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PlacementReport {
-    /// The fewest copies that other nodes keep of an object which this node cannot release.
-    pub(super) fewest_elsewhere: Option<usize>,
-}
-
 type SurveyedObject = (PinDemand, SurveyOutcome);
 
 impl PinKeeper {
     /// Places all kept objects whenever the candidates change, and those that lack copies at once.
+    /// The removal of a pin also starts a pass, since the remaining pins may want fewer copies.
     pub(super) async fn keep_placing(self: Arc<Self>) {
         let (mut known, mut due_after, mut last_pass) = (None, PASS_INTERVAL, clock::monotonic());
+        let (mut known_removals, mut pass_time) = (0, Duration::ZERO);
         loop {
             tokio::time::sleep(TICK).await;
             let directory = &self.parts.directory;
@@ -58,12 +57,18 @@ impl PinKeeper {
             let lacking: Vec<_> = self.lacking_copies.lock().drain().collect();
             self.place_all(&lacking).await;
             let (is_draining, candidates) = (self.is_draining(), Some(self.list_candidates()));
+            let removals = directory.read_pins(PinMirror::removals);
+            if std::mem::replace(&mut known_removals, removals) != removals {
+                due_after = due_after.min(pass_time * PASS_PAUSE_FACTOR);
+            }
             if candidates == known && clock::since(last_pass) < due_after {
                 continue;
             }
             self.is_handed_off.store(false, Ordering::Relaxed);
-            let report = self.place_all(&self.parts.store.list_protected()).await;
-            let is_handed_off = is_draining && report.fewest_elsewhere != Some(0);
+            let begun = clock::monotonic();
+            let fewest_elsewhere = self.place_all(&self.parts.store.list_protected()).await;
+            pass_time = clock::since(begun);
+            let is_handed_off = is_draining && fewest_elsewhere != Some(0);
             self.is_handed_off.store(is_handed_off, Ordering::Relaxed);
             due_after = match is_draining && !is_handed_off {
                 true => DRAIN_RETRY_INTERVAL,
@@ -73,13 +78,15 @@ impl PinKeeper {
         }
     }
 
-    /// Returns when no copy of the objects is under way any more.
-    pub(super) async fn place_all(&self, objects: &[StoredVersion]) -> PlacementReport {
-        let (mut report, mut stalled) = (PlacementReport::default(), HashSet::new());
+    /// Waits until no copy of the objects is under way any more. Returns the fewest copies that
+    /// other nodes keep of an object that this node cannot release, if there is one.
+    pub(super) async fn place_all(&self, objects: &[StoredVersion]) -> Option<usize> {
+        let (mut fewest, mut stalled) = (None, HashSet::new());
         for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
-            self.place_page(page.to_vec(), &mut stalled, &mut report).await;
+            fewest =
+                self.place_page(page.to_vec(), &mut stalled).await.into_iter().chain(fewest).min();
         }
-        report
+        fewest
     }
 
     /// `stalled` collects the nodes that make no progress; they are skipped from then on.
@@ -87,19 +94,18 @@ impl PinKeeper {
         &self,
         mut objects: Vec<StoredVersion>,
         stalled: &mut HashSet<NodeId>,
-        report: &mut PlacementReport,
-    ) {
+    ) -> Option<usize> {
         let (mut progressed_at, mut pause) = (clock::monotonic(), FIRST_PAUSE);
-        let mut requested = HashMap::new();
+        let (mut requested, mut fewest) = (HashMap::new(), None);
         loop {
             let surveyed = self.survey_and_release(&objects, stalled).await;
             let (settled, open): (Vec<_>, Vec<_>) =
                 surveyed.into_iter().partition(|(_, outcome)| outcome.is_settled());
             let kept = settled.iter().filter(|(_, outcome)| !outcome.is_surplus);
             let elsewhere = kept.map(|(_, outcome)| outcome.kept_by.len());
-            report.fewest_elsewhere = elsewhere.chain(report.fewest_elsewhere).min();
+            fewest = elsewhere.chain(fewest).min();
             if open.is_empty() {
-                return;
+                return fewest;
             }
             if open.len() < objects.len() {
                 progressed_at = clock::monotonic();
@@ -139,7 +145,7 @@ impl PinKeeper {
         let surveys: Vec<_> = demands.iter().map(begin).collect();
         let keys: Vec<_> = demands.iter().map(|demand| demand.pinned.key).collect();
         let ticket = self.protection.lock().await.ledger.begin_survey(keys);
-        let outcomes = self.run_surveys(surveys, &candidates).await;
+        let outcomes = self.run_surveys(surveys, &candidates, KeepPurpose::Place).await;
         let (mut protection, mut surplus) = (self.protection.lock().await, Vec::new());
         for (PinDemand { pinned, .. }, outcome) in demands.iter().zip(&outcomes) {
             let is_valid = protection.ledger.end_survey(&pinned.key, ticket);
@@ -166,6 +172,7 @@ impl PinKeeper {
         &self,
         mut surveys: Vec<(PinnedObject, CopySurvey)>,
         candidates: &[KeeperCandidate],
+        purpose: KeepPurpose,
     ) -> Vec<SurveyOutcome> {
         loop {
             let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
@@ -180,7 +187,7 @@ impl PinKeeper {
             let mut calls = Vec::new();
             for (node, indexes) in &queries {
                 let objects = indexes.iter().map(|index| surveys[*index].0).collect();
-                calls.push(self.query_keeper(*node, objects, false));
+                calls.push(self.query_keeper(*node, objects, purpose));
             }
             for (answers, (node, indexes)) in join_all(calls).await.into_iter().zip(queries) {
                 for (index, answer) in indexes.into_iter().zip(answers) {
@@ -195,18 +202,24 @@ impl PinKeeper {
         open: &[SurveyedObject],
         requested: &mut HashMap<(ObjectKey, NodeId), Instant>,
     ) {
-        let mut calls = Vec::new();
+        let (mut targets, mut calls) = (Vec::new(), Vec::new());
         for (PinDemand { pinned, .. }, outcome) in open {
             for node in &outcome.wanted_by {
                 let last = requested.get(&(pinned.key, *node));
                 if last.is_none_or(|at| clock::since(*at) >= REQUEST_AGAIN_AFTER) {
-                    requested.insert((pinned.key, *node), clock::monotonic());
+                    targets.push((pinned.key, *node));
                     calls.push(self.parts.fetcher.hand_off_copy(pinned.key, pinned.object, *node));
                 }
             }
         }
-        // The next survey shows which copies have arrived.
-        futures::stream::iter(calls).buffer_unordered(CONCURRENT_REQUESTS_MAX).count().await;
+        let results: Vec<_> =
+            futures::stream::iter(calls).buffered(CONCURRENT_REQUESTS_MAX).collect().await;
+        // A node whose queue is full is asked again after the next survey.
+        for (target, result) in targets.into_iter().zip(results) {
+            if result != HandoffResult::Refused {
+                requested.insert(target, clock::monotonic());
+            }
+        }
     }
 }
 

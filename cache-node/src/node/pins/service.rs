@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use shoal_proto::limits::RPC_DEADLINE_MS;
 use shoal_proto::wire::v1::pin_keeper_client::PinKeeperClient;
 use shoal_proto::wire::v1::pin_keeper_server::{self, PinKeeperServer};
-use shoal_proto::wire::v1::{self, KeepAnswer};
+use shoal_proto::wire::v1::{self, KeepAnswer, KeepPurpose};
 use shoal_proto::{ErrorKind, NodeId, RpcError};
 use shoal_tier::pins::{PinnedObject, decode_page, encode_page};
 use tonic::{Request, Response, Status};
 
 use super::PinKeeper;
+use super::quota::PinQuota;
 use crate::rpc::{Channel, with_deadline};
 
 /// Deadline of a query, which may have to read the index and to sync the disk.
@@ -34,8 +34,11 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
         &self,
         request: Request<v1::KeepRequest>,
     ) -> Result<Response<v1::KeepReply>, Status> {
-        let v1::KeepRequest { objects, lack_copies } = request.into_inner();
-        let answers = self.0.answer_query(&decode_page(&objects)?, lack_copies).await;
+        let (request, directory) = (request.into_inner(), &self.0.parts.directory);
+        if request.pins_fingerprint != directory.pins_fingerprint() {
+            directory.update_pins().await?;
+        }
+        let answers = self.0.answer_query(&decode_page(&request.objects)?, request.purpose()).await;
         Ok(Response::new(v1::KeepReply { answers: answers.into_iter().map(i32::from).collect() }))
     }
 
@@ -55,7 +58,7 @@ impl PinKeeper {
 
     /// This node's share of the quota.
     pub(super) fn quota_bytes(&self) -> u64 {
-        self.parts.store.usage().budget_bytes / 100 * u64::from(self.parts.quota_percent)
+        self.parts.store.usage().budget_bytes.saturating_mul(self.parts.quota_percent.into()) / 100
     }
 
     /// Whether this node may protect so many bytes of its budget, in so many objects.
@@ -65,16 +68,22 @@ impl PinKeeper {
         bytes <= quota_bytes + quota_bytes / OVERHEAD_DIVISOR && objects <= objects_max / 100
     }
 
-    async fn answer_query(&self, objects: &[PinnedObject], lack_copies: bool) -> Vec<KeepAnswer> {
+    async fn answer_query(
+        &self,
+        objects: &[PinnedObject],
+        purpose: KeepPurpose,
+    ) -> Vec<KeepAnswer> {
         let (directory, store) = (&self.parts.directory, &self.parts.store);
         if self.is_draining() {
             return vec![KeepAnswer::Declined; objects.len()];
         }
-        let is_pinned = |it: &PinnedObject| directory.is_pinned(&it.key, it.object);
-        if !objects.iter().all(is_pinned)
-            && let Err(error) = directory.update_pins().await
-        {
-            tracing::debug!(%error, "the pins were not updated");
+        // Removal lags behind a purge: a copy from before a new pin must not count for that pin.
+        if purpose == KeepPurpose::Place {
+            let keys = objects.iter().map(|it| it.key).filter(|key| store.locate(key).is_some());
+            let keys: Vec<_> = keys.collect();
+            if !keys.is_empty() && self.parts.fetcher.remove_fenced(keys).await.is_none() {
+                return vec![KeepAnswer::Pending; objects.len()];
+            }
         }
         let mut protection = self.protection.lock().await;
         let (mut bytes, mut count) = store.protected_usage();
@@ -82,7 +91,7 @@ impl PinKeeper {
         let (mut answers, mut arrived) = (Vec::new(), Vec::new());
         for pinned @ PinnedObject { key, object, .. } in objects {
             answers.push(match () {
-                () if !is_pinned(pinned) => KeepAnswer::Pending,
+                () if !directory.is_pinned(key, *object) => KeepAnswer::Pending,
                 () if store.is_protected(key, *object) => KeepAnswer::Kept,
                 () if accepts_writes && self.is_within_quota(bytes + pinned.bytes, count + 1) => {
                     (bytes, count) = (bytes + pinned.bytes, count + 1);
@@ -103,7 +112,9 @@ impl PinKeeper {
             if *answer != KeepAnswer::Pending && store.is_protected(key, *object) {
                 *answer = KeepAnswer::Kept;
                 protection.ledger.record_confirmation(key);
-                self.lacking_copies.lock().extend(lack_copies.then_some((*key, *object)));
+                if purpose == KeepPurpose::Repair {
+                    self.lacking_copies.lock().insert((*key, *object));
+                }
             }
         }
         answers
@@ -114,12 +125,16 @@ impl PinKeeper {
         &self,
         node: NodeId,
         objects: Vec<PinnedObject>,
-        lack_copies: bool,
+        purpose: KeepPurpose,
     ) -> Vec<KeepAnswer> {
         if node == self.parts.directory.node_id() {
-            return self.answer_query(&objects, lack_copies).await;
+            return self.answer_query(&objects, purpose).await;
         }
-        let request = v1::KeepRequest { objects: encode_page(&objects), lack_copies };
+        let request = v1::KeepRequest {
+            objects: encode_page(&objects),
+            purpose: purpose.into(),
+            pins_fingerprint: self.parts.directory.pins_fingerprint(),
+        };
         let call = async { with_deadline(KEEP_DEADLINE, self.client(node)?.keep(request)).await };
         let answer = match call.await {
             Ok(reply) if reply.answers.len() == objects.len() => {
@@ -134,21 +149,20 @@ impl PinKeeper {
     }
 
     /// Returns the shares of the quota of all candidates that answer and have one.
-    pub(super) async fn query_quotas(&self) -> Vec<u64> {
+    pub(super) async fn query_quota(&self) -> PinQuota {
         let nodes = self.list_candidates().into_iter().filter(|node| node.is_up);
-        let queries: Vec<_> = nodes.map(|node| self.query_quota(node.id)).collect();
+        let queries: Vec<_> = nodes.map(|node| self.query_share(node.id)).collect();
         let replies = futures::stream::iter(queries).buffer_unordered(CONCURRENT_QUERIES_MAX);
         let replies: Vec<_> = replies.collect().await;
-        replies.into_iter().flatten().filter(|bytes| *bytes > 0).collect()
+        PinQuota::new(replies.into_iter().flatten())
     }
 
-    async fn query_quota(&self, node: NodeId) -> Result<u64, RpcError> {
+    async fn query_share(&self, node: NodeId) -> Result<u64, RpcError> {
         if node == self.parts.directory.node_id() {
             return Ok(self.quota_bytes());
         }
-        let (mut client, deadline) =
-            (self.client(node)?, Duration::from_millis(2 * RPC_DEADLINE_MS));
-        Ok(with_deadline(deadline, client.quota(v1::PinQuotaRequest {})).await?.quota_bytes)
+        let mut client = self.client(node)?;
+        Ok(with_deadline(KEEP_DEADLINE, client.quota(v1::PinQuotaRequest {})).await?.quota_bytes)
     }
 
     fn client(&self, node: NodeId) -> Result<PinKeeperClient<Channel>, RpcError> {

@@ -4,7 +4,7 @@
 //! removed pin: if the fingerprints differ afterwards, the update also reads the list of all
 //! serials, and at last all records.
 
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
@@ -12,7 +12,7 @@ use shoal_proto::limits::{
     PIN_PAGES_PER_READ_MAX, PIN_RECORDS_PER_READ_MAX, PINS_MAX, RPC_DEADLINE_MS, WRITE_DEADLINE_MS,
 };
 use shoal_proto::wire::v1;
-use shoal_proto::{ObjectId, ObjectKey, RpcError};
+use shoal_proto::{ObjectHead, ObjectId, ObjectKey, RpcError};
 
 use super::Directory;
 use super::homes::{Deadline, SuperNodeClient};
@@ -33,8 +33,8 @@ pub(super) struct KnownPins {
     pub(super) announced: AtomicU64,
     /// The position and serial of the last record that was read. Locked during an update.
     cursor: tokio::sync::Mutex<(u64, u64)>,
-    /// Pins that have lost an object on this node to a purge, and are not marked yet.
-    purged: Mutex<BTreeSet<u64>>,
+    /// The positions of the purges that removed protected objects, until their pins are marked.
+    purged: Mutex<HashMap<ObjectKey, u64>>,
 }
 
 impl Directory {
@@ -55,35 +55,36 @@ impl Directory {
 
     /// Whether a pin has this object, including pins that are still being built.
     pub fn is_pinned(&self, key: &ObjectKey, object: ObjectId) -> bool {
-        self.has_pins() && self.read_pins(|pins| pins.find_demand(key, object).is_some())
+        self.has_pins() && self.read_pins(|pins| pins.is_pinned(key, object))
     }
 
-    /// Records that a purge removes the stored object under `key`. Does not lock the fences.
-    pub fn note_purged(&self, key: &ObjectKey) {
-        if !self.has_pins() {
-            return;
+    /// Records that a purge removes a protected object. The caller must not have locked the fences.
+    pub fn note_purged(&self, head: &ObjectHead) {
+        if let Some(position) = self.fences(|fences| fences.find_hard_fence(&head.into())) {
+            self.pins.purged.lock().insert(head.key, position);
         }
-        // Removal lags behind a purge, so it may concern a copy from before a newer pin.
-        let newest_fence = *self.fences_known_upto.borrow();
-        self.read_pins(|pins| {
-            let affected = pins.find_pins(key).filter(|pin| pin.began_position < newest_fence);
-            let unmarked = affected.filter(|pin| !pin.is_purged).map(|pin| pin.serial);
-            self.pins.purged.lock().extend(unmarked);
-        });
     }
 
-    /// Marks the pins that purges have affected on this node.
+    /// Marks the pins that purges have affected on this node. The mirror must have been read: a
+    /// node that starts applies the purges that it has missed before it knows the pins.
     ///
     /// # Errors
     /// When the tier could not commit it in time; the remaining pins are marked by the next call.
     pub async fn report_purged_pins(&self) -> Result<(), RpcError> {
-        let serials = self.pins.purged.lock().clone();
-        for serial in serials {
+        let purged = self.pins.purged.lock().clone();
+        for serial in self.read_pins(|pins| pins.find_purged_pins(&purged)) {
             let change = Some(v1::change_pin::Change::Purged(v1::PinMark {}));
             self.change_pin(v1::ChangePin { quota_bytes: 0, serial, change }).await?;
-            self.pins.purged.lock().remove(&serial);
         }
+        let mut unreported = self.pins.purged.lock();
+        unreported.retain(|key, position| purged.get(key) != Some(&*position));
+        unreported.shrink_to_fit();
         Ok(())
+    }
+
+    /// Identifies the state of the mirror; 0 without pins.
+    pub fn pins_fingerprint(&self) -> u64 {
+        self.read_pins(|pins| pins.records().fingerprint())
     }
 
     /// Whether a site has a complete pin.
@@ -121,8 +122,7 @@ impl Directory {
 
     /// Whether a super-node has reported other pins than the mirror has.
     pub fn are_pins_outdated(&self) -> bool {
-        let announced = self.pins.announced.load(Ordering::Relaxed);
-        self.read_pins(|pins| pins.records().fingerprint() != announced)
+        self.pins.announced.load(Ordering::Relaxed) != self.pins_fingerprint()
     }
 
     /// Checks that all members that may apply the tier's log know pins. The super-node checks this

@@ -109,6 +109,12 @@ impl FenceTable {
         blanket.max(self.kept.covering(subject))
     }
 
+    /// The position of the newest hard purge that matches and covers an object. `None` also if the
+    /// object is gone only because this node has missed or dropped fences.
+    pub(crate) fn find_hard_fence(&self, subject: &FenceSubject<'_>) -> Option<u64> {
+        self.kept.find_hard_fence(subject)
+    }
+
     /// Whether an object may enter the store. `vouched` is the position at which the index
     /// confirmed that the object is current, having applied all fences up to there; 0 if it did
     /// not.

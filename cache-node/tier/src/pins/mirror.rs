@@ -135,8 +135,7 @@ impl PinMirror {
 
     /// Returns what the pins of an object require; `None` if it has none.
     pub fn find_demand(&self, key: &ObjectKey, object: ObjectId) -> Option<PinDemand> {
-        let pins = self.find_entries(key).filter(|(_, it)| (it.key, it.object) == (*key, object));
-        let demands = pins.map(|(record, pinned)| PinDemand {
+        let demands = self.find_pins(*key, object).map(|(record, pinned)| PinDemand {
             pinned: *pinned,
             copies: record.copies as usize,
             is_building: record.phase() == PinPhase::Building,
@@ -148,14 +147,35 @@ impl PinMirror {
         })
     }
 
-    /// Whether it is certain that no pin has this object.
-    pub fn is_unpinned(&self, key: &ObjectKey, object: ObjectId) -> bool {
-        self.is_consistent && self.find_demand(key, object).is_none()
+    /// Whether a pin has this object. Stops at the first: thousands of images may share a layer.
+    pub fn is_pinned(&self, key: &ObjectKey, object: ObjectId) -> bool {
+        self.find_pins(*key, object).next().is_some()
     }
 
-    /// Returns the pins that have an object under `key`.
-    pub fn find_pins<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = &'a PinRecord> {
-        self.find_entries(key).filter(|(_, pinned)| pinned.key == *key).map(|(record, _)| record)
+    /// Whether it is certain that no pin has this object.
+    pub fn is_unpinned(&self, key: &ObjectKey, object: ObjectId) -> bool {
+        self.is_consistent && !self.is_pinned(key, object)
+    }
+
+    /// Returns the unmarked pins that had a key when it was purged at a position. Removal lags
+    /// behind a purge, so a newer pin of the key is not affected.
+    pub(crate) fn find_purged_pins(&self, purged: &HashMap<ObjectKey, u64>) -> BTreeSet<u64> {
+        let mut serials = BTreeSet::new();
+        for (key, position) in purged {
+            let affected = self.find_entries(key).filter(|(record, pinned)| {
+                pinned.key == *key && record.began_position < *position && !record.is_purged
+            });
+            serials.extend(affected.map(|(record, _)| record.serial));
+        }
+        serials
+    }
+
+    fn find_pins(
+        &self,
+        key: ObjectKey,
+        object: ObjectId,
+    ) -> impl Iterator<Item = (&PinRecord, &PinnedObject)> {
+        self.find_entries(&key).filter(move |(_, it)| (it.key, it.object) == (key, object))
     }
 
     /// Returns the entries whose key or lookup key begins like `key`.

@@ -25,6 +25,9 @@ pub enum PinRefusal {
     /// The record does not exist, or is no longer in the phase that the change needs.
     #[error("the pin was removed, replaced or abandoned meanwhile")]
     Obsolete,
+    /// A purge has removed some objects of a pin that is not complete.
+    #[error("some of the content was purged while the pin was built; pin it again")]
+    Purged,
     /// There are [`PINS_MAX`] records.
     #[error("the cluster has {PINS_MAX} pins, which is the limit")]
     TooManyPins,
@@ -154,11 +157,15 @@ impl PinRecords {
             (Change::Remove(_), _) => {
                 return Ok(PinWrites { dropped: Some(known.clone()), ..PinWrites::default() });
             }
+            (Change::Purged(_), _) if known.is_purged => return Ok(PinWrites::default()),
             (Change::Begin(_), _)
             | (Change::Complete(_), PinPhase::Complete)
             | (Change::Fail(_), PinPhase::Failed) => return Ok(PinWrites::default()),
             (Change::AddPage(page), PinPhase::Building) => {
                 return self.add_page(record, page, request.quota_bytes);
+            }
+            (Change::Complete(_), PinPhase::Building) if known.is_purged => {
+                return Err(PinRefusal::Purged);
             }
             (Change::Complete(completion), PinPhase::Building) => {
                 record.is_public = completion.is_public;

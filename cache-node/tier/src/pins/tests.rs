@@ -80,6 +80,15 @@ fn pin_stays_until_its_replacement_is_complete() {
 }
 
 #[test]
+fn pin_that_is_purged_while_it_is_built_does_not_complete() {
+    let mut records = PinRecords::default();
+    for step in [begin(7, 0), page(0, &[pinned(1)]), Change::Purged(v1::PinMark {})] {
+        records.apply(1, &change(1, step)).unwrap();
+    }
+    assert_eq!(records.apply(2, &change(1, COMPLETE)).unwrap_err(), PinRefusal::Purged);
+}
+
+#[test]
 fn quota_counts_copies_reservations_and_unexpected_bytes() {
     let mut records = PinRecords::default();
     let mut apply = |serial, step| records.apply(serial, &change(serial, step)).map(drop);
@@ -138,6 +147,15 @@ fn refusal_closes_a_public_pin_at_once_and_nothing_opens_a_private_one() {
     assert_eq!(access(&mirror), [GuestAccess::Withdrawn, GuestAccess::Never, GuestAccess::Allowed]);
     mirror.note_guests(&keys, false);
     assert_eq!(access(&mirror), [GuestAccess::Allowed, GuestAccess::Never, GuestAccess::Allowed]);
+}
+
+#[test]
+fn purge_affects_only_older_pins_of_its_object() {
+    let mut mirror = PinMirror::default();
+    for (serial, object) in [(1, pinned(1)), (2, pinned(2)), (4, pinned(1))] {
+        mirror_pin(&mut mirror, PinRecord { serial, ..PinRecord::default() }, &[object]);
+    }
+    assert_eq!(mirror.find_purged_pins(&[(pinned(1).key, 3)].into()), BTreeSet::from([1]));
 }
 
 #[test]

@@ -23,6 +23,18 @@ fn pass(table: &mut FenceTable) -> u64 {
 }
 
 #[test]
+fn only_a_matching_hard_fence_counts_as_the_purge_of_an_object() {
+    let (mut table, k) = (FenceTable::after_pass(0), key(1));
+    table.add(&fence(3, Matcher::Prefix("docs".into(), 1), false));
+    table.add(&fence(5, Matcher::Key(k), true));
+    table.add(&fence(6, Matcher::Key(key(2)), false));
+    table.add(&v1::Fence { position: 7, matcher: None });
+    assert_eq!(table.find_hard_fence(&subject(&k, 2)), Some(3));
+    assert_eq!(table.verdict(&subject(&k, 4)), FenceVerdict::Gone);
+    assert_eq!(table.find_hard_fence(&subject(&k, 4)), None);
+}
+
+#[test]
 fn an_unreadable_fence_covers_all_older_objects_until_the_next_pass() {
     let mut table = FenceTable::after_pass(0);
     let unreadable = v1::fence_matcher::Matcher::Key(vec![1; 4].into());
