@@ -1,14 +1,17 @@
 //! A rolling upgrade from the last release under verified load. At every stage, members of both
-//! versions must apply the purges and site changes that any node accepts.
+//! versions must apply the purges and site changes that any node accepts. Members of the release
+//! must never be made to keep pins.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 use super::rolling::DRAIN_DELAY;
 use crate::common::{
-    Client, Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, until, wide_turn,
+    Client, Cluster, ClusterSetup, Origin, Process, VersionedOrigin, parse_version, until,
+    wide_turn,
 };
 
 const NODES: usize = 3;
@@ -96,16 +99,17 @@ fn list_upgraded(cluster: &Cluster) -> BTreeSet<String> {
     upgraded.map(|member| member["name"].as_str().unwrap().to_owned()).collect()
 }
 
+fn find_release() -> PathBuf {
+    std::env::var_os("UPGRADE_FROM").expect("UPGRADE_FROM is not set: run make upgrade").into()
+}
+
 /// Replaces the members in this order.
 fn upgrade(order: [&str; 6]) {
-    let Some(release) = std::env::var_os("UPGRADE_FROM") else {
-        panic!("UPGRADE_FROM is not set: run make upgrade")
-    };
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let (origin, pages) = (Origin::start(&[]), VersionedOrigin::start());
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
-    let cluster = setup.program(Path::new(&release)).start();
+    let cluster = setup.program(&find_release()).start();
     assert_eq!(list_upgraded(&cluster), BTreeSet::new(), "the release has this tree's version");
     add_site(&cluster, 0, ("purged", HOST), &pages);
     add_site(&cluster, 0, ("private", PRIVATE_HOST), &pages);
@@ -150,4 +154,64 @@ fn super_nodes_first() {
 #[ignore = "needs the last release: make upgrade"]
 fn nodes_first() {
     upgrade(["node-0", "node-1", "node-2", "super-2", "super-1", "super-0"]);
+}
+
+/// Waits until a command fails with these words: views follow a restart with a delay.
+fn await_refusal(cluster: &Cluster, member: &str, arguments: &[&str], words: &str) {
+    until(&format!("{arguments:?} fails with {words:?}"), DEADLINE, || {
+        let done = cluster.control(member, arguments);
+        assert_eq!(done.code, Some(1), "{arguments:?}: {}{}", done.output, done.errors);
+        done.errors.contains(words).then_some(())
+    });
+}
+
+/// Starts the release as `super-2` until it has logged these words.
+fn await_log_of_release(cluster: &Cluster, words: &str) {
+    let mut command = Command::new(find_release());
+    command.args(["node", "--config"]).arg(cluster.config_file("super-2"));
+    let process = Process::start(&mut command, &cluster.data_dir().join("logs/release.log"));
+    until(&format!("the release logs {words:?}"), DEADLINE, || {
+        process.log().contains(words).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs the last release: make upgrade"]
+fn members_of_the_release_keep_no_pins() {
+    let _turn = wide_turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
+    let cluster = setup.program(&find_release()).start();
+    let replace = |member: &str| {
+        cluster.stop_member(member);
+        cluster.revive(member)
+    };
+    let url = format!("{}/o/700000/pinned", cluster.edge_url(0));
+    let pin = ["pin", &url, "--id", "a", "--copies", "2"];
+    let [_kept, mut leaving] = ["node-1", "node-2"].map(replace);
+    await_refusal(&cluster, "node-1", &pin, "upgrade all super-nodes");
+    await_refusal(&cluster, "node-1", &["pins"], "upgrade all super-nodes");
+    let _others = ["super-0", "super-1"].map(replace);
+    await_refusal(&cluster, "node-1", &pin, "super-2 runs version 0.1.");
+    cluster.stop_member("super-2");
+    await_refusal(&cluster, "node-1", &pin, "super-2 runs version 0.1.");
+    let mut last = cluster.revive("super-2");
+
+    let everywhere = ["pin", &url, "--copies", "3"];
+    await_refusal(&cluster, "super-0", &everywhere, "copies is 3, and 2 nodes can keep pins");
+    control(&cluster, 1, &pin);
+    assert_eq!(cluster.edge(0).get("/o/700000/pinned").unwrap().body.len(), 700_000);
+    leaving.terminate();
+    until("the copy that the release caches does not count", DEADLINE, || {
+        let pin = cluster.call("super-0", ("GET", "/v1/pins/a"), &serde_json::Value::Null);
+        (pin["state"] == "degraded" && pin["copies_present"] == 1).then_some(())
+    });
+
+    // The audit waits until every super-node has applied the pin.
+    control(&cluster, 1, &["verify"]);
+    last.terminate();
+    last.wait(DEADLINE);
+    await_log_of_release(&cluster, "members");
+    std::fs::remove_dir_all(cluster.member_data("super-2")).unwrap();
+    await_log_of_release(&cluster, "this cluster uses pins");
 }
