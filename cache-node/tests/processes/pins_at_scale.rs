@@ -4,13 +4,14 @@
 //! cargo test --release --workspace --test processes pins_at_scale -- --ignored --nocapture
 //! ```
 //!
-//! `SHOAL_PINS_PERCENT` scales both cases down.
+//! `SHOAL_PINS_PERCENT` scales both cases down. `SHOAL_PINS_PROGRAM` names another `shoal` to measure.
 
 #![expect(clippy::disallowed_methods, reason = "a measurement of real time")]
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,8 @@ const URLS_PER_SITEMAP: usize = 10_000;
 /// Pins that are created before the test waits for them.
 const PINS_PER_BATCH: usize = 8;
 const DEADLINE: Duration = Duration::from_secs(3_600);
+/// Long enough for one count of the copies.
+const REST: Duration = Duration::from_secs(60);
 const MEMBERS: [&str; 4] = ["super-0", "node-0", "node-1", "node-2"];
 
 fn scale(count: usize) -> usize {
@@ -71,30 +74,48 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-fn print_memory(cluster: &Cluster, when: &str) {
-    let resident = MEMBERS.map(|name| {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(name))).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-        let kibibytes: u64 = line.trim().trim_end_matches(" kB").parse().unwrap();
-        format!("{name} {} MiB", kibibytes / 1024)
-    });
-    println!("memory {when}: {}", resident.join(", "));
+/// Returns a member's anonymous resident memory in MiB, and its CPU time in seconds.
+fn read_usage(cluster: &Cluster, name: &str) -> (u64, f64) {
+    let read = |file| std::fs::read_to_string(format!("/proc/{}/{file}", cluster.pid(name)));
+    let (status, stat) = (read("status").unwrap(), read("stat").unwrap());
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    let kibibytes: u64 = line.trim().trim_end_matches(" kB").parse().unwrap();
+    // User and system time, in hundredths of a second.
+    let times = stat.rsplit_once(") ").unwrap().1.split(' ').skip(11).take(2);
+    (kibibytes / 1024, times.map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() / 100.0)
+}
+
+/// Runs a step, and prints its time, and the CPU time and final memory of these members.
+fn measure_step(cluster: &Cluster, members: &[&str], what: &str, step: impl FnOnce()) {
+    let before: Vec<_> = members.iter().map(|name| read_usage(cluster, name).1).collect();
+    let start = Instant::now();
+    step();
+    let mut line = format!("{what}: {:.2} s", start.elapsed().as_secs_f64());
+    for (name, before) in members.iter().zip(before) {
+        let (mebibytes, seconds) = read_usage(cluster, name);
+        write!(line, "; {name} {:.1} s CPU, {mebibytes} MiB", seconds - before).unwrap();
+    }
+    println!("{line}");
+}
+
+fn sum_pinned_bytes(cluster: &Cluster, members: &[&str]) -> f64 {
+    members.iter().map(|name| cluster.metric(name, "shoal_pinned_bytes")).sum()
 }
 
 fn create_pin(cluster: &Cluster, id: &str, name: &str) {
     cluster.call("node-0", ("POST", "/v1/pins"), &json!({ "id": id, "name": name, "copies": 2 }));
 }
 
-fn wait_for_pin(cluster: &Cluster, id: &str, states: &[&str]) -> Value {
-    until(&format!("{id} is one of {states:?}"), DEADLINE, || {
+fn wait_for_pin(cluster: &Cluster, id: &str) -> Value {
+    until(&format!("{id} is ready"), DEADLINE, || {
         let pin = cluster.call("node-0", ("GET", &format!("/v1/pins/{id}")), &Value::Null);
         assert_ne!(pin["state"], "failed", "{pin}");
-        states.contains(&pin["state"].as_str().unwrap()).then_some(pin)
+        (pin["state"] == "ready").then_some(pin)
     })
 }
 
-fn measure(what: &str, pin: impl FnOnce(&Cluster, &Site)) {
+/// Measures `pin`, and then the life of its pins.
+fn measure(pin: impl FnOnce(&Cluster, &Site)) {
     let (_turn, folder) = (whole_turn(), tempfile::tempdir().unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let origin = format!("http://{}", listener.local_addr().unwrap());
@@ -103,44 +124,73 @@ fn measure(what: &str, pin: impl FnOnce(&Cluster, &Site)) {
             thread::spawn(move || drop(serve(stream)));
         }
     });
-    let setup = ClusterSetup::new(folder.path(), &origin).members(1, 3);
+    let mut setup = ClusterSetup::new(folder.path(), &origin).members(1, 3);
+    if let Some(program) = std::env::var_os("SHOAL_PINS_PROGRAM") {
+        setup = setup.program(Path::new(&program));
+    }
+    let setup = setup.variable("SHOAL_REPAIR_AFTER", "1s");
     let cluster = setup.flags(&["--host", "a.test", "--store-budget", "2GiB"]).start();
     let site = cluster.add_site_with(&origin, json!({ "host_header": "client" }));
-    print_memory(&cluster, "before");
-    let start = Instant::now();
+    measure_step(&cluster, &MEMBERS, "without pins", || ());
     pin(&cluster, &site);
-    println!("{what}: ready with 2 copies after {:.1?}", start.elapsed());
-    let start = Instant::now();
-    cluster.call("node-1", ("GET", "/v1/pins"), &Value::Null);
-    println!("listed in {:.1?}", start.elapsed());
-    print_memory(&cluster, "after");
-}
+    let mut list = Value::Null;
+    measure_step(&cluster, &MEMBERS, "list", || {
+        list = cluster.call("node-1", ("GET", "/v1/pins"), &Value::Null);
+    });
+    let rest = REST * scale(100) as u32 / 100;
+    measure_step(&cluster, &MEMBERS, "at rest", || thread::sleep(rest));
 
-#[test]
-#[ignore = "a measurement that takes minutes"]
-fn one_pin_of_many_objects() {
-    measure(&format!("one pin of {} objects", scale(OBJECTS)), |cluster, site| {
-        create_pin(cluster, "large", &format!("sitemap:http://{}.test/index.xml", site.name()));
-        let pin = wait_for_pin(cluster, "large", &["ready"]);
-        assert!(pin["objects"].as_u64().unwrap() >= scale(OBJECTS) as u64, "{pin}");
+    let (left, pinned_bytes) = (&MEMBERS[..3], sum_pinned_bytes(&cluster, &MEMBERS));
+    measure_step(&cluster, left, "repair after node-2 is killed", || {
+        cluster.kill("node-2");
+        until("the copies are replaced", DEADLINE, || {
+            (sum_pinned_bytes(&cluster, left) >= 0.99 * pinned_bytes).then_some(())
+        });
+    });
+    measure_step(&cluster, left, "unpin", || {
+        for pin in list["pins"].as_array().unwrap() {
+            let path = format!("/v1/pins/{}", pin["id"].as_str().unwrap());
+            cluster.call("node-0", ("DELETE", &path), &Value::Null);
+        }
+        until("the copies are released", DEADLINE, || {
+            (sum_pinned_bytes(&cluster, left) == 0.0).then_some(())
+        });
     });
 }
 
 #[test]
 #[ignore = "a measurement that takes minutes"]
-fn many_pins_of_one_object() {
-    measure(&format!("{} pins", scale(PINS)), |cluster, site| {
-        let ids: Vec<_> = (0..scale(PINS)).map(|number| format!("pin-{number}")).collect();
-        for batch in ids.chunks(PINS_PER_BATCH) {
-            for id in batch {
-                create_pin(cluster, id, &format!("http://{}.test/files/{id}", site.name()));
-            }
-            for id in batch {
-                wait_for_pin(cluster, id, &["ready", "degraded"]);
-            }
+fn one_pin_of_many_objects() {
+    measure(|cluster, site| {
+        measure_step(cluster, &MEMBERS, &format!("one pin of {} objects", scale(OBJECTS)), || {
+            create_pin(cluster, "large", &format!("sitemap:http://{}.test/index.xml", site.name()));
+            let pin = wait_for_pin(cluster, "large");
+            assert!(pin["objects"].as_u64().unwrap() >= scale(OBJECTS) as u64, "{pin}");
+        });
+    });
+}
+
+fn create_pins(cluster: &Cluster, site: &Site, numbers: &[usize]) {
+    for batch in numbers.chunks(PINS_PER_BATCH) {
+        for number in batch {
+            let url = format!("http://{}.test/files/{number}", site.name());
+            create_pin(cluster, &number.to_string(), &url);
         }
-        for id in &ids {
-            wait_for_pin(cluster, id, &["ready"]);
+        for number in batch {
+            wait_for_pin(cluster, &number.to_string());
+        }
+    }
+}
+
+#[test]
+#[ignore = "a measurement that takes minutes"]
+fn many_pins_of_one_object() {
+    measure(|cluster, site| {
+        let numbers: Vec<_> = (1..=scale(PINS)).collect();
+        // The steps show whether a pin costs more when there are many.
+        for step in numbers.chunks(numbers.len().div_ceil(5)) {
+            let what = format!("pins {} to {}", step[0], step[step.len() - 1]);
+            measure_step(cluster, &MEMBERS, &what, || create_pins(cluster, site, step));
         }
     });
 }
