@@ -315,7 +315,8 @@ impl Peer for PeerService {
         request: Request<v1::SurveyRequest>,
     ) -> Result<Response<v1::SurveyReply>, Status> {
         let key: ObjectKey = id_from("key", &request.into_inner().key)?;
-        Ok(Response::new(self.surveyed(&key)))
+        let budget_bytes = self.store.usage().budget_bytes;
+        Ok(Response::new(v1::SurveyReply { budget_bytes, ..self.surveyed(&key) }))
     }
 }
 
