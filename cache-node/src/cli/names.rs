@@ -8,15 +8,13 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use shoal_http::names::{ContentName, NameSpec, is_name};
+use shoal_http::names::{ContentName, NAMES_MAX, NameSpec, is_name};
 
 use super::exit::CliError;
+use super::list::UrlList;
 use super::output::{Column, format_table, or_dash};
-use crate::secrets::{self, SecretFile};
+use crate::secrets::SecretFile;
 use crate::text::units::format_size;
-
-/// The environment variable that holds the login if `--login-file` is not given.
-const LOGIN_VARIABLE: &str = "SHOAL_LOGIN";
 
 /// What to select of a name, and how to read it.
 #[derive(Clone, Debug, Default, Args)]
@@ -30,12 +28,11 @@ pub(super) struct NameArgs {
     /// Leave out the files that match; can be repeated
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<String>,
-    /// A file with USER:PASSWORD, KEY_ID:SECRET_KEY or a token, for private content [default: the
-    /// login in SHOAL_LOGIN]
+    /// A file with USER:PASSWORD, KEY_ID:SECRET_KEY or a token, for private content
     #[arg(long, value_name = "FILE")]
     login_file: Option<PathBuf>,
     /// The bucket's region, for a login with an access key [default: the site's]
-    #[arg(long, value_name = "REGION")]
+    #[arg(long, value_name = "REGION", requires = "login_file")]
     region: Option<String>,
 }
 
@@ -59,36 +56,52 @@ impl NameArgs {
     /// The login as control calls take it, if there is one. An access key may have a session token
     /// after a second colon.
     pub(super) fn login(&self) -> Result<Option<Value>, CliError> {
-        let text = match &self.login_file {
-            Some(path) => {
-                let file = SecretFile::read(path)
-                    .map_err(|error| CliError::usage(format!("--login-file: {error}")))?;
-                Some(String::from_utf8_lossy(file.bytes()).into_owned())
-            }
-            None => secrets::variable(LOGIN_VARIABLE),
-        };
-        Ok(text.map(|text| match text.trim().split_once(':') {
+        let Some(path) = &self.login_file else { return Ok(None) };
+        let file = SecretFile::read(path)
+            .map_err(|error| CliError::usage(format!("--login-file: {error}")))?;
+        let text = String::from_utf8_lossy(file.bytes());
+        let text = text.trim();
+        // Docker's config.json may have the passwords of other registries.
+        if text.is_empty() || text.starts_with('{') || text.contains('\n') {
+            return Err(CliError::usage(format!(
+                "--login-file {}: write one line with USER:PASSWORD, KEY_ID:SECRET_KEY or a token",
+                path.display()
+            )));
+        }
+        Ok(Some(match text.split_once(':') {
             Some((user, password)) => {
                 json!({ "user": user, "password": password, "region": self.region })
             }
-            None => json!({ "token": text.trim() }),
+            None => json!({ "token": text }),
         }))
     }
 }
 
-/// What is wrong with a name, or with a URL by `find_url_fault`.
-pub(super) fn find_name_fault(
-    text: &str,
+/// Whether a list has an entry that is not a plain URL.
+pub(super) fn has_names(list: &UrlList) -> bool {
+    list.entries.iter().any(|entry| is_name(&entry.url))
+}
+
+/// Checks every entry, and that a list with names fits into one call. That call resolves all names
+/// before it acts on any.
+pub(super) fn check_list(
+    list: &UrlList,
     find_url_fault: impl Fn(&str) -> Option<String>,
-) -> Option<String> {
-    match is_name(text) {
+) -> Result<(), CliError> {
+    let count = list.entries.len();
+    if count > NAMES_MAX && has_names(list) {
+        return Err(CliError::usage(format!(
+            "the list has {count} entries, and a list with names may have {NAMES_MAX}; divide it"
+        )));
+    }
+    list.check(|text| match is_name(text) {
         true => ContentName::parse(text).err().map(|error| error.to_string()),
         false => find_url_fault(text),
-    }
+    })
 }
 
 /// What `shoal prefetch --dry-run --json` prints, and `POST /v1/names/expand` returns.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(super) struct ExpansionReport {
     /// One per name, in the order given.
     names: Vec<ExpandedName>,
@@ -126,6 +139,10 @@ struct ExpandedRequest {
 }
 
 impl ExpansionReport {
+    pub(super) fn add(&mut self, part: Self) {
+        self.names.extend(part.names);
+    }
+
     pub(super) fn text(&self) -> String {
         self.names.iter().map(ExpandedName::text).collect::<Vec<_>>().join("\n")
     }

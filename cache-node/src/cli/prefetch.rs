@@ -8,12 +8,12 @@ use http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use shoal_http::names::is_name;
+use shoal_http::names::{NAMES_MAX, is_name};
 
 use super::control::ControlArgs;
 use super::exit::CliError;
 use super::list::{UrlEntry, UrlList, find_url_fault, split};
-use super::names::{ExpansionReport, NameArgs, find_name_fault};
+use super::names::{ExpansionReport, NameArgs, check_list, has_names};
 use super::output::{draw_bar, print_as, progress_bar, show_progress};
 use crate::clock;
 use crate::text::units::format_size;
@@ -146,8 +146,8 @@ impl PrefetchArgs {
             let what = "no URL; give some as arguments, with --file, or on standard input";
             return Err(CliError::usage(what));
         }
-        list.check(|text| find_name_fault(text, find_url_fault))?;
-        if self.selection.selects() && !list.entries.iter().any(|entry| is_name(&entry.url)) {
+        check_list(&list, find_url_fault)?;
+        if self.selection.selects() && !has_names(&list) {
             return Err(CliError::usage(
                 "--platform, --include and --exclude need a name, not a URL",
             ));
@@ -160,9 +160,13 @@ impl PrefetchArgs {
             true => self.selection.spec(&entry.url, self.site.as_deref()),
             false => json!({ "name": entry.url }),
         };
-        let names: Vec<_> = list.entries.iter().map(spec).collect();
-        let body = json!({ "names": names, "login": self.selection.login()? });
-        self.control.call(Method::POST, EXPAND_PATH, body).await
+        let (login, mut report) = (self.selection.login()?, ExpansionReport::default());
+        for part in list.entries.chunks(NAMES_MAX) {
+            let names: Vec<_> = part.iter().map(spec).collect();
+            let body = json!({ "names": names, "login": login });
+            report.add(self.control.call(Method::POST, EXPAND_PATH, body).await?);
+        }
+        Ok(report)
     }
 
     /// The body of a call. It has only the keys that it needs, so that older members accept URLs.
@@ -183,11 +187,9 @@ impl PrefetchArgs {
     async fn prefetch(&self, list: &UrlList) -> Result<PrefetchReport, CliError> {
         let login = self.selection.login()?;
         let body = |part: &[UrlEntry]| self.body(part, login.as_ref());
-        // One call checks all names before it fetches anything, and continues without this command.
-        let has_names = list.entries.iter().any(|entry| is_name(&entry.url));
-        let parts =
-            if has_names { vec![&list.entries[..]] } else { split_into_calls(&list.entries) };
-        if !has_names {
+        let parts = split_into_calls(&list.entries);
+        // The call for names is its own check.
+        if !has_names(list) {
             let lines = |part: &[UrlEntry]| part.iter().map(|entry| entry.line).collect();
             let bodies = parts.iter().map(|part| (body(part), lines(part)));
             list.check_calls(&self.control, CHECK_PATH, bodies).await?;

@@ -2,7 +2,8 @@
 //! reports which nodes confirmed and how long that took.
 //!
 //! Invariants: all targets are checked before anything is purged, however long the list is; if a
-//! list is interrupted, the error shows where to resume.
+//! list is interrupted, the error shows where to resume. `--site` never selects the site of a name:
+//! a script whose list of names is empty would purge that whole site.
 
 mod report;
 
@@ -15,7 +16,7 @@ use super::control::ControlArgs;
 use super::exit::CliError;
 use super::list::{UrlList, find_url_fault, split};
 use super::listen_for_signals;
-use super::names::{NameArgs, find_name_fault};
+use super::names::{NameArgs, check_list, has_names};
 use super::output::{confirm, print_as, progress_bar, show_progress};
 pub(super) use report::PurgeResults;
 
@@ -32,7 +33,7 @@ pub(super) struct PurgeArgs {
     /// URLs as clients request them, or names as for `shoal prefetch`
     #[arg(value_name = "URL")]
     urls: Vec<String>,
-    /// A file with one URL per line, or - for standard input, which is also read if no target is given
+    /// A file with one URL or name per line, or - for standard input, which is also read if no target is given
     #[arg(long, value_name = "FILE")]
     file: Option<String>,
     /// Purge everything under a URL, with any query; can be repeated
@@ -41,9 +42,12 @@ pub(super) struct PurgeArgs {
     /// Purge the objects of --site with this tag (Surrogate-Key, Cache-Tag); can be repeated
     #[arg(long, value_name = "TAG", requires = "site")]
     tag: Vec<String>,
-    /// The site that --tag or the names apply to; without those, purge the whole site
+    /// The site that --tag applies to; without --tag, purge the whole site
     #[arg(long, value_name = "NAME")]
     site: Option<String>,
+    /// The site that serves the names, or the URL at which clients reach it [default: the only one]
+    #[arg(long, value_name = "SITE", conflicts_with = "site")]
+    from: Option<String>,
     /// Mark objects as stale instead of removing them: they are revalidated before they are served
     /// again
     #[arg(long)]
@@ -70,22 +74,19 @@ struct PendingPurge {
 /// Purges and reports.
 pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
     let list = args.list()?;
-    if args.selection.selects() && !has_names(&list) {
-        return Err(CliError::usage("--platform, --include and --exclude need a name"));
-    }
-    if let Some(site) = args.whole_site(&list).filter(|_| !args.yes) {
-        confirm(&format!("Purge all objects of site {site:?}?"), "nothing was purged")?;
-    }
-    list.check(|text| find_name_fault(text, purge_url_fault))?;
+    check_list(&list, purge_url_fault)?;
     check_prefixes(&args.prefix)?;
     args.tag.iter().try_for_each(|tag| check_tag(tag))?;
+    if let Some(site) = args.whole_site().filter(|_| !args.yes) {
+        confirm(&format!("Purge all objects of site {site:?}?"), "nothing was purged")?;
+    }
     args.control.run(args.purge(&list, &args.purge_items(&list)))
 }
 
 impl PurgeArgs {
     /// The site that is purged as a whole.
-    fn whole_site(&self, list: &UrlList) -> Option<&String> {
-        self.site.as_ref().filter(|_| self.tag.is_empty() && !has_names(list))
+    fn whole_site(&self) -> Option<&String> {
+        self.site.as_ref().filter(|_| self.tag.is_empty())
     }
 
     /// Reads the URLs from the arguments, the file or standard input.
@@ -100,14 +101,34 @@ impl PurgeArgs {
                  --prefix, --tag or --site",
             ));
         }
-        Ok(list)
+        self.find_flag_fault(&list).map_or(Ok(list), |fault| Err(CliError::usage(fault)))
+    }
+
+    /// Why the flags do not fit the list, if they do not.
+    fn find_flag_fault(&self, list: &UrlList) -> Option<String> {
+        if has_names(list) {
+            let site = self.site.as_ref()?;
+            return Some(format!(
+                "--site purges a whole site or its tags; for the site of a name, write --from {site}"
+            ));
+        }
+        if self.selection.selects() || self.from.is_some() {
+            return Some("--from, --platform, --include and --exclude need a name".to_owned());
+        }
+        let is_empty = self.file.is_some() && list.entries.is_empty();
+        self.whole_site().filter(|_| is_empty && !self.yes).map(|site| {
+            format!(
+                "the list is empty, and --site would purge all objects of site {site:?}; add --yes \
+                 if you mean that"
+            )
+        })
     }
 
     fn purge_items(&self, list: &UrlList) -> Vec<PendingPurge> {
         let item =
             |target: &String, body| PendingPurge { target: target.clone(), line: None, body };
         let body = |text: &str| match is_name(text) {
-            true => self.selection.spec(text, self.site.as_deref()),
+            true => self.selection.spec(text, self.from.as_deref()),
             false => json!({ "url": text }),
         };
         let urls = list
@@ -117,7 +138,7 @@ impl PurgeArgs {
         let prefixes = self.prefix.iter().map(|url| item(url, json!({ "prefix": url })));
         let tag_body = |tag: &str| json!({ "tag": tag.replace("\\*", "*"), "site": self.site });
         let tags = self.tag.iter().map(|tag| item(tag, tag_body(tag)));
-        let site = self.whole_site(list).map(|site| item(site, json!({ "site": site })));
+        let site = self.whole_site().map(|site| item(site, json!({ "site": site })));
         urls.chain(prefixes).chain(tags).chain(site).collect()
     }
 
@@ -172,10 +193,6 @@ impl PurgeArgs {
         let purges: Vec<&Value> = call.iter().map(|item| &item.body).collect();
         json!({ "purges": purges, "soft": self.soft })
     }
-}
-
-fn has_names(list: &UrlList) -> bool {
-    list.entries.iter().any(|entry| is_name(&entry.url))
 }
 
 /// Splits the purges into batches that fit into one call.
@@ -277,12 +294,29 @@ mod tests {
         assert_eq!(body, expected);
         let (targets, body) = targets_and_body("--site docs --yes");
         assert_eq!((targets, &body["purges"]), (vec!["docs".into()], &json!([{ "site": "docs" }])));
-        let (_, body) = targets_and_body("model:a/b --site hub");
-        assert_eq!(body["purges"], json!([{ "name": "model:a/b", "site": "hub" }]), "not the site");
         assert!(args("--tag t").is_err(), "a tag belongs to a site");
         for nothing in ["--file /dev/null", "--soft --file /dev/null"] {
             let refused = args(nothing).unwrap().list().unwrap_err();
             assert_eq!(refused.code(), crate::cli::exit::USAGE, "{nothing}");
+        }
+    }
+
+    #[test]
+    fn neither_a_name_nor_an_empty_list_purges_a_whole_site() {
+        let (_, body) = targets_and_body("model:a/b --from hub");
+        assert_eq!(body["purges"], json!([{ "name": "model:a/b", "site": "hub" }]));
+        for (line, expected) in [
+            ("model:a/b --site hub --yes", "write --from hub"),
+            ("--from hub --file /dev/null --yes", "nothing to purge"),
+            ("--site hub --file /dev/null", "the list is empty"),
+            ("--site hub --include *.bin --yes", "need a name"),
+        ] {
+            let refused = args(line).unwrap().list().unwrap_err().text();
+            assert!(refused.contains(expected), "{line}: {refused}");
+        }
+        for released in ["--site hub", "--site hub --file /dev/null --yes", "--site hub http://d/a"]
+        {
+            assert_eq!(targets_and_body(released).0.last().unwrap(), "hub", "{released}");
         }
     }
 

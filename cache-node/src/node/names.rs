@@ -2,7 +2,9 @@
 //! every URL against the caller's token.
 //!
 //! Invariants: an expansion reads only manifests, listings, playlists and sitemaps. Names and logins
-//! are never logged.
+//! are never logged. A login goes to only one upstream.
+
+use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
@@ -11,8 +13,8 @@ use sha2::{Digest, Sha256};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::resume::is_transient;
 use shoal_http::names::{
-    self, CallerLogin, Expander, Expansion, NameSpec, NamedRequest, PendingDocument, REQUESTS_MAX,
-    ReadDocument,
+    self, CallerLogin, Expander, Expansion, NAMES_MAX, NameSpec, NamedRequest, PendingDocument,
+    REQUESTS_MAX, ReadDocument,
 };
 use shoal_proto::units::format_size;
 
@@ -22,12 +24,14 @@ use crate::admin::{ControlCall, ControlError};
 use crate::fetch::NamedDocument;
 use crate::tasks;
 
-/// Most names per call.
-pub(super) const NAMES_MAX: usize = 100;
 /// Most requests that the answer of one call lists; further ones are only counted.
 const LISTED_MAX: usize = 10_000;
 /// Most bytes in the URLs of that list.
 const LISTED_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// How long a document may take; less than the deadline of a call.
+const DOCUMENT_WAIT: Duration = Duration::from_secs(100);
+/// The same in a purge that already knows a version of the name, and so needs no upstream.
+const OPTIONAL_DOCUMENT_WAIT: Duration = Duration::from_secs(5);
 
 /// The body of `POST /v1/names/expand`.
 #[derive(Debug, Deserialize)]
@@ -40,10 +44,12 @@ struct ExpandBody {
 /// Where an expansion gets its documents.
 #[derive(Clone, Copy)]
 enum DocumentSource<'a> {
-    /// The read path, which contacts the upstream.
-    Upstream(Option<&'a CallerLogin>),
+    /// The read path, which contacts the upstream, with the time that a document may take.
+    Upstream(Option<&'a CallerLogin>, Duration),
     /// The cluster's stored copies, whatever their age.
     Stored,
+    /// The answers of the newest pin.
+    Pinned,
 }
 
 impl ContentCalls {
@@ -51,25 +57,28 @@ impl ContentCalls {
     pub(super) async fn show_expansions(self, call: ControlCall) -> CallResult {
         let ExpandBody { names, login } = call.parse_body()?;
         check_count(names.len(), NAMES_MAX, "names")?;
-        let expansions = self.expand_names(&names, login.as_ref(), &call).await?;
+        let expansions = self.expand_names((&names, &[]), login.as_ref(), &call).await?;
         let mut room = (LISTED_MAX, LISTED_BYTES_MAX);
         let described: Vec<_> = expansions.iter().map(|it| describe(it, &mut room)).collect();
         Ok(json!({ "names": described }))
     }
 
-    /// Expands the names of one call, which share the limit for requests.
+    /// Expands the names of one call, which share the limit for requests. The call's `urls` get
+    /// the login too.
     pub(super) async fn expand_names(
         &self,
-        specs: &[NameSpec],
+        (specs, urls): (&[NameSpec], &[NamedRequest]),
         login: Option<&CallerLogin>,
         call: &ControlCall,
     ) -> Result<Vec<Expansion>, ControlError> {
-        for spec in specs {
-            self.check_name(spec, login)?;
-        }
+        let expanders = specs.iter().map(|spec| self.check_name(spec, login));
+        let expanders: Vec<Expander> = expanders.collect::<Result<_, _>>()?;
+        let origins = expanders.iter().map(|it| it.origin().to_owned());
+        check_one_upstream(login, origins.chain(urls.iter().map(|it| it.url.site.origin())))?;
+        let source = DocumentSource::Upstream(login, DOCUMENT_WAIT);
         let (mut expansions, mut count) = (Vec::new(), 0);
-        for spec in specs {
-            let expansion = self.expand_name(spec, login, Some(call)).await?;
+        for expander in expanders {
+            let expansion = self.run_expander(expander, source, Some(call)).await?;
             count += expansion.requests.len();
             check_count(count, REQUESTS_MAX, "objects")?;
             expansions.push(expansion);
@@ -85,7 +94,7 @@ impl ContentCalls {
         call: Option<&ControlCall>,
     ) -> Result<Expansion, ControlError> {
         let expander = self.check_name(spec, login)?;
-        self.run_expander(expander, DocumentSource::Upstream(login), call).await
+        self.run_expander(expander, DocumentSource::Upstream(login, DOCUMENT_WAIT), call).await
     }
 
     /// Checks a name as far as that needs no document.
@@ -101,8 +110,8 @@ impl ContentCalls {
         Ok(expander)
     }
 
-    /// The requests that a purge of a name covers: those of the version that the upstream has now,
-    /// and those of the version that the cluster has stored. One of them suffices.
+    /// The requests that a purge of a name covers: those of the stored version, the pinned one,
+    /// and the one that the upstream has now. One of them suffices.
     pub(super) async fn expand_for_purge(
         &self,
         expander: Expander,
@@ -110,14 +119,17 @@ impl ContentCalls {
         call: &ControlCall,
     ) -> Result<Vec<NamedRequest>, ControlError> {
         let expander = expander.for_purge();
+        let mut expansions = Vec::new();
         // First, because the upstream's response may replace the stored document.
-        let stored = self.run_expander(expander.clone(), DocumentSource::Stored, Some(call)).await;
-        let current =
-            self.run_expander(expander, DocumentSource::Upstream(login), Some(call)).await;
-        let expansions: Vec<Expansion> = match (current, stored) {
-            (Err(error), Err(_)) => return Err(error),
-            (current, stored) => current.into_iter().chain(stored).collect(),
-        };
+        for source in [DocumentSource::Stored, DocumentSource::Pinned] {
+            expansions.extend(self.run_expander(expander.clone(), source, Some(call)).await.ok());
+        }
+        let wait = if expansions.is_empty() { DOCUMENT_WAIT } else { OPTIONAL_DOCUMENT_WAIT };
+        match self.run_expander(expander, DocumentSource::Upstream(login, wait), Some(call)).await {
+            Ok(current) => expansions.push(current),
+            Err(error) if expansions.is_empty() => return Err(error),
+            Err(_) => {}
+        }
         let mut requests = Vec::new();
         for expansion in expansions {
             let by_branch =
@@ -141,7 +153,8 @@ impl ContentCalls {
             authorize(&pending.url)?;
             let (headers, body) = match self.read_pending(&name, &pending, source).await {
                 Ok(document) => document,
-                Err(_) if expander.may_skip(&pending) => continue,
+                // An upstream that fails would make every further document wait too.
+                Err(error) if error.code == "invalid" && expander.may_skip(&pending) => continue,
                 Err(error) => return Err(error),
             };
             let added = tasks::blocking("expand", move || {
@@ -166,12 +179,22 @@ impl ContentCalls {
     ) -> Result<(HeaderMap, Vec<u8>), ControlError> {
         let (url, bytes_max) = (&pending.url, pending.bytes_max());
         let problem = |what: &str| format!("{name}: {}: {what}", url.path());
-        let DocumentSource::Upstream(login) = source else {
-            let body = self.fetcher.find_stored_document(url).await;
-            let missing = || ControlError::invalid(problem("it is not stored"), "check the name");
-            return body.map(|body| (HeaderMap::new(), body)).ok_or_else(missing);
+        let missing = || ControlError::invalid(problem("it is not stored"), "check the name");
+        let read = match source {
+            DocumentSource::Stored => {
+                let body = self.fetcher.find_stored_document(url).await;
+                return body.map(|body| (HeaderMap::new(), body)).ok_or_else(missing);
+            }
+            DocumentSource::Pinned => {
+                let pinned = Box::pin(self.fetcher.find_pinned_document(url, bytes_max)).await;
+                Ok(pinned.ok_or_else(missing)?)
+            }
+            DocumentSource::Upstream(login, wait) => {
+                let read = Box::pin(self.fetcher.read_document(url, login, bytes_max));
+                let late = |_| Err(format!("no complete response within {wait:?}"));
+                tokio::time::timeout(wait, read).await.unwrap_or_else(late)
+            }
         };
-        let read = Box::pin(self.fetcher.read_document(url, login, bytes_max)).await;
         let retry = "check the site's origin and the login, and try again";
         let NamedDocument { status, headers, body } =
             read.map_err(|why| ControlError::unavailable(problem(&why), retry))?;
@@ -191,6 +214,17 @@ impl ContentCalls {
             _ => Err(ControlError::invalid(answers, "check the name")),
         }
     }
+}
+
+/// Refuses a login for several upstreams, since each would get the password of another.
+pub(super) fn check_one_upstream(
+    login: Option<&CallerLogin>,
+    mut origins: impl Iterator<Item = String>,
+) -> Result<(), ControlError> {
+    let Some(first) = login.and_then(|_| origins.next()) else { return Ok(()) };
+    let Some(other) = origins.find(|origin| *origin != first) else { return Ok(()) };
+    let message = format!("the login would go to both {first} and {other}");
+    Err(ControlError::invalid(message, "make one call per upstream"))
 }
 
 /// Describes an expansion. `room` is how many requests, and bytes of URLs, may still be listed.

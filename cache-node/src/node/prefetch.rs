@@ -10,18 +10,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
-use shoal_http::names::{CallerLogin, NameSpec, NamedRequest, RequestRole};
+use shoal_http::names::{CallerLogin, NAMES_MAX, NameSpec, NamedRequest, RequestRole};
 use shoal_proto::ObjectKey;
-use shoal_proto::units::format_size;
 use tokio::sync::Semaphore;
 
 use super::calls::{self, CallResult, check_count};
 use super::content::{ContentCalls, invalid_url_error};
-use super::names::NAMES_MAX;
 use super::prefetch_run::{PlannedPrefetch, PrefetchTargets};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
-use crate::membership::Member;
 
 /// Most URLs per call.
 const URLS_MAX: usize = 10_000;
@@ -159,12 +156,13 @@ impl ContentCalls {
         let requests = urls.iter().map(|url| self.plan_url(url, login.as_ref(), &call));
         let mut requests = requests.collect::<Result<Vec<_>, ControlError>>()?;
         let nodes = to.select(&self.directory.view(), &key)?;
-        for expansion in self.expand_names(&names, login.as_ref(), &call).await? {
-            self.check_room(&expansion.name, expansion.bytes(), &nodes)?;
+        let expansions = self.expand_names((&names, &requests), login.as_ref(), &call).await?;
+        for expansion in expansions {
             // The expansion has just read the other requests.
             let content = expansion.requests.into_iter();
             requests.extend(content.filter(|request| request.role == RequestRole::Content));
         }
+        self.check_room(&requests, &nodes).await?;
         let total = requests.len() as u64 * nodes.len() as u64;
         let bytes = requests.iter().filter_map(|it| it.bytes).fold(0, u64::saturating_add);
         let total_bytes = bytes.saturating_mul(nodes.len() as u64);
@@ -178,7 +176,7 @@ impl ContentCalls {
         tracing::info!(caller = call.caller(), id, total, nodes = nodes.len(), "prefetching");
         self.jobs.change(&id, |job| job.total_bytes = total_bytes);
         let begun = json!({ "id": id, "total": total, "total_bytes": total_bytes });
-        let plan = PlannedPrefetch { id, requests, nodes, login };
+        let plan = PlannedPrefetch { id, requests, urls, nodes, login };
         let tasks = self.tasks.clone();
         tasks.spawn_until_stopped("prefetch-job", self.run_prefetch(plan));
         Ok(begun)
@@ -202,19 +200,6 @@ impl ContentCalls {
             login.select_form(&url.site).map_err(invalid_url_error)?;
         }
         Ok(NamedRequest::new(url))
-    }
-
-    /// Refuses a name that would evict its own objects from this node. The sizes of other nodes'
-    /// stores are not known here.
-    fn check_room(&self, name: &str, bytes: u64, nodes: &[Member]) -> Result<(), ControlError> {
-        let budget = self.store.usage().budget_bytes;
-        let own = nodes.iter().find(|node| node.id == self.directory.node_id());
-        let Some(own) = own.filter(|_| bytes > budget) else { return Ok(()) };
-        let (size, budget) = (format_size(bytes), format_size(budget));
-        Err(ControlError::invalid(
-            format!("{name} has {size}, and the store of {} has {budget}", own.name),
-            "select fewer files or platforms, or raise store.budget",
-        ))
     }
 
     async fn run_prefetch(self, plan: PlannedPrefetch) {

@@ -1,4 +1,4 @@
-//! Runs a prefetch: selects its nodes, and makes each of them fetch each object.
+//! Runs a prefetch: selects its nodes, checks their room, and makes each of them fetch each object.
 //!
 //! All nodes fetch an object at the same time, so that they form a swarm. With a caller's login,
 //! this node fetches the object, and the others copy it by its key: no peer gets the login.
@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use shoal_http::names::{CallerLogin, NamedRequest};
 use shoal_proto::ObjectKey;
+use shoal_proto::units::format_size;
 use shoal_swarm::Source;
 
 use super::content::ContentCalls;
@@ -100,21 +101,48 @@ fn spread(nodes: &[Member], key: &ObjectKey, count: usize) -> Vec<Member> {
 pub(super) struct PlannedPrefetch {
     pub(super) id: String,
     pub(super) requests: Vec<NamedRequest>,
+    /// The first requests as the caller spelled them.
+    pub(super) urls: Vec<String>,
     pub(super) nodes: Vec<Member>,
     pub(super) login: Option<CallerLogin>,
 }
 
 impl ContentCalls {
+    /// Refuses a prefetch that would evict its own objects from one of its nodes. A node that does
+    /// not report the size of its store is not checked.
+    pub(super) async fn check_room(
+        &self,
+        requests: &[NamedRequest],
+        nodes: &[Member],
+    ) -> Result<(), ControlError> {
+        // Images share layers.
+        let (secret, mut sizes) = (self.secret.as_bytes(), HashMap::new());
+        for request in requests {
+            sizes.extend(request.bytes.map(|bytes| (request.expected_key(secret), bytes)));
+        }
+        let Some(key) = sizes.keys().next().copied() else { return Ok(()) };
+        let bytes = sizes.into_values().fold(0, u64::saturating_add);
+        let surveys: Vec<_> = nodes.iter().map(|node| self.peers.survey(node, key)).collect();
+        let replies: Vec<_> = stream::iter(surveys).buffered(CONCURRENT_NODES_MAX).collect().await;
+        let budgets = replies.into_iter().map(|reply| reply.map_or(0, |it| it.budget_bytes));
+        let too_small = budgets.zip(nodes).find(|(budget, _)| (1..bytes).contains(budget));
+        let Some((budget, node)) = too_small else { return Ok(()) };
+        let (size, budget) = (format_size(bytes), format_size(budget));
+        Err(ControlError::invalid(
+            format!("the content has {size}, and the store of {} has {budget}", node.name),
+            "select fewer files or platforms, or other nodes, or raise store.budget",
+        ))
+    }
+
     pub(super) async fn fetch_all(&self, plan: &PlannedPrefetch) {
         let at_once =
             if plan.login.is_some() { CONCURRENT_COPIES_MAX } else { CONCURRENT_OBJECTS_MAX };
         let indexes = stream::iter(0..plan.requests.len());
-        indexes
-            .for_each_concurrent(at_once, |at| self.fetch_everywhere(plan, &plan.requests[at]))
-            .await;
+        indexes.for_each_concurrent(at_once, |at| self.fetch_everywhere(plan, at)).await;
     }
 
-    async fn fetch_everywhere(&self, plan: &PlannedPrefetch, request: &NamedRequest) {
+    async fn fetch_everywhere(&self, plan: &PlannedPrefetch, index: usize) {
+        let request = &plan.requests[index];
         let (fetched, own_share) = match &plan.login {
             Some(login) => {
                 let fetch = Box::pin(self.fetcher.fetch_named(&request.url, Some(login)));
@@ -139,9 +167,9 @@ impl ContentCalls {
             };
             let (outcome, counted) = self.with_progress(plan, (request, Some(node)), fetch).await;
             let ready = request.bytes.filter(|_| outcome.is_ok()).unwrap_or(0);
-            let outcome = outcome.map_err(
-                |why| json!({ "url": format_url(&request.url), "node": node.name, "message": why }),
-            );
+            let url = || plan.urls.get(index).cloned().unwrap_or_else(|| format_url(&request.url));
+            let outcome =
+                outcome.map_err(|why| json!({ "url": url(), "node": node.name, "message": why }));
             self.jobs.change(&plan.id, |job| {
                 job.ready_bytes = (job.ready_bytes - counted).saturating_add(ready);
                 job.record(outcome);

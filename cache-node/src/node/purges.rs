@@ -16,13 +16,14 @@ use serde_json::{Value, json};
 use shoal_http::keys::label::{self, TAG_BYTES_MAX};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
 use shoal_http::keys::tags::split_tags;
-use shoal_http::names::{CallerLogin, Expander, NameSpec};
+use shoal_http::names::{CallerLogin, Expander, NAMES_MAX, NameSpec};
 use shoal_http::site::Site;
+use shoal_proto::limits::FENCES_MAX;
 use shoal_proto::{ObjectKey, RpcError};
 
 use super::calls::{self, CallResult, check_count};
 use super::content::{ContentCalls, authorize_url, invalid_url_error};
-use super::names::NAMES_MAX;
+use super::names::check_one_upstream;
 use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
@@ -35,8 +36,10 @@ use crate::fetch::PurgeResult;
 const PURGES_MAX: usize = 1_000;
 /// Most tags in the list of one purge.
 const LISTED_TAGS_MAX: usize = 32;
-/// Most objects of a name that are purged one by one, and how many of them at the same time.
-const NAME_KEYS_MAX: usize = 20_000;
+/// Most cache keys that the names of one call may have. Each takes two fences, and a flood of fences
+/// would purge the whole cluster.
+const NAME_KEYS_MAX: usize = FENCES_MAX / 4;
+/// Most keys of one name that are purged at the same time.
 const CONCURRENT_KEYS_MAX: usize = 32;
 /// Most purges that run at the same time.
 const CONCURRENT_PURGES_MAX: usize = 128;
@@ -67,6 +70,16 @@ struct RequestedPurge {
 enum CheckedPurge {
     Planned(PlannedPurge),
     Name(Box<Expander>),
+}
+
+impl CheckedPurge {
+    /// The upstream from which its documents are read, if it needs any.
+    fn find_origin(&self) -> Option<String> {
+        match self {
+            Self::Planned(_) => None,
+            Self::Name(name) => Some(name.origin().to_owned()),
+        }
+    }
 }
 
 /// A resolved purge.
@@ -100,15 +113,7 @@ impl ContentCalls {
         check_count(purges.len(), PURGES_MAX, "purges")?;
         let checked = purges.into_iter().map(|item| self.check(item, login.as_ref(), &call));
         let checked: Vec<CheckedPurge> = checked.collect::<Result<_, _>>()?;
-        let names = checked.iter().filter(|it| matches!(it, CheckedPurge::Name(_))).count();
-        check_count(names.max(1), NAMES_MAX, "names")?;
-        let mut planned = Vec::new();
-        for purge in checked {
-            planned.push(match purge {
-                CheckedPurge::Planned(purge) => purge,
-                CheckedPurge::Name(name) => self.plan_name(*name, login.as_ref(), &call).await?,
-            });
-        }
+        let planned = self.plan_names(checked, login.as_ref(), &call).await?;
         let begun = clock::monotonic();
         let done: Vec<Value> = futures::stream::iter(planned)
             .map(|one| self.purge_one(one, soft, call.caller()))
@@ -145,23 +150,52 @@ impl ContentCalls {
         Ok(CheckedPurge::Planned(PlannedPurge { site, by: "name", covered }))
     }
 
+    /// Resolves the names among the purges of a call.
+    async fn plan_names(
+        &self,
+        checked: Vec<CheckedPurge>,
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<Vec<PlannedPurge>, ControlError> {
+        let origins: Vec<_> = checked.iter().filter_map(CheckedPurge::find_origin).collect();
+        if !origins.is_empty() {
+            check_count(origins.len(), NAMES_MAX, "names")?;
+            check_one_upstream(login, origins.into_iter())?;
+            // Another node may just have completed a pin.
+            if let Err(error) = self.directory.update_pins().await {
+                tracing::debug!(%error, "the pins were not updated");
+            }
+        }
+        let (mut planned, mut room) = (Vec::new(), NAME_KEYS_MAX);
+        for purge in checked {
+            planned.push(match purge {
+                CheckedPurge::Planned(purge) => purge,
+                CheckedPurge::Name(name) => self.plan_name(*name, (login, call), &mut room).await?,
+            });
+        }
+        Ok(planned)
+    }
+
+    /// Lists the keys of a name, and subtracts their number from `room`.
     async fn plan_name(
         &self,
         expander: Expander,
-        login: Option<&CallerLogin>,
-        call: &ControlCall,
+        (login, call): (Option<&CallerLogin>, &ControlCall),
+        room: &mut usize,
     ) -> Result<PlannedPurge, ControlError> {
         let (name, site) = (expander.name().to_string(), Arc::clone(expander.site()));
         let (secret, mut keys) = (self.secret.as_bytes(), HashSet::new());
         for request in self.expand_for_purge(expander, login, call).await? {
             keys.extend(request.url.purged_keys(secret));
             keys.insert(request.expected_key(secret));
-            if keys.len() > NAME_KEYS_MAX {
-                let remedy = "purge a whole directory or repository, which needs no list";
-                let message = format!("{name} has more than {NAME_KEYS_MAX} cache keys");
-                return Err(ControlError::invalid(message, remedy));
+            if keys.len() > *room {
+                return Err(ControlError::invalid(
+                    format!("with {name}, the call has more than {NAME_KEYS_MAX} cache keys"),
+                    "purge fewer names at a time, or a whole model or directory, which needs no list",
+                ));
             }
         }
+        *room -= keys.len();
         let name = site.name().to_owned();
         let covered = PurgeCoverage::Keys(site, keys.into_iter().collect());
         Ok(PlannedPurge { site: name, by: "name", covered })

@@ -1,10 +1,12 @@
-//! Prefetches and purges by name, with a registry that needs tokens, and with a sitemap.
+//! Prefetches and purges by name: of images, a model, a bucket's prefix and a sitemap.
 
 use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::thread;
+use std::time::Duration;
 
 use data_encoding::{BASE64, HEXLOWER};
 use flate2::write::GzEncoder;
@@ -12,10 +14,17 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::common::{
-    AfterReply, Cluster, Reply, ScriptedOrigin, ScriptedRequest, Site, generate_bytes,
-    share_cluster,
+    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Site,
+    generate_bytes, share_cluster, turn, until,
 };
 
+const DEADLINE: Duration = Duration::from_secs(60);
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+/// The states of an upstream.
+const WORKS: u8 = 0;
+const MOVED: u8 = 1;
+const DELETED: u8 = 2;
+const HANGS: u8 = 3;
 const LOGIN: &str = "ann:secret-of-ann";
 const CONFIG: &[u8] = br#"{"architecture":"arm64","os":"linux"}"#;
 static LAYER: LazyLock<Vec<u8>> = LazyLock::new(|| generate_bytes(1, 1_500_000));
@@ -44,11 +53,13 @@ fn answer(
     Ok(AfterReply::Keep)
 }
 
-/// A registry with the image `app:1`, until `is_deleted`. Every request needs the token `reader`,
-/// which a private registry issues only for [`LOGIN`].
-fn start_registry(is_private: bool, is_deleted: Arc<AtomicBool>) -> ScriptedOrigin {
+/// A registry with the image `app:1`, which loses its layer when it has `MOVED`. Every request needs
+/// the token `reader`, which a private registry issues only for [`LOGIN`].
+fn start_registry(is_private: bool, state: Arc<AtomicU8>) -> ScriptedOrigin {
     let basic = format!("basic {}", BASE64.encode(LOGIN.as_bytes())).to_ascii_lowercase();
-    let contents = [manifest(), CONFIG.to_vec(), LAYER.clone()].map(|body| (digest(&body), body));
+    let moved = json!({ "config": { "digest": digest(CONFIG), "size": CONFIG.len() } });
+    let contents = [manifest(), moved.to_string().into_bytes(), CONFIG.to_vec(), LAYER.clone()];
+    let contents = contents.map(|body| (digest(&body), body));
     ScriptedOrigin::start(move |request, out| {
         let (to, head) = ((request, out), &request.head);
         if request.target.starts_with("/token") {
@@ -61,8 +72,10 @@ fn start_registry(is_private: bool, is_deleted: Arc<AtomicBool>) -> ScriptedOrig
             return answer(to, 401, &challenge, b"");
         }
         let is_tag = request.target == "/v2/app/manifests/1" && head.contains("oci.image.index");
-        let found = contents.iter().find(|(digest, _)| is_tag || request.target.ends_with(digest));
-        match found.filter(|_| !is_deleted.load(Ordering::Relaxed)) {
+        let state = state.load(Ordering::Relaxed);
+        let mut current = contents.iter().skip(usize::from(state == MOVED));
+        let found = current.find(|(digest, _)| is_tag || request.target.ends_with(digest));
+        match found.filter(|_| state != DELETED) {
             Some((digest, body)) => {
                 let lines = format!("etag: \"{digest}\"\r\ndocker-content-digest: {digest}\r\n");
                 answer(to, 200, &lines, body)
@@ -92,7 +105,9 @@ fn get_layer(site: &Site, node: usize, token: &str) -> Reply {
 
 /// Runs a command for a site; returns its report, or its errors.
 fn run_for(cluster: &Cluster, site: &Site, arguments: &[&str]) -> Result<Value, String> {
-    let done = cluster.control("node-0", &[arguments, &["--site", site.name(), "--json"]].concat());
+    let flag = if arguments[0] == "purge" { "--from" } else { "--site" };
+    let address = format!("http://{}.test", site.name());
+    let done = cluster.control("node-0", &[arguments, &[flag, &address, "--json"]].concat());
     match done.code {
         Some(0) => Ok(serde_json::from_str(&done.output).unwrap()),
         _ => Err(done.errors),
@@ -109,8 +124,8 @@ fn assert_layer_is_on_all_nodes(site: &Site) {
 
 #[test]
 fn an_image_is_listed_prefetched_and_purged_by_name() {
-    let (cluster, is_deleted) = (share_cluster(2), Arc::new(AtomicBool::new(false)));
-    let registry = start_registry(false, Arc::clone(&is_deleted));
+    let (cluster, state) = (share_cluster(2), Arc::new(AtomicU8::new(WORKS)));
+    let registry = start_registry(false, Arc::clone(&state));
     let site = add_mirror(&cluster, &registry);
     let run = |arguments: &[&str]| run_for(&cluster, &site, arguments);
     let name = "image:own.test/app:1";
@@ -122,6 +137,8 @@ fn an_image_is_listed_prefetched_and_purged_by_name() {
     assert!(unknown.contains("app:2") && unknown.contains("404"), "{unknown}");
     let platform = run(&["prefetch", name, "--platform", "linux/s390x"]).unwrap_err();
     assert!(platform.contains("from: linux/arm64"), "{platform}");
+    let many = run(&[&["prefetch"], &[name; 101][..]].concat()).unwrap_err();
+    assert!(many.contains("101 entries"), "{many}");
     assert!(registry.requests_for(&layer_path()).is_empty(), "no content has moved");
 
     let report = run(&["prefetch", name]).unwrap();
@@ -130,9 +147,9 @@ fn an_image_is_listed_prefetched_and_purged_by_name() {
     assert_layer_is_on_all_nodes(&site);
     assert_eq!(count_downloads(&registry, &layer_path()), 1);
 
-    is_deleted.store(true, Ordering::Relaxed);
+    state.store(DELETED, Ordering::Relaxed);
     run(&["purge", name]).unwrap();
-    is_deleted.store(false, Ordering::Relaxed);
+    state.store(WORKS, Ordering::Relaxed);
     assert!(get_layer(&site, 1, "reader").body == *LAYER);
     assert_eq!(count_downloads(&registry, &layer_path()), 2, "purged without the registry's help");
 }
@@ -156,9 +173,169 @@ fn a_login_fetches_a_private_image_that_stays_private() {
         assert_eq!(site.edge(node).get(&(layer_path() + "?ns=own.test")).unwrap().head.status, 401);
     }
     assert!(run_for(&cluster, &site, &prefetch[..2]).is_err(), "the login is not kept");
+    let url = format!("http://{}.test{}?ns=own.test", site.name(), layer_path());
+    let copied = run_for(&cluster, &site, &["prefetch", &url]).unwrap();
+    assert_eq!(copied["done"], 2, "nodes may copy what the cluster has");
     for log in fs::read_dir(cluster.data_dir().join("logs")).unwrap() {
         assert!(!fs::read_to_string(log.unwrap().path()).unwrap().contains("secret-of-ann"));
     }
+}
+
+#[test]
+fn a_password_reaches_only_its_own_registry_and_listed_token_servers() {
+    let (cluster, folder) = (share_cluster(2), tempfile::tempdir().unwrap());
+    let other = start_registry(true, Arc::default());
+    let challenge = format!("www-authenticate: Bearer realm=\"{}/token\"\r\n", other.url());
+    let registry =
+        ScriptedOrigin::start(move |request, out| answer((request, out), 401, &challenge, b""));
+    let registries = [format!("own.test={}", registry.url()), format!("b.test={}", other.url())];
+    let mut keys = json!({ "preset": "registry", "registries": registries, "follow": ["c.test"] });
+    let site = cluster.add_site_with(registry.url(), keys.clone());
+    let file = folder.path().join("login");
+    let refuse = |site: &Site, arguments: &[&str], expected: &str| {
+        let arguments = [arguments, &["--login-file", file.to_str().unwrap()]].concat();
+        let refused = run_for(&cluster, site, &arguments).unwrap_err();
+        assert!(refused.contains(expected) && !refused.contains("secret-of-ann"), "{refused}");
+    };
+    let name = "image:own.test/app:1";
+    fs::write(&file, json!({ "auths": { "b.test": LOGIN } }).to_string()).unwrap();
+    refuse(&site, &["prefetch", name], "write one line");
+    fs::write(&file, LOGIN).unwrap();
+    for command in ["prefetch", "purge"] {
+        refuse(&site, &[command, "image:b.test/app:1", name], "one call per upstream");
+    }
+    refuse(&site, &["prefetch", name], "credentials.token_hosts");
+    assert_eq!(other.requests(), 0, "another port may belong to somebody else");
+    keys["credentials"] = json!({ "token_hosts": ["127.0.0.1"] });
+    refuse(&cluster.add_site_with(registry.url(), keys), &["prefetch", name], "401");
+    assert!(other.requests() > 0);
+}
+
+/// A private bucket with one object under `small/`, and 6 PiB under `huge/`.
+fn start_bucket() -> ScriptedOrigin {
+    let entry = |key: &str, size: usize| {
+        format!("<Contents><Key>{key}</Key><Size>{size}</Size></Contents>")
+    };
+    let huge: String = (0..100).map(|number| entry(&format!("huge/{number}"), 1 << 46)).collect();
+    let listings = [entry("small/a", LAYER.len()), huge]
+        .map(|entries| format!("<ListBucketResult>{entries}</ListBucketResult>"));
+    ScriptedOrigin::start(move |request, out| {
+        let (to, target) = ((request, out), request.target.as_str());
+        match target {
+            _ if !request.head.contains("credential=ann/") => answer(to, 403, "", b""),
+            "/b/small/a" => answer(to, 200, "etag: \"1\"\r\n", &LAYER),
+            _ => answer(to, 200, "", listings[usize::from(target.contains("huge"))].as_bytes()),
+        }
+    })
+}
+
+#[test]
+fn a_prefix_is_fetched_without_its_caller_unless_it_exceeds_a_store() {
+    let (cluster, bucket) = (share_cluster(2), start_bucket());
+    let keys = json!({ "preset": "s3", "max_object_bytes": 1_u64 << 46 });
+    let site = cluster.add_site_with(bucket.url(), keys);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("login");
+    fs::write(&file, LOGIN).unwrap();
+    let prefetch = |name: &str| {
+        let login = file.to_str().unwrap();
+        run_for(&cluster, &site, &["prefetch", name, "--login-file", login, "--to", "node-1"])
+    };
+    let refused = prefetch("s3://b/huge/").unwrap_err();
+    assert!(refused.contains("and the store of node-1 has"), "{refused}");
+    assert!(bucket.requests_for("/b/huge/0").is_empty());
+
+    let name = json!({ "name": "s3://b/small/", "site": format!("http://{}.test", site.name()) });
+    let body = json!({ "names": [name], "login": { "user": "ann", "password": "key" } });
+    let begun = cluster.call("super-0", ("POST", "/v1/prefetch"), &body);
+    until("the object is requested", DEADLINE, || bucket.requests_for("/b/small/a").pop());
+    let path = format!("/v1/prefetch/{}", begun["id"].as_str().unwrap());
+    let report = until("the prefetch finishes", DEADLINE, || {
+        let report = cluster.call("super-0", ("GET", &path), &Value::Null);
+        (report["finished"] == true).then_some(report)
+    });
+    assert_eq!((&report["done"], &report["ready_bytes"]), (&json!(2), &json!(2 * LAYER.len())));
+    assert_eq!(prefetch("s3://b/small/").unwrap()["bytes"], 0, "node-1 has it");
+}
+
+/// A hub whose model `o/m` has a small file, and weights that are stored under their digest.
+fn start_hub(state: Arc<AtomicU8>) -> ScriptedOrigin {
+    let (sha256, size) = (digest(&LAYER).replace("sha256:", ""), LAYER.len());
+    let tree = json!([
+        { "type": "file", "path": "config.json", "size": CONFIG.len() },
+        { "type": "file", "path": "weights", "size": size, "lfs": { "oid": sha256 } },
+    ]);
+    let (tree, revision) = (tree.to_string(), json!({ "sha": COMMIT }).to_string());
+    let file = format!("x-repo-commit: {COMMIT}\r\netag: \"1\"\r\n");
+    let redirect = format!(
+        "x-repo-commit: {COMMIT}\r\nx-linked-etag: \"{sha256}\"\r\nx-linked-size: {size}\r\n\
+         location: /store\r\n"
+    );
+    ScriptedOrigin::start(move |request, out| {
+        let (to, json) = ((request, out), "content-type: application/json\r\n");
+        match (state.load(Ordering::Relaxed), request.target.as_str()) {
+            (HANGS, _) => {
+                thread::sleep(DEADLINE);
+                Ok(AfterReply::Close)
+            }
+            (DELETED, _) => answer(to, 404, "", b""),
+            (_, "/store") => answer(to, 200, "etag: \"2\"\r\n", &LAYER),
+            (_, "/api/models/o/m/revision/v1") => answer(to, 200, json, revision.as_bytes()),
+            (_, target) if target.contains("/tree/") => answer(to, 200, json, tree.as_bytes()),
+            (_, target) if target.ends_with("/weights") => answer(to, 302, &redirect, b""),
+            _ => answer(to, 200, &file, CONFIG),
+        }
+    })
+}
+
+#[test]
+fn a_purge_by_name_wins_over_a_pin_without_the_upstream() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let (images, models) = (Arc::new(AtomicU8::new(WORKS)), Arc::new(AtomicU8::new(WORKS)));
+    let (registry, hub) = (start_registry(false, images.clone()), start_hub(models.clone()));
+    let setup = ClusterSetup::new(folder.path(), hub.url()).members(1, 2);
+    let cluster = setup.flags(&["--host", "a.test"]).start();
+    // These sites keep nothing for outages, so only pins answer then.
+    let add_site = |origin: &ScriptedOrigin, mut keys: Value| {
+        keys["ttl"] = json!({ "min_s": 0, "max_s": 0, "stale_if_error_s": 0 });
+        (keys["rights"], keys["follow"]) = (json!({ "remember_s": 0 }), json!(["cdn.test"]));
+        cluster.add_site_with(origin.url(), keys)
+    };
+    let registries = [format!("own.test={}", registry.url())];
+    let mirror = add_site(&registry, json!({ "preset": "registry", "registries": registries }));
+    let model_site = add_site(&hub, json!({ "preset": "huggingface" }));
+    let names = [(&mirror, "image:own.test/app:1"), (&model_site, "model:o/m@v1")];
+    for (site, name) in names {
+        run_for(&cluster, site, &["pin", name, "--copies", "1"]).unwrap();
+    }
+    let get = |site: &Site, target: &str| {
+        site.edge(1).request("GET", target, &[("authorization", "Bearer reader")]).unwrap()
+    };
+    // The cached tag no longer leads to the pinned layer.
+    images.store(MOVED, Ordering::Relaxed);
+    run_for(&cluster, &mirror, &["prefetch", names[0].1]).unwrap();
+    let file = |name: &str| (&model_site, format!("/o/m/resolve/{COMMIT}/{name}"));
+    let pinned = [(&mirror, layer_path() + "?ns=own.test"), file("config.json"), file("weights")];
+    for state in [&images, &models] {
+        state.store(DELETED, Ordering::Relaxed);
+    }
+    for (site, target) in &pinned {
+        until(target, DEADLINE, || (get(site, target).head.status == 200).then_some(()));
+    }
+
+    models.store(HANGS, Ordering::Relaxed);
+    for (site, name) in names {
+        run_for(&cluster, site, &["purge", name]).unwrap();
+    }
+    models.store(DELETED, Ordering::Relaxed);
+    for (site, target) in &pinned {
+        assert_eq!(get(site, target).head.status, 404, "{target}");
+    }
+    models.store(WORKS, Ordering::Relaxed);
+    let downloads = hub.requests_for("/store").len();
+    let weights = get(&model_site, &pinned[2].1);
+    assert!(weights.body == *LAYER && hub.requests_for("/store").len() > downloads);
+    assert!(weights.head.header("cache-status").contains("miss"), "the weights were kept");
 }
 
 #[test]

@@ -50,8 +50,17 @@ impl Fetcher {
         method: Method,
     ) -> Result<(FetchRequest, Fetched), String> {
         let request = self.build_named_request(url, login, method).await?;
-        let fetched = self.read_named(&request, login.is_some()).await?;
-        Ok((request, fetched))
+        let as_site = login.is_none() && request.fills_as_site();
+        let is_listing = request.policy.resource == ResourceKind::Listing
+            || (as_site && names::is_hub_document(&request.site, &request.target));
+        let fetched = if is_listing || request.site.bypass {
+            Box::pin(self.pass_named(&request, as_site)).await
+        } else if as_site {
+            Box::pin(self.read_unchecked(&request)).await
+        } else {
+            Box::pin(self.get_unpinned(request.clone())).await
+        };
+        Ok((request, fetched.map_err(|error| error.to_string())?))
     }
 
     pub(super) async fn build_named_request(
@@ -82,25 +91,8 @@ impl Fetcher {
         Ok(request)
     }
 
-    pub(super) async fn read_named(
-        &self,
-        request: &FetchRequest,
-        has_login: bool,
-    ) -> Result<Fetched, String> {
-        let as_site = !has_login && request.fills_as_site();
-        let is_listing = request.policy.resource == ResourceKind::Listing
-            || (as_site && names::is_hub_document(&request.site, &request.target));
-        let fetched = if is_listing || request.site.bypass {
-            Box::pin(self.pass_named(request, as_site)).await
-        } else if as_site {
-            Box::pin(self.read_as_site(request)).await
-        } else {
-            Box::pin(self.get_unpinned(request.clone())).await
-        };
-        fetched.map_err(|error| error.to_string())
-    }
-
-    async fn read_as_site(&self, request: &FetchRequest) -> Result<Fetched> {
+    /// Reads a response without a permission, so its bytes must not reach a client.
+    pub(super) async fn read_unchecked(&self, request: &FetchRequest) -> Result<Fetched> {
         let locator = match request.policy.digest {
             Some(_) => None,
             None => self.inner.find_locator(request).await?,
@@ -130,33 +122,19 @@ impl Fetcher {
         login: Option<&CallerLogin>,
         bytes_max: usize,
     ) -> Result<NamedDocument, String> {
-        let (status, headers, mut stream) = match self.send_named(url, login, Method::GET).await?.1
-        {
-            Fetched::Pass(response) => (response.status, response.headers, response.body),
-            Fetched::Object(object) => (
-                StatusCode::from_u16(object.head.status).map_err(|error| error.to_string())?,
-                hop::from_stored(&object.head.headers),
-                object.body(None),
-            ),
-        };
-        let mut body = Vec::new();
-        while status == StatusCode::OK
-            && body.len() <= bytes_max
-            && let Some(piece) = stream.next().await
-        {
-            body.extend_from_slice(&piece.map_err(|error| error.to_string())?);
-        }
-        body.truncate(bytes_max + 1);
-        if body.starts_with(&GZIP_MAGIC) && body.len() <= bytes_max {
-            let plain = tasks::blocking("gunzip", move || {
-                let mut plain = Vec::new();
-                let mut decoder = MultiGzDecoder::new(&body[..]).take(bytes_max as u64 + 1);
-                decoder.read_to_end(&mut plain).map(|_| plain)
-            });
-            let plain = plain.await.map_err(|error| error.to_string())?;
-            body = plain.map_err(|error| format!("its gzip is damaged: {error}"))?;
-        }
-        Ok(NamedDocument { status, headers, body })
+        collect_document(self.send_named(url, login, Method::GET).await?.1, bytes_max).await
+    }
+
+    /// The document that the newest pin of a URL has. No permission is checked, so it may only be
+    /// used to find what a purge covers.
+    pub async fn find_pinned_document(
+        &self,
+        url: &ResolvedUrl,
+        bytes_max: usize,
+    ) -> Option<NamedDocument> {
+        let request = self.build_named_request(url, None, Method::GET).await.ok()?;
+        let answer = Box::pin(self.read_pinned_unchecked(&request)).await?;
+        collect_document(Fetched::Object(answer), bytes_max).await.ok()
     }
 
     /// The body of a small document that the cluster has, whatever its age. No permission is checked,
@@ -178,6 +156,35 @@ impl Fetcher {
         }
         None
     }
+}
+
+async fn collect_document(fetched: Fetched, bytes_max: usize) -> Result<NamedDocument, String> {
+    let (status, headers, mut stream) = match fetched {
+        Fetched::Pass(response) => (response.status, response.headers, response.body),
+        Fetched::Object(object) => (
+            StatusCode::from_u16(object.head.status).map_err(|error| error.to_string())?,
+            hop::from_stored(&object.head.headers),
+            object.body(None),
+        ),
+    };
+    let mut body = Vec::new();
+    while status == StatusCode::OK
+        && body.len() <= bytes_max
+        && let Some(piece) = stream.next().await
+    {
+        body.extend_from_slice(&piece.map_err(|error| error.to_string())?);
+    }
+    body.truncate(bytes_max + 1);
+    if body.starts_with(&GZIP_MAGIC) && body.len() <= bytes_max {
+        let plain = tasks::blocking("gunzip", move || {
+            let mut plain = Vec::new();
+            let mut decoder = MultiGzDecoder::new(&body[..]).take(bytes_max as u64 + 1);
+            decoder.read_to_end(&mut plain).map(|_| plain)
+        });
+        let plain = plain.await.map_err(|error| error.to_string())?;
+        body = plain.map_err(|error| format!("its gzip is damaged: {error}"))?;
+    }
+    Ok(NamedDocument { status, headers, body })
 }
 
 fn origin_request(request: &FetchRequest) -> OriginRequest {

@@ -14,6 +14,8 @@ use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{PrefetchJob, Source};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::request::types::{FetchError, FetchRequest};
+use super::response::fetched::FetchedObject;
 use super::{Fetched, Fetcher, Lookup};
 use crate::clock;
 use crate::metrics::ResponseSource;
@@ -78,15 +80,7 @@ impl Fetcher {
         }
         let request = self.build_named_request(url, login, Method::GET).await?;
         let before = self.missing_bytes(&request.key).await;
-        let object = match self.read_named(&request, login.is_some()).await? {
-            Fetched::Object(object) => object,
-            Fetched::Pass(response) if response.status.as_u16() >= 400 => {
-                return Err(format!("the origin answers {}", response.status.as_u16()));
-            }
-            Fetched::Pass(response) => {
-                return Err(format!("the response, {}, may not be stored", response.status));
-            }
-        };
+        let object = self.open_object(&request, login.is_some()).await?;
         if object.head.status >= 400 {
             return Err(format!("the origin answers {}", object.head.status));
         }
@@ -114,12 +108,31 @@ impl Fetcher {
         Ok(NamedObject { keys, fetched_bytes: absent.unwrap_or(bytes) })
     }
 
+    /// Reads a response as a client, so that public content is recorded for outages. Prefetched
+    /// bytes reach no client, so private content that a peer has needs no permission.
+    async fn open_object(
+        &self,
+        request: &FetchRequest,
+        has_login: bool,
+    ) -> Result<FetchedObject, String> {
+        if !has_login && request.fills_as_site() {
+            return expect_object(Box::pin(self.read_unchecked(request)).await);
+        }
+        match expect_object(Box::pin(self.get_unpinned(request.clone())).await) {
+            Err(refusal) if !has_login && request.site.origin_authorizes() => {
+                expect_object(Box::pin(self.read_unchecked(request)).await).map_err(|_| refusal)
+            }
+            opened => opened,
+        }
+    }
+
     /// Waits until an object whose body was read is stored; returns the keys of its parts and its own.
     async fn wait_until_whole(&self, key: ObjectKey) -> Result<Vec<ObjectKey>, String> {
         let begun = clock::monotonic();
         while clock::since(begun) < STORE_WAIT {
-            // Read first: a flight ends only after its object is stored.
-            let is_arriving = self.inner.flights.has(&key);
+            // Read first: an object is stored before its flight and its growth end.
+            let is_arriving = self.inner.flights.has(&key)
+                || self.inner.flights.growing(&key).is_some_and(|(live, _)| live.end().is_none());
             let stored = self.inner.store.get(&key).await;
             let mut keys = Vec::new();
             if let Some(stored) = stored {
@@ -151,6 +164,19 @@ impl Fetcher {
             .filter(|part| !self.inner.has_part(&part.key(&self.inner.secret, key)));
         let bytes = absent.map(|part| part.range()).map(|range| range.end - range.start).sum();
         Some((id, bytes))
+    }
+}
+
+/// The stored or growing object in a result, or why there is none.
+fn expect_object(fetched: Result<Fetched, FetchError>) -> Result<FetchedObject, String> {
+    match fetched.map_err(|error| error.to_string())? {
+        Fetched::Object(object) => Ok(object),
+        Fetched::Pass(response) if response.status.as_u16() >= 400 => {
+            Err(format!("the origin answers {}", response.status.as_u16()))
+        }
+        Fetched::Pass(response) => {
+            Err(format!("the response, {}, may not be stored", response.status))
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::grammar::{ContentName, canonical_registry};
-use super::{NameSpec, name_error};
+use super::name_error;
 use crate::keys::resolved_url::{self, ResolveError, ResolvedUrl};
 use crate::site::{Site, Sites, host_of};
 use crate::upstream::{self, UpstreamKind};
@@ -23,14 +23,6 @@ pub(super) struct NameBase {
     pub(super) site: Arc<Site>,
     pub(super) authority: String,
     pub(super) secure: bool,
-}
-
-/// Finds the site that serves a name.
-///
-/// # Errors
-/// When the name is invalid, or no site or several sites serve it.
-pub fn find_site(sites: &Sites, spec: &NameSpec) -> Result<Arc<Site>, ResolveError> {
-    Ok(NameBase::find(sites, &ContentName::parse(&spec.name)?, spec.site.as_deref())?.site)
 }
 
 impl NameBase {

@@ -67,6 +67,7 @@ pub struct Expander {
     pub(super) is_for_purge: bool,
     pub(super) resolved: Option<String>,
     pub(super) skipped: u64,
+    origin: String,
     pending: VecDeque<PendingDocument>,
     documents: usize,
     requests: Vec<NamedRequest>,
@@ -90,6 +91,7 @@ impl Expander {
             is_for_purge: false,
             resolved: None,
             skipped: 0,
+            origin: String::new(),
             pending: VecDeque::new(),
             documents: 0,
             requests: Vec::new(),
@@ -109,6 +111,9 @@ impl Expander {
             }
             ContentName::Sitemap(url) => this.add_pointer(resolve(url)?, DocumentKind::Sitemap)?,
         }
+        let first = this.pending.front().map(|it| &it.url);
+        let first = first.or(this.requests.first().map(|it| &it.url));
+        this.origin = first.map(|url| url.site.origin()).unwrap_or_default();
         Ok(this)
     }
 
@@ -122,6 +127,11 @@ impl Expander {
     /// The site that serves the name.
     pub fn site(&self) -> &Arc<Site> {
         &self.base.site
+    }
+
+    /// The upstream that has the name: the site's origin, or one of its registries.
+    pub fn origin(&self) -> &str {
+        &self.origin
     }
 
     /// The parsed name.
@@ -149,7 +159,7 @@ impl Expander {
         self.pending.pop_front()
     }
 
-    /// Whether the expansion continues if this document cannot be read. A purge must not fail
+    /// Whether the expansion continues if this document is missing. A purge must not fail
     /// because of a platform that nobody has pulled.
     pub fn may_skip(&self, pending: &PendingDocument) -> bool {
         self.is_for_purge && pending.kind == DocumentKind::Manifest && self.resolved.is_some()

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::expander::{DocumentKind, Expander};
 use super::grammar::{ContentName, HubRepository};
-use super::{Expansion, NamedRequest, ReadDocument, encode_component, encode_path};
+use super::{Expansion, NamedRequest, ReadDocument, RequestRole, encode_component, encode_path};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::digest::read_hex;
 use crate::message::hop::link_members;
@@ -85,7 +85,12 @@ impl Expander {
     ) -> Result<(), ResolveError> {
         let (name, revision) = (repository.api_name(), repository.encoded_revision());
         let url = self.base.url(format!("/api/{name}/revision/{revision}"))?;
-        self.add_pointer(url, DocumentKind::Revision)
+        if !is_commit(&revision) {
+            return self.add_pointer(url, DocumentKind::Revision);
+        }
+        // Only older clients resolve a commit.
+        self.add_request(NamedRequest { role: RequestRole::Pointer, ..NamedRequest::new(url) })?;
+        self.add_commit(repository, revision)
     }
 
     pub(super) fn add_revision(
@@ -94,13 +99,18 @@ impl Expander {
         url: &ResolvedUrl,
         document: ReadDocument<'_>,
     ) -> Result<(), ResolveError> {
-        let is_commit = |sha: &String| {
-            sha.len() == COMMIT_DIGITS && sha.bytes().all(|byte| byte.is_ascii_hexdigit())
-        };
         let revision: Option<HubRevision> = serde_json::from_slice(document.body).ok();
-        let commit = revision.map(|revision| revision.sha).filter(is_commit);
+        let commit = revision.map(|revision| revision.sha).filter(|sha| is_commit(sha));
         let commit =
             commit.ok_or_else(|| self.invalid_document(url, "a revision with a commit"))?;
+        self.add_commit(repository, commit)
+    }
+
+    fn add_commit(
+        &mut self,
+        repository: &HubRepository,
+        commit: String,
+    ) -> Result<(), ResolveError> {
         let tree =
             format!("/api/{}/tree/{commit}?recursive=true&expand=false", repository.api_name());
         self.resolved = Some(commit);
@@ -136,6 +146,12 @@ impl Expander {
         }
         self.add_pointer(self.base.url(next)?, DocumentKind::Tree)
     }
+}
+
+/// Clients accept a commit only in lower case.
+fn is_commit(revision: &str) -> bool {
+    revision.len() == COMMIT_DIGITS
+        && revision.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 /// The reference in the `Link` with the relation `next`.

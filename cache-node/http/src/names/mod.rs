@@ -34,7 +34,6 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::ObjectKey;
 
-pub use base::find_site;
 pub use clients::{
     client_headers, group_name, group_version, is_hub_document, sends_head_first,
     with_anonymous_tokens,
@@ -49,6 +48,9 @@ use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::digest::Sha256;
 use crate::site::Site;
 use crate::upstream;
+
+/// Most names per control call.
+pub const NAMES_MAX: usize = 100;
 
 /// All bytes except the unreserved ones of RFC 3986. Clients of hubs and buckets encode these.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

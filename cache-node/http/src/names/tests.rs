@@ -96,8 +96,8 @@ fn a_site_is_found_but_never_guessed() {
         "name = \"b\"\nhosts = [\"b\"]\norigin = \"https://b.s3.test\"\npreset = \"s3\"";
     let sites = sites_with(&[&second, own_bucket]);
     let find = |name: &str, site: Option<&str>| {
-        let found = find_site(&sites, &spec(json!({ "name": name, "site": site })));
-        found.map_or_else(|error| error.to_string(), |site| format!("={}", site.name()))
+        let found = Expander::new(&sites, &spec(json!({ "name": name, "site": site })));
+        found.map_or_else(|error| error.to_string(), |it| format!("={}", it.site().name()))
     };
     for (name, site, expected) in [
         ("image:nginx", None, "=images"),
@@ -213,6 +213,17 @@ fn a_repository_expands_by_commit_over_all_pages() {
     assert_ne!(weights.expected_key(&[1; 32]), weights.url.key(&[1; 32]));
     let by_branch = branch_url(&found, weights).unwrap().target;
     assert_eq!(by_branch, "/datasets/o/d/resolve/refs%2Fpr%2F1/w.safetensors");
+}
+
+/// A pin by branch has no document for the commit's own revision, so a purge must not need it.
+#[test]
+fn a_commit_needs_only_its_list_of_files() {
+    let found = expand(json!({ "name": format!("model:o/m@{COMMIT}") }), |target| {
+        assert!(target.contains("/tree/"), "{target}");
+        hub_with("", Value::Null)(target)
+    });
+    let found = found.unwrap();
+    assert_eq!((found.resolved.as_deref(), found.requests.len()), (Some(COMMIT), 4));
 }
 
 #[test]

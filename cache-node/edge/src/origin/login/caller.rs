@@ -2,7 +2,7 @@
 //! would send. The read path then treats the request like that of any client.
 //!
 //! Invariants: nothing here is cached. A password goes only to the site's origin, and to the token
-//! servers that the site allows for anonymous tokens.
+//! servers in its `credentials.token_hosts`.
 
 use data_encoding::BASE64;
 use http::header::{AUTHORIZATION, HOST};
@@ -62,7 +62,7 @@ impl OriginClient {
         else {
             return Ok(challenge.map(|_| user));
         };
-        guest.credentials = Credentials::for_guest(site);
+        guest.credentials = Credentials::for_caller(site);
         let to = Destination { site: &guest, origin };
         self.request_uncached_token(to, realm, &target, &user).await.map(Some)
     }

@@ -131,6 +131,8 @@ pub struct Credentials {
     paths: AllowedPaths,
     /// These credentials only test whether content is public, so a refusal is not an error.
     pub is_guest: bool,
+    /// The caller of a control call gives the password.
+    has_caller_password: bool,
     /// Clients need no permission of their own.
     is_open: bool,
 }
@@ -194,9 +196,18 @@ impl Credentials {
         Self { scheme: Scheme::Registry, token_hosts, is_guest: true, ..Self::default() }
     }
 
+    /// Credentials for tokens that are requested with a caller's password. The password may go to
+    /// the same token servers as a secret.
+    pub fn for_caller(site: &SiteConfig) -> Self {
+        Self { has_caller_password: true, is_guest: false, ..Self::for_guest(site) }
+    }
+
     /// Whether these credentials request anonymous registry tokens.
     pub fn is_anonymous(&self) -> bool {
-        self.scheme == Scheme::Registry && self.secret.is_empty() && self.identity.is_none()
+        self.scheme == Scheme::Registry
+            && self.secret.is_empty()
+            && self.identity.is_none()
+            && !self.has_caller_password
     }
 
     /// Whether every client may read the content that the secret gives access to.
