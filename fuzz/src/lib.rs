@@ -21,6 +21,7 @@ use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::keys::{invalidate, label};
 use shoal_http::message::range::{self, RangeSelection};
 use shoal_http::message::{date, hop};
+use shoal_http::names::{ContentName, Expander, NameSpec, ReadDocument};
 use shoal_http::site::{SiteConfig, Sites, host_of};
 use shoal_node::config::definition;
 use shoal_node::supernode::raft;
@@ -67,6 +68,15 @@ probes! {
         b"{\"hosts\":[\"a.test\"],\"origin\":\"http://o.test\",\"key\":{\"query\":\"all\"}}",
         b"{\"hosts\":[\"*\"],\"origin\":\"http://0\",\"purge\":{\"from\":[\"10.0.0.0/8\"]}}",
         b"{\"ttl\":{\"negative_s\":{\"5xx\":1}},\"path\":[{\"glob\":\"*\"}]}";
+    names:
+        b"image:r.test/a/b:1\n{\"manifests\":[{\"digest\":\"sha256:0\",\"size\":1}]}",
+        b"image:r.test/a\n{\"config\":{\"size\":1,\"digest\":\"sha256:\
+          0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\"}}",
+        b"dataset:o/d@0123456789abcdef0123456789abcdef01234567\n\
+          [{\"type\":\"file\",\"path\":\"a/b c\",\"size\":1}]",
+        b"s3://b/a\n<ListBucketResult><Contents><Key>a&#47;b</Key></Contents></ListBucketResult>",
+        b"hls:http://web/a/v\n#EXTM3U\n#EXTINF:1\n../1.ts\n//web/2.ts\n#EXT-X-ENDLIST",
+        b"sitemap:http://web/s\n<urlset><url><loc>http://web/a?b&amp;c</loc></url></urlset>";
     messages: b"\x0a\x04\x08\x01\x12\x00", b"\x08\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", b"";
     frames:
         b"\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x10", b"\x05\0\0\0\0\0\0\x01\0\0\0\0\xff\xff\xff\xff";
@@ -238,6 +248,39 @@ fn site(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = units::parse_size(&text);
     let _ = units::parse_duration(&text);
+}
+
+/// The first line is a name. The rest is the response to its first documents.
+fn names(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let (text, body) = text.split_once('\n').unwrap_or((&text, ""));
+    // A longer name may exceed the limit once it is completed.
+    let Some(name) = ContentName::parse(text).ok().filter(|_| text.len() < 4_096) else { return };
+    assert_eq!(ContentName::parse(&name.to_string()), Ok(name), "the name does not round-trip");
+    let configs = serde_json::json!([
+        { "name": "images", "hosts": ["images"], "origin": "http://r.test", "digests": true },
+        { "name": "hub", "hosts": ["hub"], "origin": "http://h.test", "model_hub": true },
+        { "name": "store", "hosts": ["store"], "origin": "http://s.test", "preset": "s3" },
+        { "name": "web", "hosts": ["web"], "origin": "http://o.test" },
+    ]);
+    let sites = serde_json::from_value(configs).ok().and_then(|configs| Sites::new(configs).ok());
+    assert!(sites.is_some(), "the probe's sites are invalid");
+    let expander = sites.and_then(|sites| Expander::new(&sites, &NameSpec::new(text)).ok());
+    let Some(mut expander) = expander else { return };
+    let document =
+        ReadDocument { headers: &HeaderMap::new(), body: body.as_bytes(), sha256: [7; 32] };
+    for _ in 0..4 {
+        let Some(pending) = expander.next_document() else { break };
+        if expander.add_document(&pending, document).is_err() {
+            return;
+        }
+    }
+    let Ok(expansion) = expander.finish() else { return };
+    for url in expansion.requests.iter().map(|request| &request.url) {
+        assert_eq!(url.site.name(), expansion.site.name(), "a request leaves the site");
+        let is_sendable = !url.target.contains(|c: char| c.is_ascii_control() || c == ' ');
+        assert!(url.target.starts_with('/') && is_sendable, "{:?}", url.target);
+    }
 }
 
 fn messages(bytes: &[u8]) {
