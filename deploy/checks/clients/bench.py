@@ -65,18 +65,19 @@ class Case:
     public: bool = False
     # No permission can be remembered, so the client must fail while the upstream is stopped.
     closed: bool = False
-    # The arguments of a `shoal prefetch` before the first client, and its login.
+    # The arguments of a `shoal prefetch` before the first client.
     prefetch: tuple = ()
-    login: str = ""
 
 
-def prefetched(prepare, *arguments, login=""):
+def prefetched(prepare, *arguments, login="", flags=()):
     """The same row after a prefetch. `{origin}` in an argument stands for the origin's host."""
     def prepare_prefetched(bench):
         case = prepare(bench)
-        host = case.origin.removeprefix("http://")
-        return dataclasses.replace(case, prefetch=tuple(it.format(origin=host) for it in arguments),
-                                   login=login)
+        own = [it.format(origin=case.origin.removeprefix("http://")) for it in arguments]
+        if login:
+            (bench.folder / "login").write_text(login)
+            own += ["--login-file", bench.folder / "login"]
+        return dataclasses.replace(case, prefetch=tuple(own), flags=(*case.flags, *flags))
     return prepare_prefetched
 
 

@@ -222,8 +222,8 @@ ROWS = {"s3": ("aws s3 cp, signed", signed(without_key)),
         "s3-prefetch": ("aws s3 cp, prefetch with a login", prefetched(
             signed(without_key), "s3://bucket/models/", "--site", STORE, login=f"{KEY_ID}:{SECRET_KEY}")),
         "s3-key-prefetch": ("aws s3 cp, prefetch by a site's key", prefetched(
-            signed(lambda bench: (*with_key(bench), "--site", "credentials.listings=true")),
-            "s3://bucket/models/", "--site", STORE)),
+            signed(with_key), "s3://bucket/models/", "--site", STORE,
+            flags=("--site", "credentials.listings=true"))),
         "s3-boto3": ("boto3, signed", library(without_key)),
         "s3-parquet": ("pyarrow, a column of Parquet", parquet),
         "s3-rclone": ("rclone copy", rclone),

@@ -217,7 +217,8 @@ ROWS = {
     "tokens": ("skopeo, Bearer tokens", with_tokens(skopeo)),
     "tokens-containerd": ("containerd, Bearer tokens", with_tokens(None)),
     "tokens-prefetch": ("containerd, prefetch with a login",
-                        prefetched(with_tokens(None), f"image:{{origin}}/{IMAGE}:1", login=USER)),
+                        prefetched(with_tokens(None), f"image:{{origin}}/{IMAGE}:1", login=USER,
+                                   flags=("--site", 'credentials.token_hosts=["127.0.0.1"]'))),
     "redirects": ("skopeo, blobs on another host", redirecting(skopeo)),
     "redirects-containerd": ("containerd, blobs on another host", redirecting(None)),
 }

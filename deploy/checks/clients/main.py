@@ -11,6 +11,7 @@ import buckets
 import hub
 import images
 import packages
+import pins
 import registries
 import repositories
 import web
@@ -25,9 +26,10 @@ COLD_SHARE_MAX = 1.2
 # May leave the origin for a client after a prefetch: listings, challenges and probes of one byte.
 PREFETCHED_BYTES_MAX = 4_096
 # Rows for CI, which take a minute together.
-QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights")
+QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights",
+         "mirror-prefetch", "hub-prefetch")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
-        **repositories.ROWS, **access.ROWS, **web.ROWS}
+        **repositories.ROWS, **access.ROWS, **pins.ROWS, **web.ROWS}
 
 
 def measure(case, bench, result):
@@ -37,7 +39,7 @@ def measure(case, bench, result):
     result["content"] = sum(case.originals.values())
     if case.prefetch:
         run(bench.new_home(), BIN / "shoal", "prefetch", *case.prefetch, SHOAL_ADMIN=cluster.nodes[0].admin,
-            SHOAL_TOKEN=cluster.token, **({"SHOAL_LOGIN": case.login} if case.login else {}))
+            SHOAL_TOKEN=cluster.token)
     requests, sent = bench.cost()
     if case.prefetch and sent > COLD_SHARE_MAX * result["content"]:
         raise Trouble("content left the origin more than once for the prefetch")
@@ -61,8 +63,9 @@ def measure(case, bench, result):
         requests, sent = now_requests, now_sent
     if result["node_0"]["bytes"] > COLD_SHARE_MAX * result["content"]:
         raise Trouble("content left the origin more than once for node 0")
-    if case.prefetch and result["node_0"]["bytes"] > PREFETCHED_BYTES_MAX:
-        raise Trouble(f"after the prefetch, node 0 cost the origin {result['node_0']['bytes']} bytes")
+    most = max(result["node_0"]["bytes"], result["node_1"]["bytes"])
+    if case.prefetch and most > PREFETCHED_BYTES_MAX:
+        raise Trouble(f"after the prefetch, a client cost the origin {most} bytes")
     share = result["node_1"]["bytes"] / result["content"]
     if share > SHARE_MAX:
         raise Trouble(f"node 1 cost the origin {share:.0%} of the bytes")
@@ -100,6 +103,8 @@ def judge(name, folder):
     try:
         if name in web.ROWS:
             result["observed"] = web.run_isolated(name, bench.folder)
+        elif name in pins.ROWS:
+            pins.measure(prepare, bench, result)
         else:
             measure(prepare(bench), bench, result)
     except (Trouble, OSError) as trouble:
