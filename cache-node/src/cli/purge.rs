@@ -109,7 +109,7 @@ impl PurgeArgs {
         if has_names(list) {
             let site = self.site.as_ref()?;
             return Some(format!(
-                "--site purges a whole site or its tags; for the site of a name, write --from {site}"
+                "--site purges a whole site or its tags; for a name, write --from {site}"
             ));
         }
         if self.selection.selects() || self.from.is_some() {
@@ -118,8 +118,8 @@ impl PurgeArgs {
         let is_empty = self.file.is_some() && list.entries.is_empty();
         self.whole_site().filter(|_| is_empty && !self.yes).map(|site| {
             format!(
-                "the list is empty, and --site would purge all objects of site {site:?}; add --yes \
-                 if you mean that"
+                "the list is empty, and --site would purge all objects of site {site:?}; add \
+                 --yes if you mean that"
             )
         })
     }

@@ -1,8 +1,8 @@
 //! Expands names in control calls: reads the documents that `shoal_http::names` needs, and checks
 //! every URL against the caller's token.
 //!
-//! Invariants: an expansion reads only manifests, listings, playlists and sitemaps. Names and logins
-//! are never logged. A login goes to only one upstream.
+//! Invariants: an expansion reads only manifests, listings, playlists and sitemaps. Names and
+//! logins are never logged. A login goes to only one upstream.
 
 use std::time::Duration;
 

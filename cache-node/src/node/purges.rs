@@ -36,8 +36,8 @@ use crate::fetch::PurgeResult;
 const PURGES_MAX: usize = 1_000;
 /// Most tags in the list of one purge.
 const LISTED_TAGS_MAX: usize = 32;
-/// Most cache keys that the names of one call may have. Each takes two fences, and a flood of fences
-/// would purge the whole cluster.
+/// Most cache keys that the names of one call may have. Each takes two fences, and a flood of
+/// fences would purge the whole cluster.
 const NAME_KEYS_MAX: usize = FENCES_MAX / 4;
 /// Most keys of one name that are purged at the same time.
 const CONCURRENT_KEYS_MAX: usize = 32;
@@ -191,7 +191,7 @@ impl ContentCalls {
             if keys.len() > *room {
                 return Err(ControlError::invalid(
                     format!("with {name}, the call has more than {NAME_KEYS_MAX} cache keys"),
-                    "purge fewer names at a time, or a whole model or directory, which needs no list",
+                    "purge fewer names at a time, or a whole model or directory",
                 ));
             }
         }

@@ -53,8 +53,8 @@ fn answer(
     Ok(AfterReply::Keep)
 }
 
-/// A registry with the image `app:1`, which loses its layer when it has `MOVED`. Every request needs
-/// the token `reader`, which a private registry issues only for [`LOGIN`].
+/// A registry with the image `app:1`, which loses its layer when it has `MOVED`. Every request
+/// needs the token `reader`, which a private registry issues only for [`LOGIN`].
 fn start_registry(is_private: bool, state: Arc<AtomicU8>) -> ScriptedOrigin {
     let basic = format!("basic {}", BASE64.encode(LOGIN.as_bytes())).to_ascii_lowercase();
     let moved = json!({ "config": { "digest": digest(CONFIG), "size": CONFIG.len() } });

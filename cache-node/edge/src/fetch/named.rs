@@ -137,8 +137,8 @@ impl Fetcher {
         collect_document(Fetched::Object(answer), bytes_max).await.ok()
     }
 
-    /// The body of a small document that the cluster has, whatever its age. No permission is checked,
-    /// so it may only be used to find what a purge covers.
+    /// The body of a small document that the cluster has, whatever its age. No permission is
+    /// checked, so it may only be used to find what a purge covers.
     pub async fn find_stored_document(&self, url: &ResolvedUrl) -> Option<Vec<u8>> {
         let key = url.request_key(&self.inner.secret, &HeaderMap::new());
         if let Some(stored) = self.inner.store.get(&key).await

@@ -126,7 +126,7 @@ impl Fetcher {
         }
     }
 
-    /// Waits until an object whose body was read is stored; returns the keys of its parts and its own.
+    /// Waits until an object whose body was read is stored; returns its parts' keys and its own.
     async fn wait_until_whole(&self, key: ObjectKey) -> Result<Vec<ObjectKey>, String> {
         let begun = clock::monotonic();
         while clock::since(begun) < STORE_WAIT {

@@ -1,7 +1,7 @@
 //! PURE. Finds the site that serves a name, and builds the URLs of its clients.
 //!
 //! Invariant: a site is never guessed. If none or several fit, or if keys depend on a host that the
-//! caller has not given, that is an error: a wrong guess would fetch objects that no client requests.
+//! caller has not given, that is an error: a wrong guess would fetch what no client requests.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -139,8 +139,8 @@ impl Expander {
         &self.name
     }
 
-    /// The path prefixes that cover the name, if it stands for whole directories. A purge then needs
-    /// no document, and also covers files that the upstream has deleted.
+    /// The path prefixes that cover the name, if it stands for whole directories. A purge then
+    /// needs no document, and also covers files that the upstream has deleted.
     ///
     /// # Errors
     /// When the site refuses such a path.

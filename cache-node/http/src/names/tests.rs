@@ -129,7 +129,8 @@ fn registry(target: &str) -> (String, &'static str) {
     let platforms = [("linux", "amd64"), ("linux", "arm64"), ("unknown", "unknown")];
     let entries = platforms.map(|(os, architecture)| {
         let digest = digest(&image_manifest(architecture));
-        json!({ "digest": digest, "size": 10, "platform": { "os": os, "architecture": architecture } })
+        let platform = json!({ "os": os, "architecture": architecture });
+        json!({ "digest": digest, "size": 10, "platform": platform })
     });
     let mut manifests = platforms.iter().map(|(_, architecture)| image_manifest(architecture));
     let body = match manifests.find(|manifest| target.contains(&digest(manifest))) {
