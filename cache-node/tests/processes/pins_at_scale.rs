@@ -4,7 +4,7 @@
 //! cargo test --release --workspace --test processes pins_at_scale -- --ignored --nocapture
 //! ```
 //!
-//! `SHOAL_PINS_PERCENT` scales both cases down. `SHOAL_PINS_PROGRAM` names another `shoal` to measure.
+//! `SHOAL_PINS_PERCENT` scales both cases down. `SHOAL_PINS_PROGRAM` measures another `shoal`.
 
 #![expect(clippy::disallowed_methods, reason = "a measurement of real time")]
 

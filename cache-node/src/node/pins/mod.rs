@@ -78,7 +78,7 @@ pub(super) struct PinKeeperParts {
 #[derive(Default)]
 struct ProtectionState {
     ledger: ReleaseLedger,
-    /// Per running build, the objects that are protected but not yet in the index, with their sizes.
+    /// Per running build, the sizes of the objects that are protected but not yet in the index.
     captured: HashMap<u64, HashMap<ObjectKey, u64>>,
 }
 

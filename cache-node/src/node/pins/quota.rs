@@ -1,5 +1,5 @@
-//! PURE. Checks that the nodes could keep a pin if it were the only one. The index checks it against
-//! the other pins.
+//! PURE. Checks that the nodes could keep a pin if it were the only one. The index checks it
+//! against the other pins.
 
 use shoal_proto::limits::PINNED_OBJECTS_MAX;
 use shoal_proto::units::format_size;

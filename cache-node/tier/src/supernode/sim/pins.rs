@@ -3,9 +3,9 @@
 //! also drain, fill up, restart and are destroyed. Keepers agree among themselves, so this part of
 //! a seed does not involve the tier.
 //!
-//! Checked: an object always has a protected copy, unless its last keeper was destroyed, or one that
-//! a running survey may have counted; after the faults, each object that still exists has exactly
-//! its copies, spread over the zones.
+//! Checked: an object always has a protected copy, unless its last keeper was destroyed, or one
+//! that a running survey may have counted; after the faults, each object that still exists has
+//! exactly its copies, spread over the zones.
 
 use std::collections::BTreeSet;
 
