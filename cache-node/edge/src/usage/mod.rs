@@ -20,8 +20,8 @@ use shoal_http::caching::parts::{ObjectPart, PARTS_FROM_BYTES};
 use shoal_http::names::{group_name, group_version};
 use shoal_http::site::{HostHeader, Site, Sites};
 use shoal_http::uri::redact::redact_target;
-use shoal_proto::ObjectHead;
 use shoal_proto::wire::v1;
+use shoal_proto::{ObjectHead, ObjectKey};
 
 pub(crate) use table::SavedBytes;
 pub use table::VERSIONS_MAX;
@@ -63,6 +63,14 @@ impl NameRecords {
         self.record(url, Some(stored), UseKind::Prefetch);
     }
 
+    /// Records that a pin keeps the recorded object `key` under the key `snapshot`.
+    pub(crate) fn record_snapshot(&self, url: RoutedUrl<'_>, key: ObjectKey, snapshot: ObjectKey) {
+        let Some(name) = derive_name(url, true) else { return };
+        if let Some(table) = self.by_site.lock().get_mut(url.0.name()) {
+            table.record_snapshot(&name, key, snapshot);
+        }
+    }
+
     fn record(
         &self,
         url: RoutedUrl<'_>,
@@ -70,12 +78,8 @@ impl NameRecords {
         kind: UseKind,
     ) -> Option<SavedBytes> {
         let (site, _, target) = url;
-        if !site.record_names {
-            return None;
-        }
-        let name = group_name(site, target).or_else(|| stored.map(|_| format_url(url)))?;
         let event = NameEvent {
-            name: make_printable(&name, NAME_BYTES_MAX),
+            name: derive_name(url, stored.is_some())?,
             version: group_version(site, target).map(|it| make_printable(&it, VERSION_BYTES_MAX)),
             kind,
             object: stored.map(|head| (head.key, describe_parts(head))),
@@ -100,6 +104,16 @@ impl NameRecords {
         let Some(table) = by_site.get(site) else { return Vec::new() };
         names.iter().filter_map(|name| table.list_objects(name)).collect()
     }
+}
+
+/// The name under which a request is recorded, if it is.
+fn derive_name(url: RoutedUrl<'_>, is_stored: bool) -> Option<String> {
+    let (site, _, target) = url;
+    if !site.record_names {
+        return None;
+    }
+    let name = group_name(site, target).or_else(|| is_stored.then(|| format_url(url)))?;
+    Some(make_printable(&name, NAME_BYTES_MAX))
 }
 
 /// The redacted target as it is cached, after the host if the site caches each host separately.
@@ -132,7 +146,7 @@ fn describe_parts(head: &ObjectHead) -> Option<v1::ListedParts> {
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::{Freshness, Labels, ObjectKey};
+    use shoal_proto::{Freshness, Labels};
 
     use super::*;
 

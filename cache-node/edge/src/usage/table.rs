@@ -57,6 +57,13 @@ impl SavedBytes {
     }
 }
 
+/// Where else the bytes of an object may be stored.
+#[derive(Debug, Default)]
+struct ObjectRecord {
+    parts: Option<Box<v1::ListedParts>>,
+    snapshot: Option<ObjectKey>,
+}
+
 #[derive(Debug, Default)]
 struct NameRecord {
     score: u64,
@@ -64,7 +71,7 @@ struct NameRecord {
     hits: u64,
     saved: SavedBytes,
     versions: VecDeque<String>,
-    objects: HashMap<ObjectKey, Option<Box<v1::ListedParts>>>,
+    objects: HashMap<ObjectKey, ObjectRecord>,
     /// The keys of `objects`, oldest first.
     order: VecDeque<ObjectKey>,
     has_dropped_objects: bool,
@@ -78,9 +85,11 @@ impl NameRecord {
     }
 
     fn add_object(&mut self, key: ObjectKey, parts: Option<v1::ListedParts>) {
-        if self.objects.insert(key, parts.map(Box::new)).is_none() {
+        let object = self.objects.entry(key).or_insert_with(|| {
             self.order.push_back(key);
-        }
+            ObjectRecord::default()
+        });
+        object.parts = parts.map(Box::new);
         if self.order.len() > NAME_OBJECTS_MAX
             && let Some(oldest) = self.order.pop_front()
         {
@@ -119,6 +128,13 @@ impl NameTable {
         record.saved.clone()
     }
 
+    /// Records that a pin keeps an object of `name` under the key `snapshot`.
+    pub(super) fn record_snapshot(&mut self, name: &str, key: ObjectKey, snapshot: ObjectKey) {
+        if let Some(object) = self.records.get_mut(name).and_then(|it| it.objects.get_mut(&key)) {
+            object.snapshot = Some(snapshot);
+        }
+    }
+
     fn keep_most_used(&mut self) {
         let mut ranked: Vec<_> = self.records.drain().collect();
         ranked.sort_unstable_by_key(|(_, record)| Reverse(record.score));
@@ -149,9 +165,10 @@ impl NameTable {
     /// The objects of a name, if it is recorded.
     pub(super) fn list_objects(&self, name: &str) -> Option<v1::NameObjects> {
         let record = self.records.get(name)?;
-        let objects = record.objects.iter().map(|(key, parts)| v1::ListedObject {
+        let objects = record.objects.iter().map(|(key, object)| v1::ListedObject {
             key: key.to_wire(),
-            parts: parts.as_deref().cloned(),
+            parts: object.parts.as_deref().cloned(),
+            snapshot: object.snapshot.map(|snapshot| snapshot.to_wire()).unwrap_or_default(),
         });
         let incomplete = record.has_dropped_objects;
         Some(v1::NameObjects { name: name.to_owned(), objects: objects.collect(), incomplete })

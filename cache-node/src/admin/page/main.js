@@ -2,7 +2,7 @@
 // rates made from the differences between two answers.
 
 import { SPANS_S, chart } from "./charts.js";
-import { watchContent } from "./content.js";
+import { describePins, findPinTroubles, watchContent } from "./content.js";
 import { fill, tag } from "./dom.js";
 import { percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
 import { TIERS, percentile, rates, sum, together } from "./rates.js";
@@ -44,12 +44,12 @@ function findErrors(report) {
 
 function showHealth(report) {
   const found = troubles(report);
-  const errors = findErrors(report);
+  const errors = [...findPinTroubles(report.pins), ...findErrors(report)];
   const members = report.members.length;
   const well = ["good", members > 1 ? `All ${members} members are up` : "The only member is up"];
   const lines = [...(found.length ? found : [well]), ...errors];
   fill(byId("health"), ...lines.map(([kind, text]) => tag("p", { class: `state ${kind}` }, text)));
-  fill(byId("tier"), tier(report));
+  fill(byId("tier"), tier(report) + describePins(report.pins));
   const bad = errors.length > 0 || found.some(([kind]) => kind !== "info");
   document.title = `${bad ? "(!) " : ""}Shoal: ${report.cluster_id}`;
 }

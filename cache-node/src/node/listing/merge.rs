@@ -31,7 +31,9 @@ pub(super) fn add_traffic(rows: &mut BTreeMap<String, ListedSite>, sites: Vec<v1
         row.origin_bytes += traffic.origin_bytes;
         // Without hits and origin bytes, clients have received only Shoal's own error pages.
         if row.hits > 0 || row.origin_bytes > 0 {
-            row.offload_percent = offload_percent(row.response_bytes, row.origin_bytes);
+            // After a prefetch, origins have sent more than clients have received.
+            let origin_bytes = row.origin_bytes.min(row.response_bytes);
+            row.offload_percent = offload_percent(row.response_bytes, origin_bytes);
         }
     }
 }
@@ -79,6 +81,8 @@ struct NameContent {
     keys: BTreeSet<ObjectKey>,
     /// Objects that may be stored in parts.
     large: BTreeMap<ObjectKey, v1::ListedParts>,
+    /// The keys under which pins keep snapshots of objects.
+    snapshots: BTreeMap<ObjectKey, ObjectKey>,
     is_incomplete: bool,
 }
 
@@ -112,6 +116,8 @@ impl ContentSurvey {
                 }
                 self.objects += usize::from(content.keys.insert(key));
                 content.large.extend(object.parts.map(|parts| (key, parts)));
+                let snapshot = ObjectKey::try_from(&object.snapshot[..]).ok();
+                content.snapshots.extend(snapshot.map(|snapshot| (key, snapshot)));
             }
         }
     }
@@ -119,7 +125,8 @@ impl ContentSurvey {
     /// The keys that no earlier call has returned. Each node must be queried for them.
     pub(super) fn take_new_keys(&mut self) -> Vec<ObjectKey> {
         let mut keys = Vec::new();
-        for key in self.names.values().flat_map(|content| &content.keys) {
+        let contents = self.names.values();
+        for key in contents.flat_map(|it| it.keys.iter().chain(it.snapshots.values())) {
             self.holdings.entry(*key).or_insert_with(|| {
                 keys.push(*key);
                 KeyHolding::default()
@@ -135,6 +142,21 @@ impl ContentSurvey {
             let holding = self.holdings.entry(*key).or_default();
             holding.length = holding.length.max(length);
             holding.copies += 1;
+        }
+    }
+
+    /// Of an object and its pinned snapshot, keeps the one with more copies.
+    pub(super) fn choose_snapshots(&mut self) {
+        let copies = |key: &ObjectKey| self.holdings.get(key).map_or(0, |holding| holding.copies);
+        for content in self.names.values_mut() {
+            for (key, snapshot) in std::mem::take(&mut content.snapshots) {
+                let prefers_snapshot = copies(&snapshot) >= copies(&key).max(1);
+                let (kept, other) =
+                    if prefers_snapshot { (snapshot, key) } else { (key, snapshot) };
+                content.keys.insert(kept);
+                content.keys.remove(&other);
+                content.large.remove(&other);
+            }
         }
     }
 
@@ -202,6 +224,7 @@ mod tests {
         let objects = parts.iter().zip(1..).map(|(parts, byte)| v1::ListedObject {
             key: ObjectKey::new([byte; 32]).to_wire(),
             parts: parts.clone(),
+            ..v1::ListedObject::default()
         });
         vec![v1::NameObjects { name: "a".into(), objects: objects.collect(), incomplete: false }]
     }
@@ -223,6 +246,21 @@ mod tests {
             survey.add_lengths(&keys, &lengths);
         }
         assert_eq!(summarize(&survey), (15, 2, false));
+    }
+
+    #[test]
+    fn an_object_and_its_snapshot_count_once() {
+        for replies in [[[-1, 7], [-1, 7]], [[7, 7], [7, -1]], [[7, 7], [-1, 7]]] {
+            // The second object is the snapshot, which was served during an outage.
+            let mut names = list_objects(&[None, None]);
+            names[0].objects[0].snapshot = names[0].objects[1].key.clone();
+            let mut survey = ContentSurvey::default();
+            survey.add_objects(names);
+            let keys = survey.take_new_keys();
+            replies.iter().for_each(|lengths| survey.add_lengths(&keys, lengths));
+            survey.choose_snapshots();
+            assert_eq!(summarize(&survey), (7, 2, false), "{replies:?}");
+        }
     }
 
     #[test]

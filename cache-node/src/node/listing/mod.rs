@@ -140,6 +140,7 @@ impl QueriedNodes {
         let subject = Subject::Objects(v1::ObjectsQuery { site, names });
         self.query(subject, |reply| survey.add_objects(reply.objects)).await;
         self.count_copies(&mut survey).await;
+        survey.choose_snapshots();
         survey.replace_outlines(secret);
         self.count_copies(&mut survey).await;
         rows.iter_mut().for_each(|row| survey.complete_row(row));

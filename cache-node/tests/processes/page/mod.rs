@@ -17,6 +17,8 @@ const PAGE_DEADLINE: Duration = Duration::from_secs(20);
 const LOSS_DEADLINE: Duration = Duration::from_secs(60);
 /// 16 chunks of 1 MiB.
 const BIG: &str = "/o/16777216/big";
+/// A name that the page must show as text.
+const MARKUP: &str = "/o/2048/&lt;i&gt;";
 /// The maximum number of tab stops.
 const STOPS_MAX: usize = 40;
 
@@ -106,8 +108,10 @@ fn check_swarm(browser: &mut Browser, cluster: &Cluster) {
 fn check_content(browser: &mut Browser, cluster: &Cluster, origin: &Origin) {
     let site = cluster.add_site_with(origin.url(), json!({ "record_names": true }));
     for _ in 0..2 {
-        assert_eq!(site.edge(0).get("/o/2048/listed").unwrap().head.status, 200);
+        assert_eq!(site.edge(0).get(MARKUP).unwrap().head.status, 200);
     }
+    click(browser, "#content-form button");
+    browser.await_text("#content-state", "has no token", PAGE_DEADLINE);
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
     browser.fill("#content-token", token.trim());
     click(browser, "#content-form button");
@@ -115,7 +119,19 @@ fn check_content(browser: &mut Browser, cluster: &Cluster, origin: &Origin) {
     click(browser, "#content [data-site^=site-]");
     browser.await_text("#content-state", "1 of 1 names", PAGE_DEADLINE);
     let names = browser.text("#content [aria-label=Names]");
-    assert!(names.contains("/o/2048/listed\t2.00 KiB"), "{names}");
+    assert!(names.contains(&format!("{MARKUP}\t2.00 KiB")), "{names}");
+}
+
+/// Pins an object on all nodes, and checks that the page counts and lists the pin.
+fn check_pin(browser: &mut Browser, cluster: &Cluster) {
+    let url = format!("{}/o/2048/pinned", cluster.edge_url(0));
+    let pinned = cluster.control("node-0", &["pin", &url, "--copies", "3"]);
+    assert_eq!(pinned.code, Some(0), "{}", pinned.errors);
+    browser.await_text("#tier", "pins: 1 ready", PAGE_DEADLINE);
+    browser.fill("#content-site", "");
+    click(browser, "#content-form button");
+    let row = "/o/2048/pinned\tdefault\tready\t3 of 3";
+    browser.await_text("#content [aria-label=Pins]", row, PAGE_DEADLINE);
 }
 
 /// Checks that the page shows a drain, and its cancellation.
@@ -183,6 +199,7 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     browser.save_screenshot("dark");
 
     check_drain(&mut browser, &cluster);
+    check_pin(&mut browser, &cluster);
 
     // Kill another node, and then the node that serves the page.
     assert_eq!(unexpected_console_log(&mut browser), Vec::<String>::new());
@@ -190,6 +207,7 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     browser.await_text("#health", "node-2 is down", LOSS_DEADLINE);
     assert!(row(&mut browser, "node-2").contains("down"));
     browser.await_text("#events", "lease ran out", PAGE_DEADLINE);
+    browser.await_text("#health", "1 pin has too few copies", LOSS_DEADLINE);
     browser.save_screenshot("node-down");
     cluster.kill("node-0");
     browser.await_text("#connection", "has not answered since", PAGE_DEADLINE);
@@ -197,8 +215,8 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     browser.await_text("#connection", "paused", PAGE_DEADLINE);
 }
 
-/// Returns the console messages, except those about the refused token.
+/// Returns the console messages, except those about refused tokens.
 fn unexpected_console_log(browser: &mut Browser) -> Vec<String> {
     let lines = browser.take_console_log().into_iter();
-    lines.filter(|line| !(line.contains("/v1/swarm") && line.contains("401"))).collect()
+    lines.filter(|line| !(line.contains("/v1/") && line.contains("401"))).collect()
 }

@@ -143,6 +143,10 @@ impl Fetcher {
             ..head
         };
         let key = answer.key;
+        if body.is_none() {
+            let url = (&*url.site, &*url.authority, &*url.target);
+            self.inner.names.record_snapshot(url, head.key, key);
+        }
         let stored = Box::pin(self.inner.store_answer(&request, answer, stream)).await?;
         let answer = PinnedObject {
             lookup,
