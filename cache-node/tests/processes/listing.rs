@@ -93,14 +93,62 @@ fn an_image_is_one_name_with_its_tags() {
 }
 
 #[test]
+fn models_datasets_and_directories_of_buckets_are_one_name_each() {
+    let cluster = share_cluster(2);
+    let upstream = ScriptedOrigin::start(|request, out: &mut TcpStream| {
+        let body = if request.head.starts_with("head ") { "" } else { "12345" };
+        write!(out, "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nETag: \"1\"\r\n")?;
+        write!(out, "Content-Length: 5\r\n\r\n{body}")?;
+        Ok(AfterReply::Keep)
+    });
+    let hub = (
+        json!({ "model_hub": true }),
+        ["/org/tiny/resolve/main/a", "/org/tiny/resolve/v2/b", "/datasets/org/tiny/resolve/main/a"],
+        json!([["model:org/tiny", ["v2", "main"], 10, 2], ["dataset:org/tiny", ["main"], 5, 1]]),
+    );
+    let bucket = (
+        json!({ "preset": "s3" }),
+        ["/data/train/a", "/data/train/more/b", "/data/index"],
+        json!([["s3://data/train/", [], 10, 2], ["s3://data/", [], 5, 1]]),
+    );
+    for (keys, targets, expected) in [hub, bucket] {
+        let (site, [mut first, _]) = add_recording_site(&cluster, upstream.url(), keys);
+        for target in targets {
+            assert_eq!(first.get(target).unwrap().body, b"12345", "{target}");
+        }
+        until(&format!("{expected} is listed"), DEADLINE, || {
+            let listing = list_content(&cluster, &site);
+            let rows = listing["names"].as_array().unwrap().iter();
+            let rows =
+                rows.map(|it| json!([it["name"], it["versions"], it["bytes"], it["requests"]]));
+            (rows.collect::<Value>() == expected).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_pinned_url_is_listed_once_with_the_copies_of_its_pin() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let (site, _) = add_recording_site(&cluster, origin.url(), json!({}));
+    let url = format!("http://{site}.test/o/500/a");
+    let pinned = cluster.control("node-0", &["pin", &url, "--copies", "3"]);
+    assert_eq!(pinned.code, Some(0), "{}", pinned.errors);
+    await_first_name(&cluster, &site, (500, 3));
+}
+
+#[test]
 fn parts_and_prefetched_objects_are_listed() {
     let cluster = share_cluster(2);
     let origin = Origin::start(&[]);
     let (site, [mut first, _]) = add_recording_site(&cluster, origin.url(), json!({}));
-    first.request("GET", "/o/9437184/video", &[("range", "bytes=0-9")]).unwrap();
     until("only the stored part is listed", DEADLINE, || {
+        // The first range of an unknown object is not stored.
+        first.request("GET", "/o/9437184/video", &[("range", "bytes=0-9")]).unwrap();
         (list_content(&cluster, &site)["names"][0]["bytes"] == 1 << 20).then_some(())
     });
+    assert_eq!(list_content(&cluster, &site)["sites"][0]["offload_percent"], 0.0);
 
     let (site, _) = add_recording_site(&cluster, origin.url(), json!({}));
     let fetched = cluster.control("node-0", &["prefetch", &format!("http://{site}.test/o/500/a")]);
@@ -128,8 +176,13 @@ fn names_need_the_option_and_a_token_and_missing_nodes_are_named() {
     assert_eq!(listing["total_names"], 1, "{listing}");
 
     let mut admin = Client::new(cluster.admin_url("node-1"));
-    assert_eq!(admin.send(("POST", "/v1/content"), &[], "{}").unwrap().head.status, 401);
-    for path in ["/metrics", "/status", "/cluster"] {
+    for member in ["node-1", "super-0"] {
+        for call in [("POST", "/v1/content"), ("GET", "/v1/pins")] {
+            let reply = Client::new(cluster.admin_url(member)).send(call, &[], "").unwrap();
+            assert_eq!(reply.head.status, 401, "{member} {call:?}");
+        }
+    }
+    for path in ["/metrics", "/status", "/history", "/cluster", "/cluster/history"] {
         assert!(!String::from_utf8(admin.get(path).unwrap().body).unwrap().contains("/later"));
     }
     for (arguments, expected) in [

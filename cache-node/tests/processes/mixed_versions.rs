@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use futures::StreamExt;
+use serde_json::json;
 use shoal_http::keys::label;
 use shoal_node::facts;
 use shoal_node::fences::{FenceRule, Matcher};
@@ -129,6 +130,22 @@ fn no_member_gets_a_setting_that_it_cannot_read() {
         let check = async { FactsClient::new(connect(&cluster, name)).check_sites(request).await };
         assert_eq!(runtime.block_on(check).unwrap().get_ref().unreadable[0].field, "ttl.later");
     }
+}
+
+#[test]
+fn a_listing_names_the_members_that_do_not_know_listings() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
+    Client::for_host(cluster.edge_url(0), HOST).get("/a").unwrap();
+    join((&runtime, &cluster), ("old", "0.1.0"), None).unwrap();
+    let listing = until("the old member is missing from the listing", DEADLINE, || {
+        let listing = cluster.call("node-0", ("POST", "/v1/content"), &json!({ "site": SITE }));
+        (listing["unanswered"] == json!(["old"])).then_some(listing)
+    });
+    assert_eq!(listing["sites"][0]["requests"], 1, "{listing}");
+    let refused = cluster.control("node-0", &["site", "set", SITE, "record_names=true"]);
+    assert!(refused.errors.contains("record_names cannot be read by old"), "{}", refused.errors);
 }
 
 /// The matchers with which the first builds of release 0.1 purge a URL. Those builds hash the URL

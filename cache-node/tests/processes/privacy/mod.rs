@@ -155,26 +155,24 @@ impl TappedCluster {
         self.send(0, "GET", &path, "");
     }
 
-    fn purge(&self, tag: &str) {
-        let url = format!("http://127.0.0.1:{}{PATH}-{tag}?{QUERY}", self.port(0, SUPERS));
-        let token = self.folder.join("token");
-        let arguments = [
-            "purge",
-            &url,
-            "--admin",
-            &self.admin(SUPERS),
-            "--token-file",
-            token.to_str().unwrap(),
-        ];
-        let purged = run(&mut shoal(&arguments));
-        assert_eq!(purged.code, Some(0), "{}", purged.errors);
+    fn url(&self, tag: &str) -> String {
+        format!("http://127.0.0.1:{}{PATH}-{tag}?{QUERY}", self.port(0, SUPERS))
+    }
+
+    /// Runs a command at the first node, checks its exit code, and returns its output.
+    fn control(&self, arguments: &[&str], code: i32) -> String {
+        let (admin, token) = (self.admin(SUPERS), self.folder.join("token"));
+        let flags = ["--admin", &admin, "--token-file", token.to_str().unwrap()];
+        let finished = run(shoal(arguments).args(flags));
+        assert_eq!(finished.code, Some(code), "{}", finished.errors);
+        finished.output
     }
 
     /// Returns every member's admin pages.
     fn pages(&self) -> Vec<(String, Vec<u8>)> {
         let mut pages = Vec::new();
         for i in 0..SUPERS + NODES {
-            for page in ["/metrics", "/status", "/readyz", "/livez"] {
+            for page in ["/metrics", "/status", "/cluster", "/readyz", "/livez"] {
                 let reply = Client::new(&self.admin(i)).get(page).unwrap();
                 pages.push((format!("{}{page}", self.name(i)), reply.body));
             }
@@ -212,7 +210,7 @@ fn no_client_data_is_stored_sent_to_members_or_shown() {
     cluster.until_ready(0..SUPERS + NODES);
     cluster.until_mode("super-node");
     cluster.send_all("tier");
-    cluster.purge("tier");
+    cluster.control(&["purge", &cluster.url("tier")], 0);
 
     // Without the tier, nodes query one another. Once the tier is back, they report their changes
     // to it.
@@ -248,4 +246,34 @@ fn no_client_data_is_stored_sent_to_members_or_shown() {
     search.check_files(&cluster.folder.join("data"));
     search.check_files(&cluster.folder.join("logs"));
     assert_eq!(search.find(&tap.recorded()), [""; 0]);
+}
+
+#[test]
+fn recorded_and_pinned_names_appear_only_in_listings() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = set_up(folder.path(), &origin);
+    let routes: Vec<_> = (0..SUPERS + NODES).map(|i| cluster.route(i)).collect();
+    let tap = Tap::start(&routes);
+    let _members: Vec<_> = (0..SUPERS + NODES).map(|i| cluster.start(i)).collect();
+    cluster.until_ready(0..SUPERS + NODES);
+    cluster.until_mode("super-node");
+    cluster.control(&["site", "set", "private-site", "record_names=true"], 0);
+
+    // Only another node knows this name, so it must travel to the called node.
+    let search = CanarySearch::new();
+    until("the name is listed", READY_DEADLINE, || {
+        cluster.send(1, "GET", &format!("{PATH}-listed?{QUERY}"), "");
+        let listed = cluster.control(&["ls", "private-site"], 0);
+        (!search.find(listed.as_bytes()).is_empty()).then_some(())
+    });
+    cluster.control(&["prefetch", &cluster.url("prefetched")], 0);
+    cluster.control(&["pin", &cluster.url("pinned"), "--copies", "3"], 0);
+    cluster.control(&["pin", &(cluster.url("failed") + "&status=503")], 1);
+    assert!(!search.find(cluster.control(&["pins"], 0).as_bytes()).is_empty());
+
+    let traffic = tap.recorded();
+    assert!(crate::common::contains_bytes(&traffic, "/shoal.v1.Listing/Query"));
+    assert_eq!(search.find(&traffic), [""; 0], "in {} bytes between members", traffic.len());
+    assert_no_canaries(&search, &cluster);
 }
