@@ -6,7 +6,7 @@ use shoal_proto::{LeaseId, NodeId, ObjectId, ObjectRef, RpcError, wire};
 
 use super::environment::SuperNodeEnv;
 use super::index::{HolderSample, Index, IndexedHolders};
-use crate::home::{self, HolderLookup, KeyQuery, LeaseClaim, LiveHolder};
+use crate::home::{self, HolderLookup, Holding, KeyQuery, LeaseClaim, LiveHolder};
 
 /// Finds the object of a key, if live holders have all of it between them.
 pub(super) fn find(
@@ -22,7 +22,30 @@ pub(super) fn find(
     let publisher = NodeId(head.publisher_node_id);
     // Rotate the sample after each failed holder, so that the node gets different ones.
     let rotation = request.node.0.wrapping_add(request.failed.len() as u64);
-    let mut known = find_holders(index, &object, HolderSample { preferred: publisher, rotation })?;
+    let known = find_holders(index, &object, HolderSample { preferred: publisher, rotation })?;
+    Ok(select_usable_holders(index, request, (head, known), now_unix_ms, is_live))
+}
+
+/// Like [`find`], but never waits; `None` if [`Index::read_cached`] cannot answer.
+pub(super) fn find_cached(
+    index: &Index,
+    request: &KeyQuery,
+    now_unix_ms: u64,
+    is_live: impl Fn(NodeId) -> bool,
+) -> Option<HolderLookup> {
+    let cached = index.read_cached(&request.key)?;
+    let Some(head) = cached.head else { return Some(HolderLookup::default()) };
+    let known = add_members(index, cached.holders);
+    Some(select_usable_holders(index, request, (head, known), now_unix_ms, is_live))
+}
+
+fn select_usable_holders(
+    index: &Index,
+    request: &KeyQuery,
+    (head, mut known): (v1::IndexHead, Vec<LiveHolder>),
+    now_unix_ms: u64,
+    is_live: impl Fn(NodeId) -> bool,
+) -> HolderLookup {
     known.retain(|holder| {
         holder.member.id != request.node && !request.failed.contains(&holder.member.id)
     });
@@ -35,7 +58,7 @@ pub(super) fn find(
         holders.retain(|holder| holder.member.up);
     }
     if !home::have_all_chunks(&holders, head.chunk_count) {
-        return Ok(HolderLookup::default());
+        return HolderLookup::default();
     }
     let known_stale =
         request.stale.is_some_and(|stale| stale.as_bytes().as_slice() == head.manifest_id.as_ref());
@@ -43,8 +66,8 @@ pub(super) fn find(
     let is_purged = head.fence_position < request.since;
     let fresh = now_unix_ms < head.fresh_until_ms && !known_stale && !is_purged;
     let requester = index.member(request.node);
-    let holders = home::select_holders(holders, publisher, requester.as_ref());
-    Ok(HolderLookup { head: Some(head), holders, fresh })
+    let holders = home::select_holders(holders, NodeId(head.publisher_node_id), requester.as_ref());
+    HolderLookup { head: Some(head), holders, fresh }
 }
 
 /// Returns the holders of an object, live or not. For a very popular object, returns only a sample.
@@ -53,10 +76,15 @@ pub(super) fn find_holders(
     object: &ObjectId,
     interest: HolderSample,
 ) -> Result<Vec<LiveHolder>, RpcError> {
-    let all = index.sample_holders(object, interest).map_err(RpcError::bug)?.into_iter();
-    Ok(all
+    Ok(add_members(index, index.sample_holders(object, interest).map_err(RpcError::bug)?))
+}
+
+/// Replaces the ids of holders by their members, and drops those that are no longer members.
+fn add_members(index: &Index, holders: Vec<(NodeId, Holding)>) -> Vec<LiveHolder> {
+    holders
+        .into_iter()
         .filter_map(|(id, holding)| Some(LiveHolder { member: index.record(id)?.member, holding }))
-        .collect())
+        .collect()
 }
 
 /// Returns the live holders of many objects, by their ids.

@@ -218,12 +218,11 @@ impl SuperNode {
 
 impl Home for SuperNode {
     async fn find(&self, ask: &KeyQuery) -> Result<HolderLookup, RpcError> {
-        // Fast path: this covers most requests for uncached objects, whose clients wait for this
-        // reply.
-        if self.index.is_unknown(&ask.key) {
-            return Ok(HolderLookup::default());
+        let is_live = self.liveness();
+        if let Some(found) = lookup::find_cached(&self.index, ask, clock::wall_ms(), &is_live) {
+            return Ok(found);
         }
-        let (ask, is_live) = (ask.clone(), self.liveness());
+        let ask = ask.clone();
         self.read(move |index| lookup::find(index, &ask, clock::wall_ms(), is_live)).await
     }
 

@@ -8,6 +8,7 @@
 
 mod apply;
 mod audit;
+mod cached;
 mod digest;
 mod fences;
 mod members;
@@ -46,6 +47,7 @@ pub(super) use self::apply::{
     CLEAR_HEADS_MAX, check_head, check_partial, count_changes, count_refs,
 };
 pub use self::audit::{AuditResult, ends_group};
+pub use self::cached::CachedKey;
 pub use self::digest::{DIGEST_VERSION, DigestAt, DigestBytes};
 pub use self::members::MemberEntry;
 pub(super) use self::members::{MemberTable, MembersSince};
@@ -247,17 +249,7 @@ impl Index {
     pub fn head(&self, key: &ObjectKey) -> Result<Option<v1::IndexHead>, IndexError> {
         let (db, fences) = self.read(|live| (live.db.clone(), live.tables.fences.clone()));
         let head = storage::read_head(&db, key)?;
-        Ok(head.and_then(|head| match fences.verdict(&fences::subject(key, &head)) {
-            FenceVerdict::Clear => Some(head),
-            FenceVerdict::Stale => Some(v1::IndexHead { fresh_until_ms: 0, ..head }),
-            FenceVerdict::Gone => None,
-        }))
-    }
-
-    /// Whether a key certainly has no current object. Does not read the disk, and returns false if
-    /// that would be needed.
-    pub fn is_unknown(&self, key: &ObjectKey) -> bool {
-        storage::is_headless(&self.db(), key).unwrap_or(false)
+        Ok(head.and_then(|head| apply_fences(&fences, key, head)))
     }
 
     /// Returns the holders of an object by node id, including nodes that are down. Reads the disk.
@@ -429,6 +421,14 @@ impl Index {
 impl ChangePositions {
     fn to_broadcast(self) -> BroadcastPositions {
         (self.fence_position, self.sites_revision)
+    }
+}
+
+fn apply_fences(table: &FenceTable, key: &ObjectKey, head: v1::IndexHead) -> Option<v1::IndexHead> {
+    match table.verdict(&fences::subject(key, &head)) {
+        FenceVerdict::Clear => Some(head),
+        FenceVerdict::Stale => Some(v1::IndexHead { fresh_until_ms: 0, ..head }),
+        FenceVerdict::Gone => None,
     }
 }
 

@@ -63,6 +63,11 @@ impl SlotTable {
     }
 
     /// The smallest free slot, since small numbers make short lists.
+    /// The number of nodes that have a slot.
+    pub(super) fn count_nodes(&self) -> usize {
+        self.by_node.len()
+    }
+
     fn first_free(&self) -> Option<Slot> {
         (self.free_from.max(1)..=Slot::MAX).find(|slot| !self.entries.contains_key(slot))
     }

@@ -2,7 +2,7 @@
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, IteratorMode, Options,
-    PrefixRange, ReadOptions, ReadTier,
+    PrefixRange, ReadOptions,
 };
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectKey, ObjectRef};
@@ -71,15 +71,6 @@ pub(super) fn scan<'a>(
 pub(super) fn read_head(db: &DB, key: &ObjectKey) -> Result<Option<v1::IndexHead>, IndexError> {
     let value = db.get_pinned_cf(family(db, HEADS)?, key.as_bytes())?;
     value.map(|value| decode(HEADS, &value)).transpose()
-}
-
-/// Whether a key certainly has no head. Does not read the disk, and returns false if that would be
-/// needed.
-pub(super) fn is_headless(db: &DB, key: &ObjectKey) -> Result<bool, IndexError> {
-    let mut options = ReadOptions::default();
-    options.set_read_tier(ReadTier::BlockCache);
-    let head = db.get_pinned_cf_opt(family(db, HEADS)?, key.as_bytes(), &options);
-    Ok(matches!(head, Ok(None)))
 }
 
 /// Reads the slots that have an object whole, including void ones.

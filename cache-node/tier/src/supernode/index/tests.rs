@@ -1,5 +1,7 @@
 //! Tests of the index over a real RocksDB.
 
+mod cached_reads;
+
 use std::path::Path;
 
 use proptest::prelude::*;
@@ -131,7 +133,6 @@ fn site_change_needs_current_revision_and_removal_purges_the_site() {
     assert_eq!([replies[0][0].refused, replies[0][1].refused], [false, true]);
     assert_eq!(index.changed().borrow().sites_revision, 2);
     assert!(index.head(&key(2)).unwrap().is_some());
-    assert!(index.is_unknown(&key(1)) && !index.is_unknown(&key(2)));
     let replies = run(&index, &[at(3, [change_sites(2, &[], &["docs"]), head(2, 9, 2, 5)])]);
     assert_eq!([replies[0][0].refused, replies[0][1].refused], [false, true]);
     assert!(index.head(&key(2)).unwrap().is_none(), "all of the site is purged");
