@@ -18,6 +18,9 @@ use crate::ms;
 pub(super) const QUEUE_MAX: usize = 4_096;
 /// How long changes are collected for one batch, in milliseconds.
 const GATHER_MS: u64 = 10;
+/// How many periods a busy node collects changes that only add complete objects. A log entry costs
+/// the tier more CPU time than a small transfer, and other holders serve these objects meanwhile.
+const BUSY_PERIODS_MAX: usize = 4;
 /// Pause after a batch that could not be committed, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 200;
 
@@ -72,13 +75,7 @@ impl Directory {
     pub(super) async fn send_changes(self: Arc<Self>, mut changes: mpsc::Receiver<HoldingChange>) {
         let mut batch = Vec::new();
         while changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
-            let gather_ms = if self.is_busy() { BUSY_GATHER_MS } else { GATHER_MS };
-            tokio::time::sleep(ms(gather_ms)).await;
-            while batch.len() < ANNOUNCE_CHANGES_MAX
-                && let Ok(change) = changes.try_recv()
-            {
-                batch.push(change);
-            }
+            gather_changes(&mut changes, &mut batch, self.is_busy()).await;
             for part in split_into_batches(&batch) {
                 self.send_batch(part).await;
             }
@@ -101,6 +98,33 @@ impl Directory {
             tokio::time::sleep(ms(RETRY_PAUSE_MS)).await;
         }
     }
+}
+
+/// Adds the changes that arrive within a short time to `batch`.
+async fn gather_changes(
+    changes: &mut mpsc::Receiver<HoldingChange>,
+    batch: &mut Vec<HoldingChange>,
+    is_busy: bool,
+) {
+    let (period_ms, periods) =
+        if is_busy { (BUSY_GATHER_MS, BUSY_PERIODS_MAX) } else { (GATHER_MS, 1) };
+    for _ in 0..periods {
+        tokio::time::sleep(ms(period_ms)).await;
+        while batch.len() < ANNOUNCE_CHANGES_MAX
+            && let Ok(change) = changes.try_recv()
+        {
+            batch.push(change);
+        }
+        if is_urgent(batch) {
+            return;
+        }
+    }
+}
+
+/// PURE. Whether the batch is large, or may report a loss: the tier would send other nodes here in
+/// vain.
+fn is_urgent(batch: &[HoldingChange]) -> bool {
+    batch.len() >= QUEUE_MAX || batch.iter().any(|change| change.held != HeldChunks::All)
 }
 
 /// PURE. Splits the changes so that each part fits into an announcement.
@@ -163,6 +187,19 @@ mod tests {
         assert_eq!((&partial.object_ref[..], &partial.chunks[..]), (&[3; 12][..], &[5][..]));
         assert_eq!((&packed.complete[..], &packed.gone[..]), (&[1; 12][..], &[2; 12][..]));
         assert_eq!(packed.node_id, 7);
+    }
+
+    #[test]
+    fn only_a_small_batch_of_complete_objects_may_wait() {
+        let (key, object) = (ObjectKey::new([1; 32]), ObjectId::new([1; 32]));
+        let change = |held| HoldingChange { key, object, held };
+        let mut batch = vec![change(HeldChunks::All); QUEUE_MAX - 1];
+        assert!(!is_urgent(&batch));
+        batch.push(change(HeldChunks::All));
+        assert!(is_urgent(&batch));
+        for loss in [HeldChunks::Nothing, HeldChunks::Some(vec![1])] {
+            assert!(is_urgent(&[change(HeldChunks::All), change(loss)]));
+        }
     }
 
     #[test]
