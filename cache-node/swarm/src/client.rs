@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use parking_lot::Mutex;
-use shoal_proto::limits::{INLINE_BODY_BYTES_MAX, MEMBERS_MAX, RPC_DEADLINE_MS, STREAM_IDLE_MS};
+use shoal_proto::limits::{CHUNK_BYTES_MIN, MEMBERS_MAX, RPC_DEADLINE_MS, STREAM_IDLE_MS};
 use shoal_proto::wire::v1::peer_client::PeerClient;
 use shoal_proto::wire::v1::{self, follow_event::Event};
 use shoal_proto::{
@@ -138,7 +138,8 @@ impl Peers {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Returns an object's manifest, with its body if that is small. Both are verified.
+    /// Returns an object's manifest, with its body if that is one small chunk. Both are verified.
+    /// Members of version 0.1 send bodies only up to 64 KiB.
     ///
     /// # Errors
     /// When the peer does not answer, has another version, or sends wrong data.
@@ -148,10 +149,23 @@ impl Peers {
         key: ObjectKey,
         object: ObjectId,
     ) -> Result<(Manifest, Option<Bytes>), RpcError> {
+        self.fetch_manifest(peer, (key, object), true).await
+    }
+
+    /// Like [`Peers::manifest`], but requests the body only with `needs_body`.
+    ///
+    /// # Errors
+    /// When the peer does not answer, has another version, or sends wrong data.
+    pub async fn fetch_manifest(
+        &self,
+        peer: &Member,
+        (key, object): (ObjectKey, ObjectId),
+        needs_body: bool,
+    ) -> Result<(Manifest, Option<Bytes>), RpcError> {
         let request = v1::GetManifestRequest {
             key: key.to_wire(),
             object_id: object.to_wire(),
-            inline_body_max: INLINE_BODY_BYTES_MAX,
+            inline_body_max: if needs_body { CHUNK_BYTES_MIN } else { 0 },
         };
         let mut client = self.client(peer)?;
         let call = Skew::measure(client.get_manifest(request));

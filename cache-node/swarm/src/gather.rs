@@ -411,6 +411,7 @@ impl<'a> GatherRun<'a> {
                 let ending = match ended {
                     Ok(()) => RequestOutcome::Served,
                     Err(error) => {
+                        tracing::debug!(%error, "a request for chunks failed");
                         let busy = error.kind == ErrorKind::Retry;
                         self.gatherer.peers.metrics().failures.inc();
                         self.last_error = error;

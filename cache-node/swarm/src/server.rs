@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
-use shoal_proto::limits::{CHUNK_RANGES_MAX, CHUNKS_MAX, INLINE_BODY_BYTES_MAX};
+use shoal_proto::limits::{CHUNK_BYTES_MIN, CHUNK_RANGES_MAX, CHUNKS_MAX};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::peer_server::{Peer, PeerServer};
 use shoal_proto::wire::{WireError, id_from};
@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 use super::availability;
 use super::follow::{self, FollowTarget, FollowerNeeds};
 use super::lane::LaneService;
+use super::live::LiveEnd;
 use super::members::{Follower, Swarms};
 use super::registry::Fills;
 use super::sealed::{Sealer, Source as CopySource};
@@ -152,18 +153,23 @@ impl PeerService {
     /// Finds the requested object, stored or growing.
     async fn source(&self, key: &[u8], object: &[u8], growth: u64) -> Result<ChunkSource, Status> {
         let key: ObjectKey = id_from("key", key)?;
-        let growing = self.fills.growing(&key).filter(|live| live.serves_chunks());
+        let growing = self.fills.growing(&key);
         if growth != 0 {
-            if let Some(live) = growing.filter(|live| live.growth() == growth) {
+            let live = growing.filter(|live| live.growth() == growth);
+            if let Some(live) = live.clone().filter(|live| live.serves_chunks()) {
                 return Ok(ChunkSource::Growing(live));
             }
+            let object = match live.and_then(|live| live.end()) {
+                // The writer may not have recorded its result yet.
+                Some(LiveEnd::Done(stored)) => Some(stored.object_id()),
+                _ => self.fills.grown_object(&key, growth),
+            };
             let missing =
                 || RpcError::new(ErrorKind::NotFound, "no such growing object on this node");
-            let object = self.fills.grown_object(&key, growth).ok_or_else(missing)?;
-            return Ok(ChunkSource::Stored(self.stored(key, object).await?));
+            return Ok(ChunkSource::Stored(self.stored(key, object.ok_or_else(missing)?).await?));
         }
         let object: ObjectId = id_from("object_id", object)?;
-        match growing.filter(|live| live.object() == Some(object)) {
+        match growing.filter(|live| live.serves_chunks() && live.object() == Some(object)) {
             Some(live) => Ok(ChunkSource::Growing(live)),
             None => Ok(ChunkSource::Stored(self.stored(key, object).await?)),
         }
@@ -204,7 +210,7 @@ impl Peer for PeerService {
         let key = id_from("key", &request.key)?;
         let stored = self.stored(key, id_from("object_id", &request.object_id)?).await?;
         let manifest = stored.manifest();
-        let inline_max = u64::from(request.inline_body_max.min(INLINE_BODY_BYTES_MAX));
+        let inline_max = u64::from(request.inline_body_max.min(CHUNK_BYTES_MIN));
         let has_body = manifest.length() <= inline_max;
         let body = match has_body && manifest.length() > 0 {
             true => stored.read_chunk(0).await.map_err(store_error)?.0,

@@ -225,10 +225,29 @@ async fn a_manifest_of_another_object_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_small_object_comes_with_its_manifest() {
     let (holder, taker) = (node(1).await, node(2).await);
+    let chunk_bytes = CHUNK_BYTES_MIN as usize;
+    for (length, has_body) in [(900, true), (chunk_bytes, true), (chunk_bytes + 1, false)] {
+        let body = body(length);
+        let manifest = holder.hold(&body).await;
+        let object = manifest.object_id();
+        let got = taker.peers.manifest(&holder.me, KEY, object).await.unwrap();
+        assert!(got == (manifest.clone(), has_body.then_some(body)), "{length} bytes");
+        let got = taker.peers.fetch_manifest(&holder.me, (KEY, object), false).await.unwrap();
+        assert!(got == (manifest, None), "{length} bytes that are not needed");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chunks_are_served_between_completion_and_the_record_of_the_result() {
+    let (mate, taker) = (node(1).await, node(2).await);
     let body = body(900);
-    let manifest = holder.hold(&body).await;
-    let got = taker.peers.manifest(&holder.me, KEY, manifest.object_id()).await.unwrap();
-    assert_eq!(got, (manifest, Some(body)));
+    let live = mate.begin(Some(900), Some(LeaseId(77))).await;
+    mate.fills.register_growing(&live);
+    put(&live, &body, 0..1).await;
+    live.finish(900).await.unwrap();
+    let wanted = crate::client::ChunkTarget { key: KEY, object: None, growth: 77 };
+    let mut chunks = taker.peers.chunks(&mate.me, wanted, &[0]).await.unwrap();
+    assert_eq!(chunks.next().await.unwrap().unwrap(), (0, body));
 }
 
 fn follower(node: &TestPeer) -> Follower {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use shoal_http::caching::{parts, serve};
 use shoal_http::message::digest;
+use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectHead, ObjectKey};
 use shoal_swarm::{FOLLOWED_WHOLE_CHUNKS, FillEvent, GatherError, Live, LiveEnd};
@@ -77,7 +78,7 @@ impl FlightJob {
         let manifest = Arc::new(manifest);
         let Some(live) = self.continue_or_begin(&manifest).await else { return FlightStep::Landed };
         let pulled = match body {
-            Some(data) => store_small(&live, data).await,
+            Some(data) => self.store_small(&live, data).await,
             None => {
                 live.set_object_id(holders.object);
                 self.inner.fills.register_growing(&live);
@@ -97,6 +98,19 @@ impl FlightJob {
             }
             Err(error) => self.end_gathering(error),
         }
+    }
+
+    /// Stores a body that came with its manifest.
+    async fn store_small(&mut self, live: &Arc<Live>, data: Bytes) -> Result<(), GatherError> {
+        // A longer body gets its own file, and readers must not wait until that is synced.
+        if !self.hidden && data.len() > INLINE_BODY_BYTES_MAX as usize {
+            self.expose_to_readers(live.clone(), ResponseSource::Peer);
+        }
+        if !data.is_empty() && !live.has_chunk(0) {
+            let hash = ChunkHash::from_chunk(&data);
+            live.put_chunk(0, data, hash).await?;
+        }
+        Ok(())
     }
 
     /// Handles a failed transfer. If the disk rejects writes, readers get the rest from the origin
@@ -409,15 +423,6 @@ impl FlightJob {
             }
         }
     }
-}
-
-/// Stores an object whose body came with its manifest.
-async fn store_small(live: &Live, data: Bytes) -> Result<(), GatherError> {
-    if !data.is_empty() && !live.has_chunk(0) {
-        let hash = ChunkHash::from_chunk(&data);
-        live.pass_chunk(0, data, hash).await?;
-    }
-    Ok(())
 }
 
 /// Orders the holders for manifest requests. In `holders` the publisher comes first, and it has the

@@ -66,13 +66,15 @@ impl FlightJob {
         let ObjectHolders { object, chunk_count, .. } = *holders;
         let (peers, key) = (self.inner.peers.clone(), self.key());
         let is_limited = self.may_leave_holders() && chunk_count <= SMALL_MANIFEST_CHUNKS_MAX;
+        // A stale copy of the same object needs only the new manifest.
+        let needs_body = self.stale.as_ref().is_none_or(|stale| stale.object_id() != object);
         let (mut order, mut requests) = (order.into_iter(), FuturesUnordered::new());
         let (mut unanswered, mut waits) = (Vec::new(), 0);
         while !is_limited || waits < MANIFEST_WAITS_MAX {
             if let Some(holder) = order.next() {
-                let peers = &peers;
+                let manifest = peers.fetch_manifest(holder, (key, object), needs_body);
                 unanswered.push(holder.id);
-                requests.push(async move { (holder, peers.manifest(holder, key, object).await) });
+                requests.push(async move { (holder, manifest.await) });
             }
             let Ok(next) = tokio::time::timeout(NEXT_HOLDER_AFTER, requests.next()).await else {
                 waits += 1;
