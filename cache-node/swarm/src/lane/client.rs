@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -235,9 +235,7 @@ async fn read_frame(
     watermark: &ReceiveWatermark,
     requests: &Requests,
 ) -> Result<(), RpcError> {
-    let mut header = [0; HEADER_BYTES];
-    let read = tokio::time::timeout(IDLE, reader.read_exact(&mut header)).await;
-    read.map_err(io::Error::from).flatten().map_err(lost)?;
+    let header = read_header(reader, requests, IDLE).await.map_err(lost)?;
     let Header { kind, number, index, length } = Header::decode(header)?;
     // Sending fails if the caller has cancelled the request.
     match kind {
@@ -270,6 +268,25 @@ async fn read_frame(
     Ok(())
 }
 
+/// Reads the next header, or fails after a silence of `idle`. If a request is open by then, it may
+/// have just been sent, and gets the same time again.
+async fn read_header(
+    reader: &mut (impl AsyncRead + Unpin),
+    requests: &Requests,
+    idle: Duration,
+) -> io::Result<[u8; HEADER_BYTES]> {
+    let mut header = [0; HEADER_BYTES];
+    {
+        let mut reading = std::pin::pin!(reader.read_exact(&mut header));
+        let mut read = tokio::time::timeout(idle, &mut reading).await;
+        if read.is_err() && !requests.lock().is_empty() {
+            read = tokio::time::timeout(idle, &mut reading).await;
+        }
+        read??;
+    }
+    Ok(header)
+}
+
 /// Reads exactly `length` bytes into their final buffer.
 async fn read_bytes(
     reader: &mut (impl AsyncRead + Unpin),
@@ -292,4 +309,32 @@ async fn read_bytes(
 
 fn lost(error: io::Error) -> RpcError {
     RpcError::new(ErrorKind::Retry, format!("the lane was lost: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn silence_before_a_request_does_not_end_the_lane() {
+        let idle = Duration::from_millis(10);
+        for has_request in [false, true] {
+            let (mut reader, mut writer) = tokio::io::duplex(HEADER_BYTES);
+            let requests = Requests::default();
+            let mut reading = Box::pin(read_header(&mut reader, &requests, idle));
+            assert!((&mut reading).now_or_never().is_none());
+            tokio::time::sleep(2 * idle).await;
+            if has_request {
+                requests.lock().insert(1, PendingRequest { left: 1, to: mpsc::channel(1).0 });
+            }
+            assert_eq!((&mut reading).now_or_never().is_none(), has_request);
+            if has_request {
+                writer.write_all(&[7; HEADER_BYTES]).await.unwrap();
+                assert_eq!(reading.await.unwrap(), [7; HEADER_BYTES]);
+            }
+        }
+    }
 }
