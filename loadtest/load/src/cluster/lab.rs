@@ -31,11 +31,12 @@ const HUB_ADDRESS: &str = "10.89.255.254/16";
 const UNUSED_MAC: &str = "02:00:00:00:00:01";
 /// How long a packet may be queued on a link, like in a switch's buffer.
 const QUEUE_MS: u64 = 20;
-/// The burst size of a link, in bytes. The kernel passes packets in batches of up to 64 KiB.
-const BURST_BYTES: u64 = 66 * 1024;
-/// The GSO size limit, in bytes. A full link drops a whole GSO packet, whereas a switch drops one
-/// wire packet. A smaller limit costs more CPU.
-const GSO_BYTES_MAX: u64 = 6_000;
+/// The smallest burst size of a link, in bytes. The kernel passes packets in batches of up to 64 KiB.
+const BURST_BYTES_MIN: u64 = 66 * 1024;
+/// The range of the GSO size limit, in bytes. A full link drops a whole GSO packet, whereas a switch
+/// drops one wire packet. A smaller limit costs more CPU.
+const GSO_BYTES_MIN: u64 = 6_000;
+const GSO_BYTES_MAX: u64 = 64 * 1024;
 
 /// A host: one network namespace with one address.
 #[derive(Clone, Debug)]
@@ -226,13 +227,20 @@ fn connect(host: &LabHost, port: &str, rate_bits_per_s: Option<u64>) -> Result<(
     ip(&format!("-n {space} link set eth0 up"))?;
     ip(&format!("-n {space} link set lo up"))?;
     let Some(rate) = rate_bits_per_s else { return Ok(()) };
+    let (gso_bytes_max, burst_bytes) = choose_gso_and_burst_bytes(rate);
     for (space, interface) in [(space, "eth0"), (&hub, port)] {
-        let gso_bytes_max = GSO_BYTES_MAX;
         ip(&format!("-n {space} link set dev {interface} gso_max_size {gso_bytes_max}"))?;
-        let filter = format!("tbf rate {rate}bit burst {BURST_BYTES} latency {QUEUE_MS}ms");
+        let filter = format!("tbf rate {rate}bit burst {burst_bytes} latency {QUEUE_MS}ms");
         call("tc", &format!("-n {space} qdisc add dev {interface} root {filter}"))?;
     }
     Ok(())
+}
+
+/// PURE. A link's GSO size limit and burst size: what it carries in 0.25 ms and in 1 ms, within
+/// their limits. With the sizes of a slow link, the CPUs would limit a fast one.
+fn choose_gso_and_burst_bytes(rate_bits_per_s: u64) -> (u64, u64) {
+    let bytes_per_ms = rate_bits_per_s / 8_000;
+    ((bytes_per_ms / 4).clamp(GSO_BYTES_MIN, GSO_BYTES_MAX), bytes_per_ms.max(BURST_BYTES_MIN))
 }
 
 /// The bytes that a port has carried in one direction, `rx` or `tx`.
@@ -264,6 +272,13 @@ fn call(program: &'static str, arguments: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_fast_links_get_larger_packets_and_bursts() {
+        assert_eq!(choose_gso_and_burst_bytes(100_000_000), (GSO_BYTES_MIN, BURST_BYTES_MIN));
+        assert_eq!(choose_gso_and_burst_bytes(1_000_000_000), (31_250, 125_000));
+        assert_eq!(choose_gso_and_burst_bytes(100_000_000_000), (GSO_BYTES_MAX, 12_500_000));
+    }
 
     #[test]
     fn host_addresses_are_distinct_and_in_one_network() {
