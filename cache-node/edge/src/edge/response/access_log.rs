@@ -6,6 +6,7 @@
 //! always one line, whatever the client sent.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::Path;
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use http::header::{HOST, REFERER, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use prometheus::IntCounter;
+use serde::Serialize;
 use shoal_http::message::date;
 use shoal_http::site::{Site, Sites};
 use shoal_http::uri::redact::{redact_authority, redact_quoted, redact_target};
@@ -99,18 +101,24 @@ pub(crate) struct AccessEntry {
     pub(crate) whole: bool,
 }
 
-/// Writes a JSON object with these members. `json!` would first build a map, which takes as long as
+/// The members of a line in the JSON format. `json!` would first build a map, which takes as long as
 /// the rest of a hit.
-macro_rules! write_json_object {
-    ($line:ident, $first_key:literal: $first:expr, $($key:literal: $value:expr,)*) => {
-        $line.extend_from_slice(concat!("{\"", $first_key, "\":").as_bytes());
-        serde_json::to_writer(&mut *$line, &$first)?;
-        $(
-            $line.extend_from_slice(concat!(",\"", $key, "\":").as_bytes());
-            serde_json::to_writer(&mut *$line, &$value)?;
-        )*
-        $line.push(b'}');
-    };
+#[derive(Serialize)]
+struct JsonAccessLine<'a> {
+    bytes: u64,
+    cache: &'a str,
+    client: Option<IpAddr>,
+    first_byte_ms: f64,
+    host: &'a str,
+    method: &'a str,
+    request_id: Option<&'a str>,
+    status: u16,
+    target: &'a str,
+    tier: &'a str,
+    time_ms: u64,
+    took_ms: f64,
+    version: fmt::Arguments<'a>,
+    whole: bool,
 }
 
 impl AccessEntry {
@@ -135,24 +143,23 @@ impl AccessEntry {
 
     fn write_json(&self, line: &mut Vec<u8>, client: Option<IpAddr>) -> io::Result<()> {
         let cache = self.cache.as_ref().map(read_text).unwrap_or_default();
-        write_json_object!(
-            line,
-            "bytes": self.bytes,
-            "cache": redact_quoted(&cache, &[]),
-            "client": client,
-            "first_byte_ms": self.first_byte_ms,
-            "host": self.host,
-            "method": self.method.as_str(),
-            "request_id": self.request_id.as_ref().and_then(|id| id.to_str().ok()),
-            "status": self.status.as_u16(),
-            "target": self.target,
-            "tier": self.tier,
-            "time_ms": self.at_ms,
-            "took_ms": self.took_ms,
-            "version": format_args!("{:?}", self.version),
-            "whole": self.whole,
-        );
-        Ok(())
+        let members = JsonAccessLine {
+            bytes: self.bytes,
+            cache: &redact_quoted(&cache, &[]),
+            client,
+            first_byte_ms: self.first_byte_ms,
+            host: &self.host,
+            method: self.method.as_str(),
+            request_id: self.request_id.as_ref().and_then(|id| id.to_str().ok()),
+            status: self.status.as_u16(),
+            target: &self.target,
+            tier: self.tier,
+            time_ms: self.at_ms,
+            took_ms: self.took_ms,
+            version: format_args!("{:?}", self.version),
+            whole: self.whole,
+        };
+        Ok(serde_json::to_writer(line, &members)?)
     }
 
     fn write_common(&self, line: &mut Vec<u8>, client: Option<IpAddr>) -> io::Result<()> {
