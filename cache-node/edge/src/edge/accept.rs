@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::server::conn::{http1, http2};
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::fast_path::PlainClient;
 use super::transport::head_scanner::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::transport::http2::Http2Stream;
+use super::transport::http2_executor::StreamExecutor;
 use super::transport::proxy_protocol::read_proxy_header;
 use super::transport::stream::{ClientStream, ParkedConnection};
 use super::{Edge, EdgeTls, ReadPath, pipeline};
@@ -120,25 +121,29 @@ async fn accept(
     }
 }
 
-/// Runs HTTP/2 streams: hits complete inline, and other requests are spawned as tasks.
-#[derive(Clone)]
-struct StreamExecutor(Tasks);
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
-    fn execute(&self, stream: F) {
-        let mut stream = Box::pin(stream);
-        // No waker is needed: the spawned task polls the future again immediately.
-        if stream.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            self.0.spawn("edge-stream", stream);
-        }
-    }
+/// Configures hyper for one HTTP/2 connection.
+fn configure_http2(executor: StreamExecutor) -> http2::Builder<StreamExecutor> {
+    let mut http2 = http2::Builder::new(executor);
+    http2
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEADER_LIST_BYTES_MAX)
+        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+        .max_local_error_reset_streams(FAULTY_STREAMS_MAX)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
+        .keep_alive_interval(PING)
+        .keep_alive_timeout(PING);
+    http2
 }
 
 /// State shared by all connections.
 struct ConnectionServer<R> {
     edge: Arc<Edge<R>>,
     http1: http1::Builder,
-    http2: http2::Builder<StreamExecutor>,
+    /// The tasks of connections and their streams.
+    tasks: Tasks,
     /// Closes connections gracefully.
     stop: CancellationToken,
     /// Aborts connections immediately.
@@ -152,10 +157,10 @@ struct ConnectionServer<R> {
 /// it. This is a macro because the two connection types share no trait. The connection is boxed to
 /// keep a parked connection's task small.
 macro_rules! drive {
-    ($server:expr, $connection:expr, $served:expr, $poll:expr) => {{
+    ($server:expr, $connection:expr, $served:expr, |$pinned:ident, $cx:ident| $poll:expr) => {{
         let mut served = Box::pin($served);
         let ended = tokio::select! {
-            ended = poll_fn(|cx| $poll(served.as_mut().poll(cx), cx)) => Some(ended),
+            ended = poll_fn(|$cx| { let $pinned = served.as_mut(); $poll }) => Some(ended),
             () = $server.stop.cancelled() => None,
             () = $connection.close_requested.notified() => None,
         };
@@ -164,7 +169,7 @@ macro_rules! drive {
             None => {
                 served.as_mut().graceful_shutdown();
                 tokio::select! {
-                    ended = poll_fn(|cx| $poll(served.as_mut().poll(cx), cx)) => ended,
+                    ended = poll_fn(|$cx| { let $pinned = served.as_mut(); $poll }) => ended,
                     () = $server.abort.cancelled() => Ok(()),
                 }
             }
@@ -180,23 +185,11 @@ impl<R: ReadPath> ConnectionServer<R> {
             .header_read_timeout(None)
             .max_buf_size(HEAD_BYTES_MAX)
             .max_headers(HEADERS_MAX);
-        let mut http2 = http2::Builder::new(StreamExecutor(connections.clone()));
-        http2
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(STREAMS_MAX)
-            .max_header_list_size(HEADER_LIST_BYTES_MAX)
-            .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
-            .max_local_error_reset_streams(FAULTY_STREAMS_MAX)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_send_buf_size(SEND_BUFFER_BYTES)
-            .keep_alive_interval(PING)
-            .keep_alive_timeout(PING);
         let (stop, abort) = (connections.token(), CancellationToken::new());
         Arc::new(Self {
             edge,
             http1,
-            http2,
+            tasks: connections.clone(),
             stop,
             abort,
             proxy_refusals: LoggedRefusals::default(),
@@ -255,8 +248,7 @@ impl<R: ReadPath> ConnectionServer<R> {
         let service =
             service_fn(move |request| pipeline::handle(&edge, request, &service_connection));
         let served = self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
-        let identity = |polled: Poll<hyper::Result<()>>, _: &mut Context<'_>| polled;
-        if let Err(error) = drive!(self, connection, served, identity) {
+        if let Err(error) = drive!(self, connection, served, |pinned, cx| pinned.poll(cx)) {
             tracing::debug!(%error, "a client's connection ended early");
         }
         connection.parked.lock().take()
@@ -267,15 +259,21 @@ impl<R: ReadPath> ConnectionServer<R> {
         let (service_connection, socket) = (Arc::clone(&connection), Arc::clone(&stream.socket));
         let service =
             service_fn(move |request| pipeline::handle(&edge, request, &service_connection));
-        let served = self.http2.serve_connection(TokioIo::new(stream), service);
-        let flushed = |polled: Poll<hyper::Result<()>>, cx: &mut Context<'_>| match polled {
-            Poll::Ready(ended) => Poll::Ready(ended.map_err(io::Error::other)),
-            Poll::Pending => match socket.poll_out(cx) {
-                Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-                _ => Poll::Pending,
-            },
-        };
-        if let Err(error) = drive!(self, connection, served, flushed) {
+        let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let executor = StreamExecutor::new(self.tasks.clone(), task);
+        let waker = executor.create_waker();
+        let served = configure_http2(executor).serve_connection(TokioIo::new(stream), service);
+        let ended = drive!(self, connection, served, |pinned, _cx| {
+            let cx = &mut Context::from_waker(&waker);
+            match pinned.poll(cx) {
+                Poll::Ready(ended) => Poll::Ready(ended.map_err(io::Error::other)),
+                Poll::Pending => match socket.poll_out(cx) {
+                    Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+                    _ => Poll::Pending,
+                },
+            }
+        });
+        if let Err(error) = ended {
             tracing::debug!(%error, "a client's connection ended early");
         }
     }

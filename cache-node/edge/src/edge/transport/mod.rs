@@ -8,6 +8,7 @@
 //! | `head_scanner` | passes HTTP/1 requests to hyper one head at a time |
 //! | `interim` | writes informational responses |
 //! | `http2` | a connection over HTTP/2 |
+//! | `http2_executor` | runs the streams of an HTTP/2 connection |
 //! | `http2_watchdog` | decides when an HTTP/2 connection is closed |
 //! | `batch` | combines HTTP/2 frames into one write |
 
@@ -15,6 +16,7 @@ pub(super) mod batch;
 pub(super) mod connection;
 pub(super) mod head_scanner;
 pub(super) mod http2;
+pub(super) mod http2_executor;
 pub(super) mod http2_watchdog;
 pub(super) mod interim;
 pub(super) mod proxy_protocol;
