@@ -6,7 +6,8 @@
 //! reports errors.
 //!
 //! Decided: larger objects always use the blocking pool, where their chunks are hashed in parallel
-//! and delay no other connection.
+//! and delay no other connection. So do bodies in the catalog, because RocksDB cannot read from the
+//! page cache without the risk of waiting.
 
 use std::io::IoSliceMut;
 use std::path::Path;
@@ -17,16 +18,17 @@ use rocksdb::{ReadOptions, ReadTier};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2, statfs};
 use rustix::io::{ReadWriteFlags, preadv2};
 use shoal_proto::limits::CHUNK_BYTES_MIN;
-use shoal_proto::{ChunkHash, Manifest, ObjectKey};
+use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectKey};
 
 use super::catalog::{Catalog, decode_manifest};
 use super::database::MANIFESTS;
 use super::memory::CachedManifest;
-use super::object::StoredObject;
-use super::read;
+use super::object::{Hit, StoredObject};
 use super::record::BodyLocation;
 use super::shared::StoreState;
 use super::table::ObjectLookup;
+use super::{Store, read};
+use crate::metrics::ResponseSource;
 
 /// Longest body that is read on the caller's thread, in bytes; this takes about 0.1 ms.
 const CACHED_READ_BYTES_MAX: u64 = CHUNK_BYTES_MIN as u64;
@@ -49,45 +51,77 @@ fn read_cached_file(path: &Path, length: usize) -> Option<Vec<u8>> {
     (count == Ok(length)).then_some(buffer)
 }
 
+impl Store {
+    /// Like [`Store::hit`], for a body that may have to be read from a small file in the page cache.
+    /// It is read only if `wanted` accepts the head.
+    pub fn hit_from_file(
+        &self,
+        key: &ObjectKey,
+        wanted: impl FnOnce(&ObjectHead) -> bool,
+    ) -> Option<Hit> {
+        let shared = &self.shared;
+        let found = read(&shared.table)
+            .get(key)
+            .filter(|entry| entry.absent.is_none() && shared.allows_cached_read(entry.length))?
+            .open(&shared.disk, &shared.budget);
+        let described = shared.find_cached_manifest(key, &found)?;
+        if shared.is_memory_short() || !wanted(described.manifest.head()) {
+            return None;
+        }
+        let hash = described.manifest.hash(0)?;
+        let object = StoredObject::from_lookup(Arc::clone(shared), Arc::clone(&described), found);
+        let (body, source) = object.read_cached_chunk(0, hash)?;
+        read(&shared.table).on_use(key, &shared.reused);
+        Some(Hit { described, body, source })
+    }
+}
+
 impl StoredObject {
-    /// Reads and verifies the body if it is a small file in the page cache, and caches it in memory.
-    pub(super) fn read_cached_body(&self, hash: ChunkHash) -> Option<Bytes> {
-        let (disk, length) = (&self.shared.disk, self.described.manifest.length());
-        let is_small_file = length <= CACHED_READ_BYTES_MAX
-            && BodyLocation::for_length(length) == BodyLocation::File;
-        if !is_small_file || !disk.bodies.supports_cached_reads {
+    /// Returns a chunk from the memory cache, or the body of a small file from the page cache.
+    pub(super) fn read_cached_chunk(
+        &self,
+        index: u32,
+        hash: ChunkHash,
+    ) -> Option<(Bytes, ResponseSource)> {
+        let (disk, file) = (&self.shared.disk, self.body.id());
+        if let Some(chunk) = disk.memory.chunk(file, index) {
+            return Some((chunk, ResponseSource::Memory));
+        }
+        let length = self.described.manifest.length();
+        if !self.shared.allows_cached_read(length) {
             return None;
         }
-        #[cfg(test)]
-        if disk.bodies.faults.is_armed() {
-            return None;
-        }
-        let buffer = read_cached_file(&disk.bodies.path(self.body.id()), length as usize)?;
-        if ChunkHash::from_chunk(&buffer) != hash {
-            return None;
-        }
+        let buffer = read_cached_file(&disk.bodies.path(file), length as usize)
+            .filter(|buffer| ChunkHash::from_chunk(buffer) == hash)?;
         let chunk = disk.bodies.buffers.count(buffer);
-        disk.memory.put_chunk(self.body.id(), 0, chunk.clone());
-        Some(chunk)
+        disk.memory.offer_chunk(file, index, &chunk);
+        Some((chunk, ResponseSource::Disk))
     }
 }
 
 impl StoreState {
-    /// Loads the manifest of a found object if RocksDB has it in memory, and the object has one chunk.
-    pub(super) fn load_cached(
+    /// Whether a body of this length is a file that may be read on the caller's thread.
+    fn allows_cached_read(&self, length: u64) -> bool {
+        #[cfg(test)]
+        if self.disk.bodies.faults.is_armed() {
+            return false;
+        }
+        self.disk.bodies.supports_cached_reads
+            && length <= CACHED_READ_BYTES_MAX
+            && BodyLocation::for_length(length) == BodyLocation::File
+    }
+
+    /// Returns the manifest of a found object from the memory cache or, if the object has one chunk,
+    /// from RocksDB's memory.
+    pub(super) fn find_cached_manifest(
         &self,
         key: &ObjectKey,
         found: &ObjectLookup,
     ) -> Option<Arc<CachedManifest>> {
-        read(&self.table).get(key).filter(|entry| entry.chunks <= 1)?;
-        let described = CachedManifest::new(self.disk.catalog.read_cached_manifest(key)?);
-        // Held until the manifest is cached, so that it cannot replace a newer one.
-        let table = read(&self.table);
-        if !table.get(key)?.matches(found) || described.object_id != found.object_id {
-            return None;
-        }
-        self.disk.memory.put_manifest(found.body.id(), Arc::clone(&described));
-        Some(described)
+        self.disk.memory.manifest(found.body.id()).or_else(|| {
+            read(&self.table).get(key).filter(|entry| entry.chunks <= 1)?;
+            self.cache_manifest(key, found, self.disk.catalog.read_cached_manifest(key)?).ok()?
+        })
     }
 }
 

@@ -187,8 +187,7 @@ impl Store {
     pub async fn get(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
         for _ in 0..LOOKUPS_MAX {
             let found = self.shared.find_wanted(key)?;
-            let in_memory = self.shared.disk.memory.manifest(found.body.id());
-            let mut described = in_memory.or_else(|| self.shared.load_cached(key, &found));
+            let mut described = self.shared.find_cached_manifest(key, &found);
             if described.is_none() {
                 let (key, found) = (*key, found.clone());
                 let load = move |shared: &Arc<StoreState>| shared.load(&key, &found);
@@ -216,7 +215,7 @@ impl Store {
         }
         table.on_use(key, &self.shared.reused);
         memory.on_use_of_whole(file);
-        Some(Hit { described, body })
+        Some(Hit { described, body, source: metrics::ResponseSource::Memory })
     }
 
     /// Returns the id of the object stored under `key`. Never waits, and does not count as a use.

@@ -232,6 +232,20 @@ impl MemoryCache {
         self.put((file, CachePart::Chunk(index)), CachedValue::Chunk(chunk), bytes);
     }
 
+    /// Caches a chunk that is cheap to read again, if there is free room or it was offered or evicted
+    /// recently. A chunk that is read only once thus evicts nothing, and the next read reuses its
+    /// buffer while that is still in the CPU's cache.
+    pub(super) fn offer_chunk(&self, file: FileId, index: u32, chunk: &Bytes) {
+        let charge = chunk.len() as u64 + ENTRY_BYTES;
+        let mut state = write(&self.state);
+        let is_admitted = state.eviction.bytes() + charge <= self.limit_bytes
+            || state.eviction.on_offer(&(file, CachePart::Chunk(index)), charge);
+        drop(state);
+        if is_admitted {
+            self.put_chunk(file, index, chunk.clone());
+        }
+    }
+
     /// Caches a copy of a chunk if it fits into the cache at all.
     pub(super) fn copy_chunk(&self, file: FileId, index: u32, chunk: &[u8]) {
         if (chunk.len() as u64).saturating_add(ENTRY_BYTES) <= self.limit_bytes {
@@ -348,6 +362,18 @@ mod tests {
         memory.put_chunk(FileId(1), 0, chunk(1000));
         assert_eq!(memory.chunk(FileId(1), 0), None, "replaced by what does not fit");
         assert_eq!(memory.bytes(), 0);
+    }
+
+    #[test]
+    fn offered_chunk_evicts_others_only_at_its_second_offer() {
+        let memory = memory(10_000);
+        let cached = || (0..100).filter(|at| memory.has_chunk(FileId(1), *at)).collect::<Vec<_>>();
+        for index in (0..100).chain(8..100) {
+            memory.offer_chunk(FileId(1), index, &chunk(1000));
+        }
+        assert_eq!(cached(), [0, 1, 2, 3, 4, 5, 6, 7], "a scan only takes the free room");
+        memory.offer_chunk(FileId(1), 99, &chunk(1000));
+        assert!(cached().contains(&99) && memory.bytes() <= 10_000);
     }
 
     #[test]

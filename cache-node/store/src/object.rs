@@ -36,6 +36,7 @@ pub struct StoredObject {
 pub struct Hit {
     pub(super) described: Arc<CachedManifest>,
     pub(super) body: Bytes,
+    pub(super) source: ResponseSource,
 }
 
 impl Hit {
@@ -44,7 +45,12 @@ impl Hit {
         &self.described.manifest
     }
 
-    /// The whole body, which was verified when it was cached.
+    /// Where the body came from: [`ResponseSource::Memory`] or [`ResponseSource::Disk`].
+    pub fn source(&self) -> ResponseSource {
+        self.source
+    }
+
+    /// The whole body, which was verified.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
@@ -59,12 +65,12 @@ impl Hit {
     /// A hit with the same manifest and note, and with `body`, which must match the manifest.
     #[must_use]
     pub fn with_body(&self, body: Bytes) -> Self {
-        Self { described: Arc::clone(&self.described), body }
+        Self { described: Arc::clone(&self.described), body, source: self.source }
     }
 
     /// Creates a hit without a store.
     pub fn new(manifest: Manifest, body: Bytes) -> Self {
-        Self { described: CachedManifest::new(manifest), body }
+        Self { described: CachedManifest::new(manifest), body, source: ResponseSource::Memory }
     }
 }
 
@@ -131,11 +137,8 @@ impl StoredObject {
         let Some(hash) = manifest.hash(index).filter(|_| self.has_chunk(index)) else {
             return Err(StoreError::NoChunk { key: manifest.head().key, chunk: index });
         };
-        if let Some(chunk) = self.shared.disk.memory.chunk(self.body.id(), index) {
-            return Ok((chunk, ResponseSource::Memory));
-        }
-        if let Some(chunk) = self.read_cached_body(hash) {
-            return Ok((chunk, ResponseSource::Disk));
+        if let Some(cached) = self.read_cached_chunk(index, hash) {
+            return Ok(cached);
         }
         let object = self.clone();
         let read = move |shared: &Arc<StoreState>| {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
 
-use shoal_proto::{ObjectId, ObjectKey};
+use shoal_proto::{Manifest, ObjectId, ObjectKey};
 use tokio::sync::{Semaphore, broadcast, watch};
 
 use super::absent::Absent;
@@ -194,20 +194,10 @@ impl StoreState {
         key: &ObjectKey,
         found: &ObjectLookup,
     ) -> Result<Option<Arc<CachedManifest>>> {
-        let reason = match self.disk.catalog.manifest(key) {
-            Ok(Some(manifest)) => {
-                let described = CachedManifest::new(manifest);
-                let table = read(&self.table);
-                if !table.get(key).is_some_and(|entry| entry.matches(found)) {
-                    return Ok(None);
-                }
-                if described.object_id == found.object_id {
-                    self.disk.memory.put_manifest(found.body.id(), Arc::clone(&described));
-                    return Ok(Some(described));
-                }
-                "its manifest belongs to another object".to_owned()
-            }
-            Ok(None) => "its manifest is missing".to_owned(),
+        let missing = || Fault::Damaged("its manifest is missing".to_owned());
+        let stored = self.disk.catalog.manifest(key).and_then(|stored| stored.ok_or_else(missing));
+        let reason = match stored.and_then(|manifest| self.cache_manifest(key, found, manifest)) {
+            Ok(described) => return Ok(described),
             Err(Fault::Damaged(reason)) => reason,
             Err(Fault::Failed(error)) => return Err(error),
         };
@@ -218,6 +208,27 @@ impl StoreState {
             tracing::warn!(%key, reason, "dropped a damaged object");
         }
         Ok(None)
+    }
+
+    /// Caches the manifest that the catalog returned for a found object; `None` if the object has
+    /// changed or was removed.
+    pub(super) fn cache_manifest(
+        &self,
+        key: &ObjectKey,
+        found: &ObjectLookup,
+        manifest: Manifest,
+    ) -> Result<Option<Arc<CachedManifest>>, Fault> {
+        let described = CachedManifest::new(manifest);
+        // Held until the manifest is cached, so that it cannot replace a newer one.
+        let table = read(&self.table);
+        if !table.get(key).is_some_and(|entry| entry.matches(found)) {
+            return Ok(None);
+        }
+        if described.object_id != found.object_id {
+            return Err(Fault::Damaged("its manifest belongs to another object".to_owned()));
+        }
+        self.disk.memory.put_manifest(found.body.id(), Arc::clone(&described));
+        Ok(Some(described))
     }
 
     pub(super) fn report_loss(&self, key: ObjectKey, object_id: ObjectId) {

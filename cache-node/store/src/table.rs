@@ -115,6 +115,19 @@ impl TableEntry {
         self.reservation.bytes()
     }
 
+    /// Returns the object for a reader, which then uses it; does not count a use.
+    pub(super) fn open(&self, disk: &Arc<Disk>, budget: &Arc<Budget>) -> ObjectLookup {
+        let mut reader = lock(&self.reader);
+        let body = reader.upgrade().unwrap_or_else(|| {
+            let body = Body::new(self.file, disk, budget, self.bytes());
+            *reader = Arc::downgrade(&body);
+            body
+        });
+        let Self { object_id, generation, .. } = *self;
+        let (charge_bytes, absent) = (self.bytes(), self.absent.clone());
+        ObjectLookup { body, object_id, generation, charge_bytes, absent }
+    }
+
     /// Whether the entry is unchanged since `found` was returned, including its manifest.
     pub(super) fn matches(&self, found: &ObjectLookup) -> bool {
         self.file == found.body.id() && self.generation == found.generation
@@ -259,16 +272,7 @@ impl ObjectTable {
         budget: &Arc<Budget>,
         reused: &ReusedObjects,
     ) -> Option<ObjectLookup> {
-        let entry = self.on_use(key, reused)?;
-        let mut reader = lock(&entry.reader);
-        let body = reader.upgrade().unwrap_or_else(|| {
-            let body = Body::new(entry.file, disk, budget, entry.bytes());
-            *reader = Arc::downgrade(&body);
-            body
-        });
-        let TableEntry { object_id, generation, .. } = *entry;
-        let (charge_bytes, absent) = (entry.bytes(), entry.absent.clone());
-        Some(ObjectLookup { body, object_id, generation, charge_bytes, absent })
+        Some(self.on_use(key, reused)?.open(disk, budget))
     }
 
     /// Counts a use of an object.

@@ -1,4 +1,4 @@
-//! Serves plain HTTP/1.1 `GET` requests from memory without hyper. For a small response, hyper
+//! Serves plain HTTP/1.1 `GET` requests for hits without hyper. For a small response, hyper
 //! would use as much CPU time as the rest of the process.
 //!
 //! Invariants: a request is served here only if its whole head has arrived, every line has the
@@ -39,7 +39,6 @@ use super::transport::stream::ParkedConnection;
 use super::{Edge, EdgeConfig, ReadPath};
 use crate::clock;
 use crate::idle_timer::IdleTimer;
-use crate::metrics::ResponseSource;
 use crate::socket::Socket;
 use crate::trace::{self, REQUEST_ID, Span};
 
@@ -181,20 +180,16 @@ impl PlainClient {
         let mut log = PendingAccessEntry::begin(edge, start, &request, self.address);
         let mut request_trace = RequestTrace::new(edge, lines.id.clone());
         request_trace.sample_span(&request, secure);
-        request_trace.record_status(head.status, ResponseSource::Memory);
+        request_trace.record_status(head.status, head.source);
         write_head(&mut self.out, &head, request_trace.id.as_ref());
         let (head_bytes, status) = (self.out.len(), head.status.as_u16());
         self.since = clock::monotonic();
         let took = self.since.saturating_duration_since(start);
-        let sent = edge.metrics.record_response(
-            Some(address.site.label()),
-            ResponseSource::Memory,
-            status,
-            took,
-        );
+        let label = Some(address.site.label());
+        let sent = edge.metrics.record_response(label, head.source, status, took);
         sent.add(body.len() as u64);
         if let Some(log) = &mut log {
-            let outcome = (head.status, ResponseSource::Memory);
+            let outcome = (head.status, head.source);
             log.record_response(outcome, head.read_cache_status(), request_trace.id, took);
         }
         if body.len() <= COPIED_BYTES_MAX {

@@ -52,6 +52,11 @@ impl Ghost {
         }
     }
 
+    /// Whether `key` was evicted recently.
+    pub fn contains<K: Hash>(&self, key: &K) -> bool {
+        self.turns.contains_key(&fingerprint(key))
+    }
+
     /// Returns the size of `key` if it was evicted recently, and forgets it.
     pub fn recall<K: Hash>(&mut self, key: &K) -> Option<u64> {
         let turn = self.turns.remove(&fingerprint(key))?;

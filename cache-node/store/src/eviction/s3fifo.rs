@@ -113,6 +113,16 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
         self.push(key, bytes, if came_back || warming { MAIN } else { SMALL });
     }
 
+    /// Returns whether `key` was offered or evicted recently. Otherwise remembers it, as if it had
+    /// been inserted and evicted at once.
+    pub fn on_offer(&mut self, key: &K, bytes: u64) -> bool {
+        let is_known = self.ghost.contains(key);
+        if !is_known {
+            self.ghost.remember(key, bytes);
+        }
+        is_known
+    }
+
     /// Inserts an entry from an earlier process into main.
     pub fn on_restore(&mut self, key: K, bytes: u64) {
         if !self.contains(&key) {

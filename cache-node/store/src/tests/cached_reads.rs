@@ -50,3 +50,26 @@ async fn object_is_read_from_disk_if_it_is_not_cached_or_only_in_part() {
     }
     assert_eq!(store.shared.metrics.corrupt_chunks.get(), 0);
 }
+
+#[tokio::test]
+async fn small_file_is_a_hit_only_if_it_is_wanted_and_intact() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 64 * MIB, 0).await;
+    if !store.shared.disk.bodies.supports_cached_reads {
+        return skip::skip("the temporary directory is not on ext4, XFS or Btrfs");
+    }
+    let object = put(&store, 1, CHUNK).await;
+    store.watch_reuse(&key(1), object.object_id());
+    assert!(store.hit_from_file(&key(1), |_| false).is_none());
+    assert!(store.take_reused().is_empty(), "an unwanted object was not used");
+
+    let hit = store.hit_from_file(&key(1), |_| true).unwrap();
+    assert!(*hit.body() == body(1, CHUNK));
+    assert_eq!(hit.source(), metrics::ResponseSource::Disk);
+    assert_eq!(store.take_reused().len(), 1);
+
+    std::fs::write(store.shared.disk.bodies.path(object.file_number()), body(2, CHUNK)).unwrap();
+    assert!(store.hit_from_file(&key(1), |_| true).is_none());
+    put(&store, 3, CHUNK + 1).await;
+    assert!(store.hit_from_file(&key(3), |_| true).is_none(), "it has two chunks");
+}

@@ -1,4 +1,4 @@
-//! The fast path for memory hits, which are most requests.
+//! The fast path for hits in memory, which are most requests, and for small files in the page cache.
 //!
 //! The response is identical to that of the general path through [`crate::edge::pipeline`] and
 //! [`crate::edge::response::respond`]. `Age` and the `ttl` of `Cache-Status` count seconds, so headers are built
@@ -17,6 +17,7 @@ use http::header::{
 use http::{HeaderMap, Method, Request};
 use http_body::Body;
 use parking_lot::RwLock;
+use shoal_http::caching::compression;
 use shoal_http::message::chain::ChainId;
 use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
@@ -29,12 +30,13 @@ use crate::edge::response::respond::{self, Reply, SerializedHead};
 use crate::edge::transport::connection::ClientConnection;
 use crate::edge::{Edge, ReadPath};
 use crate::fetch::{FetchedObject, Hit, HitQuery};
+use crate::metrics::ResponseSource;
 
 /// With one of these headers, the response may differ from the whole object.
 pub(crate) const CONDITIONS: [HeaderName; 5] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE];
 
-/// Returns the response if it is in memory; otherwise the request, for the general path.
+/// Returns the response if it needs no waiting; otherwise the request, for the general path.
 pub(crate) fn reply<R: ReadPath, B: Body>(
     edge: &Edge<R>,
     request: &Request<B>,
@@ -52,10 +54,9 @@ pub(crate) fn reply<R: ReadPath, B: Body>(
             return Either::Right(address.into_request(request, connection, cached));
         }
     };
-    let wants_all = !CONDITIONS.iter().any(|name| headers.contains_key(name));
-    let reply = match hit.note(|_| CachedHeaders::default()).filter(|_| wants_all) {
+    let reply = match hit.note(|_| CachedHeaders::default()).filter(|_| wants_all(headers)) {
         Some(composed) => {
-            let headers = composed.headers(hit.manifest().head(), now_ms);
+            let headers = composed.headers(hit.manifest().head(), hit.source(), now_ms);
             respond::whole(method, &hit, headers)
         }
         None => respond::object(method, headers, FetchedObject::from(hit), now_ms),
@@ -64,7 +65,11 @@ pub(crate) fn reply<R: ReadPath, B: Body>(
     Either::Left(reply.filtered(site, front))
 }
 
-/// The response to a plain `GET` for the whole object, if it is in memory. Returns the head for
+fn wants_all(headers: &HeaderMap) -> bool {
+    !CONDITIONS.iter().any(|name| headers.contains_key(name))
+}
+
+/// The response to a plain `GET` for the whole object, if it needs no waiting. Returns the head for
 /// HTTP/1.1, and the body.
 pub(crate) fn serialized_response<R: ReadPath>(
     edge: &Edge<R>,
@@ -78,7 +83,7 @@ pub(crate) fn serialized_response<R: ReadPath>(
     Some((head, hit.body().clone()))
 }
 
-/// Finds the response in memory if it qualifies for a fast path: it needs no authorisation, the
+/// Finds the response if it qualifies for a fast path: it needs no authorisation, the
 /// read path would serve it immediately, and it is identical for all clients. Otherwise returns the
 /// computed cache request, if any.
 fn find<'a, R: ReadPath>(
@@ -94,7 +99,13 @@ fn find<'a, R: ReadPath>(
     let headers = &*site.cookies.filter_for_cache(headers);
     // Only private content is stored by its digest.
     let cached = CacheRequest::new(&edge.secret, site, *front, (target, None), headers);
-    let query = HitQuery { key: cached.key, headers, client: &cached.client, now_ms };
+    let sends_body = &|head: &ObjectHead| {
+        *method == Method::GET
+            && wants_all(headers)
+            && filters::is_same_for_all(site, head)
+            && compression::choose_coding(site, (headers, headers), head).is_none()
+    };
+    let query = HitQuery { key: cached.key, headers, client: &cached.client, now_ms, sends_body };
     let hit = edge.read_path.hit(&query);
     let hit = match hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())) {
         Some(hit) if site.compress.is_enabled() => edge.read_path.select_coding(site, headers, hit),
@@ -103,33 +114,34 @@ fn find<'a, R: ReadPath>(
     hit.ok_or(Some(cached))
 }
 
-/// The age and the remaining lifetime that headers contain, in seconds.
-type Ages = (u64, u64);
+/// What differs between the headers of two hits for an object: the age and the remaining lifetime in
+/// seconds, and the source.
+type HitFacts = (u64, u64, ResponseSource);
 
-fn ages(head: &ObjectHead, now_ms: u64) -> Ages {
+fn describe_hit(head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HitFacts {
     let age_ms = head.freshness.age_ms(now_ms);
-    (age_ms / 1_000, head.freshness.lifetime_ms.saturating_sub(age_ms) / 1_000)
+    (age_ms / 1_000, head.freshness.lifetime_ms.saturating_sub(age_ms) / 1_000, source)
 }
 
 /// The most recently built headers of an object.
 #[derive(Default)]
 struct CachedHeaders {
-    headers: RwLock<Option<(Ages, HeaderMap)>>,
+    headers: RwLock<Option<(HitFacts, HeaderMap)>>,
     /// The serialised HTTP/1.1 head, and the site whose filters were applied to it.
-    text: RwLock<Option<(Ages, Weak<Site>, SerializedHead)>>,
+    text: RwLock<Option<(HitFacts, Weak<Site>, SerializedHead)>>,
 }
 
 impl CachedHeaders {
     /// Returns the headers of a hit at `now_ms` for a fresh object.
-    fn headers(&self, head: &ObjectHead, now_ms: u64) -> HeaderMap {
-        let ages = ages(head, now_ms);
-        if let Some((cached_ages, headers)) = &*self.headers.read()
-            && *cached_ages == ages
+    fn headers(&self, head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HeaderMap {
+        let facts = describe_hit(head, source, now_ms);
+        if let Some((cached_facts, headers)) = &*self.headers.read()
+            && *cached_facts == facts
         {
             return headers.clone();
         }
-        let headers = respond::hit_headers(head, now_ms);
-        *self.headers.write() = Some((ages, headers.clone()));
+        let headers = respond::hit_headers(head, source, now_ms);
+        *self.headers.write() = Some((facts, headers.clone()));
         headers
     }
 
@@ -142,17 +154,15 @@ impl CachedHeaders {
         now_ms: u64,
     ) -> Option<SerializedHead> {
         let RequestRoute { site, front, .. } = address;
-        let head = hit.manifest().head();
-        let ages = ages(head, now_ms);
-        if let Some((cached_ages, cached_site, text)) = &*self.text.read()
-            && *cached_ages == ages
+        let facts = describe_hit(hit.manifest().head(), hit.source(), now_ms);
+        if let Some((cached_facts, cached_site, text)) = &*self.text.read()
+            && *cached_facts == facts
             && cached_site.as_ptr() == Arc::as_ptr(site)
         {
             return Some(text.clone());
         }
-        let text =
-            respond::serialize_hit_head((site, *front), head, hit.body().len(), chain_id, now_ms)?;
-        *self.text.write() = Some((ages, Arc::downgrade(site), text.clone()));
+        let text = respond::serialize_hit_head((site, *front), hit, chain_id, now_ms)?;
+        *self.text.write() = Some((facts, Arc::downgrade(site), text.clone()));
         Some(text)
     }
 }
@@ -192,17 +202,17 @@ mod tests {
     #[test]
     fn cached_headers_match_freshly_built_ones() {
         let (head, composed) = (head(), CachedHeaders::default());
-        for now_ms in (10_000..70_000).step_by(250) {
-            let object = FetchedObject::new(
-                head.clone().into(),
-                crate::metrics::ResponseSource::Memory,
-                crate::fetch::Lookup::Hit,
-                |_| Box::pin(futures::stream::iter([Ok(Bytes::from_static(b"hello"))])),
-            );
+        let sources = [ResponseSource::Disk, ResponseSource::Memory, ResponseSource::Memory];
+        for (now_ms, source) in (10_000..70_000).step_by(250).zip(sources.into_iter().cycle()) {
+            let object =
+                FetchedObject::new(head.clone().into(), source, crate::fetch::Lookup::Hit, |_| {
+                    Box::pin(futures::stream::iter([Ok(Bytes::from_static(b"hello"))]))
+                });
             let long = respond::object(&Method::GET, &HeaderMap::new(), object, now_ms);
-            assert_eq!(composed.headers(&head, now_ms), *long.response.headers(), "at {now_ms}");
+            let copied = composed.headers(&head, source, now_ms);
+            assert_eq!(copied, *long.response.headers(), "at {now_ms}");
         }
-        let last = composed.headers(&head, 69_999);
+        let last = composed.headers(&head, ResponseSource::Memory, 69_999);
         assert_eq!((&last["age"], &last["content-length"]), (&"59".parse().unwrap(), &5.into()));
         assert_eq!(last["cache-status"], "above; hit, shoal; hit; ttl=0; detail=memory");
     }

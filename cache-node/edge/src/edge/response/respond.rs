@@ -233,20 +233,21 @@ fn add_cache_headers(
     append_member(headers, CACHE_STATUS, &cache_status(head, found, now_ms));
 }
 
-/// The headers of a whole hit in memory.
-pub(crate) fn hit_headers(head: &ObjectHead, now_ms: u64) -> HeaderMap {
+/// The headers of a whole hit.
+pub(crate) fn hit_headers(head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HeaderMap {
     let mut headers = hop::from_stored(&head.headers);
-    add_cache_headers(&mut headers, head, (ResponseSource::Memory, Lookup::Hit), now_ms);
+    add_cache_headers(&mut headers, head, (source, Lookup::Hit), now_ms);
     set_content_length(&mut headers, object_status(head), head.length);
     headers
 }
 
-/// The head of a whole hit in memory as it is sent over HTTP/1.1.
+/// The head of a whole hit as it is sent over HTTP/1.1.
 #[derive(Clone)]
 pub(crate) struct SerializedHead {
     /// All lines except the request id and the empty line at the end.
     pub(crate) text: Bytes,
     pub(crate) status: StatusCode,
+    pub(crate) source: ResponseSource,
     /// Where the value of `Cache-Status` is in `text`.
     cache_status: Range<usize>,
 }
@@ -258,16 +259,16 @@ impl SerializedHead {
     }
 }
 
-/// Serialises the head of a whole hit in memory; `None` if hyper has to complete it.
+/// Serialises the head of a whole hit; `None` if hyper has to complete it.
 pub(crate) fn serialize_hit_head(
     (site, front): (&Site, ClientEndpoint<'_>),
-    head: &ObjectHead,
-    length: usize,
+    hit: &Hit,
     chain_id: Option<ChainId>,
     now_ms: u64,
 ) -> Option<SerializedHead> {
+    let (head, source) = (hit.manifest().head(), hit.source());
     let status = object_status(head);
-    let mut headers = hit_headers(head, now_ms);
+    let mut headers = hit_headers(head, source, now_ms);
     filters::edit(site, front, &mut headers);
     if let Some(id) = chain_id {
         id.name_in_response(false, &mut headers);
@@ -277,7 +278,7 @@ pub(crate) fn serialize_hit_head(
     if !is_final || is_bodyless(&Method::GET, status) {
         return None;
     }
-    headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
+    headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(hit.body().len()));
     let reason = status.canonical_reason()?;
     let mut text = format!("HTTP/1.1 {} {reason}\r\n", status.as_u16()).into_bytes();
     let mut cache_status = 0..0;
@@ -290,7 +291,7 @@ pub(crate) fn serialize_hit_head(
         text.extend_from_slice(value.as_bytes());
         text.extend_from_slice(b"\r\n");
     }
-    Some(SerializedHead { text: text.into(), status, cache_status })
+    Some(SerializedHead { text: text.into(), status, source, cache_status })
 }
 
 /// The response for a whole object in memory, with prepared `headers`.
@@ -300,7 +301,7 @@ pub(crate) fn whole(method: &Method, hit: &Hit, headers: HeaderMap) -> Reply {
         true => ClientBody::empty(),
         false => ClientBody::whole(hit.body().clone()),
     };
-    Reply::new(status, headers, body, ResponseSource::Memory)
+    Reply::new(status, headers, body, hit.source())
 }
 
 /// The response for an object: whole, a range, or `304`.

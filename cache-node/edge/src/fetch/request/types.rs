@@ -191,8 +191,8 @@ pub struct ReadProgress {
     pub at: watch::Receiver<u32>,
 }
 
-/// A request for an object in memory, with the headers as the client sent them.
-#[derive(Clone, Copy, Debug)]
+/// A request for an object that needs no waiting, with the headers as the client sent them.
+#[derive(Clone, Copy)]
 pub struct HitQuery<'a> {
     /// The key.
     pub key: ObjectKey,
@@ -202,6 +202,8 @@ pub struct HitQuery<'a> {
     pub client: &'a RequestDirectives,
     /// Unix time in milliseconds.
     pub now_ms: u64,
+    /// Whether the caller would send the whole body of this object. Only then is a file read.
+    pub sends_body: &'a dyn Fn(&ObjectHead) -> bool,
 }
 
 /// How the object was found, in the terms of RFC 9211.

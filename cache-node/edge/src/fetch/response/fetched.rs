@@ -46,7 +46,7 @@ impl From<Hit> for FetchedObject {
     fn from(hit: Hit) -> Self {
         let head = hit.manifest().shared_head();
         let body = BodySource::Whole(hit.body().clone());
-        Self { head, tier: ResponseSource::Memory, lookup: Lookup::Hit, body, parts: None }
+        Self { head, tier: hit.source(), lookup: Lookup::Hit, body, parts: None }
     }
 }
 

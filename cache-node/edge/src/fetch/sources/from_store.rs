@@ -4,6 +4,8 @@
 //! Invariants: a request is answered only by a response that it selects (RFC 9111 section 4.1); a purge
 //! overrides every permission to serve a stale response.
 
+use std::cell::Cell;
+
 use http::HeaderMap;
 use shoal_http::caching::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, wants_origin};
 use shoal_http::caching::{parts, vary};
@@ -40,8 +42,8 @@ pub(crate) enum LocalLookup {
 }
 
 impl Fetcher {
-    /// The response to a request if it is whole in memory and fresh, found without waiting. For `None`,
-    /// call [`Fetcher::get`].
+    /// The response to a request if it is fresh, and whole in memory or a small file in the page cache.
+    /// Never waits. For `None`, call [`Fetcher::get`].
     pub fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
         if wants_origin(query.client) {
             return None;
@@ -50,8 +52,8 @@ impl Fetcher {
         let mut filled = None;
         let mut key = query.key;
         for _ in 0..VARIANTS_MAX {
-            let mut variant = None;
-            let hit = store.hit(&key, |head| {
+            let variant = Cell::new(None);
+            let mut is_wanted = |head: &ObjectHead| {
                 let answers = self.inner.can_serve_now(head, query);
                 if !answers || head.header("vary").is_none() {
                     return answers;
@@ -59,11 +61,15 @@ impl Fetcher {
                 let headers = filled.get_or_insert_with(|| hop::fill_headers(query.headers));
                 let selected = vary::selects(head, secret, headers);
                 if !selected {
-                    variant = vary::key(secret, &query.key, head, headers);
+                    variant.set(vary::key(secret, &query.key, head, headers));
                 }
                 selected
-            });
-            match (hit, variant) {
+            };
+            let mut hit = store.hit(&key, &mut is_wanted);
+            if hit.is_none() && variant.get().is_none() {
+                hit = store.hit_from_file(&key, |head| is_wanted(head) && (query.sends_body)(head));
+            }
+            match (hit, variant.get()) {
                 (None, Some(variant)) if variant != key => key = variant,
                 (hit, _) => return hit,
             }
