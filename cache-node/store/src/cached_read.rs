@@ -52,8 +52,8 @@ fn read_cached_file(path: &Path, length: usize) -> Option<Vec<u8>> {
 }
 
 impl Store {
-    /// Like [`Store::hit`], for a body that may have to be read from a small file in the page cache.
-    /// It is read only if `wanted` accepts the head.
+    /// Like [`Store::hit`], for a body that may have to be read from a small file in the page
+    /// cache. It is read only if `wanted` accepts the head.
     pub fn hit_from_file(
         &self,
         key: &ObjectKey,
@@ -111,8 +111,8 @@ impl StoreState {
             && BodyLocation::for_length(length) == BodyLocation::File
     }
 
-    /// Returns the manifest of a found object from the memory cache or, if the object has one chunk,
-    /// from RocksDB's memory.
+    /// Returns the manifest of a found object from the memory cache or, if the object has one
+    /// chunk, from RocksDB's memory.
     pub(super) fn find_cached_manifest(
         &self,
         key: &ObjectKey,

@@ -232,9 +232,9 @@ impl MemoryCache {
         self.put((file, CachePart::Chunk(index)), CachedValue::Chunk(chunk), bytes);
     }
 
-    /// Caches a chunk that is cheap to read again, if there is free room or it was offered or evicted
-    /// recently. A chunk that is read only once thus evicts nothing, and the next read reuses its
-    /// buffer while that is still in the CPU's cache.
+    /// Caches a chunk that is cheap to read again, if there is free room or it was offered or
+    /// evicted recently. A chunk that is read only once thus evicts nothing, and the next read
+    /// reuses its buffer while that is still in the CPU's cache.
     pub(super) fn offer_chunk(&self, file: FileId, index: u32, chunk: &Bytes) {
         let charge = chunk.len() as u64 + ENTRY_BYTES;
         let mut state = write(&self.state);

@@ -53,6 +53,36 @@ fn a_restarted_cluster_serves_its_stored_objects() {
     assert!(cluster.stop().success());
 }
 
+#[test]
+fn small_files_are_hits_from_disk_and_then_from_memory() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let targets = ["/o/100000/plain", "/o/100000/after-head"];
+    let bodies = targets.map(|target| fetch_body(&cluster, 0, target));
+    until("both objects are stored", SETTLE_DEADLINE, || {
+        (cluster.metric("node-0", "shoal_store_objects") >= 2.0).then_some(())
+    });
+    cluster.stop_member("node-0");
+    let _node = cluster.revive("node-0");
+
+    let mut client = cluster.edge(0);
+    for (target, body) in targets.iter().zip(&bodies) {
+        if target.ends_with("after-head") {
+            // This hands the connection to hyper, and must not read the body.
+            assert_eq!(client.request("HEAD", target, &[]).unwrap().head.status, 200);
+        }
+        for source in ["detail=disk", "detail=memory"] {
+            let reply = client.get(target).unwrap();
+            let cache_status = reply.head.header("cache-status");
+            assert!(cache_status.ends_with(source), "{target}: {cache_status}");
+            assert!(reply.body == *body, "{target} differs");
+        }
+    }
+    assert_eq!(origin.requests(), 2);
+}
+
 fn fetch_body(cluster: &Cluster, node: usize, target: &str) -> Vec<u8> {
     let reply = cluster.edge(node).get(target).unwrap();
     assert_eq!(reply.head.status, 200, "{target}");

@@ -1,4 +1,4 @@
-//! The fast path for hits in memory, which are most requests, and for small files in the page cache.
+//! The fast path for memory hits, which are most requests, and for small files in the page cache.
 //!
 //! The response is identical to that of the general path through [`crate::edge::pipeline`] and
 //! [`crate::edge::response::respond`]. `Age` and the `ttl` of `Cache-Status` count seconds, so headers are built
@@ -83,9 +83,9 @@ pub(crate) fn serialized_response<R: ReadPath>(
     Some((head, hit.body().clone()))
 }
 
-/// Finds the response if it qualifies for a fast path: it needs no authorisation, the
-/// read path would serve it immediately, and it is identical for all clients. Otherwise returns the
-/// computed cache request, if any.
+/// Finds the response if it qualifies for a fast path: it needs no authorisation, the read path
+/// would serve it immediately, and it is identical for all clients. Otherwise returns the computed
+/// cache request, if any.
 fn find<'a, R: ReadPath>(
     edge: &Edge<R>,
     address: &'a RequestRoute<'_>,
@@ -114,8 +114,8 @@ fn find<'a, R: ReadPath>(
     hit.ok_or(Some(cached))
 }
 
-/// What differs between the headers of two hits for an object: the age and the remaining lifetime in
-/// seconds, and the source.
+/// What differs between the headers of two hits for an object: the age and the remaining lifetime
+/// in seconds, and the source.
 type HitFacts = (u64, u64, ResponseSource);
 
 fn describe_hit(head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HitFacts {

@@ -4,8 +4,8 @@
 //! h2 wakes the connection whenever a stream has something to send. For a stream that runs inline,
 //! that would poll the whole connection once more for nothing, and may wake another thread.
 //!
-//! Invariant: wake-ups are dropped only while a stream runs inline. hyper polls the connection after
-//! every stream that it starts, and that poll sees all events before it.
+//! Invariant: wake-ups are dropped only while a stream runs inline. hyper polls the connection
+//! after every stream that it starts, and that poll sees all events before it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

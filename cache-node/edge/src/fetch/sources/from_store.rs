@@ -42,8 +42,8 @@ pub(crate) enum LocalLookup {
 }
 
 impl Fetcher {
-    /// The response to a request if it is fresh, and whole in memory or a small file in the page cache.
-    /// Never waits. For `None`, call [`Fetcher::get`].
+    /// The response to a request if it is fresh, and whole in memory or a small file in the page
+    /// cache. Never waits. For `None`, call [`Fetcher::get`].
     pub fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
         if wants_origin(query.client) {
             return None;
