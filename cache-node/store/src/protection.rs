@@ -11,7 +11,6 @@ use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 
 use super::error::{Fault, Result, StoreError};
 use super::shared::StoreState;
-use super::table::ObjectTable;
 use super::{Store, StoredObject, read, write};
 
 impl Store {
@@ -119,9 +118,7 @@ impl Store {
 impl StoreState {
     /// Opens an object with the manifest from disk, without counting a use. Blocks.
     fn open_unused(self: &Arc<Self>, key: &ObjectKey) -> Result<Option<Arc<StoredObject>>> {
-        let found = read(&self.table)
-            .get(key)
-            .map(|entry| ObjectTable::open_entry(entry, &self.disk, &self.budget));
+        let found = read(&self.table).get(key).map(|entry| entry.open(&self.disk, &self.budget));
         let Some(found) = found else { return Ok(None) };
         let described = self.load(key, &found)?;
         Ok(described.map(|described| StoredObject::from_lookup(Arc::clone(self), described, found)))
