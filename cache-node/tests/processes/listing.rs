@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -67,6 +68,61 @@ fn urls_are_listed_with_size_copies_hits_and_saved_bytes() {
     let purged = cluster.control("node-0", &["purge", &format!("http://{site}.test{large}")]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
     await_first_name(&cluster, &site, (0, 0));
+}
+
+/// Requests a target on a new connection, and returns the response's `Cache-Status`.
+fn fetch_cache_status(cluster: &Cluster, (site, target): (&str, &str), flags: &[&str]) -> String {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--show-error", "--fail", "--noproxy", "*", "--output", "/dev/null"]);
+    curl.args(["--dump-header", "-", "--header", &format!("Host: {site}.test")]).args(flags);
+    let ended = curl.arg(format!("{}{target}", cluster.edge_url(0))).output().unwrap();
+    assert!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+    let head = String::from_utf8(ended.stdout).unwrap();
+    head.lines().find(|line| line.starts_with("cache-status")).unwrap().to_owned()
+}
+
+#[test]
+fn hits_count_from_disk_and_memory_over_each_protocol() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let sites = [false, true]
+        .map(|records| cluster.add_site_with(origin.url(), json!({ "record_names": records })));
+    let protocols: [(&str, &[&str]); 3] = [
+        ("/o/100000/plain", &[]),
+        // With this header, hyper serves the connection.
+        ("/o/100000/hyper", &["--header", "Connection: close"]),
+        ("/o/100000/http2", &["--http2-prior-knowledge"]),
+    ];
+    for (target, _) in protocols {
+        sites.iter().for_each(|site| drop(site.edge(0).get(target).unwrap()));
+    }
+    until("all objects are stored", DEADLINE, || {
+        (cluster.metric("node-0", "shoal_store_objects") >= 6.0).then_some(())
+    });
+    // The restart empties the memory cache, and resets all counts.
+    cluster.stop_member("node-0");
+    let _node = cluster.revive("node-0");
+
+    let list =
+        |site: &str| cluster.call("node-0", ("POST", "/v1/content"), &json!({ "site": site }));
+    for site in sites.iter().map(|site| site.name()) {
+        for (target, flags) in protocols {
+            let statuses = [(); 3].map(|()| fetch_cache_status(&cluster, (site, target), flags));
+            assert!(
+                statuses[0].ends_with("disk") && statuses[2].ends_with("memory"),
+                "{statuses:?}"
+            );
+        }
+        until("the site's hits are counted", DEADLINE, || {
+            let row = &list(site)["sites"][0];
+            (row["hits"] == 9 && row["saved_bytes"] == 900_000).then_some(())
+        });
+    }
+    let listing = list(sites[1].name());
+    let rows = listing["names"].as_array().unwrap().iter();
+    let counts: Vec<_> = rows.map(|row| json!([row["hits"], row["saved_bytes"]])).collect();
+    assert_eq!(counts, vec![json!([3, 300_000]); 3], "{listing}");
 }
 
 #[test]
