@@ -179,6 +179,21 @@ fn refused_and_failed_pins_keep_nothing() {
 }
 
 #[test]
+fn pin_that_fits_the_quota_but_not_the_nodes_keeps_nothing() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, origin.url());
+    read_report(&pin(&cluster, "/o/7000000/large", &["--id", "a", "--copies", "2"]));
+    wait_for_bodies(&cluster, &NODES, 20);
+    // The third node has room for all three copies, but may keep only one.
+    let refused = pin(&cluster, "/o/2800000/small", &["--id", "b", "--copies", "3"]);
+    assert_fails(&refused, "only 1 of 3 copies could be placed");
+    wait_for_state(&cluster, "node-1", "b", "failed");
+    assert_eq!(wait_for_bodies(&cluster, &NODES, 20).len(), 2);
+    assert_eq!(cluster.call("node-1", ("GET", "/v1/pins"), &json!({}))["used_bytes"], 14_000_000);
+}
+
+#[test]
 fn pin_outgrows_the_store_of_its_builder_and_fails_when_that_node_dies() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let gate = OriginGate::default();

@@ -1,10 +1,12 @@
 //! Measures the time and memory of one large pin, and of many small ones, on three nodes.
 //!
 //! ```text
-//! cargo test --release --workspace --test processes pins_at_scale -- --ignored --nocapture
+//! SHOAL_PINS_PROGRAM=$PWD/target/release/shoal \
+//!   cargo test --workspace --test processes pins_at_scale -- --ignored --nocapture
 //! ```
 //!
-//! `SHOAL_PINS_PERCENT` scales both cases down. `SHOAL_PINS_PROGRAM` measures another `shoal`.
+//! Without `SHOAL_PINS_PROGRAM`, it measures the development build. `SHOAL_PINS_PERCENT` scales
+//! both cases down.
 
 #![expect(clippy::disallowed_methods, reason = "a measurement of real time")]
 
@@ -74,26 +76,36 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Returns a member's anonymous resident memory in MiB, and its CPU time in seconds.
-fn read_usage(cluster: &Cluster, name: &str) -> (u64, f64) {
-    let read = |file| std::fs::read_to_string(format!("/proc/{}/{file}", cluster.pid(name)));
-    let (status, stat) = (read("status").unwrap(), read("stat").unwrap());
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-    let kibibytes: u64 = line.trim().trim_end_matches(" kB").parse().unwrap();
+fn read_process_file(cluster: &Cluster, member: &str, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{}/{file}", cluster.pid(member))).unwrap()
+}
+
+fn read_cpu_seconds(cluster: &Cluster, member: &str) -> f64 {
+    let stat = read_process_file(cluster, member, "stat");
     // User and system time, in hundredths of a second.
     let times = stat.rsplit_once(") ").unwrap().1.split(' ').skip(11).take(2);
-    (kibibytes / 1024, times.map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() / 100.0)
+    times.map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() / 100.0
+}
+
+/// Returns a member's resident memory and its peak so far, in MiB.
+fn read_memory(cluster: &Cluster, member: &str) -> [u64; 2] {
+    let status = read_process_file(cluster, member, "status");
+    ["VmRSS:", "VmHWM:"].map(|field| {
+        let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
+        line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1024
+    })
 }
 
 /// Runs a step, and prints its time, and the CPU time and final memory of these members.
 fn measure_step(cluster: &Cluster, members: &[&str], what: &str, step: impl FnOnce()) {
-    let before: Vec<_> = members.iter().map(|name| read_usage(cluster, name).1).collect();
+    let before: Vec<_> = members.iter().map(|name| read_cpu_seconds(cluster, name)).collect();
     let start = Instant::now();
     step();
     let mut line = format!("{what}: {:.2} s", start.elapsed().as_secs_f64());
     for (name, before) in members.iter().zip(before) {
-        let (mebibytes, seconds) = read_usage(cluster, name);
-        write!(line, "; {name} {:.1} s CPU, {mebibytes} MiB", seconds - before).unwrap();
+        let seconds = read_cpu_seconds(cluster, name) - before;
+        let [resident, peak] = read_memory(cluster, name);
+        write!(line, "; {name} {seconds:.1} s CPU, {resident} MiB (peak {peak})").unwrap();
     }
     println!("{line}");
 }

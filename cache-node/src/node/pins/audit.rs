@@ -103,16 +103,16 @@ impl PinKeeper {
             }
         }
         self.audit_page(page, candidates, &mut results).await?;
-        let mut has_changed = false;
+        let (mut has_changed, mut short_pins) = (false, 0_usize);
         for record in &records {
             let result = results.get(&record.serial).copied();
             let Some(health) = result.filter(|_| result != record.health) else { continue };
-            if health.copies_present < record.copies && !record.is_purged {
-                let (present, wanted) = (health.copies_present, record.copies);
-                tracing::warn!(present, wanted, "a pin has too few copies; see `shoal pins`");
-            }
+            short_pins += usize::from(health.copies_present < record.copies && !record.is_purged);
             self.change(record.serial, 0, Change::Health(health)).await?;
             has_changed = true;
+        }
+        if short_pins > 0 {
+            tracing::warn!(pins = short_pins, "pins have too few copies; see `shoal pins`");
         }
         Ok(has_changed)
     }
