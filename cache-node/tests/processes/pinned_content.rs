@@ -361,6 +361,33 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
 }
 
 #[test]
+fn a_cached_error_does_not_hide_a_pin() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let cluster = start_cluster(folder.path());
+    // Its errors are cached; the second is too long for the catalog, and so gets a file.
+    let web = PinnedUpstream::start(&cluster, json!({}), |request, state| {
+        let error_bytes = if request.target == "/long" { 200_000 } else { 10 };
+        match state {
+            WORKS => (200, "ETag: \"1\"\r\nCache-Control: no-cache".to_owned(), b"kept".to_vec()),
+            _ => (404, "Cache-Control: max-age=600".to_owned(), generate_bytes(1, error_bytes)),
+        }
+    });
+    for target in ["/short", "/long"] {
+        web.set(WORKS);
+        web.pin(&cluster, json!({ "name": format!("http://{}.test{target}", web.site.name()) }));
+        web.set(CHANGED);
+        web.expect(1, (target, &[]), b"kept");
+        // Like the pinned URL's error, this one is soon a hit.
+        until("an error is cached", DEADLINE, || {
+            assert_eq!(web.send(1, "GET", target, &[]).body, b"kept");
+            let unpinned = web.send(1, "GET", &format!("{target}?unpinned"), &[]).head;
+            unpinned.header("cache-status").contains("hit").then_some(())
+        });
+        (0..20).for_each(|_| assert_eq!(web.send(1, "GET", target, &[]).head.status, 200));
+    }
+}
+
+#[test]
 fn a_pinned_object_in_parts_outlasts_a_flood() {
     let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);

@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use shoal_http::caching::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, wants_origin};
 use shoal_http::caching::{parts, vary};
 use shoal_http::config::options::SetCookie;
@@ -133,6 +133,8 @@ impl FetcherState {
         on_hit(&head.freshness, client, now_ms) == OnHit::Serve
             && is_accepted(head, (client, headers), now_ms)
             && parts::total(head).is_none()
+            // A pin may replace a cached error.
+            && (head.status < StatusCode::BAD_REQUEST.as_u16() || !self.directory.has_pins())
             && self.directory.verdict(head) == FenceVerdict::Clear
             && self.directory.has_session_lease()
     }
