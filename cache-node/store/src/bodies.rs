@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::{pread, retry_on_intr};
 
 use super::cached_read::supports_cached_reads;
@@ -242,6 +242,14 @@ impl BodyFile {
         read.map_err(|error| StoreError::read_fault(&self.bodies.path(self.id), error))?;
         buffer.truncate(length);
         Ok(self.bodies.buffers.count(buffer))
+    }
+
+    /// Drops the file from the page cache, so that the next reads reach the disk. They also report
+    /// any error. Blocks.
+    pub(super) fn drop_cached_pages(&self) {
+        if let Ok(file) = Bodies::options().open(self.bodies.path(self.id)) {
+            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        }
     }
 
     fn change<T>(

@@ -85,9 +85,9 @@ impl Store {
         self.shared.objects_max
     }
 
-    /// Reads an object's chunks from disk, bypassing the memory cache, and checks their hashes.
-    /// A damaged object is dropped. Returns the number of intact bytes read. Does not count as a
-    /// use.
+    /// Reads an object's chunks from disk, bypassing the memory cache and the page cache, and
+    /// checks their hashes. A body in the catalog may come from RocksDB's caches. A damaged object
+    /// is dropped. Returns the number of intact bytes read. Does not count as a use.
     pub async fn verify(&self, key: &ObjectKey) -> u64 {
         let wanted = *key;
         let open = move |shared: &Arc<StoreState>| shared.open_unused(&wanted);
@@ -98,6 +98,9 @@ impl Store {
             let Some(hash) = object.manifest().hash(index) else { break };
             let length = object.manifest().chunk_length(index);
             let verify = move |shared: &Arc<StoreState>| {
+                if index == 0 {
+                    object.body.file.drop_cached_pages();
+                }
                 let read = object.body.read_uncached((object.offset(index), length), hash);
                 if let Err(Fault::Damaged(reason)) = &read {
                     shared.metrics.corrupt_chunks.inc();

@@ -132,3 +132,21 @@ async fn verification_finds_damage_that_the_memory_cache_hides() {
     assert_eq!(store.verify(&key(1)).await, CHUNK as u64);
     assert!(!store.is_protected(&key(1), object) && store.locate(&key(1)).is_none());
 }
+
+#[tokio::test]
+async fn verification_does_not_trust_the_page_cache() {
+    let count_disk_reads = || {
+        let counters = std::fs::read_to_string("/proc/self/io").ok()?;
+        counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok())
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 8 * MIB, 0).await;
+    put_protected(&store, 1, 2 * MIB).await;
+    assert_stored(&store, 1, 2 * MIB).await;
+    let is_local = store.shared.disk.bodies.supports_cached_reads;
+    let Some(before) = count_disk_reads().filter(|_| is_local) else {
+        return skip::skip("the kernel does not count reads from the temporary directory's disk");
+    };
+    assert_eq!(store.verify(&key(1)).await, 2 * MIB as u64);
+    assert!(count_disk_reads().unwrap() - before >= 2 * MIB as u64);
+}
