@@ -55,7 +55,7 @@ pub enum OutageReaders {
     /// Those whom the site's rules allow
     #[default]
     Site,
-    /// Every client that reaches the site
+    /// Every client that reaches the site, even one that a working origin refuses
     Anyone,
 }
 
