@@ -1,6 +1,7 @@
 //! Tests the life of a pin in a cluster: where its copies are, their repair, its refusals and
 //! failures, and its end by a purge or by `shoal unpin`.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::Write;
@@ -21,7 +22,7 @@ const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
 /// Three nodes, each with 8 MiB for pins.
 fn start(folder: &tempfile::TempDir, origin: &str) -> Cluster {
     let setup = ClusterSetup::new(folder.path(), origin).members(1, 3);
-    setup.flags(&["--store-budget", "16MiB"]).variable("SHOAL_REPAIR_AFTER", "1s").start()
+    setup.flags(&["--store-budget", "16MiB"]).start()
 }
 
 /// `/COUNT.xml` is a sitemap of the pages `/0` to `/COUNT-1`. The page with the number `held`
@@ -96,16 +97,21 @@ fn lost_copies_are_replaced_without_the_origin_or_reported() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, origin.url());
-    let report = read_report(&pin(&cluster, TARGET, &["--id", "a"]));
+    let restart = |node| (node, cluster.restart_with(node, "cluster", "repair_after = \"1s\""));
+    let mut running = HashMap::from(NODES.map(restart));
+    let report = until("all nodes are back", DEADLINE, || {
+        let pinned = pin(&cluster, TARGET, &["--id", "a"]);
+        (!pinned.errors.contains("nodes can keep pins")).then(|| read_report(&pinned))
+    });
     assert_eq!((&report["state"], &report["copies"]), (&json!("ready"), &json!(2)));
     drop(origin);
 
     let lost = wait_for_bodies(&cluster, &NODES, 2)[0];
-    cluster.kill(lost);
+    drop(running.remove(lost));
     let left = wait_for_bodies(&cluster, &except(lost), 2);
     wait_for_state(&cluster, left[0], "a", "ready");
 
-    cluster.stop_member(left[1]);
+    drop(running.remove(left[1]));
     assert_eq!(wait_for_state(&cluster, left[0], "a", "degraded")["copies_present"], 1);
     until("the metric and `shoal status` count the pin", DEADLINE, || {
         let metric = cluster.metric(left[0], "shoal_pins{state=\"degraded\"}");
@@ -167,8 +173,6 @@ fn refused_and_failed_pins_keep_nothing() {
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
     let sizes = "needs 22.8 MiB for all its copies, and 21.9 MiB of the quota of 24 MiB are free";
     assert_fails(&pin(&cluster, "/o/8000000/a", &["--copies", "3"]), sizes);
-    let sizes = "an object has 8.5 MiB, and with copies = 1 a pinned object may have 8 MiB";
-    assert_fails(&pin(&cluster, "/o/9000000/a", &["--copies", "1"]), sizes);
     assert_fails(&pin(&cluster, "/o/20000000/a", &["--copies", "1"]), "was not pinned");
     assert_fails(&pin(&cluster, "/no-such-object", &["--id", "a"]), "404");
 
@@ -191,6 +195,13 @@ fn pin_that_fits_the_quota_but_not_the_nodes_keeps_nothing() {
     wait_for_state(&cluster, "node-1", "b", "failed");
     assert_eq!(wait_for_bodies(&cluster, &NODES, 20).len(), 2);
     assert_eq!(cluster.call("node-1", ("GET", "/v1/pins"), &json!({}))["used_bytes"], 14_000_000);
+
+    let _small = cluster.restart_with("node-2", "store", "pin_percent = 10");
+    let refused = until("node-2 is back", DEADLINE, || {
+        let refused = pin(&cluster, "/o/2800000/small", &["--id", "b", "--copies", "3"]);
+        (!refused.errors.contains("nodes can keep pins")).then_some(refused)
+    });
+    assert_fails(&refused, "has 2.6 MiB, and with copies = 3 a pinned object may have 1.5 MiB");
 }
 
 #[test]

@@ -13,13 +13,13 @@
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::common::{Cluster, ClusterSetup, Site, until, whole_turn};
+use crate::common::{Cluster, ClusterSetup, Process, Site, until, whole_turn};
 
 const OBJECTS: usize = 100_000;
 const PINS: usize = 5_000;
@@ -30,7 +30,9 @@ const PINS_PER_BATCH: usize = 8;
 const DEADLINE: Duration = Duration::from_secs(3_600);
 /// Long enough for one count of the copies.
 const REST: Duration = Duration::from_secs(60);
-const MEMBERS: [&str; 4] = ["super-0", "node-0", "node-1", "node-2"];
+
+/// Names and process ids.
+type Members = [(&'static str, u32)];
 
 fn scale(count: usize) -> usize {
     count * std::env::var("SHOAL_PINS_PERCENT").map_or(100, |text| text.parse().unwrap()) / 100
@@ -76,20 +78,20 @@ fn serve(mut stream: TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-fn read_process_file(cluster: &Cluster, member: &str, file: &str) -> String {
-    std::fs::read_to_string(format!("/proc/{}/{file}", cluster.pid(member))).unwrap()
+fn read_process_file(pid: u32, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap()
 }
 
-fn read_cpu_seconds(cluster: &Cluster, member: &str) -> f64 {
-    let stat = read_process_file(cluster, member, "stat");
+fn read_cpu_seconds(pid: u32) -> f64 {
+    let stat = read_process_file(pid, "stat");
     // User and system time, in hundredths of a second.
     let times = stat.rsplit_once(") ").unwrap().1.split(' ').skip(11).take(2);
     times.map(|ticks| ticks.parse::<f64>().unwrap()).sum::<f64>() / 100.0
 }
 
-/// Returns a member's resident memory and its peak so far, in MiB.
-fn read_memory(cluster: &Cluster, member: &str) -> [u64; 2] {
-    let status = read_process_file(cluster, member, "status");
+/// Returns a process's resident memory and its peak so far, in MiB.
+fn read_memory(pid: u32) -> [u64; 2] {
+    let status = read_process_file(pid, "status");
     ["VmRSS:", "VmHWM:"].map(|field| {
         let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1024
@@ -97,21 +99,29 @@ fn read_memory(cluster: &Cluster, member: &str) -> [u64; 2] {
 }
 
 /// Runs a step, and prints its time, and the CPU time and final memory of these members.
-fn measure_step(cluster: &Cluster, members: &[&str], what: &str, step: impl FnOnce()) {
-    let before: Vec<_> = members.iter().map(|name| read_cpu_seconds(cluster, name)).collect();
+fn measure_step(members: &Members, what: &str, step: impl FnOnce()) {
+    let before: Vec<_> = members.iter().map(|(_, pid)| read_cpu_seconds(*pid)).collect();
     let start = Instant::now();
     step();
     let mut line = format!("{what}: {:.2} s", start.elapsed().as_secs_f64());
-    for (name, before) in members.iter().zip(before) {
-        let seconds = read_cpu_seconds(cluster, name) - before;
-        let [resident, peak] = read_memory(cluster, name);
+    for ((name, pid), before) in members.iter().zip(before) {
+        let (seconds, [resident, peak]) = (read_cpu_seconds(*pid) - before, read_memory(*pid));
         write!(line, "; {name} {seconds:.1} s CPU, {resident} MiB (peak {peak})").unwrap();
     }
     println!("{line}");
 }
 
-fn sum_pinned_bytes(cluster: &Cluster, members: &[&str]) -> f64 {
-    members.iter().map(|name| cluster.metric(name, "shoal_pinned_bytes")).sum()
+fn sum_pinned_bytes(cluster: &Cluster, members: &Members) -> f64 {
+    members.iter().map(|(name, _)| cluster.metric(name, "shoal_pinned_bytes")).sum()
+}
+
+/// Restarts a node so that it replaces lost copies after a second.
+fn restart_with_fast_repair(cluster: &Cluster, node: &str, program: &Path) -> Process {
+    cluster.stop_member(node);
+    cluster.add_config_line(node, "cluster", "repair_after = \"1s\"");
+    let process = cluster.launch_program(node, program);
+    cluster.until_ready(node);
+    process
 }
 
 fn create_pin(cluster: &Cluster, id: &str, name: &str) {
@@ -127,7 +137,7 @@ fn wait_for_pin(cluster: &Cluster, id: &str) -> Value {
 }
 
 /// Measures `pin`, and then the life of its pins.
-fn measure(pin: impl FnOnce(&Cluster, &Site)) {
+fn measure(pin: impl FnOnce(&Cluster, &Site, &Members)) {
     let (_turn, folder) = (whole_turn(), tempfile::tempdir().unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let origin = format!("http://{}", listener.local_addr().unwrap());
@@ -136,30 +146,35 @@ fn measure(pin: impl FnOnce(&Cluster, &Site)) {
             thread::spawn(move || drop(serve(stream)));
         }
     });
-    let mut setup = ClusterSetup::new(folder.path(), &origin).members(1, 3);
-    if let Some(program) = std::env::var_os("SHOAL_PINS_PROGRAM") {
-        setup = setup.program(Path::new(&program));
-    }
-    let setup = setup.variable("SHOAL_REPAIR_AFTER", "1s");
+    let program = std::env::var_os("SHOAL_PINS_PROGRAM");
+    let program = program.map_or_else(|| env!("CARGO_BIN_EXE_shoal").into(), PathBuf::from);
+    let setup = ClusterSetup::new(folder.path(), &origin).members(1, 3).program(&program);
     let cluster = setup.flags(&["--host", "a.test", "--store-budget", "2GiB"]).start();
+    let staying = ["node-0", "node-1"].map(|it| restart_with_fast_repair(&cluster, it, &program));
+    let members = [
+        ("super-0", cluster.pid("super-0")),
+        ("node-0", staying[0].pid()),
+        ("node-1", staying[1].pid()),
+        ("node-2", cluster.pid("node-2")),
+    ];
     let site = cluster.add_site_with(&origin, json!({ "host_header": "client" }));
-    measure_step(&cluster, &MEMBERS, "without pins", || ());
-    pin(&cluster, &site);
+    measure_step(&members, "without pins", || ());
+    pin(&cluster, &site, &members);
     let mut list = Value::Null;
-    measure_step(&cluster, &MEMBERS, "list", || {
+    measure_step(&members, "list", || {
         list = cluster.call("node-1", ("GET", "/v1/pins"), &Value::Null);
     });
     let rest = REST * scale(100) as u32 / 100;
-    measure_step(&cluster, &MEMBERS, "at rest", || thread::sleep(rest));
+    measure_step(&members, "at rest", || thread::sleep(rest));
 
-    let (left, pinned_bytes) = (&MEMBERS[..3], sum_pinned_bytes(&cluster, &MEMBERS));
-    measure_step(&cluster, left, "repair after node-2 is killed", || {
+    let (left, pinned_bytes) = (&members[..3], sum_pinned_bytes(&cluster, &members));
+    measure_step(left, "repair after node-2 is killed", || {
         cluster.kill("node-2");
         until("the copies are replaced", DEADLINE, || {
             (sum_pinned_bytes(&cluster, left) >= 0.99 * pinned_bytes).then_some(())
         });
     });
-    measure_step(&cluster, left, "unpin", || {
+    measure_step(left, "unpin", || {
         for pin in list["pins"].as_array().unwrap() {
             let path = format!("/v1/pins/{}", pin["id"].as_str().unwrap());
             cluster.call("node-0", ("DELETE", &path), &Value::Null);
@@ -173,8 +188,8 @@ fn measure(pin: impl FnOnce(&Cluster, &Site)) {
 #[test]
 #[ignore = "a measurement that takes minutes"]
 fn one_pin_of_many_objects() {
-    measure(|cluster, site| {
-        measure_step(cluster, &MEMBERS, &format!("one pin of {} objects", scale(OBJECTS)), || {
+    measure(|cluster, site, members| {
+        measure_step(members, &format!("one pin of {} objects", scale(OBJECTS)), || {
             create_pin(cluster, "large", &format!("sitemap:http://{}.test/index.xml", site.name()));
             let pin = wait_for_pin(cluster, "large");
             assert!(pin["objects"].as_u64().unwrap() >= scale(OBJECTS) as u64, "{pin}");
@@ -197,12 +212,12 @@ fn create_pins(cluster: &Cluster, site: &Site, numbers: &[usize]) {
 #[test]
 #[ignore = "a measurement that takes minutes"]
 fn many_pins_of_one_object() {
-    measure(|cluster, site| {
+    measure(|cluster, site, members| {
         let numbers: Vec<_> = (1..=scale(PINS)).collect();
         // The steps show whether a pin costs more when there are many.
         for step in numbers.chunks(numbers.len().div_ceil(5)) {
             let what = format!("pins {} to {}", step[0], step[step.len() - 1]);
-            measure_step(cluster, &MEMBERS, &what, || create_pins(cluster, site, step));
+            measure_step(members, &what, || create_pins(cluster, site, step));
         }
     });
 }

@@ -160,18 +160,28 @@ impl Cluster {
     /// Restarts a member after adding `line` to `table` in its configuration.
     pub(crate) fn restart_with(&self, name: &str, table: &str, line: &str) -> Process {
         self.stop_member(name);
+        self.add_config_line(name, table, line);
+        self.revive(name)
+    }
+
+    /// Adds `line` to `table` in a member's configuration, for its next start.
+    pub(crate) fn add_config_line(&self, name: &str, table: &str, line: &str) {
         let file = self.config_file(name);
         let text = fs::read_to_string(&file).unwrap();
         let head = format!("[{table}]\n");
         assert!(text.contains(&head), "{text}");
         fs::write(&file, text.replacen(&head, &format!("{head}{line}\n"), 1)).unwrap();
-        self.revive(name)
     }
 
     /// Restarts a stopped member without waiting for it.
     pub(crate) fn launch(&self, name: &str) -> Process {
-        let config = self.config_file(name);
-        let mut command = shoal(&["node", "--config", config.to_str().unwrap()]);
+        self.launch_program(name, &binary("shoal"))
+    }
+
+    /// Restarts a stopped member with another `shoal` binary, without waiting for it.
+    pub(crate) fn launch_program(&self, name: &str, program: &Path) -> Process {
+        let mut command = clean_command(program);
+        command.args(["node", "--config"]).arg(self.config_file(name));
         Process::start(&mut command, &self.folder.join(format!("{name}.log")))
     }
 

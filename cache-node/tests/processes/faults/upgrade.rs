@@ -4,14 +4,12 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 use super::rolling::DRAIN_DELAY;
 use crate::common::{
-    Client, Cluster, ClusterSetup, Origin, Process, VersionedOrigin, parse_version, until,
-    wide_turn,
+    Client, Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, until, wide_turn,
 };
 
 const NODES: usize = 3;
@@ -100,7 +98,8 @@ fn list_upgraded(cluster: &Cluster) -> BTreeSet<String> {
 }
 
 fn find_release() -> PathBuf {
-    std::env::var_os("UPGRADE_FROM").expect("UPGRADE_FROM is not set: run make upgrade").into()
+    let release = std::env::var_os("UPGRADE_FROM");
+    release.unwrap_or_else(|| panic!("UPGRADE_FROM is not set: run make upgrade")).into()
 }
 
 /// Replaces the members in this order.
@@ -167,9 +166,7 @@ fn await_refusal(cluster: &Cluster, member: &str, arguments: &[&str], words: &st
 
 /// Starts the release as `super-2` until it has logged these words.
 fn await_log_of_release(cluster: &Cluster, words: &str) {
-    let mut command = Command::new(find_release());
-    command.args(["node", "--config"]).arg(cluster.config_file("super-2"));
-    let process = Process::start(&mut command, &cluster.data_dir().join("logs/release.log"));
+    let process = cluster.launch_program("super-2", &find_release());
     until(&format!("the release logs {words:?}"), DEADLINE, || {
         process.log().contains(words).then_some(())
     });
