@@ -208,7 +208,7 @@ fn members_of_the_release_keep_no_pins() {
     control(&cluster, 1, &["verify"]);
     last.terminate();
     last.wait(DEADLINE);
-    await_log_of_release(&cluster, "members");
+    await_log_of_release(&cluster, "holds a record that cannot be read");
     std::fs::remove_dir_all(cluster.member_data("super-2")).unwrap();
     await_log_of_release(&cluster, "this cluster uses pins");
 }
