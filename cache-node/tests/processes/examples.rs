@@ -3,12 +3,16 @@
 use std::fs;
 use std::process::Command;
 
+use serde_json::json;
+
 use crate::common::{Cluster, ClusterSetup, Origin, binary, run, shoal, turn};
+use crate::names::start_upstreams;
 
 /// Commands whose examples run.
-const RUN: [&str; 19] = [
+const RUN: [&str; 20] = [
     "status",
     "get",
+    "ls",
     "purge",
     "prefetch",
     "pin",
@@ -54,11 +58,31 @@ fn adapt_example(line: &str, cluster: &Cluster) -> String {
         ("example.com/big.iso", "example.com/o/1000/big"),
         ("secrets/key-1", "key-1"),
         ("zone=a", "node-0"),
+        ("pool=gpu", "pool=node"),
+        ("count=3", "count=2"),
+        ("team/app:1.4", "app:1"),
+        ("Qwen/Qwen3-0.6B", "o/m@v1"),
+        ("s3://models/llama/", "s3://b/small/"),
         ("--expect 7", &format!("--expect {revision}")),
     ] {
         line = line.replace(theirs, ours);
     }
     line
+}
+
+/// Adds the sites of the examples' images, models and buckets, with local upstreams.
+fn add_upstream_sites(cluster: &Cluster) {
+    let [registry, hub, bucket] = start_upstreams().map(|upstream| upstream.url().to_owned());
+    let registries = [format!("ghcr.io={registry}")];
+    for (name, origin, mut keys) in [
+        ("images", registry, json!({ "preset": "registry", "registries": registries })),
+        ("models", hub, json!({ "preset": "huggingface" })),
+        ("bucket", bucket, json!({ "preset": "s3" })),
+    ] {
+        (keys["name"], keys["hosts"], keys["origin"]) = (json!(name), json!([name]), json!(origin));
+        keys["follow"] = json!(["cdn.test"]);
+        cluster.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &keys);
+    }
 }
 
 #[test]
@@ -67,12 +91,14 @@ fn examples_in_help_texts_succeed() {
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    add_upstream_sites(&cluster);
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
     let urls = "http://docs.example.com/o/1000/a\nhttp://docs.example.com/o/1000/b\n";
     for (name, text) in [
         ("token", token.as_str()),
         ("docs.toml", &format!("{SITE}origin = \"{}\"\n", origin.url())),
         ("key-1", "AAECAwQFBgcICQoLDA0ODw==\n"),
+        ("key", "ann:key\n"),
         ("urls.txt", urls),
         ("changed-urls.txt", urls),
     ] {
