@@ -12,6 +12,7 @@
 //! | [`object`], [`cached_read`] | an object in use by a reader; reads that need no waiting |
 //! | [`shared`], [`removal`], [`room`] | commits, removals, evictions |
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
+//! | [`finish_queue`] | finishes small objects in batches |
 //! | [`file_ids`] | numbers the bodies |
 //! | [`reuse`] | reports the next request for an object |
 //! | [`catalog`], [`bodies`], [`body`] | the data on disk |
@@ -56,6 +57,7 @@ mod database;
 mod error;
 pub mod eviction;
 mod file_ids;
+mod finish_queue;
 mod full_start;
 mod health;
 mod memory;

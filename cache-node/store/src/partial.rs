@@ -6,7 +6,7 @@
 //! lost is never reported as stored, even if a later sync succeeds. Memory use is bounded: hashes,
 //! and bodies small enough for the catalog.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -40,6 +40,7 @@ pub struct PartialObject {
     file: Mutex<FileState>,
     unsynced_bytes: AtomicU64,
     finish_turn: Mutex<()>,
+    may_finish_late: AtomicBool,
     pub(super) passing: PassThrough,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -63,6 +64,13 @@ enum FileState {
     Growing,
     /// Space was allocated in advance.
     Preallocated,
+}
+
+/// What the caller knows about the free space for an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DiskSpace {
+    Unknown,
+    Sufficient,
 }
 
 impl Store {
@@ -121,6 +129,7 @@ impl PartialObject {
             file: Mutex::new(FileState::NotCreated),
             unsynced_bytes: AtomicU64::new(0),
             finish_turn: Mutex::default(),
+            may_finish_late: AtomicBool::new(false),
             passing: PassThrough::default(),
             _permit,
         }))
@@ -254,6 +263,12 @@ impl PartialObject {
         self.shared.run("store-read", move |_| partial.read_blocking(index)).await
     }
 
+    /// Lets [`PartialObject::finish`] wait a few milliseconds for other objects, if the body is
+    /// small enough for the catalog. This saves CPU time when many objects are stored.
+    pub fn allow_late_finish(&self) {
+        self.may_finish_late.store(true, Ordering::Relaxed);
+    }
+
     /// Makes the object available and replaces an older one with the same key, whose readers
     /// continue. `length` is the length of the body. Repeated calls return the same object.
     ///
@@ -275,12 +290,14 @@ impl PartialObject {
     }
 
     async fn finish_once(self: &Arc<Self>, length: u64) -> Result<Arc<StoredObject>> {
+        if self.may_finish_late.load(Ordering::Relaxed)
+            && BodyLocation::for_length(length) == BodyLocation::Inline
+            && let Some(finished) = self.shared.finish_in_batch(Arc::clone(self), length).await
+        {
+            return finished;
+        }
         let partial = Arc::clone(self);
-        let finish = move |shared: &Arc<StoreState>| {
-            partial
-                .finish_blocking(length)
-                .map_err(|error| error.while_writing(&shared.dir, length))
-        };
+        let finish = move |_: &Arc<StoreState>| partial.finish_blocking(length, DiskSpace::Unknown);
         self.shared.run("store-finish", finish).await
     }
 
@@ -353,7 +370,15 @@ impl PartialObject {
         })
     }
 
-    fn finish_blocking(&self, length: u64) -> Result<Arc<StoredObject>> {
+    pub(super) fn finish_blocking(
+        &self,
+        length: u64,
+        space: DiskSpace,
+    ) -> Result<Arc<StoredObject>> {
+        self.commit(length, space).map_err(|error| error.while_writing(&self.shared.dir, length))
+    }
+
+    fn commit(&self, length: u64, space: DiskSpace) -> Result<Arc<StoredObject>> {
         let _turn = lock(&self.finish_turn);
         let inline = {
             let state = lock(&self.state);
@@ -368,7 +393,9 @@ impl PartialObject {
         };
         let (shared, body) = (Arc::clone(&self.shared), Arc::clone(&self.body));
         let described = CachedManifest::new(self.manifest(length)?);
-        shared.check_disk(inline.as_ref().map_or(0, |body| body.len() as u64))?;
+        if space == DiskSpace::Unknown {
+            shared.check_disk(inline.as_ref().map_or(0, |body| body.len() as u64))?;
+        }
         if inline.is_none() {
             self.sync()?;
         }

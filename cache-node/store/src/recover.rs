@@ -95,6 +95,7 @@ pub(super) fn open(
         metrics,
         losses: broadcast::channel(LOSSES_MAX).0,
         file_ids: Default::default(),
+        finish_queue: Default::default(),
         reused: Default::default(),
         partials: Arc::new(Semaphore::new(PARTIALS_MAX)),
         table: RwLock::new(table),

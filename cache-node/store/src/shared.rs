@@ -15,6 +15,7 @@ use super::body::{Body, Disk};
 use super::budget::{Budget, Reservation};
 use super::error::{Fault, Full, Result, StoreError};
 use super::file_ids::FileIds;
+use super::finish_queue::FinishQueue;
 use super::memory::CachedManifest;
 use super::record::ObjectRecord;
 use super::reuse::ReusedObjects;
@@ -37,6 +38,7 @@ pub(super) struct StoreState {
     pub(super) metrics: StoreMetrics,
     pub(super) losses: broadcast::Sender<(ObjectKey, ObjectId)>,
     pub(super) file_ids: FileIds,
+    pub(super) finish_queue: FinishQueue,
     pub(super) reused: ReusedObjects,
     pub(super) partials: Arc<Semaphore>,
     pub(super) table: RwLock<ObjectTable>,

@@ -5,6 +5,7 @@ mod cached_reads;
 mod damage;
 mod disk_full;
 mod faults;
+mod finish_queue;
 mod kill;
 mod last_copies;
 mod million;

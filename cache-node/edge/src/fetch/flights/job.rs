@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use shoal_proto::{LeaseId, NodeId, ObjectId, ObjectKey};
+use shoal_http::caching::parts;
+use shoal_http::rewrite::links;
+use shoal_proto::{LeaseId, NodeId, ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, FillEntry, Live};
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
@@ -276,12 +278,32 @@ impl FlightJob {
             self.abort("it is older than the purges that this node remembers");
             return None;
         }
+        if self.may_store_late(live) {
+            live.allow_late_finish();
+        }
         let finished = live.finish(length).await;
         drop(admission);
         if let Ok(stored) = &finished {
             self.inner.fills.record_grown(self.key(), live.growth(), stored.object_id());
         }
         Some(finished)
+    }
+
+    /// Whether a complete object may wait for a batch of the store. That saves CPU time on a busy
+    /// node, and delays no response that ends with its announced length. Followers, parts,
+    /// outlines and rewritten documents wait for the store, and a stale object would be served
+    /// meanwhile.
+    fn may_store_late(&self, live: &Live) -> bool {
+        let head: &ObjectHead = live.head();
+        self.inner.directory.is_busy()
+            && self.serves_client()
+            && self.flight.has_growing_outcome()
+            && self.stale.is_none()
+            && self.request.part().is_none()
+            && live.followers() == 0
+            && head.length.is_some()
+            && parts::total(head).is_none()
+            && !links::is_document(&self.request.site, head.status, head)
     }
 
     /// Whether the index names another object than the one whose holders this flight has excluded.
