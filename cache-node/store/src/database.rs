@@ -115,6 +115,8 @@ fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
     options.set_max_total_wal_size(LOG_BUFFERS_MAX * write_buffer_bytes as u64);
     options.set_max_open_files(TABLE_FILES_OPEN_MAX);
     options.set_max_background_jobs(BACKGROUND_JOBS_MAX);
+    // A writer that spins while it waits for another takes that writer's CPU on a small machine.
+    options.set_enable_write_thread_adaptive_yield(false);
     options.set_log_level(LogLevel::Warn);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
     options.set_keep_log_file_num(INFO_LOGS_MAX);

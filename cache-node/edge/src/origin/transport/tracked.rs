@@ -163,10 +163,17 @@ impl AsyncRead for TrackedConnection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let (room, filled) = (buf.remaining(), buf.filled().len());
-        let mut part = ReadBuf::new(buf.initialize_unfilled_to(room.min(READ_BYTES_MAX)));
-        let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut part));
-        let count = part.filled().len();
-        buf.advance(count);
+        // Limiting a read needs a zeroed buffer, also for each poll that finds no data.
+        let read = if room <= READ_BYTES_MAX {
+            ready!(Pin::new(&mut self.socket).poll_read(cx, buf))
+        } else {
+            let mut part = ReadBuf::new(buf.initialize_unfilled_to(READ_BYTES_MAX));
+            let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut part));
+            let count = part.filled().len();
+            buf.advance(count);
+            read
+        };
+        let count = buf.filled().len() - filled;
         if let Err(error) = read {
             self.state.record_error(&error);
             return Poll::Ready(Err(error));

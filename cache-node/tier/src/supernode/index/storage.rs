@@ -16,6 +16,8 @@ use super::{Holding, IndexError, IndexedHolders, decode};
 const CONSIDERED_MAX: usize = 256;
 /// Filter bits per key, in families that are read by whole keys.
 const FILTER_BITS: f64 = 10.0;
+/// The size of a write buffer's filter, relative to the buffer.
+const BUFFER_FILTER_RATIO: f64 = 0.01;
 /// How many new files of a large family are merged together. Fewer would rewrite it more often.
 const NEW_TABLES_MAX: i32 = 4;
 /// The block cache that all families share, in bytes.
@@ -36,6 +38,11 @@ fn options(name: &str, mut options: Options, cache: &Cache) -> Options {
         blocks.set_bloom_filter(FILTER_BITS, false);
         // The last level has almost all keys, and most requested keys exist.
         options.set_optimize_filters_for_hits(true);
+    }
+    if name == HEADS {
+        // Each miss looks for an absent head, which would search the whole depth of the buffer.
+        options.set_memtable_prefix_bloom_ratio(BUFFER_FILTER_RATIO);
+        options.set_memtable_whole_key_filtering(true);
     }
     options.set_block_based_table_factory(&blocks);
     if [HOLDERS, HEADS, PARTIAL].contains(&name) {
