@@ -16,6 +16,7 @@
 //! | `handover` | moves the sessions of a stopping super-node to the others |
 //! | `ledger` | PURE: each session's acknowledged fences and lease expiry |
 //! | `lookup` | finds holders, publishes objects |
+//! | `batched` | publishes the objects of a busy node, and ends their leases |
 //! | `purge`, `sites`, `pins`, `verify` | purges, changes of sites and pins, audits |
 //! | `budgets` | on the leader: leases shares of origin budgets |
 //! | `join`, `may_found` | joins a tier, or decides to found one |
@@ -40,6 +41,7 @@
 mod admission;
 mod agreement;
 mod batch;
+mod batched;
 mod budgets;
 mod changes;
 mod checks;

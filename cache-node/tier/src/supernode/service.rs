@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::index::{HolderSample, Index};
 use super::raft::{NOT_RUNNING, RaftService};
-use super::{SuperNode, admission, checks, lookup, purge, session, standbys};
+use super::{SuperNode, admission, batched, checks, lookup, purge, session, standbys};
 use crate::home::{self, Home, KeyQuery, LeaseClaim};
 use crate::membership::{Member, Role};
 use crate::rpc::{self, MESSAGE_BYTES_MAX};
@@ -165,13 +165,12 @@ impl v1::index_server::Index for IndexService {
         let request = request.into_inner();
         let mut lost = checks::parse_leases("leases", request.leases)?;
         let published = checks::parse_leases("published", request.published)?;
-        // Without the lease and the head, this home would grant a second fill.
-        node.raft.wait_applied(request.published_position, ms(RPC_DEADLINE_MS / 2)).await?;
+        let published: Vec<_> = published
+            .into_iter()
+            .map(|(key, lease)| LeaseClaim { key, id: LeaseId(lease.lease_id), node: caller.id })
+            .collect();
+        batched::end_leases(&*node, &published, request.published_position).await?;
         node.leases(|now_ms, leases| {
-            for (key, lease) in published {
-                let claim = LeaseClaim { key, id: LeaseId(lease.lease_id), node: caller.id };
-                leases.publish_ended(now_ms, claim, true);
-            }
             lost.retain(|(key, lease)| {
                 let claim = LeaseClaim { key: *key, id: LeaseId(lease.lease_id), node: caller.id };
                 !match lease.fence_position {
@@ -188,14 +187,7 @@ impl v1::index_server::Index for IndexService {
         let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
         let publications = checks::parse_publications(request.into_inner())?;
         let published = publications.into_iter().map(|one| node.publish_head(one));
-        // None is cancelled after another's failure, since each must update its lease.
-        let replies = futures::future::join_all(published).await;
-        let replies = replies.into_iter().collect::<Result<Vec<_>, _>>()?;
-        Ok(Response::new(v1::PublishReply {
-            position: replies.iter().map(|reply| reply.position).max().unwrap_or_default(),
-            current: replies.first().is_some_and(|reply| reply.current),
-            more_current: replies.iter().skip(1).map(|reply| reply.current).collect(),
-        }))
+        Ok(Response::new(batched::publish_all(published.collect()).await?))
     }
 
     async fn release(&self, request: Request<v1::ReleaseRequest>) -> IndexReply<v1::ReleaseReply> {

@@ -19,6 +19,7 @@ use shoal_proto::{LeaseId, ManifestId, NodeId, ObjectId, ObjectKey};
 use tokio::sync::oneshot;
 
 use super::super::raft::simulated::{SimProcess, within_ms};
+use super::batches::SimBatch;
 use super::net::StreamEnd;
 use super::node::info;
 use super::planted::PlantedBug;
@@ -107,6 +108,8 @@ pub(super) struct NodeMemory {
     pub(super) expected: BTreeSet<u8>,
     /// Running fetches, with the requests that wait for each.
     pub(super) flights: BTreeMap<u8, Vec<oneshot::Sender<Option<SimObject>>>>,
+    /// Publications that wait for their batch.
+    pub(super) batch: SimBatch,
 }
 
 impl NodeMemory {
@@ -125,6 +128,7 @@ impl NodeMemory {
             held,
             expected,
             flights,
+            batch: SimBatch::new(),
         }
     }
 }

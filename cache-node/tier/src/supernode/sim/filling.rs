@@ -199,7 +199,7 @@ impl SimNode {
         true
     }
 
-    fn homes(&self, key: u8) -> Vec<u64> {
+    pub(super) fn homes(&self, key: u8) -> Vec<u64> {
         let view = self.memory(|soft| soft.view.clone());
         let ranked = placement::rank(&object_key(key), view.voters().map(|member| member.id));
         ranked.into_iter().map(|id| id.0).collect()
@@ -339,7 +339,7 @@ impl SimNode {
         }
     }
 
-    async fn publish(&self, object: &SimObject, lease: Option<LeaseId>) {
+    async fn publish(self: &Arc<Self>, object: &SimObject, lease: Option<LeaseId>) {
         let head = v1::IndexHead {
             key: object_key(object.key).to_wire(),
             object_id: object.id().to_wire(),
@@ -353,21 +353,30 @@ impl SimNode {
             labels: Some(v1::Labels { hashes: labels(object.key).to_vec(), every_tag: false }),
         };
         let lease = self.claim(object.key, lease.unwrap_or(LeaseId(0)));
+        let current = match self.publish_in_batch(lease, &head).await {
+            None => self.publish_alone(lease, &head).await,
+            current => current,
+        };
+        if current == Some(false) {
+            self.disk(|disk| disk.objects.retain(|_, stored| stored != object));
+        }
+    }
+
+    /// Returns whether the object is current; `None` if no super-node committed it.
+    async fn publish_alone(&self, lease: LeaseClaim, head: &v1::IndexHead) -> Option<bool> {
         for _ in 0..PUBLISH_TRIES {
-            for home in self.homes(object.key) {
+            for home in self.homes(number_of(&lease.key)) {
                 let head = head.clone();
                 let publish =
                     move |node: Arc<super::node::SimSuperNode>| node.publish(lease, head.clone());
                 let result =
                     self.world.call_super_node((self.id, home), WRITE_DEADLINE_MS, publish).await;
-                if result == Some(false) {
-                    self.disk(|disk| disk.objects.retain(|_, stored| stored != object));
-                }
                 if result.is_some() {
-                    return;
+                    return result;
                 }
             }
         }
+        None
     }
 
     async fn end_lease(&self, key: u8, id: LeaseId) {

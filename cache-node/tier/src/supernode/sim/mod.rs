@@ -10,6 +10,7 @@
 //! | `world` | shared state: network, origin, processes and observations |
 //! | `node`, `serving` | a super-node: production code over simulated parts |
 //! | `cache`, `filling` | a node: a minimal model of the caching protocol |
+//! | `batches` | a busy node's publications, and the check that leases outlast them |
 //! | `faults` | injects a plan's faults |
 //! | `tiers` | the loss and replacement of a whole tier; a founder with an empty disk |
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
@@ -28,6 +29,7 @@
 //! Super-nodes run the production code (`environment`). Nodes run a short model of `directory` and
 //! `fetch` over the production fence table. Home nodes and growing objects are not simulated.
 
+mod batches;
 mod cache;
 mod check;
 mod clients;

@@ -22,6 +22,9 @@ const WRONG_CLOCKS_EVERY: u64 = 24;
 const WRONG_CLOCKS: u64 = 8;
 /// The lifetime of responses in all other seeds, in milliseconds. It is longer than a run.
 const LONG_LIFETIME_MS: u64 = 60_000;
+/// In one in this many seeds, the nodes are busy. It is coprime to the other periods, so that these
+/// seeds have all kinds of faults.
+const BUSY_EVERY: u64 = 5;
 /// When a tier is lost, a founder's disk is lost or a node is cloned, in virtual milliseconds.
 const SPECIAL_FAULT_MS: (u64, u64) = (7_000, 12_000);
 
@@ -160,6 +163,11 @@ impl SimPlan {
         }
         plan.faults.sort_by_key(|(at_ms, _)| *at_ms);
         plan
+    }
+
+    /// Whether the nodes publish their fills in batches.
+    pub(super) fn has_busy_nodes(&self) -> bool {
+        self.seed.is_multiple_of(BUSY_EVERY)
     }
 
     /// Returns the only fault of some special seeds.

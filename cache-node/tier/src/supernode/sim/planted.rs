@@ -8,7 +8,7 @@
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 23] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 24] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
@@ -32,6 +32,7 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 23] = [
     (PlantedBug::PeerTimesUnconverted, &[super::clocks::LIFETIME_HOLDS]),
     (PlantedBug::LifetimesFollowWallClock, &[super::clocks::LIFETIME_HOLDS]),
     (PlantedBug::ShadowForgotten, &["one lease per key at a home", "at most one fill"]),
+    (PlantedBug::LeaseEndedBeforeApplied, &[super::batches::LEASE_OUTLASTS]),
     (PlantedBug::TrustWithoutLease, &[PURGE]),
     (PlantedBug::AckWithoutFences, &[PURGE]),
     (
@@ -86,6 +87,8 @@ pub(in crate::supernode) enum PlantedBug {
     LifetimesFollowWallClock,
     /// The second home forgets a lease that was reported to it.
     ShadowForgotten,
+    /// A home ends the leases of a batch before it has applied their publications.
+    LeaseEndedBeforeApplied,
     /// A node serves its objects after its session lease has expired.
     TrustWithoutLease,
     /// A node acknowledges fences that it did not apply.

@@ -198,10 +198,19 @@ impl SimSuperNode {
         lease: LeaseClaim,
         head: v1::IndexHead,
     ) -> Option<bool> {
-        let known = self.index.head(&lease.key).ok()?;
-        let reply = lookup::publish(&*self, lease, known, head).await.ok()?;
-        self.world.fills.record_lease_end(&self, lease);
-        Some(reply.current)
+        self.publish_head(lease, head).await.ok().map(|reply| reply.current)
+    }
+
+    /// Publishes one object of a request.
+    pub(super) async fn publish_head(
+        &self,
+        lease: LeaseClaim,
+        head: v1::IndexHead,
+    ) -> Result<v1::PublishReply, RpcError> {
+        let known = self.index.head(&lease.key).map_err(RpcError::bug)?;
+        let reply = lookup::publish(self, lease, known, head).await?;
+        self.world.fills.record_lease_end(self, lease);
+        Ok(reply)
     }
 
     /// Purges, and waits until no node can serve the covered objects. Returns the fence's position.
