@@ -9,16 +9,16 @@ use crate::common::{Cluster, ClusterSetup, Origin, until, whole_turn, wide_turn}
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Twice the misses that may arrive at once before a node is busy, so that a slow machine also
 /// reaches that state.
-const OBJECTS: usize = 128;
+pub(crate) const OBJECTS: usize = 128;
 /// Clients of a node that need not become busy.
-const FEW_CLIENTS: usize = 4;
+pub(crate) const FEW_CLIENTS: usize = 4;
 
 fn list_targets() -> Vec<String> {
     (0..OBJECTS).map(|number| format!("/o/700/busy-{number}")).collect()
 }
 
 /// Requests every target once from a node with this many clients, and returns the bodies.
-fn fetch_all(cluster: &Cluster, node: usize, clients: usize) -> Vec<Vec<u8>> {
+pub(crate) fn fetch_all(cluster: &Cluster, node: usize, clients: usize) -> Vec<Vec<u8>> {
     let fetch = |targets: &[String]| {
         let mut client = cluster.edge(node);
         let replies = targets.iter().map(|target| client.get(target).unwrap());
@@ -35,7 +35,7 @@ fn fetch_all(cluster: &Cluster, node: usize, clients: usize) -> Vec<Vec<u8>> {
     })
 }
 
-fn sum_metric(cluster: &Cluster, members: &[&str], metric: &str) -> f64 {
+pub(crate) fn sum_metric(cluster: &Cluster, members: &[&str], metric: &str) -> f64 {
     members.iter().map(|member| cluster.metric(member, metric)).sum()
 }
 

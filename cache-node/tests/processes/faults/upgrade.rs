@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 use super::rolling::DRAIN_DELAY;
+use crate::busy_nodes::{FEW_CLIENTS, OBJECTS, fetch_all, sum_metric};
 use crate::common::{
     Client, Cluster, ClusterSetup, Origin, Process, VersionedOrigin, parse_version, until,
-    wide_turn,
+    whole_turn, wide_turn,
 };
 
 const NODES: usize = 3;
@@ -154,6 +155,35 @@ fn super_nodes_first() {
 #[ignore = "needs the last release: make upgrade"]
 fn nodes_first() {
     upgrade(["node-0", "node-1", "node-2", "super-2", "super-1", "super-0"]);
+}
+
+/// The release commits only the first publication of a batch, and ignores the batch's report to
+/// the homes. The node must publish the others again.
+#[test]
+#[ignore = "needs the last release: make upgrade"]
+fn super_nodes_of_the_release_learn_every_object_of_a_busy_node() {
+    const SUPER_NODES: [&str; 3] = ["super-0", "super-1", "super-2"];
+    // Members that miss their deadlines fill objects again.
+    let _turn = whole_turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, 2);
+    let cluster = setup.program(&find_release()).start();
+    let _upgraded = ["node-0", "node-1"].map(|member| {
+        cluster.stop_member(member);
+        cluster.revive(member)
+    });
+    until("both nodes are upgraded", DEADLINE, || {
+        (list_upgraded(&cluster).len() == 2).then_some(())
+    });
+
+    let bodies = fetch_all(&cluster, 0, OBJECTS);
+    until("all leases have ended", DEADLINE, || {
+        (sum_metric(&cluster, &SUPER_NODES, "shoal_index_leases") == 0.0).then_some(())
+    });
+    let copies = cluster.metric("node-1", "shoal_store_objects");
+    assert!(copies < OBJECTS as f64, "node-0 deferred no copy, so it was not busy");
+    assert!(fetch_all(&cluster, 1, FEW_CLIENTS) == bodies);
+    assert_eq!(origin.requests(), OBJECTS as u64, "an object was not published");
 }
 
 /// Waits until a command fails with these words: views follow a restart with a delay.
