@@ -63,11 +63,13 @@ async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
     let copied: Vec<_> = firsts.map(|first| first["copied_ms"].is_u64()).collect();
     assert_eq!(copied, [false, true, false, false], "{report}");
 
-    check_workloads(report["results"]["workloads"].as_array().unwrap());
+    let workloads = report["results"]["workloads"].as_array().unwrap();
+    check_workloads(workloads);
 
     let mut found = BTreeSet::new();
     collect_keys(&report, "", &mut found);
-    assert_eq!(files.check(&found, &["results.runs[]"]), runs.len());
+    let lines = files.check(&found, &["results.runs[]", "results.workload_runs[]"]);
+    assert_eq!(lines, runs.len() + workloads.len(), "one round of each");
 
     // Saved for inspection: ci/artefacts.sh collects it.
     let reports = Path::new(env!("CARGO_BIN_EXE_shoal-loadtest")).with_file_name("reports");

@@ -128,7 +128,7 @@ impl Benchmark for HttpScenario {
     type Measurements = HttpComparison;
 
     const COLUMNS: &'static str = "server,protocol,object_bytes,requests_per_s,gb_per_s,p50_us,p99_us,busy_cores,\
-         cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes";
+         cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes,workload,origin_pct,logged_pct";
 
     fn enforces(&self) -> bool {
         self.enforce
@@ -186,7 +186,7 @@ impl Benchmark for HttpScenario {
     }
 
     fn csv_rows(found: &HttpComparison) -> Vec<Value> {
-        to_json_rows(&found.results.runs)
+        [to_json_rows(&found.results.runs), to_json_rows(&found.results.workload_runs)].concat()
     }
 }
 
