@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::capability::CapabilityMeter;
 use super::{NodeError, RunningMember, disk, selection};
 use crate::admin::StatusDocument;
-use crate::directory::{FollowedTier, LocalHome};
+use crate::directory::{FollowedTier, LocalHome, LocalReplica};
 use crate::files::{self, FileError};
 use crate::identity::IdentityError;
 use crate::membership::{ClusterView, ConfiguredRole, Role};
@@ -159,6 +159,15 @@ impl AutoRole {
                 let node = node.ok_or_else(|| RpcError::retry("no super-node runs here"))?;
                 node.acquire_locally(request).await
             })
+        })
+    }
+
+    /// Lets the node's misses find fresh objects in the index of this process.
+    pub(super) fn local_replica(&self) -> LocalReplica {
+        let running = self.node.subscribe();
+        Box::new(move |request| {
+            let node = running.borrow().clone()?;
+            node.find_fresh_object(request)
         })
     }
 

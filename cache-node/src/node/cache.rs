@@ -393,7 +393,7 @@ async fn follow_tier(
         followed: followed.map_err(IdentityError::File)?,
         secret: SecretFingerprint::new(cache.secret.as_bytes(), config.cluster.secret_file.clone()),
     };
-    let local_home = auto.as_ref().map(|auto| auto.local_home());
+    let local_home = auto.as_ref().map(|auto| (auto.local_home(), auto.local_replica()));
     let (counted, store) = (counters.clone(), counters.store.clone());
     let stats = move || -> v1::NodeStats {
         let capability = auto.as_ref().map(|auto| auto.capability(counted.moved_bytes()));
@@ -406,8 +406,8 @@ async fn follow_tier(
     let local = NodeHooks { stats: Arc::new(stats), held: Arc::new(held), sites: current_sites };
     let metrics = DirectoryMetrics::new(&running.metrics)?;
     let directory = Directory::start(following, channels, &groups.session, metrics, local);
-    if let Some(local_home) = local_home {
-        directory.set_local_home(local_home);
+    if let Some((home, replica)) = local_home {
+        directory.set_local_home(home, replica);
     }
     groups.session.spawn_until_stopped("sites", sites.clone().persist_and_seed(directory.clone()));
     Ok(directory)

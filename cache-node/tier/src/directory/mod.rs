@@ -1,6 +1,6 @@
 //! A node's client of the tier. It receives members, fences and sites, looks up the holders and
 //! fillers of keys, and announces what this node holds. It uses the tier only through its RPCs,
-//! and through a [`LocalHome`].
+//! and through a [`LocalHome`] and a [`LocalReplica`].
 //!
 //! | file | purpose |
 //! |---|---|
@@ -12,6 +12,7 @@
 //! | `labels` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
+//! | `local_replica` | finds fresh objects in the index of this process, instead of at their homes |
 //! | `leases` | renews this node's fill leases at two homes |
 //! | `batches` | publishes the fills of a busy node in batches |
 //! | `busy` | PURE: whether this node is busy with misses |
@@ -31,6 +32,7 @@ mod holders;
 mod homes;
 mod labels;
 mod leases;
+mod local_replica;
 mod pins;
 mod purge;
 mod session;
@@ -55,6 +57,7 @@ pub use announce::{HeldChunks, HoldingChange};
 pub use backlog::{BacklogBatch, PendingChange, UrlPurge};
 pub use followed::FollowedTier;
 pub use holders::{ChunkHolder, OTHERS_OBJECTS_MAX, OtherHolders};
+pub use local_replica::LocalReplica;
 pub use tierless::HomeService;
 pub use types::{
     AcquireHints, AcquireOutcome, DirectoryConfig, GrantedLease, Grantor, LocalHome, NodeHooks,
@@ -121,6 +124,7 @@ pub struct Directory {
     publications: mpsc::Sender<batches::QueuedPublication>,
     miss_rate: Mutex<busy::MissRate>,
     local_home: OnceLock<LocalHome>,
+    local_replica: OnceLock<LocalReplica>,
     backlog: Mutex<backlog::Backlog>,
     held_leases: leases::HeldLeases,
     /// Super-nodes that failed a moment ago.
@@ -180,6 +184,7 @@ impl Directory {
             publications: publications.0,
             miss_rate: Mutex::default(),
             local_home: OnceLock::new(),
+            local_replica: OnceLock::new(),
             backlog: Mutex::default(),
             held_leases: Default::default(),
             avoided: RecentFailures::default(),
@@ -192,8 +197,9 @@ impl Directory {
     }
 
     /// Sets how the super-node in this process is queried. Only the first call has an effect.
-    pub fn set_local_home(&self, local_home: LocalHome) {
+    pub fn set_local_home(&self, local_home: LocalHome, local_replica: LocalReplica) {
         self.local_home.get_or_init(|| local_home);
+        self.local_replica.get_or_init(|| local_replica);
     }
 
     /// Whether this node has a sustained high rate of misses.
@@ -277,6 +283,9 @@ impl Directory {
         let request = self.acquire_request(key, site, hints);
         let start = clock::monotonic();
         self.miss_rate.lock().record(start);
+        if let Some(reply) = self.find_in_local_replica(&key, hints, &request) {
+            return parse_acquire_reply(reply, (Grantor::Tier, request.fence_position));
+        }
         let reply = loop {
             if let Some(reply) = self.acquire_at_local_home(&key, &request).await {
                 break reply;

@@ -134,7 +134,7 @@ pub struct NodeHooks {
 }
 
 /// What the node already knows about a key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcquireHints {
     /// The stale manifest that the node has.
     pub stale: Option<ManifestId>,

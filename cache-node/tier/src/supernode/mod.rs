@@ -16,6 +16,7 @@
 //! | `handover` | moves the sessions of a stopping super-node to the others |
 //! | `ledger` | PURE: each session's acknowledged fences and lease expiry |
 //! | `lookup` | finds holders, publishes objects |
+//! | `local_replica` | finds the holders of any key for the node in this process |
 //! | `batched` | publishes the objects of a busy node, and ends their leases |
 //! | `purge`, `sites`, `pins`, `verify` | purges, changes of sites and pins, audits |
 //! | `budgets` | on the leader: leases shares of origin budgets |
@@ -52,6 +53,7 @@ mod handover;
 pub mod index;
 mod join;
 mod ledger;
+mod local_replica;
 mod lookup;
 mod may_found;
 mod node;

@@ -13,7 +13,7 @@ mod home_node;
 mod service;
 mod table;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use std::collections::HashMap;
 use std::sync::Arc;

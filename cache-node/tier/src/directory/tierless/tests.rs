@@ -27,7 +27,7 @@ fn member(id: NodeId) -> Member {
 }
 
 /// A home node whose own store holds `stored` for [`KEY`].
-fn home(stored: Option<ObjectId>) -> Directory {
+pub(in crate::directory) fn home(stored: Option<ObjectId>) -> Directory {
     let config = DirectoryConfig {
         instance: 1,
         cluster: "test".parse().unwrap(),

@@ -364,6 +364,11 @@ impl Raft {
         members.get_node(&id.0).cloned()
     }
 
+    /// Whether this super-node has applied the log up to `position`.
+    pub fn has_applied(&self, position: u64) -> bool {
+        *self.applied.borrow() >= position
+    }
+
     /// Waits until this super-node has applied the log up to `position`.
     ///
     /// # Errors

@@ -52,6 +52,27 @@ async fn fill_without_a_lease_does_not_replace_a_fresher_object() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn local_replica_returns_only_fresh_objects_that_no_purge_covers() {
+    let rig = TierRig::new();
+    let tier = rig.single().await;
+    let mut a = rig.member("a", 11, &tier).await;
+    let find = |n, fence_position| {
+        let (key, node_id) = (key(n).to_wire(), 12);
+        let request = v1::AcquireRequest { key, node_id, fence_position, ..Default::default() };
+        tier.node.find_fresh_object(&request)
+    };
+    a.publish(0, head(key(1), 9, 0)).await;
+    a.publish(0, v1::IndexHead { fresh_until_ms: 1, ..head(key(2), 8, 0) }).await;
+    eventually("the fresh object", || find(1, 0).is_some_and(|it| it.holders.len() == 1)).await;
+    assert_eq!(find(1, u64::MAX), None, "the node knows a fence that is not applied here");
+    assert_eq!(find(2, 0), None, "the object is stale");
+    assert_eq!(find(3, 0), None, "the key is unknown");
+    assert_eq!(tier.node.status().leases, 0);
+    let purge = super::purges::purge_site(a.client.clone(), 11, "docs").await;
+    assert_eq!(find(1, purge.position), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_fills_and_others_find_the_holder() {
     let rig = TierRig::new();
     let tier = rig.single().await;
