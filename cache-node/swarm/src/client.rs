@@ -9,12 +9,15 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 use parking_lot::Mutex;
-use shoal_proto::limits::{CHUNK_BYTES_MIN, MEMBERS_MAX, RPC_DEADLINE_MS, STREAM_IDLE_MS};
+use shoal_proto::limits::{
+    CHUNK_BYTES_MIN, INLINE_BODY_BYTES_MAX, MEMBERS_MAX, RPC_DEADLINE_MS, STREAM_IDLE_MS,
+};
 use shoal_proto::wire::v1::peer_client::PeerClient;
 use shoal_proto::wire::v1::{self, follow_event::Event};
 use shoal_proto::{
     ChunkHash, ErrorKind, LeaseId, Manifest, NodeId, ObjectHead, ObjectId, ObjectKey, RpcError,
 };
+use tokio::sync::Semaphore;
 
 use super::lane::Lanes;
 use super::live::FillPiece;
@@ -31,6 +34,21 @@ use crate::rpc::{Channel, Channels, MESSAGE_BYTES_MAX, with_deadline};
 const DEADLINE: Duration = Duration::from_millis(RPC_DEADLINE_MS);
 /// Deadline of a request for a manifest, which may have several megabytes.
 const MANIFEST_DEADLINE: Duration = Duration::from_secs(10);
+/// Most requests for [`InlineBody::OneChunk`] at once; further bodies travel as chunks. Callers wait
+/// only briefly for a manifest, so a slow link must not have many large replies in its queue.
+pub(super) const CHUNK_REPLIES_MAX: usize = 4;
+
+/// The largest body that a peer may send with a manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InlineBody {
+    /// None: the caller has the body.
+    Unneeded,
+    /// Up to 64 KiB.
+    Small,
+    /// Up to 256 KiB. Counts as `Small` for members of version 0.1, and while several such requests
+    /// are open.
+    OneChunk,
+}
 
 /// A client for other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -43,6 +61,8 @@ pub struct Peers {
     zone: String,
     /// Verified bytes from each peer, of all objects.
     received: Arc<Mutex<HashMap<NodeId, u64>>>,
+    /// One permit per open request for [`InlineBody::OneChunk`].
+    pub(super) chunk_replies: Arc<Semaphore>,
 }
 
 /// The object of which chunks are requested.
@@ -96,6 +116,7 @@ impl Peers {
             metrics,
             zone: String::new(),
             received: Arc::default(),
+            chunk_replies: Arc::new(Semaphore::new(CHUNK_REPLIES_MAX)),
         }
     }
 
@@ -138,8 +159,7 @@ impl Peers {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Returns an object's manifest, with its body if that is one small chunk. Both are verified.
-    /// Members of version 0.1 send bodies only up to 64 KiB.
+    /// Returns an object's manifest, with its body if that is small. Both are verified.
     ///
     /// # Errors
     /// When the peer does not answer, has another version, or sends wrong data.
@@ -149,10 +169,10 @@ impl Peers {
         key: ObjectKey,
         object: ObjectId,
     ) -> Result<(Manifest, Option<Bytes>), RpcError> {
-        self.fetch_manifest(peer, (key, object), true).await
+        self.fetch_manifest(peer, (key, object), InlineBody::Small).await
     }
 
-    /// Like [`Peers::manifest`], but requests the body only with `needs_body`.
+    /// Like [`Peers::manifest`], but with another limit for the body.
     ///
     /// # Errors
     /// When the peer does not answer, has another version, or sends wrong data.
@@ -160,12 +180,19 @@ impl Peers {
         &self,
         peer: &Member,
         (key, object): (ObjectKey, ObjectId),
-        needs_body: bool,
+        inline_body: InlineBody,
     ) -> Result<(Manifest, Option<Bytes>), RpcError> {
+        let is_large = inline_body == InlineBody::OneChunk;
+        let permit = is_large.then(|| self.chunk_replies.try_acquire().ok()).flatten();
+        let inline_body_max = match (inline_body, &permit) {
+            (InlineBody::Unneeded, _) => 0,
+            (_, None) => INLINE_BODY_BYTES_MAX,
+            (_, Some(_)) => CHUNK_BYTES_MIN,
+        };
         let request = v1::GetManifestRequest {
             key: key.to_wire(),
             object_id: object.to_wire(),
-            inline_body_max: if needs_body { CHUNK_BYTES_MIN } else { 0 },
+            inline_body_max,
         };
         let mut client = self.client(peer)?;
         let call = Skew::measure(client.get_manifest(request));

@@ -40,7 +40,7 @@ mod swarm;
 use shoal_base::{clock, membership, metrics, rpc, tasks, tls, trace};
 use shoal_store as store;
 
-pub use client::{ChunkTarget, FillEvent, Peers};
+pub use client::{ChunkTarget, FillEvent, InlineBody, Peers};
 pub use follow::FOLLOWED_WHOLE_CHUNKS;
 pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};

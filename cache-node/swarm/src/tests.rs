@@ -27,7 +27,7 @@ use tower_service::Service;
 
 use super::slots::SlotHoldingService;
 use super::{CopyQueues, FillEvent, Fills, Follower, GatherError, Gatherer, LiveEnd};
-use super::{LaneService, Lanes, Live, PeerService, Peers, Sealer};
+use super::{InlineBody, LaneService, Lanes, Live, PeerService, Peers, Sealer};
 use crate::membership::{ClusterView, Member};
 use crate::metrics::{Metrics, StoreMetrics, TransferMetrics};
 use crate::rpc::{self, Channels};
@@ -230,10 +230,24 @@ async fn a_small_object_comes_with_its_manifest() {
         let body = body(length);
         let manifest = holder.hold(&body).await;
         let object = manifest.object_id();
-        let got = taker.peers.manifest(&holder.me, KEY, object).await.unwrap();
+        let fetch =
+            |inline_body| taker.peers.fetch_manifest(&holder.me, (KEY, object), inline_body);
+        let got = fetch(InlineBody::OneChunk).await.unwrap();
         assert!(got == (manifest.clone(), has_body.then_some(body)), "{length} bytes");
-        let got = taker.peers.fetch_manifest(&holder.me, (KEY, object), false).await.unwrap();
+        let got = fetch(InlineBody::Unneeded).await.unwrap();
         assert!(got == (manifest, None), "{length} bytes that are not needed");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_small_bodies_come_with_manifests_while_many_large_ones_are_requested() {
+    let (holder, taker) = (node(1).await, node(2).await);
+    let permits = crate::client::CHUNK_REPLIES_MAX as u32;
+    let _open = taker.peers.chunk_replies.try_acquire_many(permits).unwrap();
+    for (length, has_body) in [(900, true), (100_000, false)] {
+        let object = holder.hold(&body(length)).await.object_id();
+        let got = taker.peers.fetch_manifest(&holder.me, (KEY, object), InlineBody::OneChunk).await;
+        assert_eq!(got.unwrap().1.is_some(), has_body, "{length} bytes");
     }
 }
 

@@ -13,6 +13,8 @@ pub(crate) struct ObjectHolders {
     pub(crate) manifest: Option<ManifestId>,
     /// The number of the object's chunks; 0 if unknown.
     pub(crate) chunk_count: u32,
+    /// The length of the body in bytes, if the index has reported it.
+    pub(crate) length: Option<u64>,
     pub(crate) nodes: Vec<Member>,
 }
 
@@ -23,7 +25,13 @@ impl ObjectHolders {
         let publisher = NodeId(head.publisher_node_id);
         nodes.sort_by_key(|node| node.id != publisher);
         let manifest = ManifestId::try_from(head.manifest_id.as_ref()).ok();
-        Some(Self { object, manifest, chunk_count: head.chunk_count, nodes })
+        let (chunk_count, length) = (head.chunk_count, Some(head.length));
+        Some(Self { object, manifest, chunk_count, length, nodes })
+    }
+
+    /// Holders of an object that was not looked up in the index.
+    pub(crate) fn from_nodes(object: ObjectId, nodes: Vec<Member>) -> Self {
+        Self { object, manifest: None, chunk_count: 0, length: None, nodes }
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = NodeId> {

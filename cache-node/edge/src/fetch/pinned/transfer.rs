@@ -83,7 +83,7 @@ impl FlightJob {
         self.vouch_for(object).await;
         let nodes = self.inner.find_pinned_holders(&key, object).await;
         // There is no next source. Without an outcome, the waiting requests see `Retry`.
-        let _ = self.pull(ObjectHolders { object, manifest: None, chunk_count: 0, nodes }).await;
+        let _ = self.pull(ObjectHolders::from_nodes(object, nodes)).await;
         if let Some(live) = &self.live {
             live.fail("no holder sent the whole pinned object");
         }

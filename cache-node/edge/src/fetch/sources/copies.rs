@@ -142,15 +142,7 @@ impl FlightJob {
         };
         let step = match (copy.lease, copy.object) {
             (Some(lease), _) => self.follow(RemoteFill { node, lease }).await,
-            (None, Some(object)) => {
-                self.pull(ObjectHolders {
-                    object,
-                    manifest: None,
-                    chunk_count: 0,
-                    nodes: vec![node],
-                })
-                .await
-            }
+            (None, Some(object)) => self.pull(ObjectHolders::from_nodes(object, vec![node])).await,
             (None, None) => FlightStep::NextSource,
         };
         if matches!(step, FlightStep::NextSource) {

@@ -78,7 +78,7 @@ impl FlightJob {
         let manifest = Arc::new(manifest);
         let Some(live) = self.continue_or_begin(&manifest).await else { return FlightStep::Landed };
         let pulled = match body {
-            Some(data) => self.store_small(&live, data).await,
+            Some(data) => self.store_small(&live, data, manifest.hash(0)).await,
             None => {
                 live.set_object_id(holders.object);
                 self.inner.fills.register_growing(&live);
@@ -100,14 +100,21 @@ impl FlightJob {
         }
     }
 
-    /// Stores a body that came with its manifest.
-    async fn store_small(&mut self, live: &Arc<Live>, data: Bytes) -> Result<(), GatherError> {
-        // A longer body gets its own file, and readers must not wait until that is synced.
-        if !self.hidden && data.len() > INLINE_BODY_BYTES_MAX as usize {
+    /// Stores a verified body that came with its manifest. An empty body has no hash.
+    async fn store_small(
+        &mut self,
+        live: &Arc<Live>,
+        data: Bytes,
+        hash: Option<ChunkHash>,
+    ) -> Result<(), GatherError> {
+        let Some(hash) = hash else { return Ok(()) };
+        // Readers wait neither for the sync of a file, nor for a busy node's next batch of objects.
+        let is_late = data.len() > INLINE_BODY_BYTES_MAX as usize
+            || (self.serves_client() && self.inner.directory.is_busy());
+        if is_late && !self.hidden {
             self.expose_to_readers(live.clone(), ResponseSource::Peer);
         }
-        if !data.is_empty() && !live.has_chunk(0) {
-            let hash = ChunkHash::from_chunk(&data);
+        if !live.has_chunk(0) {
             live.put_chunk(0, data, hash).await?;
         }
         Ok(())

@@ -14,9 +14,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use shoal_http::message::resume::{self, Continuation};
+use shoal_proto::limits::{CHUNK_BYTES_MIN, INLINE_BODY_BYTES_MAX};
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{Manifest, NodeId, ObjectHead};
-use shoal_swarm::{Live, Pace};
+use shoal_swarm::{InlineBody, Live, Pace};
 
 use crate::clock;
 use crate::fetch::FetcherState;
@@ -56,6 +57,18 @@ impl FlightJob {
         (self.may_leave_holders() && resume::strong_tag(head).is_some()).then(Pace::default)
     }
 
+    /// A stale copy of the same object needs only the new manifest.
+    fn choose_inline_body(&self, holders: &ObjectHolders) -> InlineBody {
+        if self.stale.as_ref().is_some_and(|stale| stale.object_id() == holders.object) {
+            return InlineBody::Unneeded;
+        }
+        let one_chunk = u64::from(INLINE_BODY_BYTES_MAX) + 1..=u64::from(CHUNK_BYTES_MIN);
+        match holders.length.is_none_or(|length| one_chunk.contains(&length)) {
+            true => InlineBody::OneChunk,
+            false => InlineBody::Small,
+        }
+    }
+
     /// Requests the manifest from the holders in order, and returns the first usable one. A holder that
     /// is late is not waited for: the next one is asked as well.
     pub(crate) async fn fetch_first_manifest(
@@ -66,13 +79,12 @@ impl FlightJob {
         let ObjectHolders { object, chunk_count, .. } = *holders;
         let (peers, key) = (self.inner.peers.clone(), self.key());
         let is_limited = self.may_leave_holders() && chunk_count <= SMALL_MANIFEST_CHUNKS_MAX;
-        // A stale copy of the same object needs only the new manifest.
-        let needs_body = self.stale.as_ref().is_none_or(|stale| stale.object_id() != object);
+        let inline_body = self.choose_inline_body(holders);
         let (mut order, mut requests) = (order.into_iter(), FuturesUnordered::new());
         let (mut unanswered, mut waits) = (Vec::new(), 0);
         while !is_limited || waits < MANIFEST_WAITS_MAX {
             if let Some(holder) = order.next() {
-                let manifest = peers.fetch_manifest(holder, (key, object), needs_body);
+                let manifest = peers.fetch_manifest(holder, (key, object), inline_body);
                 unanswered.push(holder.id);
                 requests.push(async move { (holder, manifest.await) });
             }
