@@ -34,8 +34,8 @@ use crate::rpc::{Channel, Channels, MESSAGE_BYTES_MAX, with_deadline};
 const DEADLINE: Duration = Duration::from_millis(RPC_DEADLINE_MS);
 /// Deadline of a request for a manifest, which may have several megabytes.
 const MANIFEST_DEADLINE: Duration = Duration::from_secs(10);
-/// Most requests for [`InlineBody::OneChunk`] at once; further bodies travel as chunks. Callers wait
-/// only briefly for a manifest, so a slow link must not have many large replies in its queue.
+/// Most requests for [`InlineBody::OneChunk`] at once; further bodies travel as chunks. Callers
+/// wait only briefly for a manifest, so a slow link must not queue many large replies.
 pub(super) const CHUNK_REPLIES_MAX: usize = 4;
 
 /// The largest body that a peer may send with a manifest.

@@ -12,7 +12,7 @@
 //! | `labels` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
-//! | `local_replica` | finds fresh objects in the index of this process, instead of at their homes |
+//! | `local_replica` | finds fresh objects in the index of this process |
 //! | `leases` | renews this node's fill leases at two homes |
 //! | `batches` | publishes the fills of a busy node in batches |
 //! | `busy` | PURE: whether this node is busy with misses |

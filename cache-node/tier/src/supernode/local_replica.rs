@@ -1,7 +1,7 @@
 //! Finds holders for the node in this process, also for keys whose home is another super-node.
 //!
-//! Invariant: a reply meets the same conditions as a home's. This replica is in touch with the tier,
-//! and has applied every fence that the node knows. Nothing here waits or grants a lease.
+//! Invariant: a reply meets the same conditions as a home's. This replica is in touch with the
+//! tier, and has applied every fence that the node knows. Nothing here waits or grants a lease.
 
 use shoal_proto::wire::v1;
 
@@ -11,7 +11,7 @@ use crate::clock;
 use crate::home::KeyQuery;
 
 impl SuperNode {
-    /// The head and holders of the key's object, if it is fresh and this replica has them in memory.
+    /// The head and holders of the key's object, if it is fresh and they are in memory.
     pub fn find_fresh_object(&self, request: &v1::AcquireRequest) -> Option<v1::Have> {
         let is_current = self.in_touch()
             && self.raft.expect_running().is_ok()

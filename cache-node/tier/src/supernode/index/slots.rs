@@ -62,12 +62,12 @@ impl SlotTable {
         Some((slot, true))
     }
 
-    /// The smallest free slot, since small numbers make short lists.
     /// The number of nodes that have a slot.
     pub(super) fn count_nodes(&self) -> usize {
         self.by_node.len()
     }
 
+    /// The smallest free slot, since small numbers make short lists.
     fn first_free(&self) -> Option<Slot> {
         (self.free_from.max(1)..=Slot::MAX).find(|slot| !self.entries.contains_key(slot))
     }
