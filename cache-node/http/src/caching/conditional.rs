@@ -70,8 +70,8 @@ fn is_expected_version(request: &HeaderMap, stored: &ObjectHead) -> bool {
         return any_tag(request, &IF_MATCH, strongly);
     }
     // RFC 9110 section 13.1.4: ignored if either value is not a date.
-    let since = single_date(request, &IF_UNMODIFIED_SINCE);
-    since.zip(stored_date(stored, &LAST_MODIFIED)).is_none_or(|(since, last)| last <= since)
+    let Some(since) = single_date(request, &IF_UNMODIFIED_SINCE) else { return true };
+    stored_date(stored, &LAST_MODIFIED).is_none_or(|last| last <= since)
 }
 
 fn not_modified(request: &HeaderMap, stored: &ObjectHead) -> bool {
