@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus::IntGauge;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -152,6 +153,14 @@ struct ConnectionServer<R> {
     proxy_refusals: LoggedRefusals<IpAddr, ()>,
 }
 
+/// Waits until the server stops, or a connection should close.
+async fn wait_for_close(stop: &CancellationToken, close_requested: &Notify) {
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = close_requested.notified() => {}
+    }
+}
+
 /// Drives a hyper connection to its end. It closes gracefully when the server stops or the
 /// connection has been idle too long, and immediately when connections are aborted. `$poll` polls
 /// it. This is a macro because the two connection types share no trait. The connection is boxed to
@@ -159,10 +168,13 @@ struct ConnectionServer<R> {
 macro_rules! drive {
     ($server:expr, $connection:expr, $served:expr, |$pinned:ident, $cx:ident| $poll:expr) => {{
         let mut served = Box::pin($served);
+        // The set polls its member only after a wake-up. Polling `stop` for every request would
+        // take two locks that all connections share.
+        let mut closing = FuturesUnordered::new();
+        closing.push(wait_for_close(&$server.stop, &$connection.close_requested));
         let ended = tokio::select! {
             ended = poll_fn(|$cx| { let $pinned = served.as_mut(); $poll }) => Some(ended),
-            () = $server.stop.cancelled() => None,
-            () = $connection.close_requested.notified() => None,
+            _ = closing.next() => None,
         };
         match ended {
             Some(ended) => ended,
