@@ -5,7 +5,8 @@
 //! that would poll the whole connection once more for nothing, and may wake another thread.
 //!
 //! Invariant: wake-ups are dropped only while a stream runs inline. hyper polls the connection
-//! after every stream that it starts, and that poll sees all events before it.
+//! after every stream that it starts, and that poll sees all events before it. Only a successful
+//! `CONNECT` would make hyper call the executor from another task, and the edge refuses `CONNECT`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
