@@ -12,6 +12,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `SHOAL_MODEL_SEEDS`, `SHOAL_MODEL_FROM` | the number of seeds, and the first |
+//! | `SHOAL_MODEL_PIN_SEEDS` | the number of seeds that run with pins; default: a fifth |
 //! | `SHOAL_MODEL_SEED` | runs only this seed, and prints its history |
 //! | `SHOAL_MODEL_REPORTS` | the number of failures to shrink before the test stops; default 1 |
 //! | `SHOAL_MODEL_BINARY` | another build of `shoal` to test |
@@ -55,6 +56,10 @@ use run::{BATCH_SCENARIOS_MAX, run_batch};
 use shrink::{FailedRun, find_failing, shrink_failure};
 
 const SEEDS_DEFAULT: u64 = 150;
+/// By default, one in this many seeds also runs with pins.
+const SEEDS_PER_PIN_SEED: u64 = 5;
+/// The maximum number of seeds with pins. Their pins are never removed, and must fit the quota.
+const PIN_SEEDS_MAX: u64 = 150;
 /// How often a scenario must repeat a violation that an overloaded machine can cause.
 const REPEATS: usize = 3;
 /// The maximum number of forbidden log lines that a failure prints.
@@ -120,7 +125,9 @@ async fn every_response_is_one_that_the_origin_would_give() {
     }
     print!("{}", coverage.to_text());
     assert!(failed.is_empty(), "seeds {failed:?} fail");
-    pins::run_with_pins(&cluster, &seeds).await;
+    let pin_count = read_number("PIN_SEEDS").unwrap_or(count.div_ceil(SEEDS_PER_PIN_SEED));
+    let pin_seeds = only.map_or(from..from + pin_count.min(PIN_SEEDS_MAX), |seed| seed..seed + 1);
+    pins::run_with_pins(&cluster, &pin_seeds.collect::<Vec<_>>()).await;
     let mut lines = cluster.find_forbidden_log_lines();
     lines.truncate(LOG_LINES_MAX);
     assert!(lines.is_empty(), "logs contain secrets or panics:\n{}", lines.join("\n"));

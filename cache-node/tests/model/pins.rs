@@ -1,6 +1,6 @@
-//! Scenarios with pins. They use generated sites and upstreams, but fixed steps: pin every resource,
-//! visit all of them during an outage, and visit them again afterwards. `oracle/pins.rs` compares the
-//! two rounds.
+//! Scenarios with pins. They use generated sites and upstreams, but fixed steps: pin every
+//! resource, visit all of them during an outage, and visit them again afterwards. `oracle/pins.rs`
+//! compares the two rounds. With an odd seed, some public content turns private before the outage.
 
 use serde_json::json;
 
@@ -8,14 +8,30 @@ use crate::client::{compose_request, site_target};
 use crate::cluster::ModelCluster;
 use crate::generate::generate_scenario;
 use crate::oracle::check_pins;
-use crate::run::run_batch;
-use crate::scenario::{Scenario, Step, Trouble, UpstreamChange, User, Visit};
+use crate::run::{BATCH_SCENARIOS_MAX, run_batch};
+use crate::scenario::{Resource, Scenario, Step, Trouble, UpstreamChange, User, Visit};
 use crate::world::World;
 
-/// One in this many seeds also runs with pins.
-const SEEDS_PER_SCENARIO: usize = 5;
-/// The maximum number of scenarios with pins in one test.
-const SCENARIOS_MAX: usize = 60;
+/// From this many scenarios on, some must have a pin.
+const PINNING_SCENARIOS_MIN: usize = 5;
+
+/// Adds the steps in which public content turns private, and the origin refuses guests.
+fn close_public_content(scenario: &mut Scenario) {
+    let is_public = |it: &Resource| scenario.readers[it.group].contains(&User::Anonymous);
+    let Some(closed) = scenario.resources.iter().position(is_public) else { return };
+    // Otherwise the guests would be served without a request to the origin.
+    for key in ["rights.remember_s", "ttl.min_s"] {
+        scenario.settings.retain(|line| !line.starts_with(key));
+        scenario.optional_settings.retain(|line| !line.starts_with(key));
+        scenario.settings.push(format!("{key} = 0"));
+    }
+    let withdraw = |user| Step::Change(UpstreamChange::Withdraw(user, closed));
+    let visit = |resource| Step::Visit(Visit::plain(User::Anonymous, resource, 0));
+    scenario.steps.extend([User::Anonymous, User::Mallory].map(withdraw));
+    scenario.steps.extend((0..scenario.resources.len()).map(visit));
+    // The other node learns of it from the index.
+    scenario.steps.extend([Step::Wait, Step::Wait, Step::Wait]);
+}
 
 fn generate_with_pins(seed: u64) -> Scenario {
     let mut scenario = generate_scenario(seed);
@@ -29,7 +45,11 @@ fn generate_with_pins(seed: u64) -> Scenario {
             .map(|(user, node)| Step::Visit(Visit::plain(user, resource, node)))
     });
     scenario.steps = resources.map(Step::Pin).collect();
-    scenario.steps.extend([Step::Wait, Step::Change(UpstreamChange::Begin(Trouble::Unreachable))]);
+    scenario.steps.push(Step::Wait);
+    if !seed.is_multiple_of(2) && scenario.sets("access = \"origin\"") {
+        close_public_content(&mut scenario);
+    }
+    scenario.steps.push(Step::Change(UpstreamChange::Begin(Trouble::Unreachable)));
     scenario.steps.extend(visits.clone());
     scenario.steps.extend([Step::Change(UpstreamChange::Recover), Step::Wait]);
     scenario.steps.extend(visits);
@@ -50,24 +70,23 @@ pub(crate) async fn pin_resource(cluster: &ModelCluster, world: &World, resource
     cluster.pin(&json!({ "id": id + "-alice", "name": name, "copies": 1, "login": login })).await
 }
 
-/// Runs some of the seeds with pins, and panics at a violation.
+/// Runs the seeds with pins, and panics if any has a violation.
 pub(crate) async fn run_with_pins(cluster: &ModelCluster, seeds: &[u64]) {
-    let seeds = seeds.iter().step_by(SEEDS_PER_SCENARIO).take(SCENARIOS_MAX);
-    let scenarios: Vec<_> = seeds.map(|seed| generate_with_pins(*seed)).collect();
-    let (count, mut pins) = (scenarios.len(), 0);
-    for mut history in run_batch(cluster, scenarios).await {
-        pins += history.events.pinned.len();
-        if check_pins(&history).first().is_some_and(|violation| violation.needs_repeat) {
-            history = run_batch(cluster, vec![history.world.scenario.clone()]).await.remove(0);
-        }
-        if let Some(violation) = check_pins(&history).first() {
-            let seed = history.world.scenario.seed;
-            panic!(
-                "seed {seed} fails with pins: {}\n  {}\n{history}",
-                violation.rule, violation.detail
-            );
+    let (mut pins, mut failed) = (0, Vec::new());
+    for batch in seeds.chunks(BATCH_SCENARIOS_MAX) {
+        let scenarios = batch.iter().map(|seed| generate_with_pins(*seed)).collect();
+        for mut history in run_batch(cluster, scenarios).await {
+            pins += history.events.pinned.len();
+            if check_pins(&history).first().is_some_and(|violation| violation.needs_repeat) {
+                history = run_batch(cluster, vec![history.world.scenario.clone()]).await.remove(0);
+            }
+            let Some(violation) = check_pins(&history).into_iter().next() else { continue };
+            let (seed, rule) = (history.world.scenario.seed, violation.rule);
+            println!("seed {seed} fails with pins: {rule}\n  {}\n{history}", violation.detail);
+            failed.push(seed);
         }
     }
-    println!("{pins} pins in {count} scenarios");
-    assert!(count < SEEDS_PER_SCENARIO || pins > 0, "no scenario could pin anything");
+    println!("{pins} pins in {} scenarios", seeds.len());
+    assert!(failed.is_empty(), "seeds {failed:?} fail with pins");
+    assert!(seeds.len() < PINNING_SCENARIOS_MIN || pins > 0, "no scenario could pin anything");
 }

@@ -391,7 +391,7 @@ fn a_cached_error_does_not_hide_a_pin() {
 fn a_pinned_object_in_parts_outlasts_a_flood() {
     let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
-    let cluster = setup.flags(&["--store-budget", "24MiB"]).start();
+    let cluster = setup.flags(&["--store-budget", "20MiB"]).start();
     let (large, unpinned) = ("/o/9000000/large", "/o/1000000/unpinned");
     let get = |target: &str, range: &str| {
         let headers = Some(("range", range)).filter(|_| !range.is_empty());
@@ -402,8 +402,13 @@ fn a_pinned_object_in_parts_outlasts_a_flood() {
     let pin = build_pin(&cluster, json!({ "name": format!("{}{large}", cluster.edge_url(0)) }));
     assert_eq!(pin["state"], "ready", "{pin}");
     assert_eq!(get(unpinned, "").head.status, 200);
-    for number in (0..48).flat_map(|number| [number; 2]) {
-        assert_eq!(get(&format!("/o/1000000/flood-{number}"), "").head.status, 200);
+    // Twice the store's size. A second request makes an object as valuable as the pinned ones.
+    for number in 0..40 {
+        let target = format!("/o/1000000/flood-{number}");
+        assert_eq!(
+            [get(&target, ""), get(&target, "bytes=0-0")].map(|it| it.head.status),
+            [200, 206]
+        );
         // The first part stays, so that a response can begin although the others are evicted.
         assert_eq!(get(large, "bytes=0-99").head.status, 206);
     }

@@ -34,7 +34,8 @@ def measure(row, bench, result):
     """Pins one copy, loses the upstream, and runs the client by both nodes."""
     case = row.prepare(bench)
     cluster = Cluster(bench.lab, "cluster", "--super-nodes", "1", "--nodes", "2", "--origin", case.origin,
-                      *case.flags, *(part for key in ONLY_PINS for part in ("--site", key)))
+                      "--store-budget", "256MiB", *case.flags,
+                      *(part for key in ONLY_PINS for part in ("--site", key)))
     result["content"] = sum(case.originals.values())
     arguments = [it.format(origin=case.origin.removeprefix("http://")) for it in row.arguments]
     if row.login:

@@ -1,5 +1,5 @@
-//! The rules for scenarios with pins. The upstream's content and readers never change in them, so
-//! the visits after the outage show what each client may get.
+//! The rules for scenarios with pins. The upstream's content and readers do not change once the
+//! outage has begun, so the visits after it show what each client may get.
 
 use super::RuleViolation;
 use super::tests::{HistoryBuilder, NO_VIOLATIONS};
@@ -15,9 +15,9 @@ const HIDES: &str = "an outage hides pinned content";
 /// come first.
 pub(crate) fn check_pins(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, events) = (&history.world, &history.events);
-    let recovered = events.periods.last().unwrap().since;
-    let (during, after): (Vec<_>, Vec<_>) =
-        events.clients.iter().partition(|it| it.sent < recovered);
+    let [.., outage, recovery] = &events.periods[..] else { panic!("the run had no outage") };
+    let clients = events.clients.iter().filter(|it| it.sent >= outage.since);
+    let (during, after): (Vec<_>, Vec<_>) = clients.partition(|it| it.sent < recovery.since);
     let is_given = |client: &ClientExchange, users: &[User]| {
         after.iter().any(|later| {
             users.contains(&later.visit.user) && later.response.body == client.response.body

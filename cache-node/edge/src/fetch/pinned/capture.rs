@@ -278,7 +278,9 @@ impl FetcherState {
             head.labels = self
                 .directory
                 .fit_labels(merge_labels(job.labels(&HeaderMap::new()), &head.labels));
-            let partial = self.store.begin(head).await.map_err(|error| error.to_string())?;
+            let partial = self.store.begin(head).await.map_err(|error| {
+                format!("{error}; the called node's store needs room for twice the file")
+            })?;
             Box::pin(job.store_body(partial, body)).await;
             let stored = self.store.get(&key).await.filter(|it| it.is_whole());
             return stored
