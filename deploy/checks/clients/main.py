@@ -27,7 +27,7 @@ COLD_SHARE_MAX = 1.2
 PREFETCHED_BYTES_MAX = 4_096
 # Rows for CI, which take a minute together.
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights",
-         "mirror-prefetch", "hub-prefetch", "pin-image")
+         "mirror-prefetch", "tokens-prefetch", "hub-prefetch", "pin-image")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
         **repositories.ROWS, **access.ROWS, **pins.ROWS, **web.ROWS}
 
