@@ -9,7 +9,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use shoal_http::names::{CallerLogin, NamedRequest};
 use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
 use shoal_proto::wire::v1;
@@ -28,7 +29,7 @@ const CAPTURE_ATTEMPTS_MAX: usize = 3;
 const BATCH_REQUESTS_MAX: usize = PIN_PAGE_OBJECTS_MAX;
 /// A batch takes at most this fraction of the store, unless it has only one request.
 const BATCH_STORE_DIVISOR: u64 = 32;
-/// The size that is assumed for a request of unknown size, in bytes.
+/// The size that is assumed for a request of unknown size until it is fetched, in bytes.
 const ASSUMED_BYTES: u64 = 1024 * 1024;
 
 /// A pin whose record is in the index.
@@ -80,13 +81,8 @@ impl PinKeeper {
         let (mut rest, mut pages, mut listed) = (&build.requests[..], 0, HashSet::new());
         let mut is_public = true;
         while !rest.is_empty() {
-            let batch_bytes = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
-            let count = count_batch(rest.iter().map(|request| request.bytes), batch_bytes);
-            let (batch, later) = rest.split_at(count);
-            let captures: Vec<_> = batch.iter().map(|it| self.capture(build, it)).collect();
-            let captures =
-                futures::stream::iter(captures).buffer_unordered(CONCURRENT_CAPTURES_MAX);
-            let captured: Vec<CapturedRequest> = captures.try_collect().await?;
+            let captured = self.capture_batch(build, rest).await?;
+            rest = &rest[captured.len()..];
             is_public &= captured.iter().all(|request| request.is_public);
             let objects: Vec<_> = captured.into_iter().flat_map(|it| it.objects).collect();
             let new: Vec<_> = objects.iter().copied().filter(|it| listed.insert(*it)).collect();
@@ -95,11 +91,36 @@ impl PinKeeper {
                 pages += 1;
             }
             self.place_batch(build, &objects).await?;
-            rest = later;
         }
         let refusal =
             self.change_build(build, Change::Complete(v1::PinCompletion { is_public })).await?;
         refusal.map_or(Ok(()), Err)
+    }
+
+    /// Captures as many of the first requests as fit a batch; at least one.
+    async fn capture_batch(
+        &self,
+        build: &PinBuild,
+        requests: &[NamedRequest],
+    ) -> Result<Vec<CapturedRequest>, String> {
+        let bytes_max = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
+        let (mut running, mut captured) = (FuturesUnordered::new(), Vec::new());
+        let (mut begun, mut bytes) = (0, 0_u64);
+        loop {
+            while begun < BATCH_REQUESTS_MAX
+                && running.len() < CONCURRENT_CAPTURES_MAX
+                && let Some(request) = requests.get(begun)
+                && let reserved = request.bytes.unwrap_or(ASSUMED_BYTES)
+                && (begun == 0 || bytes.saturating_add(reserved) <= bytes_max)
+            {
+                (begun, bytes) = (begun + 1, bytes + reserved);
+                running.push(async move { (reserved, self.capture(build, request).await) });
+            }
+            let Some((reserved, result)) = running.next().await else { return Ok(captured) };
+            let request = result?;
+            bytes = bytes - reserved + request.objects.iter().map(|it| it.bytes).sum::<u64>();
+            captured.push(request);
+        }
     }
 
     /// Adds objects to the pin, and checks the sizes that the upstream had not listed.
@@ -173,13 +194,4 @@ impl PinKeeper {
         }
         Err(failed("the node could not keep the response in its store"))
     }
-}
-
-/// PURE. The number of requests in the next batch; at least one.
-fn count_batch(sizes: impl Iterator<Item = Option<u64>>, bytes_max: u64) -> usize {
-    let sums = sizes.take(BATCH_REQUESTS_MAX).scan(0_u64, |sum, bytes| {
-        *sum = sum.saturating_add(bytes.unwrap_or(ASSUMED_BYTES));
-        Some(*sum)
-    });
-    sums.take_while(|sum| *sum <= bytes_max).count().max(1)
 }
