@@ -23,7 +23,7 @@ use crate::observe::cache::PodCache;
 use crate::observe::workloads::WorkloadCache;
 use crate::plan::Step;
 use crate::reconcile::mirror::MirrorChecks;
-use crate::reconcile::pin_removal::PinSweeps;
+use crate::reconcile::pin_list::PinCache;
 use crate::reconcile::renewals::Renewals;
 use crate::resources::names::{self, MANAGER};
 use crate::resources::platform::Platform;
@@ -178,8 +178,8 @@ pub struct Context {
     pub platform: Platform,
     /// The last checks of registry mirrors.
     pub mirror_checks: MirrorChecks,
-    /// The last removals of obsolete pins.
-    pub pin_sweeps: PinSweeps,
+    /// CachePins, and the pins of clusters.
+    pub pins: PinCache,
     /// The pods of pools.
     pub pods: PodCache,
     /// The images of pods and workloads, for `pinImages`.
@@ -210,7 +210,7 @@ impl Context {
             admin_port,
             platform,
             mirror_checks: MirrorChecks::default(),
-            pin_sweeps: PinSweeps::default(),
+            pins: PinCache::default(),
             pods: PodCache::default(),
             workloads: WorkloadCache::default(),
             pools: Mutex::default(),

@@ -1,7 +1,8 @@
 //! Watches, queues and retries: decides when an object is reconciled. `reconcile` decides how.
 //!
 //! Invariants: an object that cannot be parsed is skipped and blocks no other; an object that fails
-//! is retried with backoff; nothing runs before all CRDs exist, or without the lease.
+//! is retried with backoff; nothing runs before the required CRDs exist, or without the lease. The
+//! controller of CachePins waits alone for its CRD and permissions.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use shoal_base::tasks::Tasks;
 use crate::apply::Writable;
 use crate::clock::unix_s;
 use crate::context::{Context, Error, Result};
-use crate::crd::{CacheCluster, CacheMember, CachePool, CacheSite};
+use crate::crd::{CacheCluster, CacheMember, CachePin, CachePool, CacheSite};
 use crate::reconcile::{cluster, failures, listed, pin, pool, run, site};
 use crate::resources::names;
 
@@ -101,7 +102,9 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
     drive(tasks, context, "CacheSite", sites, site::reconcile);
     drive(tasks, context, "CachePurge", controller(client, namespace), run::purge);
     drive(tasks, context, "CachePrefetch", controller(client, namespace), run::prefetch);
-    drive(tasks, context, "CachePin", controller(client, namespace), pin::reconcile);
+    let pins = controller::<CachePin>(client, namespace);
+    context.pins.add_watch(pins.store());
+    drive(tasks, context, "CachePin", pins, pin::reconcile);
 }
 
 /// Starts the controller of pools. It is assembled here, because a `Controller` would watch the

@@ -156,6 +156,7 @@ async fn watch_definitions(
     metrics: OperatorMetrics,
     readiness: watch::Sender<Readiness>,
 ) {
+    let mut logged = None;
     loop {
         let why = match missing_definitions(&client, namespaces.first()).await {
             Ok(missing) if missing.is_empty() => None,
@@ -170,11 +171,43 @@ async fn watch_definitions(
             tracing::warn!(why, "not ready");
         }
         let _ = readiness.send(why);
+        let obstacle = find_pin_obstacle(&client, namespaces.first()).await;
+        if let Some(why) = obstacle.filter(|_| obstacle != logged) {
+            tracing::warn!(why, "CachePins are ignored");
+        }
+        logged = obstacle;
         tokio::time::sleep(DEFINITIONS_EVERY).await;
     }
 }
 
-/// The kinds that the API server does not serve yet.
+async fn probe_kind(
+    client: &Client,
+    namespace: Option<&String>,
+    kind: &ApiResource,
+) -> Result<(), kube::Error> {
+    let api: Api<DynamicObject> = match namespace {
+        Some(namespace) => Api::namespaced_with(client.clone(), namespace, kind),
+        None => Api::all_with(client.clone(), kind),
+    };
+    api.list_metadata(&ListParams::default().limit(1)).await.map(drop)
+}
+
+/// What the operator lacks for CachePins. Earlier charts have neither their CRD nor the permission,
+/// and everything else works without them.
+async fn find_pin_obstacle(client: &Client, namespace: Option<&String>) -> Option<&'static str> {
+    match probe_kind(client, namespace, &ApiResource::erase::<CachePin>(&())).await {
+        Err(kube::Error::Api(status)) if status.code == 403 => Some(
+            "the operator may not list cachepins; upgrade Shoal's chart, or give the operator the \
+             roles of its chart",
+        ),
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            Some("the API server has no CachePin; apply deploy/crds, or let the chart do it")
+        }
+        _ => None,
+    }
+}
+
+/// The required kinds that the API server does not serve yet.
 async fn missing_definitions(
     client: &Client,
     namespace: Option<&String>,
@@ -187,15 +220,10 @@ async fn missing_definitions(
         ApiResource::erase::<CacheSite>(&()),
         ApiResource::erase::<CachePurge>(&()),
         ApiResource::erase::<CachePrefetch>(&()),
-        ApiResource::erase::<CachePin>(&()),
     ] {
-        let api: Api<DynamicObject> = match namespace {
-            Some(namespace) => Api::namespaced_with(client.clone(), namespace, &kind),
-            None => Api::all_with(client.clone(), &kind),
-        };
-        match api.list_metadata(&ListParams::default().limit(1)).await {
+        match probe_kind(client, namespace, &kind).await {
             Err(kube::Error::Api(status)) if status.code == 404 => missing.push(kind.kind),
-            served => drop(served?),
+            served => served?,
         }
     }
     Ok(missing)

@@ -15,8 +15,8 @@ const STEPS_SHOWN_MAX: usize = 16;
 
 /// Reasons that need human intervention. Others may resolve themselves, such as an object that is
 /// not applied yet.
-const STALLED_REASONS: [&str; 7] =
-    ["Crashing", "HostTaken", "Image", "NotReady", "Purged", "Refused", "Stalled"];
+const STALLED_REASONS: [&str; 8] =
+    ["Crashing", "HostTaken", "Image", "NotReady", "Private", "Purged", "Refused", "Stalled"];
 
 /// The content of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]

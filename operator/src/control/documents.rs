@@ -183,6 +183,8 @@ pub struct PinResponse {
     pub copies: u64,
     /// The lowest number of copies that any object has.
     pub copies_present: u64,
+    /// The content was public, but its upstream now refuses clients without credentials.
+    pub is_closed_to_guests: bool,
     /// The progress of a running attempt.
     pub building: Option<Value>,
     /// Why the last attempt failed.

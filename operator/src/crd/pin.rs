@@ -65,7 +65,7 @@ pub struct PinOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 16))]
     pub copies: Option<i32>,
-    /// Who may read private content while its upstream is down; `Site` by default.
+    /// Who may read pinned private content; `Site` by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage_readers: Option<OutageReaders>,
     /// A Secret with the login for private content. It needs the label `shoal.dev/login: "true"`.
@@ -75,7 +75,9 @@ pub struct PinOptions {
     pub login_secret_name: Option<String>,
 }
 
-/// Who may read pinned private content while its upstream is down.
+/// Who may read pinned private content. With `Site`, the default, the site's `rights` decide during
+/// an outage. `Anyone` also overrides a working upstream's 401, 403 and 404, so every client of the
+/// site can read the content at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum OutageReaders {
     /// The site's `rights` decide.

@@ -224,10 +224,10 @@ pub struct PrefetchStatus {
     pub failed: i64,
     /// Bytes fetched.
     pub bytes: i64,
-    /// The size of all copies to fetch, as far as it is known.
-    pub total_bytes: i64,
+    /// With `names`: the size of all copies to fetch, as far as it is known.
+    pub total_bytes: Option<i64>,
     /// How many of those bytes the nodes have.
-    pub ready_bytes: i64,
+    pub ready_bytes: Option<i64>,
     /// The first failures.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<String>,

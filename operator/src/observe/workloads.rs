@@ -48,7 +48,7 @@ enum WorkloadWatch {
 }
 
 /// By the object's namespace and name.
-type ImagesByObject = HashMap<(String, String), Vec<ImageUse>>;
+type ImagesByObject = HashMap<(String, String), Box<[ImageUse]>>;
 
 /// An image that an object names.
 #[derive(Debug, PartialEq, Eq)]
@@ -162,7 +162,7 @@ fn apply_event(
     let update = |all: &mut ImagesByObject, object: &DynamicObject| {
         match find_images(kind, object) {
             images if images.is_empty() => all.remove(&key(object)),
-            images => all.insert(key(object), images),
+            images => all.insert(key(object), images.into()),
         };
     };
     match (event, state) {

@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
 use super::parts::ReconcileParts;
-use super::{authority, certificates, image_pins, objects, pin_removal, site, starting, steps};
+use super::{authority, certificates, image_pins, objects, pin_list, site, starting, steps};
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::crd::cluster::{ClusterStatus, RecoveryStatus};
 use crate::crd::member::{MemberRole, MemberStatus};
@@ -71,11 +71,13 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     }
     let copied = certificates::copy_ca(context, cluster, &seen.members);
     parts.run(&names::authority_secret(&name), copied).await;
-    let pins = async {
-        tidy &= reconcile_pins(context, cluster, &seen).await?;
-        Ok(())
-    };
-    parts.run("pins", pins).await;
+    if observe::may_act(cluster) {
+        let pins = async {
+            tidy &= image_pins::reconcile_image_pins(context, cluster).await?;
+            Ok(())
+        };
+        parts.run("pins", pins).await;
+    }
     let problem = refused.or(parts.refused).or_else(|| context.last_failure(cluster, ""));
     // Record the founding in the status first, so that a second tier can never be founded.
     for (member, fact) in seen.members.iter().zip(&facts.members) {
@@ -91,24 +93,11 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
             context.record_step(cluster, step).await;
         }
     }
+    // This comes last, because it may wait for nodes that are down.
+    pin_list::update_pin_list(context, cluster).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CacheCluster", (&names::namespace(cluster), &name), gates);
     Ok(Action::requeue(if plan.is_done() && tidy && !parts.failed { IDLE_WAIT } else { BUSY_WAIT }))
-}
-
-/// Removes obsolete pins, and applies `pinImages`. Returns false if work remains.
-async fn reconcile_pins(
-    context: &Context,
-    cluster: &CacheCluster,
-    seen: &ClusterSnapshot,
-) -> Result<bool> {
-    let objects = pin_removal::list_cache_pins(context, cluster).await?;
-    pin_removal::remove_obsolete(context, cluster, &seen.caller, &objects).await;
-    if !observe::may_act(cluster) {
-        return Ok(true);
-    }
-    let pins: Vec<_> = objects.into_iter().filter_map(|object| object.0.ok()).collect();
-    image_pins::reconcile_image_pins(context, cluster, &pins).await
 }
 
 /// The cluster's status: PURE.

@@ -26,14 +26,14 @@ fn report(message: String) -> Error {
     Error::Report(("PinImages", message))
 }
 
-/// Creates, updates and deletes the cluster's own CachePins among `pins`. Returns false if work
-/// remains.
+/// Creates, updates and deletes the cluster's own CachePins. Returns false if work remains.
 pub(super) async fn reconcile_image_pins(
     context: &Context,
     cluster: &CacheCluster,
-    pins: &[CachePin],
 ) -> Result<bool> {
-    let own = pins.iter().filter(|pin| is_owned(cluster, *pin));
+    let objects = context.pins.find_objects(cluster);
+    let own = objects.iter().filter_map(|it| it.0.as_ref().ok());
+    let own = own.filter(|pin| is_owned(cluster, *pin));
     let own: BTreeMap<&String, &CachePin> = own.map(|pin| (&pin.spec.content.name, pin)).collect();
     let Some(settings) = &cluster.spec.pin_images else {
         for pin in own.values().take(CHANGES_MAX) {
@@ -49,8 +49,7 @@ pub(super) async fn reconcile_image_pins(
     for (image, step) in plan.steps.iter().take(CHANGES_MAX) {
         match (step, own.get(image)) {
             (ImagePinStep::Write(marks), None) => {
-                let pin = image_pin(cluster, settings, image, marks);
-                context.create(&pin).await.during("create the CachePin of an image")?;
+                create(context, &image_pin(cluster, settings, image, marks)).await?;
             }
             (ImagePinStep::Write(marks), Some(pin)) => {
                 update(context, pin, &image_pin(cluster, settings, image, marks)).await?;
@@ -67,6 +66,15 @@ pub(super) async fn reconcile_image_pins(
         )));
     }
     Ok(plan.steps.is_empty())
+}
+
+async fn create(context: &Context, pin: &CachePin) -> Result {
+    match context.create(pin).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            Err(report("spec.pinImages needs the CRD of CachePin; apply deploy/crds".to_owned()))
+        }
+        created => created.map(drop).during("create the CachePin of an image"),
+    }
 }
 
 /// Sets the spec and the annotation, and removes the fields that `wanted` lacks.

@@ -23,7 +23,7 @@
 //! | `starting` | why a pod does not start |
 //! | `run` | CachePurge and CachePrefetch |
 //! | `pin` | CachePin |
-//! | `pin_removal` | removes the pins of deleted CachePins |
+//! | `pin_list` | lists a cluster's pins, and removes those of deleted CachePins |
 //! | `image_pins` | carries out the plan for a cluster's `pinImages` |
 //! | `login` | reads the Secret of `loginSecretName` |
 //! | `failures` | reports failures in conditions |
@@ -42,7 +42,7 @@ mod nodes;
 mod objects;
 mod parts;
 pub mod pin;
-pub mod pin_removal;
+pub mod pin_list;
 pub mod pool;
 pub mod renewals;
 pub mod run;

@@ -1,4 +1,4 @@
-//! CachePin: creates the pin in its cluster, and reports its state. `pin_removal` removes it.
+//! CachePin: creates the pin in its cluster, and reports its state. `pin_list` removes it.
 //!
 //! Invariant: only a change of the spec restores a purged pin.
 
@@ -9,7 +9,7 @@ use http::Method;
 use kube::runtime::controller::Action;
 use serde_json::{Value, json};
 
-use super::pin_removal::pin_id;
+use super::pin_list::pin_id;
 use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
@@ -19,9 +19,11 @@ use crate::crd::pin::{OutageReaders, PinAttempt, PinStatus};
 use crate::resources::names;
 use crate::status::{self, ConditionUpdate, condition_update};
 
-/// Interval between two reconciliations: while the pin changes, and otherwise.
-const BUSY_WAIT: Duration = Duration::from_secs(5);
-const IDLE_WAIT: Duration = Duration::from_secs(120);
+/// Bounds of the interval between two reconciliations, in seconds: after a change, while nothing
+/// changes, and while the cluster cannot be called.
+const WAIT_S_MIN: i64 = 5;
+const IDLE_WAIT_S_MAX: i64 = 30;
+const FAILED_WAIT_S_MAX: i64 = 120;
 /// The delay before a failed request is repeated doubles between these bounds, in seconds.
 const RETRY_S_MIN: i64 = 10;
 const RETRY_S_MAX: i64 = 600;
@@ -36,25 +38,39 @@ pub async fn reconcile(pin: Arc<CachePin>, context: Arc<Context>) -> Result<Acti
     }
     let (context, pin, generation) = (&*context, &*pin, pin.metadata.generation);
     let mut status = pin.status.clone().unwrap_or_default();
+    if context.pins.is_listed_as(pin, |listed| is_status_current(pin, listed, unix_s())) {
+        return Ok(Action::requeue(choose_wait(&status, IDLE_WAIT_S_MAX, unix_s())));
+    }
     let not_ready = |reason, message| condition_update("Ready", false, reason, message);
-    let ready = match apply_pin(context, pin, &mut status).await {
-        Ok(stored) => record_pin(&mut status, stored.as_ref()),
-        Err(Error::Report((reason, message))) => not_ready(reason, message),
-        Err(Error::Call(error)) => not_ready("Unreachable", error.to_string()),
+    let (ready, wait_s_max) = match apply_pin(context, pin, &mut status).await {
+        Ok(stored) => (record_pin(&mut status, stored.as_ref()), IDLE_WAIT_S_MAX),
+        Err(Error::Report((reason, message))) => (not_ready(reason, message), FAILED_WAIT_S_MAX),
+        Err(Error::Call(error)) => (not_ready("Unreachable", error.to_string()), FAILED_WAIT_S_MAX),
         Err(error) => return Err(error),
-    };
-    let wait = match (ready.reason, &status.last_request) {
-        ("Pinned" | "Purged", _) => IDLE_WAIT,
-        ("Refused" | "Failed" | "Lost", Some(last)) => {
-            let left_s = retry_at_s(last).saturating_sub(unix_s());
-            Duration::from_secs(left_s.try_into().unwrap_or(0)).clamp(BUSY_WAIT, IDLE_WAIT)
-        }
-        _ => BUSY_WAIT,
     };
     status.observed_generation = generation;
     status.conditions = status::conditions(&status.conditions, unix_s(), generation, vec![ready]);
     context.write_status(pin, &status).await.during("write a pin's status")?;
-    Ok(Action::requeue(wait))
+    Ok(Action::requeue(choose_wait(&status, wait_s_max, unix_s())))
+}
+
+/// Whether a reconciliation that found `stored` would neither request nor write anything. A pin
+/// that is being built is always polled, so that it is `Ready` soon: PURE.
+fn is_status_current(pin: &CachePin, stored: Option<&PinResponse>, now_s: i64) -> bool {
+    let Some(before) = &pin.status else { return false };
+    let (mut status, generation) = (before.clone(), pin.metadata.generation);
+    let ready = record_pin(&mut status, stored);
+    status.conditions = status::conditions(&before.conditions, now_s, generation, vec![ready]);
+    let due = next_attempt(stored, before.last_request.as_ref(), generation.unwrap_or(0), now_s);
+    status == *before && due.is_none() && !stored.is_some_and(PinResponse::is_building)
+}
+
+/// A quarter of the time since the last request or change of a condition: PURE.
+fn choose_wait(status: &PinStatus, wait_s_max: i64, now_s: i64) -> Duration {
+    let changes = status.conditions.iter().map(|it| it.last_transition_time.0.as_second());
+    let changed_s = changes.chain(status.last_request.as_ref().map(|last| last.at)).max();
+    let wait_s = now_s.saturating_sub(changed_s.unwrap_or(now_s)) / 4;
+    Duration::from_secs(wait_s.clamp(WAIT_S_MIN, wait_s_max).unsigned_abs())
 }
 
 /// Reads the pin from the cluster, and requests it if that is due.
@@ -81,7 +97,7 @@ async fn apply_pin(
     };
     let (mut body, secret) = (request_body(pin), pin.spec.options.login_secret_name.as_deref());
     login::add_login(context, pin, secret, &[pin.spec.content.name.as_str()], &mut body).await?;
-    context.pin_sweeps.record_request(&cluster, pin_id(pin));
+    context.pins.record_request(pin);
     let stored = match call(Method::POST, "/v1/pins", body).await {
         Ok((_, accepted)) => Some(accepted),
         Err(Error::Call(error)) => {
@@ -147,6 +163,11 @@ fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> Condition
         _ if pin.is_building() => ("Fetching", format!("the content is being fetched{kept}")),
         (_, Some(why), _) => ("Refused", format!("{why}{kept}")),
         (_, _, Some(why)) => ("Failed", format!("{why}{kept}")),
+        ("ready" | "degraded", ..) if pin.is_closed_to_guests => {
+            let why = "the upstream now refuses clients without credentials, so the pin no longer \
+                       serves them; set outageReaders to Anyone, or change spec.refresh";
+            ("Private", why.to_owned())
+        }
         ("ready", ..) => ("Pinned", copies),
         ("degraded", ..) => ("Repairing", copies),
         ("purged", ..) => {
@@ -169,6 +190,36 @@ mod tests {
         let stored: Option<PinResponse> = serde_json::from_value(stored).unwrap();
         let last = PinAttempt { generation: 1, at: 0, retries: 2, error: None };
         next_attempt(stored.as_ref(), Some(&last), 1, after_s).is_some()
+    }
+
+    #[test]
+    fn pin_is_read_only_if_the_list_differs_from_its_status() {
+        let stored = |state: &str, copies_present| PinResponse {
+            state: state.to_owned(),
+            copies_present,
+            ..PinResponse::default()
+        };
+        let object = |stored: &PinResponse, generation: i64| -> CachePin {
+            let last_request = Some(PinAttempt { generation: 1, ..PinAttempt::default() });
+            let mut status = PinStatus { last_request, ..PinStatus::default() };
+            let ready = record_pin(&mut status, Some(stored));
+            status.conditions = status::conditions(&[], 0, Some(1), vec![ready]);
+            let spec = json!({ "clusterRef": { "name": "demo" }, "name": "image:a" });
+            let metadata = json!({ "generation": generation });
+            serde_json::from_value(json!({ "metadata": metadata, "spec": spec, "status": status }))
+                .unwrap()
+        };
+        let (ready, lost, building) =
+            (stored("ready", 2), stored("lost", 0), stored("building", 0));
+        assert!(is_status_current(&object(&ready, 1), Some(&ready), 999));
+        assert!(!is_status_current(&object(&ready, 2), Some(&ready), 999), "the spec has changed");
+        let closed = PinResponse { is_closed_to_guests: true, ..stored("ready", 2) };
+        for other in [None, Some(&stored("degraded", 1)), Some(&closed)] {
+            assert!(!is_status_current(&object(&ready, 1), other, 1), "{other:?}");
+        }
+        assert!(is_status_current(&object(&lost, 1), Some(&lost), 1));
+        assert!(!is_status_current(&object(&lost, 1), Some(&lost), 999), "a request is due");
+        assert!(!is_status_current(&object(&building, 1), Some(&building), 1));
     }
 
     #[test]

@@ -125,7 +125,14 @@ pub async fn prefetch(object: Arc<CachePrefetch>, context: Arc<Context>) -> Resu
     let outcome = fetch(context, resource, &mut status).await;
     let now_s = unix_s();
     let (condition, wait) = match outcome {
-        Ok(run) => (record_prefetch_progress(&mut status, run, now_s), RUN_WAIT),
+        Ok(run) => {
+            // An earlier CRD, which has no names, would refuse a status with these fields.
+            let has_names = !resource.spec.names.is_empty();
+            let size = |bytes: u64| i64::try_from(bytes).ok().filter(|_| has_names);
+            (status.total_bytes, status.ready_bytes) =
+                (size(run.total_bytes), size(run.ready_bytes));
+            (record_prefetch_progress(&mut status, run, now_s), RUN_WAIT)
+        }
         Err(failure) => {
             (failure_condition(resource, &mut status.finished_at, failure, now_s)?, RETRY_WAIT)
         }
@@ -185,14 +192,13 @@ fn record_prefetch_progress(
     status.run_id = status.run_id.take().or(Some(run.id).filter(|id| !id.is_empty()));
     (status.total, status.done) = (whole(run.total), whole(run.done));
     (status.failed, status.bytes) = (whole(run.failed), whole(run.bytes));
-    (status.total_bytes, status.ready_bytes) = (whole(run.total_bytes), whole(run.ready_bytes));
     let text = |failure: &Value| {
         let field = |key: &str| failure[key].as_str().unwrap_or_default();
         format!("{} at {}: {}", field("url"), field("node"), field("message"))
     };
     status.failures = run.failures.iter().take(FAILURES_MAX).map(text).collect();
     if !run.finished {
-        return condition_update("Complete", false, "Running", "URLs are being fetched");
+        return condition_update("Complete", false, "Running", "the content is being fetched");
     }
     status.finished_at = Some(now_s);
     let (whole, message) =

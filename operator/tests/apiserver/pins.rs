@@ -7,16 +7,18 @@ use std::time::Duration;
 use http::Method;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Secret};
+use k8s_openapi::api::rbac::v1::Role;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
 use shoal_operator::crd::{CacheCluster, CachePin, CachePool, CachePrefetch, CachePurge};
 
+use crate::examples::kubectl;
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, eventually, namespace};
+use crate::plane::{ControlPlane, eventually, install_crds, namespace};
 
 const SPACE: &str = "pins";
 /// A namespace that the cluster selects, and one that it does not.
@@ -31,6 +33,8 @@ pub(crate) struct FakeContent {
     pins: BTreeMap<String, Value>,
     /// The body of each `POST`.
     bodies: Vec<Value>,
+    /// Requests for single pins.
+    reads: u64,
     /// The upstream is down.
     is_down: bool,
 }
@@ -46,6 +50,7 @@ impl FakeContent {
     pub(crate) fn answer(&mut self, method: &Method, path: &str, body: Value) -> (u16, Value) {
         let refusal = |status, message| (status, json!({ "error": { "message": message } }));
         if let Some(id) = path.strip_prefix("/v1/pins/") {
+            self.reads += 1;
             let is_delete = *method == Method::DELETE;
             let pin = if is_delete { self.pins.remove(id) } else { self.pins.get(id).cloned() };
             return pin.map_or(refusal(404, "no such pin"), |pin| (200, pin));
@@ -86,6 +91,15 @@ async fn wait_for_pins(fixture: &OperatorFixture, expected: &[&str]) {
     .await;
 }
 
+async fn create_cluster(fixture: &OperatorFixture) {
+    let image = json!({ "repository": "registry.example.com/shoal", "tag": "1" });
+    let cluster = json!({ "image": image, "superNodes": { "replicas": 1 } });
+    fixture.create::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster)).await;
+    let pool = with_cluster_ref(json!({ "replicas": 1 }));
+    fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
+    fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
+}
+
 async fn patch_pin(fixture: &OperatorFixture, patch: Value) {
     let (by, patch) = (PatchParams::default(), Patch::Merge(patch));
     fixture.api::<CachePin>().patch("app", &by, &patch).await.unwrap();
@@ -97,20 +111,16 @@ async fn content_is_pinned_by_name_and_by_use() {
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
     let flag = format!("--pin-namespaces={APPS},{OTHERS}");
     let operator = Operator::start_with(&plane, SPACE, &operator_env, &[&flag]);
-    let image = json!({ "repository": "registry.example.com/shoal", "tag": "1" });
-    let cluster = json!({ "image": image, "superNodes": { "replicas": 1 } });
-    fixture.create::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster)).await;
-    let pool = with_cluster_ref(json!({ "replicas": 1 }));
-    fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
-    fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
+    create_cluster(&fixture).await;
 
     pin_needs_a_labelled_secret(&fixture).await;
     runs_take_names(&fixture).await;
     pin_outlasts_an_outage_but_not_a_purge(&fixture).await;
     only_own_pins_are_removed(&fixture).await;
+    unchanged_pin_costs_no_request(&fixture, &operator).await;
     create_workloads(&fixture).await;
     images_are_pinned_with_the_charts_roles(&plane, &fixture).await;
-    images_follow_their_use(&fixture).await;
+    images_follow_their_use(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -152,7 +162,7 @@ async fn runs_take_names(fixture: &OperatorFixture) {
     fixture.wait_for_condition::<CachePrefetch>("model", "Complete", "True").await;
     assert_eq!(last_body(fixture), json!({ "urls": [], "names": names, "to": { "pool": "edge" } }));
     let status = fixture.api::<CachePrefetch>().get("model").await.unwrap().status.unwrap();
-    assert_eq!(status.total_bytes, 9);
+    assert_eq!(json!(status.total_bytes), 9);
 
     let purges = json!([{ "name": "image:a.test/old:1", "site": "images" }]);
     let spec = with_cluster_ref(json!({ "purges": purges, "loginSecretName": "pull" }));
@@ -183,10 +193,70 @@ async fn pin_outlasts_an_outage_but_not_a_purge(fixture: &OperatorFixture) {
 async fn only_own_pins_are_removed(fixture: &OperatorFixture) {
     let by_hand = json!({ "id": "k8s-by-hand", "name": "by hand" });
     locked(&fixture.tier).content.pins.insert("k8s-by-hand".to_owned(), by_hand);
-    fixture.api::<CachePin>().delete("app", &DeleteParams::default()).await.unwrap();
-    wait_for_pins(fixture, &["by hand"]).await;
     let spec = with_cluster_ref(json!({ "name": "model:a/b" }));
     fixture.create::<CachePin>(object(SPACE, "CachePin", "model", spec)).await;
+    fixture.wait_for_condition::<CachePin>("model", "Ready", "True").await;
+    fixture.api::<CachePin>().delete("app", &DeleteParams::default()).await.unwrap();
+    wait_for_pins(fixture, &["by hand", "model:a/b"]).await;
+}
+
+async fn unchanged_pin_costs_no_request(fixture: &OperatorFixture, operator: &Operator) {
+    let reconciled = || operator.metric("shoal_operator_reconciles_total{kind=\"CachePin\"");
+    let reads = || locked(&fixture.tier).content.reads;
+    eventually("two reconciliations without a request", || async {
+        let (reads_before, wanted) = (reads(), reconciled() + 2.0);
+        eventually("two reconciliations", || async { (reconciled() >= wanted).then_some(()) })
+            .await;
+        (reads() == reads_before).then_some(())
+    })
+    .await;
+}
+
+/// Only the image is new: the roles and CRDs are those of an earlier chart, and are then upgraded.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operator_works_without_cache_pins() {
+    let (plane, tasks) = (ControlPlane::start(), Tasks::new());
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../ci/compat/0.1-53f7af4/surface/crds");
+    let prefetches = format!("{released}/cacheprefetches.yaml");
+    kubectl(&plane, &["apply", "--server-side", "--force-conflicts", "-f", &prefetches]).unwrap();
+    kubectl(&plane, &["delete", "crd", "cachepins.shoal.dev"]).unwrap();
+    let (roles, by) = (fixture.api::<Role>(), PatchParams::default());
+    let rules = json!({ "rules": roles.get("shoal-operator").await.unwrap().rules });
+    let earlier: Value = rules.to_string().replace("cachepins", "absent").parse().unwrap();
+    roles.patch("shoal-operator", &by, &Patch::Merge(earlier)).await.unwrap();
+    // The operator cannot know whether this pin has a CachePin.
+    let id = format!("k8s-{}", "0".repeat(36));
+    locked(&fixture.tier).content.pins.insert(id.clone(), json!({ "id": id, "name": "kept" }));
+
+    let operator = Operator::start(&plane, SPACE, &operator_env);
+    create_cluster(&fixture).await;
+    let spec = with_cluster_ref(json!({ "urls": ["http://a.test/"] }));
+    fixture.create::<CachePrefetch>(object(SPACE, "CachePrefetch", "urls", spec)).await;
+    fixture.wait_for_condition::<CachePrefetch>("urls", "Complete", "True").await;
+    wait_for_log(&fixture, "may not list cachepins").await;
+    wait_for_log(&fixture, "list CachePins").await;
+    wait_for_pins(&fixture, &["kept"]).await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "False").await;
+
+    roles.patch("shoal-operator", &by, &Patch::Merge(rules)).await.unwrap();
+    wait_for_log(&fixture, "has no CachePin").await;
+    assert_eq!(operator.page("/readyz").0, 200);
+    install_crds(&fixture.client).await;
+    let spec = with_cluster_ref(json!({ "name": APP }));
+    fixture.create::<CachePin>(object(SPACE, "CachePin", "app", spec)).await;
+    wait_for_pins(&fixture, &[APP]).await;
+    fixture.assert_no_faults();
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+async fn wait_for_log(fixture: &OperatorFixture, text: &str) {
+    eventually(text, || async {
+        fixture.touch().await;
+        std::fs::read_to_string(&fixture.log).unwrap().contains(text).then_some(())
+    })
+    .await;
 }
 
 /// Creates a Deployment that is scaled to zero in each namespace, and a pod in [`APPS`].
@@ -214,27 +284,29 @@ async fn create_workloads(fixture: &OperatorFixture) {
     eventually("the namespace's account", || async { pods.create(&by, &pod).await.ok() }).await;
 }
 
+fn apply_chart_roles(plane: &ControlPlane, values: &[&str], templates: &[&str]) {
+    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/shoal");
+    let rendered = Command::new(crate::chart::tools().join("helm"))
+        .args(["template", "shoal", chart, "--namespace", SPACE, "--kube-version", "1.35.0"])
+        .arg(format!("--set=operator.namespaces={{{SPACE}}},operator.userRoles=false"))
+        .args(values)
+        .args(templates.iter().map(|name| format!("--show-only=templates/operator/{name}.yaml")))
+        .output()
+        .unwrap();
+    assert!(rendered.status.success(), "{rendered:?}");
+    let file = plane.file("pin-roles.yaml");
+    std::fs::write(&file, rendered.stdout).unwrap();
+    kubectl(plane, &["apply", "-f", file.to_str().unwrap()]).unwrap();
+}
+
 async fn images_are_pinned_with_the_charts_roles(plane: &ControlPlane, fixture: &OperatorFixture) {
     let settings = json!({ "namespaceSelector": { "matchLabels": { "pin": "yes" } }, "copies": 3 });
     fixture.patch_cluster(json!({ "pinImages": settings })).await;
     let denied = fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
     assert_eq!(denied["reason"], "Forbidden", "{denied}");
 
-    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/shoal");
-    let values = format!(
-        "operator.namespaces={{{SPACE}}},operator.pinNamespaces={{{APPS},{OTHERS}}},\
-         operator.userRoles=false"
-    );
-    let rendered = Command::new(crate::chart::tools().join("helm"))
-        .args(["template", "shoal", chart, "--namespace", SPACE, "--kube-version", "1.35.0"])
-        .args(["--set", &values, "--show-only", "templates/operator/roles.yaml"])
-        .args(["--show-only", "templates/operator/pin-roles.yaml"])
-        .output()
-        .unwrap();
-    assert!(rendered.status.success(), "{rendered:?}");
-    let file = plane.file("pin-roles.yaml");
-    std::fs::write(&file, rendered.stdout).unwrap();
-    crate::examples::kubectl(plane, &["apply", "-f", file.to_str().unwrap()]).unwrap();
+    let namespaces = format!("--set=operator.pinNamespaces={{{APPS},{OTHERS}}}");
+    apply_chart_roles(plane, &[&namespaces], &["roles", "pin-roles"]);
     wait_for_pins(fixture, &["by hand", APP, NGINX, "model:a/b"]).await;
     assert_eq!(last_body(fixture)["copies"], 3);
     fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "False").await;
@@ -250,7 +322,7 @@ async fn wait_for_app_pin(fixture: &OperatorFixture, what: &str, holds: fn(&Cach
     .await;
 }
 
-async fn images_follow_their_use(fixture: &OperatorFixture) {
+async fn images_follow_their_use(plane: &ControlPlane, fixture: &OperatorFixture) {
     let pods: Api<Pod> = Api::namespaced(fixture.client.clone(), APPS);
     let running = Patch::Merge(json!({ "status": { "containerStatuses": [{
         "name": "a", "ready": true, "restartCount": 0, "image": "a.test/app:1",
@@ -272,6 +344,9 @@ async fn images_follow_their_use(fixture: &OperatorFixture) {
     wait_for_pins(fixture, &["by hand", APP, NGINX, "model:a/b"]).await;
     fixture.patch_cluster(json!({ "pinImages": { "releaseAfterSeconds": 1 } })).await;
     wait_for_pins(fixture, &["by hand", NGINX, "model:a/b"]).await;
+
+    // One upgrade of the chart removes both `pinImages` and the roles for it.
+    apply_chart_roles(plane, &[], &["roles"]);
     fixture.patch_cluster(json!({ "pinImages": null })).await;
     wait_for_pins(fixture, &["by hand", "model:a/b"]).await;
 }

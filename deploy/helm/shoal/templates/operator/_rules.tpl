@@ -4,9 +4,9 @@ cannot list secrets. */}}
 - apiGroups: [shoal.dev]
   resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachepins, cachemembers]
   verbs: [get, list, watch]
-# The operator may delete finished purges and prefetches.
+# The operator may delete finished purges and prefetches, and the pins of images once pinImages is removed.
 - apiGroups: [shoal.dev]
-  resources: [cachepurges, cacheprefetches]
+  resources: [cachepurges, cacheprefetches, cachepins]
   verbs: [delete]
 - apiGroups: [shoal.dev]
   resources: [cachemembers]
@@ -65,7 +65,7 @@ cannot list secrets. */}}
 # A cluster with pinImages has one CachePin per image.
 - apiGroups: [shoal.dev]
   resources: [cachepins]
-  verbs: [create, patch, delete]
+  verbs: [create, patch]
 {{- end }}
 {{- if .Values.operator.certManager }}
 - apiGroups: [cert-manager.io]
