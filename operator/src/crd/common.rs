@@ -92,8 +92,7 @@ pub(super) fn conditions(generator: &mut SchemaGenerator) -> Schema {
     schema
 }
 
-/// The schema of a node's storage. Members refuse a store of less than 16 MiB, which uses nine
-/// tenths of it.
+/// The schema of a node's storage. Members refuse a store of less than 16 MiB.
 pub(super) fn store_size(_: &mut SchemaGenerator) -> Schema {
     at_least("20Mi", "must be at least 20Mi, as in 50Gi: a node refuses a smaller store")
 }

@@ -150,7 +150,7 @@ fn memory() -> Quantity {
 pub struct PoolStorage {
     /// The kind of storage. It cannot change.
     pub r#type: StorageType,
-    /// Its size. The store uses up to nine tenths of it.
+    /// Its size. The store uses up to nine tenths of it, and a smaller part below 1Gi.
     #[schemars(schema_with = "super::common::store_size")]
     pub size: Quantity,
     /// The storage class of volumes; defaults to the Kubernetes cluster's default class. It cannot

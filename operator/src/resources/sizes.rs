@@ -21,6 +21,9 @@ const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 const UNITS: [(u64, [&str; 6]); 2] =
     [(1_000, ["", "k", "M", "G", "T", "P"]), (1_024, ["", "Ki", "Mi", "Gi", "Ti", "Pi"])];
 const MIB: u64 = 1 << 20;
+/// What RocksDB may need on disk beyond the store's budget, and the least budget that nodes accept.
+const CATALOG_BYTES: u64 = 100 * MIB;
+const STORE_BYTES_MIN: u64 = 16 * MIB;
 /// A member's memory use at startup, without bodies.
 const START_BYTES: u64 = 256 * MIB;
 /// Memory per object. This and the following figures come from "Sizes" in `docs/operations.md`.
@@ -127,9 +130,12 @@ pub(super) fn memory(pool: &CachePool) -> u64 {
 }
 
 /// The budget of a store on a volume of this size, in bytes. RocksDB's log and compactions need the
-/// rest.
+/// rest: a tenth, and at least [`CATALOG_BYTES`] or half of a small volume. A kubelet evicts a pod
+/// that exceeds its ephemeral volume.
 pub(super) fn store_budget(size: &Quantity) -> u64 {
-    parse_bytes(&size.0) / 10 * 9
+    let bytes = parse_bytes(&size.0);
+    let beside_catalog = bytes.saturating_sub(CATALOG_BYTES).max(bytes / 2).max(STORE_BYTES_MIN);
+    beside_catalog.min(bytes / 10 * 9)
 }
 
 /// A quantity in bytes; 0 for one that the CRDs do not allow.

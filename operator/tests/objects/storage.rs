@@ -49,3 +49,12 @@ fn nodes_leave_a_fifth_of_their_machines_disk_free() {
     assert_eq!(percent(json!({ "config": { "store.keep_free_percent": 0 } })).unwrap(), "0");
     assert_eq!(percent(json!({ "storage": { "type": "Volume" } })), None);
 }
+
+#[test]
+fn small_volumes_leave_room_for_rocksdb() {
+    for (size, budget_mib) in [("20Mi", 16), ("128Mi", 64), ("500Mi", 400), ("2000Mi", 1_800)] {
+        let pod = node(json!({ "storage": { "size": size } }), Value::Null);
+        let expected: u64 = budget_mib << 20;
+        assert_eq!(variable(&pod, "SHOAL_STORE_BUDGET"), Some(expected.to_string()), "{size}");
+    }
+}
