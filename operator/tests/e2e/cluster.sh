@@ -309,6 +309,10 @@ renew() {
     # Nobody can use the volumes that were there.
     mapfile -t volumes < <(kubectl get persistentvolumes --output=name | grep "/node-$i-")
     kubectl delete --timeout=60s "${volumes[@]}" >&2
+    # The network namespace has outlived the machine, with the host ports of its pods.
+    ip netns exec "$name-$i" iptables -t nat -F
+    ip netns exec "$name-$i" iptables -t nat -X
+    [ "$IPV6" = no ] || ip netns exec "$name-$i" sh -c 'ip6tables -t nat -F && ip6tables -t nat -X'
     ip -n "$name-0" link set "node$i" up
     start_node "$i"
     wait_for 90 "node-$i" node_is_ready "$i"

@@ -11,7 +11,7 @@ use crate::kube::{CLUSTER, Kube, NAMESPACE, OPERATOR, POOL, name, serves};
 use crate::mirror::{self, HOSTS_DIR};
 use crate::objects::{self, HOST};
 use crate::origin::OriginAccessLog;
-use crate::{StepOutcome, lost, machines, steps};
+use crate::{StepOutcome, lost, machines, runs, steps};
 
 /// The step that destroys a machine, and may therefore lose requests.
 pub(crate) const LOSS_STEP: &str = "pins: registry and node lost";
@@ -23,7 +23,8 @@ const ORIGIN: &str = "http://registry.e2e:5010";
 const PINNED: &str = "pinned.example.com/pinned:1";
 const UNPINNED: &str = "pinned.example.com/unpinned:1";
 const SITE: &str = "pinned";
-/// The size of each node's store.
+/// The size of each node's volume, and of the store on it.
+const VOLUME: &str = "128Mi";
 const STORE_MIB: usize = 64;
 /// Requests per flooding object. The store evicts objects with fewer uses first, which would spare
 /// the images.
@@ -36,7 +37,8 @@ pub(crate) fn lose_sources(kube: &Kube) -> StepOutcome {
         return Ok("skipped: this test does not control the machines".to_owned());
     };
     lost::cluster(&["registry", "start"])?;
-    let pinned = set_up(kube).and_then(|()| run_and_pin(kube, &machine));
+    let pinned = set_up(kube).and_then(|()| prefetch_and_purge(kube));
+    let pinned = pinned.and_then(|()| run_and_pin(kube, &machine));
     lost::cluster(&["registry", "stop"])?;
     let pinned = pinned?;
     lost::set_replace_after(kube, Some(lost::REPLACE_AFTER_S))?;
@@ -66,12 +68,30 @@ fn set_up(kube: &Kube) -> Result<(), String> {
     set_pin_namespaces(kube, &[APPS])?;
     machines::set_pod_security(kube, "privileged")?;
     let spec = json!({
-        "perMachine": true, "storage": { "size": format!("{STORE_MIB}Mi") }, "memory": "16Mi",
+        "perMachine": true, "storage": { "size": VOLUME }, "memory": "16Mi",
         "registryMirror": { "registries": [REGISTRY], "hostsDir": format!("/{HOSTS_DIR}") },
     });
     kube.patch("cachepool", POOL, &json!({ "spec": spec }))?;
     kube.wait_idle(400.0)?;
     kube.wait(60.0, "the registry's site", || kube.is_ready("cachesite", SITE))
+}
+
+/// A node fetches an image by name: once, not a second time, and again after a purge by name.
+fn prefetch_and_purge(kube: &Kube) -> Result<(), String> {
+    let names = json!([{ "name": format!("image:{UNPINNED}") }]);
+    let expect_fetch = |is_missing: bool| {
+        let spec = json!({ "names": names, "to": { "pool": POOL, "count": 1 } });
+        let status = runs::complete(kube, ("cacheprefetch", "CachePrefetch"), spec)?;
+        let has_image = |key: &str| status[key].as_u64() >= Some(mirror::IMAGE_BYTES);
+        match has_image("readyBytes") && has_image("bytes") == is_missing {
+            true => Ok(()),
+            false => Err(format!("the image was missing: {is_missing}; its prefetch: {status}")),
+        }
+    };
+    expect_fetch(true)?;
+    expect_fetch(false)?;
+    runs::complete(kube, ("cachepurge", "CachePurge"), json!({ "purges": names }))?;
+    expect_fetch(true)
 }
 
 /// Pinning starts after the pull, so that the machine's own node has fetched the image.

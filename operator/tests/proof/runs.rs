@@ -70,7 +70,11 @@ pub(crate) fn purge_and_prefetch(kube: &Kube) -> StepOutcome {
 }
 
 /// Creates a run, waits until it is complete, and returns its status.
-fn complete(kube: &Kube, (resource, kind): (&str, &str), mut spec: Value) -> Result<Value, String> {
+pub(crate) fn complete(
+    kube: &Kube,
+    (resource, kind): (&str, &str),
+    mut spec: Value,
+) -> Result<Value, String> {
     // An object left by an earlier run is immutable.
     kube.kubectl(&["delete", resource, "proof", "--ignore-not-found"])?;
     spec["clusterRef"] = json!({ "name": CLUSTER });
