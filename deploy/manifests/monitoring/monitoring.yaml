@@ -1030,6 +1030,110 @@ data:
       {
        "id": 12,
        "type": "timeseries",
+       "title": "Pin quota taken",
+       "description": "The share of store.pin_percent in use. A full node takes no more pinned objects.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 5,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "none"
+          }
+         },
+         "min": 0
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "shoal_pinned_bytes{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"} / (shoal_pin_quota_bytes{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"} > 0)",
+         "legendFormat": "{{pod}}"
+        }
+       ],
+       "gridPos": {
+        "x": 12,
+        "y": 34,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 13,
+       "type": "timeseries",
+       "title": "Pins",
+       "description": "Degraded pins lack copies, and lost pins lack objects. `shoal pins` lists them.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 5,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "none"
+          }
+         },
+         "min": 0
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "max by (cluster, state) (shoal_pins{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"})",
+         "legendFormat": "{{cluster}} {{state}}"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 42,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 14,
+       "type": "timeseries",
        "title": "Evicted",
        "description": "Bytes that made room for others.",
        "fieldConfig": {
@@ -1074,13 +1178,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 34,
+        "y": 42,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 13,
+       "id": 15,
        "type": "timeseries",
        "title": "Evictions and last copies spared",
        "description": "Spared: the last copy in the cluster of an object that is wanted.",
@@ -1135,13 +1239,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 42,
+        "y": 50,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 14,
+       "id": 16,
        "type": "timeseries",
        "title": "Came in and stayed",
        "description": "Admitted: used again while it was new, so that it stays. All others leave soon: few admitted of many that came in is a load of things asked for once.",
@@ -1196,13 +1300,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 42,
+        "y": 50,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 15,
+       "id": 17,
        "type": "timeseries",
        "title": "Ghost hits",
        "description": "Lookups that missed, and would have hit with half as large a budget again.",
@@ -1248,13 +1352,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 50,
+        "y": 58,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 16,
+       "id": 18,
        "type": "timeseries",
        "title": "Still to be given away",
        "description": "Objects of a node that drains; it may be stopped at zero.",
@@ -1300,13 +1404,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 50,
+        "y": 58,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 17,
+       "id": 19,
        "type": "timeseries",
        "title": "Copies made again",
        "description": "After a node was lost: objects that only this one had left, and that another took.",
@@ -1352,13 +1456,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 58,
+        "y": 66,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 18,
+       "id": 20,
        "type": "timeseries",
        "title": "Bytes of such copies",
        "description": "Peers fetch them from this node, beside what clients ask for.",
@@ -1404,13 +1508,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 58,
+        "y": 66,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 19,
+       "id": 21,
        "type": "timeseries",
        "title": "Corrupt chunks",
        "description": "Chunks that the disk gave back wrong. None is served; more than zero is a failing disk.",
@@ -1456,13 +1560,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 66,
+        "y": 74,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 20,
+       "id": 22,
        "type": "timeseries",
        "title": "Disk takes writes",
        "description": "Without that nothing is stored, and responses pass through.",
@@ -1508,13 +1612,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 66,
+        "y": 74,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 21,
+       "id": 23,
        "type": "timeseries",
        "title": "Access lines lost",
        "description": "Where an access log is written and its disk is too slow.",
@@ -1560,26 +1664,26 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 74,
+        "y": 82,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 22,
+       "id": 24,
        "type": "row",
        "title": "Session and process",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 82,
+        "y": 90,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 23,
+       "id": 25,
        "type": "timeseries",
        "title": "Session",
        "description": "Without one a node asks origins before it serves what it has.",
@@ -1625,13 +1729,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 83,
+        "y": 91,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 24,
+       "id": 26,
        "type": "timeseries",
        "title": "Fence position",
        "description": "The newest purge that a node has applied: all lie together.",
@@ -1677,13 +1781,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 83,
+        "y": 91,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 25,
+       "id": 27,
        "type": "timeseries",
        "title": "Purges remembered",
        "description": "Those that still concern what is stored.",
@@ -1729,13 +1833,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 91,
+        "y": 99,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 26,
+       "id": 28,
        "type": "timeseries",
        "title": "Processor",
        "description": "One is a whole processor.",
@@ -1781,13 +1885,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 91,
+        "y": 99,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 27,
+       "id": 29,
        "type": "timeseries",
        "title": "Memory",
        "description": "Resident, of the whole process.",
@@ -1833,13 +1937,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 99,
+        "y": 107,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 28,
+       "id": 30,
        "type": "timeseries",
        "title": "Open files",
        "description": "Connections count, too; process_max_fds is the limit.",
@@ -1885,13 +1989,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 99,
+        "y": 107,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 29,
+       "id": 31,
        "type": "timeseries",
        "title": "Free disk",
        "description": "Of the file system that has the data.",
@@ -1937,13 +2041,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 107,
+        "y": 115,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 30,
+       "id": 32,
        "type": "timeseries",
        "title": "Certificates end in",
        "description": "Saws are right: they are replaced when two thirds of their time are over.",
@@ -1989,13 +2093,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 107,
+        "y": 115,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 31,
+       "id": 33,
        "type": "timeseries",
        "title": "Sessions begun and modes changed",
        "description": "Many of either: a node loses the super-nodes again and again.",
@@ -2050,7 +2154,7 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 115,
+        "y": 123,
         "w": 12,
         "h": 8
        }

@@ -255,6 +255,11 @@ spec:
                     maximum: 67108864.0
                     minimum: 4096.0
                     type: integer
+                  store.pin_percent:
+                    description: Percentage of a node's store that pins may take
+                    maximum: 90.0
+                    minimum: 0.0
+                    type: integer
                 type: object
               copies:
                 default: 2
@@ -349,6 +354,114 @@ spec:
                 default: false
                 description: Whether the operator leaves the cluster as it is. It still updates the status.
                 type: boolean
+              pinImages:
+                description: |-
+                  Pins the images that pods and workloads use; off by default. Removing it releases them at
+                  once.
+                nullable: true
+                properties:
+                  copies:
+                    description: How many nodes keep each object; 2 by default, or 1 in a cluster with one node.
+                    format: int32
+                    maximum: 16.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  loginSecretName:
+                    description: |-
+                      A Secret with the login for private content. It needs the label `shoal.dev/login: "true"`.
+                      By default, the site's credentials are used.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  namespaceSelector:
+                    description: |-
+                      Selects namespaces by their labels, among those that the operator may read
+                      (`operator.pinNamespaces` in the chart). An empty selector selects all of them.
+                    properties:
+                      matchExpressions:
+                        description: >-
+                          matchExpressions is a list of label selector requirements. The requirements are
+                          ANDed.
+                        items:
+                          description: >-
+                            A label selector requirement is a selector that contains values, a key, and an
+                            operator that relates the key and values.
+                          properties:
+                            key:
+                              description: key is the label key that the selector applies to.
+                              type: string
+                            operator:
+                              description: >-
+                                operator represents a key's relationship to a set of values. Valid operators
+                                are In, NotIn, Exists and DoesNotExist.
+                              type: string
+                            values:
+                              description: >-
+                                values is an array of string values. If the operator is In or NotIn, the values
+                                array must be non-empty. If the operator is Exists or DoesNotExist, the values
+                                array must be empty. This array is replaced during a strategic merge patch.
+                              items:
+                                type: string
+                              type: array
+                          required:
+                          - key
+                          - operator
+                          type: object
+                        type: array
+                      matchLabels:
+                        additionalProperties:
+                          type: string
+                        description: >-
+                          matchLabels is a map of {key,value} pairs. A single {key,value} in the
+                          matchLabels map is equivalent to an element of matchExpressions, whose key field is
+                          "key", the operator is "In", and the values array contains only "value". The
+                          requirements are ANDed.
+                        type: object
+                    type: object
+                  outageReaders:
+                    description: Who may read pinned private content while its upstream is down.
+                    enum:
+                    - Site
+                    - Anyone
+                    nullable: true
+                    type: string
+                  platforms:
+                    description: >-
+                      The platforms to pin, such as `linux/arm64`, or `all`; the nodes' platform by
+                      default.
+                    items:
+                      maxLength: 64
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
+                  registries:
+                    description: Only images of these registries are pinned, such as `docker.io`; all by default.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                  releaseAfterSeconds:
+                    default: 604800
+                    description: How long an image stays pinned after its last use; a week by default.
+                    format: int32
+                    minimum: 0.0
+                    type: integer
+                  site:
+                    description: >-
+                      The site that serves the images. By default, the only site that lists an
+                      image's registry.
+                    maxLength: 256
+                    minLength: 1
+                    nullable: true
+                    type: string
+                required:
+                - namespaceSelector
+                type: object
               podMonitor:
                 description: >-
                   Makes the operator create a PodMonitor for the members, for clusters without
@@ -1858,6 +1971,260 @@ spec:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: cachepins.shoal.dev
+spec:
+  group: shoal.dev
+  names:
+    categories:
+    - shoal
+    kind: CachePin
+    plural: cachepins
+    shortNames:
+    - cpin
+    singular: cachepin
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.name
+      name: Content
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.copies
+      name: Copies
+      type: integer
+    - jsonPath: .status.bytes
+      name: Bytes
+      type: integer
+    - jsonPath: .status.conditions[?(@.type=="Ready")].message
+      name: Message
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: >-
+          Content that a Shoal cluster never evicts, and serves while its upstream is
+          down.
+        properties:
+          spec:
+            description: |-
+              A pin: the cluster keeps copies of this content until the CachePin is deleted, and serves them
+              while the upstream is down. After a change, the former content stays until the new is complete.
+            properties:
+              clusterRef:
+                description: The cluster.
+                properties:
+                  name:
+                    description: Its name.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                required:
+                - name
+                type: object
+              copies:
+                description: How many nodes keep each object; 2 by default, or 1 in a cluster with one node.
+                format: int32
+                maximum: 16.0
+                minimum: 1.0
+                nullable: true
+                type: integer
+              exclude:
+                description: Globs of the files to leave out.
+                items:
+                  maxLength: 256
+                  minLength: 1
+                  type: string
+                maxItems: 32
+                type: array
+              include:
+                description: Globs of the files to select, such as `*.safetensors`; all files by default.
+                items:
+                  maxLength: 256
+                  minLength: 1
+                  type: string
+                maxItems: 32
+                type: array
+              loginSecretName:
+                description: |-
+                  A Secret with the login for private content. It needs the label `shoal.dev/login: "true"`.
+                  By default, the site's credentials are used.
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                type: string
+              name:
+                description: |-
+                  The content: `image:nginx:1.27`, `model:ORG/NAME@REVISION`, `dataset:ORG/NAME`,
+                  `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
+                maxLength: 1024
+                minLength: 1
+                type: string
+              outageReaders:
+                description: Who may read pinned private content while its upstream is down.
+                enum:
+                - Site
+                - Anyone
+                nullable: true
+                type: string
+              platforms:
+                description: |-
+                  An image's platforms, such as `linux/arm64`, or `all`. By default, the nodes' platform; a
+                  purge covers all.
+                items:
+                  maxLength: 64
+                  minLength: 1
+                  type: string
+                maxItems: 16
+                type: array
+              refresh:
+                description: >-
+                  Any text. Change it to resolve the tag or branch again, or to restore a purged
+                  pin.
+                maxLength: 256
+                nullable: true
+                type: string
+              site:
+                description: |-
+                  The site's name, or the URL at which clients reach it. By default, the only site that serves
+                  the content.
+                maxLength: 256
+                minLength: 1
+                nullable: true
+                type: string
+            required:
+            - clusterRef
+            - name
+            type: object
+            x-kubernetes-validations:
+            - message: clusterRef cannot change; make a new CachePin
+              rule: self.clusterRef == oldSelf.clusterRef
+          status:
+            default:
+              observedGeneration: -1
+            description: The state of a pin.
+            nullable: true
+            properties:
+              bytes:
+                default: 0
+                description: The size of one copy.
+                format: int64
+                type: integer
+              conditions:
+                description: Ready.
+                items:
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              copies:
+                default: 0
+                description: The lowest number of copies that any object has.
+                format: int64
+                type: integer
+              lastRequest:
+                description: The operator's last request to pin the content.
+                nullable: true
+                properties:
+                  at:
+                    default: 0
+                    description: When it was sent, in Unix seconds.
+                    format: int64
+                    type: integer
+                  error:
+                    description: Why it was not accepted.
+                    nullable: true
+                    type: string
+                  generation:
+                    default: 0
+                    description: The generation of the spec that was sent.
+                    format: int64
+                    type: integer
+                  retries:
+                    default: 0
+                    description: >-
+                      How many requests for this generation have preceded it since the pin was last
+                      complete.
+                    format: int32
+                    type: integer
+                type: object
+              objects:
+                default: 0
+                description: The number of pinned objects.
+                format: int64
+                type: integer
+              observedGeneration:
+                description: The generation of the spec to which this status applies.
+                format: int64
+                nullable: true
+                type: integer
+              resolved:
+                description: The digest or commit that is pinned.
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: CachePin
+        type: object
+    selectableFields:
+    - jsonPath: .spec.clusterRef.name
+    served: true
+    storage: true
+    subresources:
+      status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: cachepools.shoal.dev
 spec:
   group: shoal.dev
@@ -2088,6 +2455,11 @@ spec:
                     description: Maximum objects stored
                     maximum: 67108864.0
                     minimum: 4096.0
+                    type: integer
+                  store.pin_percent:
+                    description: Percentage of a node's store that pins may take
+                    maximum: 90.0
+                    minimum: 0.0
                     type: integer
                 type: object
               gateways:
@@ -3537,10 +3909,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: URLs that a Shoal cluster fetches before clients request them. It runs once.
+        description: Content that a Shoal cluster fetches before clients request it. It runs once.
         properties:
           spec:
-            description: "A prefetch: the nodes fetch these URLs before clients request them. It runs once."
+            description: "A prefetch: the nodes fetch this content before clients request it. It runs once."
             properties:
               clusterRef:
                 description: The cluster.
@@ -3552,6 +3924,89 @@ spec:
                     type: string
                 required:
                 - name
+                type: object
+              loginSecretName:
+                description: |-
+                  A Secret with the login for private content in `names`. It needs the label
+                  `shoal.dev/login: "true"`. By default, the site's credentials are used.
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                type: string
+              names:
+                description: "Content by name: images, models, datasets, prefixes, playlists and sitemaps."
+                items:
+                  description: An image, a model, a dataset, a bucket's prefix, a playlist, a sitemap or a URL.
+                  properties:
+                    exclude:
+                      description: Globs of the files to leave out.
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 32
+                      type: array
+                    include:
+                      description: Globs of the files to select, such as `*.safetensors`; all files by default.
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 32
+                      type: array
+                    name:
+                      description: |-
+                        The content: `image:nginx:1.27`, `model:ORG/NAME@REVISION`, `dataset:ORG/NAME`,
+                        `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
+                      maxLength: 1024
+                      minLength: 1
+                      type: string
+                    platforms:
+                      description: |-
+                        An image's platforms, such as `linux/arm64`, or `all`. By default, the nodes' platform; a
+                        purge covers all.
+                      items:
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                      maxItems: 16
+                      type: array
+                    site:
+                      description: |-
+                        The site's name, or the URL at which clients reach it. By default, the only site that serves
+                        the content.
+                      maxLength: 256
+                      minLength: 1
+                      nullable: true
+                      type: string
+                  required:
+                  - name
+                  type: object
+                maxItems: 100
+                minItems: 1
+                type: array
+              to:
+                description: The nodes that fetch the content; all by default.
+                nullable: true
+                properties:
+                  count:
+                    description: Only this many nodes.
+                    format: int32
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  pool:
+                    description: Only nodes of this CachePool.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  zone:
+                    description: Only nodes in this zone.
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    type: string
                 type: object
               ttlSecondsAfterFinished:
                 description: Seconds after the end of the run until this object is deleted; never by default.
@@ -3573,11 +4028,12 @@ spec:
                   rule: self.all(u, u.startsWith('http://') || u.startsWith('https://'))
             required:
             - clusterRef
-            - urls
             type: object
             x-kubernetes-validations:
             - message: a prefetch runs once and cannot change; make a new CachePrefetch
               rule: self == oldSelf
+            - message: a prefetch needs urls or names; set one
+              rule: has(self.urls) || has(self.names)
           status:
             description: The progress of a prefetch.
             nullable: true
@@ -3667,6 +4123,11 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              readyBytes:
+                default: 0
+                description: How many of those bytes the nodes have.
+                format: int64
+                type: integer
               runId:
                 description: The cluster's id for the run.
                 nullable: true
@@ -3674,6 +4135,11 @@ spec:
               total:
                 default: 0
                 description: "Copies to fetch: URLs times nodes."
+                format: int64
+                type: integer
+              totalBytes:
+                default: 0
+                description: The size of all copies to fetch, as far as it is known.
                 format: int64
                 type: integer
             type: object
@@ -3741,11 +4207,53 @@ spec:
                 required:
                 - name
                 type: object
+              loginSecretName:
+                description: |-
+                  A Secret with the login for private content in `purges`. It needs the label
+                  `shoal.dev/login: "true"`. By default, the site's credentials are used.
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                type: string
               purges:
                 description: What to purge.
                 items:
-                  description: A URL, a prefix, a tag of a site, or a whole site.
+                  description: A URL, a prefix, a tag of a site, a whole site, or content by name.
                   properties:
+                    exclude:
+                      description: Globs of the files to leave out.
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 32
+                      type: array
+                    include:
+                      description: Globs of the files to select, such as `*.safetensors`; all files by default.
+                      items:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                      maxItems: 32
+                      type: array
+                    name:
+                      description: >-
+                        Content by name, such as `image:nginx:1.27`, `model:ORG/NAME` or
+                        `s3://BUCKET/PREFIX`.
+                      maxLength: 1024
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    platforms:
+                      description: |-
+                        An image's platforms, such as `linux/arm64`, or `all`. By default, the nodes' platform; a
+                        purge covers all.
+                      items:
+                        maxLength: 64
+                        minLength: 1
+                        type: string
+                      maxItems: 16
+                      type: array
                     prefix:
                       description: The beginning of the URLs of all objects to purge.
                       maxLength: 8192
@@ -3753,8 +4261,10 @@ spec:
                       pattern: ^https?://
                       type: string
                     site:
-                      description: "The site whose objects are purged: all of them, or those with the tag."
-                      maxLength: 63
+                      description: |-
+                        The site whose objects are purged: all of them, or those with the tag. With `name`, the site
+                        that serves that content, as a name or as the URL at which clients reach it.
+                      maxLength: 256
                       minLength: 1
                       nullable: true
                       type: string
@@ -3772,8 +4282,10 @@ spec:
                       type: string
                   type: object
                   x-kubernetes-validations:
-                  - message: name one of url, prefix and site; tag goes with site
-                    rule: "[has(self.url), has(self.prefix), has(self.site)].filter(x, x).size() == 1 && (!has(self.tag) || has(self.site))"
+                  - message: >-
+                      name one of url, prefix and site, or set name; tag goes with site, and
+                      platforms, include and exclude go with name
+                    rule: "has(self.name) ? !has(self.url) && !has(self.prefix) && !has(self.tag) : [has(self.url), has(self.prefix), has(self.site)].filter(x, x).size() == 1 && (!has(self.tag) || has(self.site)) && !has(self.platforms) && !has(self.include) && !has(self.exclude)"
                 maxItems: 1000
                 minItems: 1
                 type: array
@@ -4715,6 +5227,12 @@ spec:
                     nullable: true
                     type: boolean
                 type: object
+              recordNames:
+                description: >-
+                  Keep the names of requested images, models and URLs in the nodes' memory, for
+                  `shoal ls`.
+                nullable: true
+                type: boolean
               registries:
                 description: "Registries that clients may select: host names, patterns, or `NAME=URL`."
                 items:

@@ -27,9 +27,9 @@ rules:
   - apiGroups: [shoal.dev]
     resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachepins, cachemembers]
     verbs: [get, list, watch]
-  # The operator may delete finished purges and prefetches.
+  # The operator may delete finished purges and prefetches, and the pins of images once pinImages is removed.
   - apiGroups: [shoal.dev]
-    resources: [cachepurges, cacheprefetches]
+    resources: [cachepurges, cacheprefetches, cachepins]
     verbs: [delete]
   - apiGroups: [shoal.dev]
     resources: [cachemembers]
