@@ -10,8 +10,8 @@ use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 use super::rolling::DRAIN_DELAY;
 use crate::busy_nodes::{FEW_CLIENTS, OBJECTS, fetch_all, sum_metric};
 use crate::common::{
-    Client, Cluster, ClusterSetup, Origin, Process, VersionedOrigin, parse_version, until,
-    whole_turn, wide_turn,
+    Client, Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, until, whole_turn,
+    wide_turn,
 };
 
 const NODES: usize = 3;
