@@ -90,7 +90,7 @@ use std::sync::{RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use shoal_base::{clock, metrics, tasks};
-use shoal_proto::{Manifest, ObjectHead, ObjectId, ObjectKey};
+use shoal_proto::{Manifest, ObjectHead, ObjectId, ObjectKey, Refresh};
 use tokio::sync::{broadcast, watch};
 
 pub use cut::CUT_FROM_BYTES;
@@ -263,6 +263,9 @@ impl Store {
         };
         let growth_bytes = read(&self.shared.table).get(&head.key).map_or(0, more);
         let growth = self.shared.reserve(growth_bytes).await?;
+        let ObjectHead { mut headers, freshness, fence_position, labels, .. } = head.clone();
+        memory::copy_header_values(&mut headers);
+        let manifest = manifest.refreshed(Refresh { headers, freshness, fence_position, labels });
         let renew = move |shared: &Arc<StoreState>| {
             let described = CachedManifest::new(manifest);
             let found = shared.renew(&described, growth)?;

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use bytes::Bytes;
 use prometheus::IntGauge;
 use shoal_kernel::Pages;
-use shoal_proto::{Manifest, ManifestId, ObjectId};
+use shoal_proto::{Header, Manifest, ManifestId, ObjectId};
 
 use super::eviction::S3Fifo;
 use super::pages::Pager;
@@ -60,6 +60,14 @@ impl CachedManifest {
             + size_of_val(self.manifest.hashes()) as u64
             + size_of_val(&self.manifest.head().labels.hashes[..]) as u64
             + headers.iter().map(text).sum::<u64>()
+    }
+}
+
+/// Gives each value its own allocation. A value from another node is a slice of the buffer that
+/// received its message, and a cached manifest would keep that whole buffer without being charged.
+pub(super) fn copy_header_values(headers: &mut [Header]) {
+    for header in headers {
+        header.value = Bytes::copy_from_slice(&header.value);
     }
 }
 

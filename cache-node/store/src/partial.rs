@@ -16,7 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::body::{Body, Reclaim};
 use super::budget::Reservation;
 use super::error::{Full, Result, StoreError};
-use super::memory::CachedManifest;
+use super::memory::{CachedManifest, copy_header_values};
 use super::object::StoredObject;
 use super::pass_through::PassThrough;
 use super::record::{BodyLocation, BodyRow};
@@ -114,11 +114,12 @@ impl Store {
 impl PartialObject {
     fn new(
         shared: &Arc<StoreState>,
-        head: ObjectHead,
+        mut head: ObjectHead,
         written: WrittenChunks,
         reservation: Reservation,
         _permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Arc<Self>> {
+        copy_header_values(&mut head.headers);
         let body = shared.new_body(reservation.bytes())?;
         let state = PartialState { written, reservation, inline: None, damaged: None, done: None };
         Ok(Arc::new(Self {

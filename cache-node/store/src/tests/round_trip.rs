@@ -127,3 +127,19 @@ async fn keys_are_listed_in_order() {
     assert_eq!(store.get(&first).await.unwrap().object_id(), id);
     assert_eq!(store.locate(&first), Some(id));
 }
+
+#[tokio::test]
+async fn cached_manifests_do_not_keep_the_messages_that_brought_their_headers() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 4 * MIB, MIB).await;
+    let message = Bytes::from(vec![b'1'; 8 * KIB]);
+    let headers = || vec![Header { name: "etag".into(), value: message.slice(..3) }];
+    let received = ObjectHead { headers: headers(), ..head(1, Some(100)) };
+    let stored = try_put(&store, received, &body(1, 100)).await.unwrap();
+    assert!(message.is_unique());
+
+    let refresh = Refresh { headers: headers(), fence_position: 9, ..Refresh::default() };
+    let refreshed = store.refresh(stored.manifest().refreshed(refresh)).await.unwrap();
+    assert!(message.is_unique());
+    assert_eq!(refreshed.manifest().head().headers, headers());
+}
