@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use shoal_node::clock;
 
 use crate::common::{AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, turn, until};
@@ -172,6 +173,27 @@ fn a_request_that_cannot_wait_gets_a_stale_copy_or_503_and_an_abandoned_one_is_d
     until("a free budget", DEADLINE, || (lab.get(0, "/later").head.status == 200).then_some(()));
     assert_eq!(lab.origin.requests_for("/stale").len(), 1);
     assert!(lab.origin.requests_for("/abandoned").is_empty());
+}
+
+#[test]
+fn a_prefetch_waits_for_the_budget_longer_than_one_request_may() {
+    let _turn = turn();
+    let lab = BudgetCluster::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
+    let _held = lab.occupy("/held");
+    lab.set(&["budget={ concurrent_requests = 1, wait_ms = 1100 }", "first_byte_timeout_ms=8000"]);
+    let count_waits = || lab.cluster.metric("node-0", "shoal_origin_budget_wait_seconds_count");
+    let (waits, url) = (count_waits(), format!("{}/prefetched", lab.cluster.edge_url(0)));
+    let begun = lab.cluster.call("node-0", ("POST", "/v1/prefetch"), &json!({ "urls": [url] }));
+    until("the end of its first wait", DEADLINE, || (count_waits() > waits).then_some(()));
+    assert!(lab.origin.requests_for("/prefetched").is_empty());
+
+    lab.state.is_released.store(true, SeqCst);
+    let path = format!("/v1/prefetch/{}", begun["id"].as_str().unwrap());
+    let report = until("the prefetch finishes", DEADLINE, || {
+        let report = lab.cluster.call("node-0", ("GET", &path), &Value::Null);
+        (report["finished"] == true).then_some(report)
+    });
+    assert_eq!(report["done"], 1, "{report}");
 }
 
 #[test]

@@ -8,6 +8,7 @@
 
 use std::io::Read;
 use std::sync::Arc;
+use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
 use futures::StreamExt;
@@ -20,12 +21,16 @@ use shoal_http::names::{self, CallerLogin};
 use shoal_http::uri::resource::ResourceKind;
 use shoal_http::{rights, upstream};
 
-use super::request::types::{FetchRequest, OriginRequest, Result};
+use super::request::types::{FetchError, FetchRequest, OriginRequest, Result};
 use super::{Fetched, Fetcher};
-use crate::tasks;
+use crate::origin::CallerError;
+use crate::{clock, tasks};
 
 /// How gzip files begin.
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// How long a request is repeated while the site's budget refuses it, and at what interval.
+const BUDGET_WAIT: Duration = Duration::from_secs(30 * 60);
+const BUDGET_PAUSE: Duration = Duration::from_secs(1);
 
 /// The response to a request for a manifest, a listing, a playlist or a sitemap.
 #[derive(Debug)]
@@ -38,7 +43,39 @@ pub struct NamedDocument {
     pub body: Vec<u8>,
 }
 
+impl From<FetchError> for CallerError {
+    fn from(error: FetchError) -> Self {
+        match error {
+            FetchError::Origin(error) => error.into(),
+            error => error.to_string().into(),
+        }
+    }
+}
+
 impl Fetcher {
+    /// Repeats an attempt while the site's budget refuses it: the other downloads of a name may
+    /// hold the budget for longer than one request may wait. Each attempt must build its request,
+    /// because tokens and signatures expire.
+    pub(super) async fn retry_while_limited<T, F>(
+        &self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, CallerError>>,
+    {
+        let begun = clock::monotonic();
+        loop {
+            let CallerError { reason, is_limited } = match Box::pin(attempt()).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            if !is_limited || clock::since(begun) > BUDGET_WAIT || self.inner.tasks.is_stopped() {
+                return Err(reason);
+            }
+            tokio::time::sleep(BUDGET_PAUSE).await;
+        }
+    }
+
     /// Sends one request, and returns it with its response, whatever the status.
     ///
     /// # Errors
@@ -49,6 +86,15 @@ impl Fetcher {
         login: Option<&CallerLogin>,
         method: Method,
     ) -> Result<(FetchRequest, Fetched), String> {
+        self.retry_while_limited(|| self.send_named_once(url, login, method.clone())).await
+    }
+
+    async fn send_named_once(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+        method: Method,
+    ) -> Result<(FetchRequest, Fetched), CallerError> {
         let request = self.build_named_request(url, login, method).await?;
         let as_site = login.is_none() && request.fills_as_site();
         let is_listing = request.policy.resource == ResourceKind::Listing
@@ -60,7 +106,7 @@ impl Fetcher {
         } else {
             Box::pin(self.get_unpinned(request.clone())).await
         };
-        Ok((request, fetched.map_err(|error| error.to_string())?))
+        Ok((request, fetched?))
     }
 
     pub(super) async fn build_named_request(
@@ -68,7 +114,7 @@ impl Fetcher {
         url: &ResolvedUrl,
         login: Option<&CallerLogin>,
         method: Method,
-    ) -> Result<FetchRequest, String> {
+    ) -> Result<FetchRequest, CallerError> {
         let ResolvedUrl { site, authority, secure, .. } = url;
         let target = site.key.target(&url.sent_target()).into_owned();
         let mut headers = names::client_headers(site, &target);

@@ -19,6 +19,7 @@ use super::response::fetched::FetchedObject;
 use super::{Fetched, Fetcher, Lookup};
 use crate::clock;
 use crate::metrics::ResponseSource;
+use crate::origin::CallerError;
 
 /// Maximum number of concurrent prefetches.
 const PREFETCHES_MAX: usize = 16;
@@ -78,11 +79,19 @@ impl Fetcher {
         if url.site.bypass {
             return Err("the site does not cache it".to_owned());
         }
+        self.retry_while_limited(|| self.fetch_named_once(url, login)).await
+    }
+
+    async fn fetch_named_once(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+    ) -> Result<NamedObject, CallerError> {
         let request = self.build_named_request(url, login, Method::GET).await?;
         let before = self.missing_bytes(&request.key).await;
         let object = self.open_object(&request, login.is_some()).await?;
         if object.head.status >= 400 {
-            return Err(format!("the origin answers {}", object.head.status));
+            return Err(format!("the origin answers {}", object.head.status).into());
         }
         let key = object.head.key;
         let same = |missing: &(ObjectId, u64)| self.inner.store.locate(&key) == Some(missing.0);
@@ -114,7 +123,7 @@ impl Fetcher {
         &self,
         request: &FetchRequest,
         has_login: bool,
-    ) -> Result<FetchedObject, String> {
+    ) -> Result<FetchedObject, CallerError> {
         if !has_login && request.fills_as_site() {
             return expect_object(Box::pin(self.read_unchecked(request)).await);
         }
@@ -168,14 +177,14 @@ impl Fetcher {
 }
 
 /// The stored or growing object in a result, or why there is none.
-fn expect_object(fetched: Result<Fetched, FetchError>) -> Result<FetchedObject, String> {
-    match fetched.map_err(|error| error.to_string())? {
+fn expect_object(fetched: Result<Fetched, FetchError>) -> Result<FetchedObject, CallerError> {
+    match fetched? {
         Fetched::Object(object) => Ok(object),
         Fetched::Pass(response) if response.status.as_u16() >= 400 => {
-            Err(format!("the origin answers {}", response.status.as_u16()))
+            Err(format!("the origin answers {}", response.status.as_u16()).into())
         }
         Fetched::Pass(response) => {
-            Err(format!("the response, {}, may not be stored", response.status))
+            Err(format!("the response, {}, may not be stored", response.status).into())
         }
     }
 }

@@ -53,6 +53,7 @@ use shoal_http::upstream::{RequestPolicy, link_routes};
 use shoal_http::uri::raw_target::RawTargetMark;
 
 pub use budget::{PrioritySource, RequestPriority};
+pub(crate) use login::CallerError;
 pub use login::{IdentityConfig, IdentityHost};
 pub(crate) use message::body::IncomingBody;
 pub use message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};

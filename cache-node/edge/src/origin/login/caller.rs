@@ -14,7 +14,27 @@ use shoal_http::upstream::link_routes;
 
 use super::challenge::Challenge;
 use super::s3::{self, AccessKey};
-use crate::origin::{Destination, OriginClient, OriginRequest};
+use crate::origin::{Destination, OriginClient, OriginError, OriginRequest};
+
+/// Why a request for the caller of a control call has failed.
+#[derive(Debug)]
+pub(crate) struct CallerError {
+    pub(crate) reason: String,
+    /// One of Shoal's own limits kept the request from being sent, so it may be repeated.
+    pub(crate) is_limited: bool,
+}
+
+impl From<String> for CallerError {
+    fn from(reason: String) -> Self {
+        Self { reason, is_limited: false }
+    }
+}
+
+impl From<OriginError> for CallerError {
+    fn from(error: OriginError) -> Self {
+        Self { reason: error.to_string(), is_limited: matches!(error, OriginError::Limited { .. }) }
+    }
+}
 
 impl OriginClient {
     /// The headers that authorise `request` as the caller.
@@ -26,7 +46,7 @@ impl OriginClient {
         site: &Site,
         request: OriginRequest,
         login: &CallerLogin,
-    ) -> Result<HeaderMap, String> {
+    ) -> Result<HeaderMap, CallerError> {
         let value = match login.select_form(site).map_err(|error| error.to_string())? {
             _ if link_routes::route(site, &request.target).is_some() => None,
             LoginForm::Token(token) => Some(secret_value(&format!("Bearer {token}"))?),
@@ -37,7 +57,7 @@ impl OriginClient {
             LoginForm::AccessKey { id, secret, session, region } => {
                 let session = session.map(str::to_owned);
                 let key = AccessKey { id: id.to_owned(), secret: secret.to_owned(), session };
-                return sign_request(site, request, &key, region).await;
+                return Ok(sign_request(site, request, &key, region).await?);
             }
         };
         Ok(value.into_iter().map(|value| (AUTHORIZATION, value)).collect())
@@ -49,11 +69,11 @@ impl OriginClient {
         site: &Site,
         request: OriginRequest,
         user: HeaderValue,
-    ) -> Result<Option<HeaderValue>, String> {
+    ) -> Result<Option<HeaderValue>, CallerError> {
         let (mut guest, target) = (site.clone(), request.target.clone());
         guest.credentials = Credentials::default();
         let probe = OriginRequest { method: Method::HEAD, is_probe: true, ..request };
-        let response = self.send(&guest, probe).await.map_err(|error| error.to_string())?;
+        let response = self.send(&guest, probe).await?;
         let is_refused = response.status == StatusCode::UNAUTHORIZED;
         let challenge = Challenge::from_headers(&response.headers).filter(|_| is_refused);
         // Release its budget permit before sending another request.
@@ -64,7 +84,7 @@ impl OriginClient {
         };
         guest.credentials = Credentials::for_caller(site);
         let to = Destination { site: &guest, origin };
-        self.request_uncached_token(to, realm, &target, &user).await.map(Some)
+        Ok(Some(self.request_uncached_token(to, realm, &target, &user).await?))
     }
 }
 
