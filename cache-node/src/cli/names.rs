@@ -96,7 +96,11 @@ pub(super) fn check_list(
     }
     list.check(|text| match is_name(text) {
         true => ContentName::parse(text).err().map(|error| error.to_string()),
-        false => find_url_fault(text),
+        false => find_url_fault(text).map(|fault| {
+            let image = format!("image:{text}");
+            let is_image = ContentName::parse(&image).is_ok();
+            if is_image { format!("{fault}; for an image, write {image}") } else { fault }
+        }),
     })
 }
 

@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::resume::is_transient;
 use shoal_http::names::{
-    self, CallerLogin, Expander, Expansion, NAMES_MAX, NameSpec, NamedRequest, PendingDocument,
-    REQUESTS_MAX, ReadDocument,
+    self, CallerLogin, ContentName, Expander, Expansion, NAMES_MAX, NameSpec, NamedRequest,
+    PendingDocument, REQUESTS_MAX, ReadDocument,
 };
 use shoal_proto::units::format_size;
 
@@ -119,6 +119,8 @@ impl ContentCalls {
         call: &ControlCall,
     ) -> Result<Vec<NamedRequest>, ControlError> {
         let expander = expander.for_purge();
+        let has_directories =
+            matches!(expander.name(), ContentName::Repository(_) | ContentName::Prefix(_));
         let mut expansions = Vec::new();
         // First, because the upstream's response may replace the stored document.
         for source in [DocumentSource::Stored, DocumentSource::Pinned] {
@@ -127,7 +129,13 @@ impl ContentCalls {
         let wait = if expansions.is_empty() { DOCUMENT_WAIT } else { OPTIONAL_DOCUMENT_WAIT };
         match self.run_expander(expander, DocumentSource::Upstream(login, wait), Some(call)).await {
             Ok(current) => expansions.push(current),
-            Err(error) if expansions.is_empty() => return Err(error),
+            Err(mut error) if expansions.is_empty() => {
+                if has_directories && error.code == "unavailable" {
+                    error.remedy += "; or purge the whole repository, or a directory that ends in \
+                                     /, which needs no upstream";
+                }
+                return Err(error);
+            }
             Err(_) => {}
         }
         let mut requests = Vec::new();

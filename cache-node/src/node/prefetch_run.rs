@@ -108,8 +108,8 @@ pub(super) struct PlannedPrefetch {
 }
 
 impl ContentCalls {
-    /// Refuses a prefetch that would evict its own objects from one of its nodes. A node that does
-    /// not report the size of its store is not checked.
+    /// Refuses a prefetch that exceeds the room that pins leave in the store of one of its nodes,
+    /// since it would evict its own objects. A node that reports no size is not checked.
     pub(super) async fn check_room(
         &self,
         requests: &[NamedRequest],
@@ -120,6 +120,8 @@ impl ContentCalls {
         for request in requests {
             sizes.extend(request.bytes.map(|bytes| (request.expected_key(secret), bytes)));
         }
+        // A node may keep this content among its pins already.
+        sizes.retain(|key, _| self.directory.find_pinned(key).is_none());
         let Some(key) = sizes.keys().next().copied() else { return Ok(()) };
         let bytes = sizes.into_values().fold(0, u64::saturating_add);
         let surveys: Vec<_> = nodes.iter().map(|node| self.peers.survey(node, key)).collect();
@@ -129,8 +131,8 @@ impl ContentCalls {
         let Some((budget, node)) = too_small else { return Ok(()) };
         let (size, budget) = (format_size(bytes), format_size(budget));
         Err(ControlError::invalid(
-            format!("the content has {size}, and the store of {} has {budget}", node.name),
-            "select fewer files or platforms, or other nodes, or raise store.budget",
+            format!("the content has {size}, and the store of {} has room for {budget}", node.name),
+            "select less content or other nodes, remove pins, or raise store.budget",
         ))
     }
 

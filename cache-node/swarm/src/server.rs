@@ -321,7 +321,9 @@ impl Peer for PeerService {
         request: Request<v1::SurveyRequest>,
     ) -> Result<Response<v1::SurveyReply>, Status> {
         let key: ObjectKey = id_from("key", &request.into_inner().key)?;
-        let budget_bytes = self.store.usage().budget_bytes;
+        let (budget, pinned) = (self.store.usage().budget_bytes, self.store.protected_usage().0);
+        // Zero would mean that the size is unknown.
+        let budget_bytes = budget.saturating_sub(pinned).max(1);
         Ok(Response::new(v1::SurveyReply { budget_bytes, ..self.surveyed(&key) }))
     }
 }

@@ -137,6 +137,8 @@ fn an_image_is_listed_prefetched_and_purged_by_name() {
     assert!(unknown.contains("app:2") && unknown.contains("404"), "{unknown}");
     let platform = run(&["prefetch", name, "--platform", "linux/s390x"]).unwrap_err();
     assert!(platform.contains("from: linux/arm64"), "{platform}");
+    let bare = run(&["prefetch", "own.test/app:1"]).unwrap_err();
+    assert!(bare.contains(name), "{bare}");
     let many = run(&[&["prefetch"], &[name; 101][..]].concat()).unwrap_err();
     assert!(many.contains("101 entries"), "{many}");
     assert!(registry.requests_for(&layer_path()).is_empty(), "no content has moved");
@@ -211,39 +213,36 @@ fn a_password_reaches_only_its_own_registry_and_listed_token_servers() {
     assert!(other.requests() > 0);
 }
 
-/// A private bucket with one object under `small/`, and 6 PiB under `huge/`.
+/// A private bucket with one object under `small/`, and 15 MiB under `large/`.
 fn start_bucket() -> ScriptedOrigin {
     let entry = |key: &str, size: usize| {
         format!("<Contents><Key>{key}</Key><Size>{size}</Size></Contents>")
     };
-    let huge: String = (0..100).map(|number| entry(&format!("huge/{number}"), 1 << 46)).collect();
-    let listings = [entry("small/a", LAYER.len()), huge]
+    let large: String = (0..15).map(|number| entry(&format!("large/{number}"), 1 << 20)).collect();
+    let listings = [entry("small/a", LAYER.len()), large]
         .map(|entries| format!("<ListBucketResult>{entries}</ListBucketResult>"));
     ScriptedOrigin::start(move |request, out| {
         let (to, target) = ((request, out), request.target.as_str());
         match target {
             _ if !request.head.contains("credential=ann/") => answer(to, 403, "", b""),
             "/b/small/a" => answer(to, 200, "etag: \"1\"\r\n", &LAYER),
-            _ => answer(to, 200, "", listings[usize::from(target.contains("huge"))].as_bytes()),
+            _ => answer(to, 200, "", listings[usize::from(target.contains("large"))].as_bytes()),
         }
     })
 }
 
 #[test]
-fn a_prefix_is_fetched_without_its_caller_unless_it_exceeds_a_store() {
-    let (cluster, bucket) = (share_cluster(2), start_bucket());
-    let keys = json!({ "preset": "s3", "max_object_bytes": 1_u64 << 46 });
-    let site = cluster.add_site_with(bucket.url(), keys);
-    let folder = tempfile::tempdir().unwrap();
+fn a_prefix_is_fetched_without_its_caller_unless_pins_leave_no_room() {
+    let (_turn, folder, bucket) = (turn(), tempfile::tempdir().unwrap(), start_bucket());
+    let setup = ClusterSetup::new(folder.path(), bucket.url()).members(1, 2);
+    let cluster = setup.flags(&["--host", "a.test", "--store-budget", "16MiB"]).start();
+    let site = cluster.add_site_with(bucket.url(), json!({ "preset": "s3" }));
     let file = folder.path().join("login");
     fs::write(&file, LOGIN).unwrap();
-    let prefetch = |name: &str| {
-        let login = file.to_str().unwrap();
-        run_for(&cluster, &site, &["prefetch", name, "--login-file", login, "--to", "node-1"])
+    let run = |arguments: &[&str]| {
+        run_for(&cluster, &site, &[arguments, &["--login-file", file.to_str().unwrap()]].concat())
     };
-    let refused = prefetch("s3://b/huge/").unwrap_err();
-    assert!(refused.contains("and the store of node-1 has"), "{refused}");
-    assert!(bucket.requests_for("/b/huge/0").is_empty());
+    let prefetch = |name: &str| run(&["prefetch", name, "--to", "node-1"]);
 
     let name = json!({ "name": "s3://b/small/", "site": format!("http://{}.test", site.name()) });
     let body = json!({ "names": [name], "login": { "user": "ann", "password": "key" } });
@@ -256,6 +255,11 @@ fn a_prefix_is_fetched_without_its_caller_unless_it_exceeds_a_store() {
     });
     assert_eq!((&report["done"], &report["ready_bytes"]), (&json!(2), &json!(2 * LAYER.len())));
     assert_eq!(prefetch("s3://b/small/").unwrap()["bytes"], 0, "node-1 has it");
+
+    run(&["pin", "s3://b/small/", "--copies", "2"]).unwrap();
+    let refused = prefetch("s3://b/large/").unwrap_err();
+    assert!(refused.contains("15 MiB, and the store of node-1 has room for 14"), "{refused}");
+    assert!(bucket.requests_for("/b/large/0").is_empty());
 }
 
 /// A hub whose model `o/m` has a small file, and weights that are stored under their digest.
@@ -288,6 +292,11 @@ fn start_hub(state: Arc<AtomicU8>) -> ScriptedOrigin {
     })
 }
 
+/// A public registry, a hub and a private bucket.
+pub(crate) fn start_upstreams() -> [ScriptedOrigin; 3] {
+    [start_registry(false, Arc::default()), start_hub(Arc::default()), start_bucket()]
+}
+
 #[test]
 fn a_purge_by_name_wins_over_a_pin_without_the_upstream() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
@@ -306,7 +315,8 @@ fn a_purge_by_name_wins_over_a_pin_without_the_upstream() {
     let model_site = add_site(&hub, json!({ "preset": "huggingface" }));
     let names = [(&mirror, "image:own.test/app:1"), (&model_site, "model:o/m@v1")];
     for (site, name) in names {
-        run_for(&cluster, site, &["pin", name, "--copies", "1"]).unwrap();
+        run_for(&cluster, site, &["pin", name, "--copies", "1", "--outage-readers", "anyone"])
+            .unwrap();
     }
     let get = |site: &Site, target: &str| {
         site.edge(1).request("GET", target, &[("authorization", "Bearer reader")]).unwrap()

@@ -272,6 +272,13 @@ fn recorded_and_pinned_names_appear_only_in_listings() {
     cluster.control(&["pin", &(cluster.url("failed") + "&status=503")], 1);
     assert!(!search.find(cluster.control(&["pins"], 0).as_bytes()).is_empty());
 
+    // A caller's login stays on the called node, although all nodes get the content.
+    let login = folder.path().join("login");
+    fs::write(&login, TOKEN).unwrap();
+    cluster.control(&["site", "set", "private-site", "access=origin"], 0);
+    let (url, login) = (cluster.url("login"), login.to_str().unwrap());
+    cluster.control(&["prefetch", &url, "--login-file", login], 0);
+
     let traffic = tap.recorded();
     assert!(crate::common::contains_bytes(&traffic, "/shoal.v1.Listing/Query"));
     assert_eq!(search.find(&traffic), [""; 0], "in {} bytes between members", traffic.len());
