@@ -1,6 +1,7 @@
 //! `shoal prefetch`: makes nodes fetch objects before clients request them, shows the progress, and
 //! lists failures.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use clap::Args;
@@ -28,6 +29,12 @@ const EXPAND_PATH: &str = "/v1/names/expand";
 const CALL_URLS_MAX: usize = 2_000;
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The time left is estimated from the progress within this time.
+const RATE_WINDOW: Duration = Duration::from_secs(20);
+/// Progress before this time is not part of the rate: it includes what the nodes already had.
+const RATE_DELAY: Duration = Duration::from_millis(1_500);
+/// Less progress gives no rate: a few manifests do not show how fast the layers arrive.
+const RATE_BYTES_MIN: u64 = 1024 * 1024;
 /// Most failures that are printed.
 const SHOWN_MAX: usize = 20;
 
@@ -212,12 +219,12 @@ impl PrefetchArgs {
         urls: u64,
     ) -> Result<PrefetchReport, CliError> {
         let (mut last, mut progressed_at) = ((0, 0, 0), clock::monotonic());
-        let begun = clock::monotonic();
+        let (begun, mut rate) = (clock::monotonic(), RecentProgress::default());
         loop {
             let report: PrefetchReport = self.control.call(Method::GET, path, Value::Null).await?;
             show_progress(&match report.total_bytes {
                 0 => format_progress(&before, &report, urls),
-                _ => format_byte_progress(&report, clock::since(begun)),
+                _ => format_byte_progress(&report, rate.estimate(clock::since(begun), &report)),
             });
             if report.finished {
                 return Ok(before.plus(report));
@@ -263,11 +270,27 @@ fn format_progress(before: &PrefetchReport, now: &PrefetchReport, urls: u64) -> 
     progress_bar(before.done + now.done + failed, total, &format!("{failed} failed, {bytes}"))
 }
 
-/// The progress in bytes, and the time left at the average rate so far.
-fn format_byte_progress(report: &PrefetchReport, elapsed: Duration) -> String {
+/// The ready bytes of a prefetch within the last [`RATE_WINDOW`], by the time since its start.
+#[derive(Default)]
+struct RecentProgress(VecDeque<(Duration, u64)>);
+
+impl RecentProgress {
+    /// Records a report, and returns the seconds left if the rate is known.
+    fn estimate(&mut self, elapsed: Duration, report: &PrefetchReport) -> Option<u128> {
+        self.0.push_back((elapsed, report.ready_bytes));
+        self.0.retain(|(at, _)| *at >= RATE_DELAY && *at + RATE_WINDOW >= elapsed);
+        // Nodes report their progress once per second.
+        let (since, before) = self.0.front().filter(|(at, _)| (elapsed - *at).as_secs() > 0)?;
+        let rest = u128::from(report.total_bytes.saturating_sub(report.ready_bytes));
+        let gained = report.ready_bytes.checked_sub(*before).filter(|it| *it >= RATE_BYTES_MIN)?;
+        Some((elapsed - *since).as_millis() * rest / 1_000 / u128::from(gained))
+    }
+}
+
+/// The progress in bytes, and the time left.
+fn format_byte_progress(report: &PrefetchReport, left_s: Option<u128>) -> String {
     let PrefetchReport { total_bytes, ready_bytes, failed, .. } = *report;
-    let rest = u128::from(total_bytes.saturating_sub(ready_bytes));
-    let left = match (elapsed.as_millis() * rest / 1_000).checked_div(u128::from(ready_bytes)) {
+    let left = match left_s {
         None => String::new(),
         Some(seconds @ ..120) => format!(", {seconds} s left"),
         Some(seconds) => format!(", {} min left", seconds / 60),
@@ -345,11 +368,25 @@ mod tests {
     }
 
     #[test]
+    fn the_time_left_follows_the_recent_rate_and_ignores_what_nodes_had() {
+        let mut recent = RecentProgress::default();
+        let mut estimate = |seconds, ready_mib: u64| {
+            let (total_bytes, ready_bytes) = (1_000 << 20, ready_mib << 20);
+            let report = PrefetchReport { total_bytes, ready_bytes, ..report() };
+            recent.estimate(Duration::from_secs(seconds), &report)
+        };
+        assert_eq!([estimate(0, 0), estimate(1, 890), estimate(2, 900)], [None; 3]);
+        assert_eq!(estimate(4, 920), Some(8));
+        assert_eq!(estimate(24, 940), Some(60));
+        assert_eq!(estimate(44, 940), None, "no progress");
+    }
+
+    #[test]
     fn progress_summary_and_failures_are_formatted() {
         let now = PrefetchReport { failures: Vec::new(), ..report() };
         let bar = format_progress(&PrefetchReport::default(), &now, 12);
         assert!(bar.ends_with("[###############---------------] 6/12, 2 failed, 3 MiB"), "{bar:?}");
-        let bar = format_byte_progress(&now, Duration::from_secs(10));
+        let bar = format_byte_progress(&now, Some(30));
         assert!(bar.ends_with("-] 2 MiB of 8 MiB, 2 failed, 30 s left"), "{bar:?}");
         assert_eq!(format_summary(&report()), "4 of 6 fetched, 2 failed, 3 MiB in 1.5 s\n");
         let message = format_failures(&report(), 5);
