@@ -20,6 +20,8 @@ use crate::pins::tests::pinned;
 pub(super) const LAST_COPY: &str = "pinned content keeps its last copy while a holder lives";
 const COPIES_HEAL: &str = "pinned content regains its copies";
 
+/// A history takes milliseconds, and few contain two keepers that rely on each other.
+pub(super) const HISTORIES_PER_SEED: u64 = 20;
 const OBJECTS: usize = 3;
 const ZONES: u64 = 3;
 const STEPS_WITH_FAULTS: u64 = 4_000;

@@ -81,7 +81,8 @@ pub(super) fn run(plan: SimPlan, planted: Option<PlantedBug>, follow: bool) -> S
             world.check.report_final_violation(invariant, what);
         }
     }
-    if let Some((invariant, what)) = pins::find_violation(world.rng.fork("pins", 0), planted) {
+    let check_keepers = |number| pins::find_violation(world.rng.fork("pins", number), planted);
+    if let Some((invariant, what)) = (0..pins::HISTORIES_PER_SEED).find_map(check_keepers) {
         world.check.report_final_violation(invariant, what);
     }
     let (digest, events, last) = world.trace_summary();
