@@ -212,6 +212,12 @@ fn pin_outgrows_the_store_of_its_builder_and_fails_when_that_node_dies() {
     let cluster = start(&folder, origin.url());
     let pin = json!({ "name": format!("sitemap:{}/27.xml", origin.url()), "id": "a", "copies": 1 });
     cluster.call("node-0", ("POST", "/v1/pins"), &pin);
+    // Each page is a batch of its own, so the deadline is for progress.
+    for total in 1..26 {
+        until(&format!("the nodes keep at least {total} bodies"), DEADLINE, || {
+            (count_bodies(&cluster, &NODES).iter().sum::<usize>() >= total).then_some(())
+        });
+    }
     wait_for_bodies(&cluster, &NODES, 26);
     wait_for_state(&cluster, "node-1", "a", "building");
 

@@ -94,8 +94,8 @@ pub(super) struct PinKeeper {
     begun: Instant,
     roster: Mutex<KeeperRoster>,
     protection: tokio::sync::Mutex<ProtectionState>,
-    /// Kept objects that an auditor has found short of copies.
-    lacking_copies: Mutex<HashSet<StoredVersion>>,
+    /// Kept objects that lack copies, or whose release a concurrent confirmation has prevented.
+    unplaced: Mutex<HashSet<StoredVersion>>,
     /// The serials of the pins that this process builds, including waiting ones.
     builds: Mutex<HashSet<u64>>,
     build_turns: Semaphore,
@@ -114,7 +114,7 @@ impl PinKeeper {
             parts,
             begun: clock::monotonic(),
             protection: tokio::sync::Mutex::default(),
-            lacking_copies: Mutex::default(),
+            unplaced: Mutex::default(),
             builds: Mutex::default(),
             build_turns: Semaphore::new(CONCURRENT_BUILDS_MAX),
             needs_sweep: AtomicBool::new(false),

@@ -40,7 +40,7 @@ const CONCURRENT_REQUESTS_MAX: usize = 16;
 type SurveyedObject = (PinDemand, SurveyOutcome);
 
 impl PinKeeper {
-    /// Places all kept objects whenever the candidates change, and those that lack copies at once.
+    /// Places all kept objects whenever the candidates change, and `unplaced` ones at once.
     /// The removal of a pin also starts a pass, since the remaining pins may want fewer copies.
     pub(super) async fn keep_placing(self: Arc<Self>) {
         let (mut known, mut due_after, mut last_pass) = (None, PASS_INTERVAL, clock::monotonic());
@@ -54,8 +54,8 @@ impl PinKeeper {
             {
                 continue;
             }
-            let lacking: Vec<_> = self.lacking_copies.lock().drain().collect();
-            self.place_all(&lacking).await;
+            let unplaced: Vec<_> = self.unplaced.lock().drain().collect();
+            self.place_all(&unplaced).await;
             let (is_draining, candidates) = (self.is_draining(), Some(self.list_candidates()));
             let removals = directory.read_pins(PinMirror::removals);
             if std::mem::replace(&mut known_removals, removals) != removals {
@@ -151,6 +151,8 @@ impl PinKeeper {
             let is_valid = protection.ledger.end_survey(&pinned.key, ticket);
             if is_valid && outcome.is_surplus && !protection.is_captured(&pinned.key) {
                 surplus.push((pinned.key, pinned.object));
+            } else if outcome.is_surplus && !is_valid {
+                self.unplaced.lock().insert((pinned.key, pinned.object));
             }
         }
         self.release(surplus).await;

@@ -113,7 +113,7 @@ impl PinKeeper {
                 *answer = KeepAnswer::Kept;
                 protection.ledger.record_confirmation(key);
                 if purpose == KeepPurpose::Repair {
-                    self.lacking_copies.lock().insert((*key, *object));
+                    self.unplaced.lock().insert((*key, *object));
                 }
             }
         }
