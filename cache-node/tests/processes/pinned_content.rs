@@ -25,6 +25,7 @@ const HANGS: u16 = 2;
 const LACKS_TOKENS: u16 = 3;
 const LACKS_IMAGES: u16 = 4;
 const IS_PRIVATE: u16 = 5;
+const SHOWS_LOGIN_PAGE: u16 = 6;
 /// The headers of a client that has fetched an anonymous token.
 const GUEST: &[(&str, &str)] = &[("authorization", "Bearer guest")];
 const TAG: &str = "/v2/open/app/manifests/1";
@@ -148,6 +149,9 @@ fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> Up
             json!({ "token": token, "expires_in": 1 }).to_string().into_bytes(),
         );
     }
+    if state == SHOWS_LOGIN_PAGE {
+        return (200, "Content-Type: text/html".to_owned(), b"Please log in".to_vec());
+    }
     let is_private = state == IS_PRIVATE || request.target.starts_with("/v2/team/");
     let needed = if is_private { "bearer member" } else { "bearer " };
     if !request.head.contains(needed) {
@@ -246,6 +250,8 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
     show_then_fail(LACKS_IMAGES, ("/v2/open/app/manifests/unknown", 404), 200);
     show_then_fail(IS_PRIVATE, ("/v2/open/app/manifests/unpinned", 401), 503);
     show_then_fail(WORKS, (TAG, 200), 200);
+    show_then_fail(SHOWS_LOGIN_PAGE, (TAG, 200), 503);
+    show_then_fail(WORKS, (TAG, 200), 200);
     // This registry hides a private repository.
     show_then_fail(404, (TAG, 404), 503);
 }
@@ -277,7 +283,8 @@ fn a_private_image_stays_closed_unless_its_pin_opens_it() {
     assert_eq!(unpinned.send(1, "GET", "/v2/", &[]).head.status, 503);
 }
 
-/// A model hub. The branch of `org/moving` moves once its files have been listed.
+/// A model hub. The branch of `org/moving` moves once its files have been listed. The revision of
+/// `org/personal` names its reader, although its entity-tag stays the same.
 fn start_hub(cluster: &Cluster) -> PinnedUpstream {
     let site = json!({
         "preset": "huggingface", "follow": [], "links": [], "registries": [],
@@ -289,7 +296,11 @@ fn start_hub(cluster: &Cluster) -> PinnedUpstream {
         let tree = json!([{ "type": "file", "path": "config.json", "size": 6 }]);
         let moves = request.target.contains("/moving/tree/");
         let is_moved = has_moved.fetch_or(moves, Ordering::Relaxed);
-        let revision = json!({ "sha": if is_moved { "f".repeat(40) } else { COMMIT.to_owned() } });
+        let commit = if is_moved { "f".repeat(40) } else { COMMIT.to_owned() };
+        let mut revision = json!({ "sha": commit });
+        if request.target.contains("/personal/") && request.head.contains("bearer ann") {
+            revision["reader"] = json!("ann");
+        }
         match &request.target {
             target if target.contains("/revision/") => (200, json, revision.to_string().into()),
             target if target.contains("/tree/") => (200, json, tree.to_string().into()),
@@ -327,6 +338,20 @@ fn a_pinned_model_is_served_by_branch_and_by_commit() {
         hub.set(503);
         (hub.send(0, "GET", by_stranger.1, &[]).head.status == 503).then_some(())
     });
+}
+
+#[test]
+fn a_model_that_is_pinned_with_a_login_is_public_only_if_guests_get_the_same_bytes() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let cluster = start_cluster(folder.path());
+    let hub = start_hub(&cluster);
+    for name in ["model:org/personal", "model:org/m"] {
+        hub.pin(&cluster, json!({ "name": name, "login": { "token": "ann" } }));
+    }
+    hub.set(503);
+    hub.wait_for(1, ("GET", "/api/models/org/m/revision/main", &[]), 200);
+    let personal = hub.send(1, "GET", "/api/models/org/personal/revision/main", &[]);
+    assert_eq!(personal.head.status, 503);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
@@ -20,6 +21,7 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
 use super::fallback::REPO_COMMIT;
+use super::guests::{GuestProof, collect_body};
 use crate::clock;
 use crate::directory::PinnedObject;
 use crate::fetch::flights::flight::wait_for_outcome;
@@ -34,8 +36,8 @@ use crate::store::StoredObject;
 const ANSWER_LIFETIME_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
 /// Most attempts to store an answer that another pin stores at the same time.
 const STORE_ATTEMPTS_MAX: u32 = 3;
-/// Longest manifest of a tag, or document of a revision, in bytes.
-const POINTER_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Longest manifest of a tag, or other document that is examined in memory, in bytes.
+const DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 const CHANGED: &str = "the content changed after its name was resolved; pin it again";
 
 /// What a pin keeps for one request.
@@ -56,6 +58,16 @@ struct CapturedResponse {
 }
 
 impl CapturedResponse {
+    /// Returns the whole body, which can still be read afterwards.
+    async fn buffer_body(&mut self) -> Result<Bytes, String> {
+        let body = collect_body(&mut self.body, DOCUMENT_BYTES_MAX).await?;
+        if body.len() > DOCUMENT_BYTES_MAX {
+            return Err(format!("a document may have at most {DOCUMENT_BYTES_MAX} bytes"));
+        }
+        self.body = Box::pin(stream::iter([Ok(body.clone())]));
+        Ok(body)
+    }
+
     /// Checks that a tag or branch has not moved, since it would then name content that the pin
     /// lacks. A branch's document gets its commit as a header.
     async fn check_version(
@@ -70,26 +82,20 @@ impl CapturedResponse {
                 named.sha256.is_some_and(|it| !stated.is_empty() && !stated.contains(&it));
             return if differs { Err(CHANGED.to_owned()) } else { Ok(()) };
         }
-        let mut body = Vec::new();
-        while body.len() <= POINTER_BYTES_MAX
-            && let Some(piece) = self.body.next().await
-        {
-            body.extend_from_slice(&piece.map_err(|error| error.to_string())?);
-        }
+        let body = self.buffer_body().await?;
         let commit = if is_revision { pinned::read_commit(&body) } else { None };
         let is_same = match named.sha256 {
             Some(listed) => ring::digest::digest(&ring::digest::SHA256, &body).as_ref() == listed,
             // A list of files has no commit, and the repository may be called `revision`.
             None => commit.as_deref().map_or(body.starts_with(b"["), |it| Some(it) == resolved),
         };
-        if !is_same || body.len() > POINTER_BYTES_MAX {
+        if !is_same {
             return Err(CHANGED.to_owned());
         }
         if let Some(commit) = commit {
             self.head.headers.retain(|header| header.name != REPO_COMMIT);
             self.head.headers.push(Header { name: REPO_COMMIT.to_owned(), value: commit.into() });
         }
-        self.body = Box::pin(stream::iter([Ok(bytes::Bytes::from(body))]));
         Ok(())
     }
 }
@@ -113,11 +119,15 @@ impl Fetcher {
         let mut response = self.inner.accept_response(&request, fetched)?;
         response.check_version(named, resolved).await?;
         let body = self.store_by_digest(&request, &mut response).await?;
+        let proof = match response.is_document {
+            false => GuestProof::SameVersion,
+            true if login.is_none() && !request.fills_as_site() => GuestProof::AnyDocument,
+            true => GuestProof::SameDocument(response.buffer_body().await?),
+        };
         let CapturedResponse { head, body: stream, is_document } = response;
         let url = &named.url;
         self.inner.names.record_prefetch((&url.site, &url.authority, &url.target), &head);
-        let is_public = self.inner.is_public(&request, (&head, is_document), login.is_none());
-        let is_public = Box::pin(is_public).await?;
+        let is_public = Box::pin(self.inner.is_public(&request, &head, proof)).await?;
         let body = body.map(|it| (head.key, it.object_id(), it.manifest().length()));
         let version = match body {
             Some(_) => Vec::new(),

@@ -18,6 +18,7 @@ use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionB
 use shoal_http::upstream;
 use shoal_proto::{ObjectHead, ObjectKey};
 
+use super::guests::is_html;
 use crate::clock;
 use crate::directory::{GuestAccess, PinnedMatch};
 use crate::fetch::private::outage::ping_response;
@@ -46,6 +47,17 @@ enum PinnedRoute {
     Branch(PinnedMatch, [String; 2]),
     /// A client's test of its connection, on a site with pins.
     Ping,
+}
+
+/// Why a response that is not a refusal may still change who may read a pin.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AccessDoubt {
+    /// A redirect may lead to a login page.
+    Redirect,
+    /// HTML may be a login page.
+    Page,
+    /// A repository that refused guests may be public again.
+    Reopened,
 }
 
 /// Who may read an answer.
@@ -128,6 +140,31 @@ impl FetcherState {
         earlier.filter(|_| lapse.is_undecided()).map(AnswerReaders::Permitted)
     }
 
+    fn find_doubt(&self, request: &FetchRequest, fetched: &Result<Fetched>) -> Option<AccessDoubt> {
+        let is_redirect = |it: StatusCode| it.is_redirection() && it != StatusCode::NOT_MODIFIED;
+        match fetched {
+            _ if !request.site.origin_authorizes() => None,
+            Ok(Fetched::Pass(it)) if is_redirect(it.status) => Some(AccessDoubt::Redirect),
+            Ok(Fetched::Pass(it)) if is_html(&it.headers) => Some(AccessDoubt::Page),
+            Ok(Fetched::Object(it)) if is_html(&*it.head) => Some(AccessDoubt::Page),
+            _ => (request.policy.scope.is_some()
+                && self.find_guest_access(request) == GuestAccess::Withdrawn)
+                .then_some(AccessDoubt::Reopened),
+        }
+    }
+
+    /// Starts the check of a guest, unless a page is just what the pin has.
+    async fn examine_doubt(
+        self: &Arc<Self>,
+        (request, route): (&FetchRequest, &PinnedRoute),
+        doubt: AccessDoubt,
+    ) {
+        let Some(request) = self.follow_route(request, route).await else { return };
+        if doubt != AccessDoubt::Page || self.has_public_file(&request).await {
+            self.start_guest_check(&request);
+        }
+    }
+
     /// Finds out what a client's refusal or missing content means; `None` if the client must get
     /// the origin's response. `is_challenge`: a registry asks a client without a token for one.
     async fn examine_refusal(
@@ -169,22 +206,18 @@ impl Fetcher {
             answer = Box::pin(self.wait_for_pinned(&request, &route)) => return Ok(answer),
         };
         let passed = if let Ok(Fetched::Pass(it)) = &fetched { Some(it.status) } else { None };
-        let is_registry = request.policy.scope.is_some();
         let lapse = find_lapse(&route, &fetched);
         let lapse = match lapse {
             Some(lapse) if lapse.is_undecided() => Some(lapse),
             Some(lapse) => {
-                let is_challenge = is_registry
+                let is_challenge = request.policy.scope.is_some()
                     && request.user().is_none()
                     && passed == Some(StatusCode::UNAUTHORIZED);
                 Box::pin(inner.examine_refusal((&request, &route), lapse, is_challenge)).await
             }
             None => {
-                // A redirect may lead to a login page, and a repository may be public again.
-                if passed.is_some_and(|it| it.is_redirection() && it != StatusCode::NOT_MODIFIED)
-                    || (is_registry && inner.find_guest_access(&request) == GuestAccess::Withdrawn)
-                {
-                    inner.start_guest_check(&request);
+                if let Some(doubt) = inner.find_doubt(&request, &fetched) {
+                    Box::pin(inner.examine_doubt((&request, &route), doubt)).await;
                 }
                 return Box::pin(self.complete_from_pin(&request, fetched)).await;
             }

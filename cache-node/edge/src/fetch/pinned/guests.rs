@@ -10,9 +10,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, ETAG};
+use bytes::Bytes;
+use futures::StreamExt;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::config::credentials::Credentials;
+use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rights::pinned::{self, OriginLapse};
 use shoal_http::rights::{
     AccessDecision, AuthProbe, Permission, PermissionBasis, ProbeResult, may_serve,
@@ -24,10 +27,20 @@ use tokio::sync::oneshot;
 
 use crate::directory::GuestAccess;
 use crate::fetch::FetcherState;
-use crate::fetch::request::types::{FetchRequest, OriginResponse};
+use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
 
 /// How long a client waits for the check of a guest.
 const GUEST_WAIT: Duration = Duration::from_secs(2);
+
+/// What a guest must get from the origin for a captured response to be public.
+pub(super) enum GuestProof {
+    /// A response that identifies the same bytes.
+    SameVersion,
+    /// Any document: the captured one was requested without credentials too.
+    AnyDocument,
+    /// These bytes. A weak entity-tag may be the same although a document names its reader.
+    SameDocument(Bytes),
+}
 
 impl FetcherState {
     /// The key by which pins list the registry's repository of a request, if it has one.
@@ -52,8 +65,8 @@ impl FetcherState {
     pub(super) async fn is_public(
         &self,
         request: &FetchRequest,
-        (head, is_document): (&ObjectHead, bool),
-        is_anonymous: bool,
+        head: &ObjectHead,
+        proof: GuestProof,
     ) -> Result<bool, String> {
         let FetchRequest { site, policy, .. } = request;
         // An origin that sees client addresses may trust the node's address more than a client's.
@@ -64,10 +77,13 @@ impl FetcherState {
         if ProbeResult::from_status(shown.status) != ProbeResult::Allowed {
             return Ok(false);
         }
-        if is_document {
-            let tag = shown.headers.get(ETAG).map(|tag| tag.as_bytes());
-            let has_same_tag = tag.is_some() && tag == head.header("etag").map(|tag| &tag[..]);
-            return Ok(has_same_tag || (is_anonymous && !request.fills_as_site()));
+        match proof {
+            GuestProof::SameVersion => {}
+            GuestProof::AnyDocument => return Ok(true),
+            GuestProof::SameDocument(document) => {
+                drop(shown);
+                return self.shows_document(request, &document).await;
+            }
         }
         let permission = read_permission(&shown);
         let locator = permission.locator(policy);
@@ -76,6 +92,22 @@ impl FetcherState {
         let is_same_place =
             locator.is_none() || request.with_locator(&self.secret, locator).key == head.key;
         Ok(decision == AccessDecision::Serve && is_same_place)
+    }
+
+    /// Whether a guest gets exactly `document` for a request.
+    async fn shows_document(
+        &self,
+        request: &FetchRequest,
+        document: &[u8],
+    ) -> Result<bool, String> {
+        let guest = build_guest_request(request, request.target.clone());
+        let response = self.send_as_client(Method::GET, &guest, HeaderMap::new()).await;
+        let mut response = response.map_err(|error| error.to_string())?;
+        if ProbeResult::from_status(response.status) == ProbeResult::Unavailable {
+            return Err(format!("the origin answers {}", response.status));
+        }
+        let body = collect_body(&mut response.body, document.len()).await?;
+        Ok(response.status == StatusCode::OK && body[..] == *document)
     }
 
     /// Repeats a request as a guest, and returns that guest's lapse. The check continues if it
@@ -106,13 +138,24 @@ impl FetcherState {
         });
     }
 
+    /// Whether a public pin answers a request with something other than HTML.
+    pub(super) async fn has_public_file(self: &Arc<Self>, request: &FetchRequest) -> bool {
+        let answer = self.find_answer(request).filter(|it| it.guests == GuestAccess::Allowed);
+        let Some(answer) = answer else { return false };
+        let read = FetchRequest { key: answer.pinned.key, range: None, ..request.clone() };
+        let found = self.find_pinned_object(&read, answer.pinned.object).await;
+        found.is_some_and(|found| !is_html(found.head()))
+    }
+
     /// Repeats a request as a guest, and updates the pins that the response concerns.
-    async fn check_guest(&self, request: &FetchRequest) -> Option<OriginLapse> {
+    async fn check_guest(self: &Arc<Self>, request: &FetchRequest) -> Option<OriginLapse> {
         let Ok(response) = self.probe_for_pin(request).await else {
             return Some(OriginLapse::Outage);
         };
         let (status, proves_scope) = (response.status, read_permission(&response).proves_scope());
+        let is_page = is_html(&response.headers);
         drop(response);
+        let is_login_page = is_page && status.is_success() && self.has_public_file(request).await;
         let (lapse, lookups) = (OriginLapse::from_status(status), self.list_lookup_keys(request));
         let own = &lookups[..1];
         match lapse {
@@ -126,8 +169,8 @@ impl FetcherState {
                 Some(false) => self.directory.note_guests(own, true),
                 None => {}
             },
-            // For example, a redirect to a login page.
-            None if ProbeResult::from_status(status) == ProbeResult::Refused => {
+            // Other refusals include a redirect to a login page.
+            None if is_login_page || ProbeResult::from_status(status) == ProbeResult::Refused => {
                 self.directory.note_guests(own, true);
             }
             None if proves_scope && request.policy.scope.is_some() => {
@@ -196,6 +239,22 @@ fn build_guest_request(request: &FetchRequest, target: String) -> FetchRequest {
     FetchRequest { headers, is_probe: true, ..plain }.in_background()
 }
 
+/// Whether a response is HTML, and so may be a login page.
+pub(super) fn is_html(head: &impl HeaderLookup) -> bool {
+    head.value("content-type").unwrap_or_default().to_ascii_lowercase().starts_with(b"text/html")
+}
+
 fn read_permission(response: &OriginResponse) -> Permission {
     Permission::from_response(response.head(), response.source, &HeaderMap::new()).0
+}
+
+/// Reads a body until it ends, or is longer than `bytes_max`.
+pub(super) async fn collect_body(body: &mut BodyStream, bytes_max: usize) -> Result<Bytes, String> {
+    let mut collected = Vec::new();
+    while collected.len() <= bytes_max
+        && let Some(piece) = body.next().await
+    {
+        collected.extend_from_slice(&piece.map_err(|error| error.to_string())?);
+    }
+    Ok(collected.into())
 }
