@@ -23,9 +23,6 @@ const PROBE_KEY: &[u8] = b"probe";
 const BUDGET_PART: u64 = 16;
 const BUFFER_BYTES_MIN: usize = 1024 * 1024;
 const BLOCK_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Bodies get the block cache divided by this number, and the other tables the rest. In a common
-/// cache, bodies would evict the manifests, which then need the blocking pool as well.
-const BODY_CACHE_PART: usize = 4;
 /// Few shards, so that each has room for the index of a table file written by an earlier version.
 const BLOCK_CACHE_SHARD_BITS: i32 = 2;
 const WRITE_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -121,12 +118,20 @@ fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
     options.set_keep_log_file_num(INFO_LOGS_MAX);
 
-    let body_cache_bytes = block_cache_bytes / BODY_CACHE_PART;
-    let bodies = create_table_options(body_cache_bytes);
-    let others = create_table_options(block_cache_bytes - body_cache_bytes);
-    let family = |name: &str, compression| {
+    let mut cache = LruCacheOptions::default();
+    cache.set_capacity(block_cache_bytes);
+    cache.set_num_shard_bits(BLOCK_CACHE_SHARD_BITS);
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
+    table.set_cache_index_and_filter_blocks(true);
+    // Otherwise a lookup needs the whole index and filter of a table file, up to 2 MiB.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
+
+    let family = |name, compression| {
         let mut options = Options::default();
-        options.set_block_based_table_factory(if name == BODIES { &bodies } else { &others });
+        options.set_block_based_table_factory(&table);
         options.set_write_buffer_size(write_buffer_bytes);
         options.set_compression_type(compression);
         ColumnFamilyDescriptor::new(name, options)
@@ -141,21 +146,6 @@ fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
     (options, families)
 }
 
-/// Creates options for table files, with a new block cache of this size.
-fn create_table_options(cache_bytes: usize) -> BlockBasedOptions {
-    let mut cache = LruCacheOptions::default();
-    cache.set_capacity(cache_bytes);
-    cache.set_num_shard_bits(BLOCK_CACHE_SHARD_BITS);
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
-    table.set_cache_index_and_filter_blocks(true);
-    // Otherwise a lookup needs the whole index and filter of a table file, up to 2 MiB.
-    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    table.set_partition_filters(true);
-    table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    table
-}
-
 #[cfg(test)]
 mod tests {
     use rocksdb::properties::{BLOCK_CACHE_USAGE, CUR_SIZE_ACTIVE_MEM_TABLE};
@@ -168,26 +158,6 @@ mod tests {
     fn large_stores_get_the_largest_buffers() {
         assert_eq!(CatalogMemory::for_budget(512 * MIB), CatalogMemory::MAX);
         assert_eq!(CatalogMemory::for_budget(u64::MAX), CatalogMemory::MAX);
-    }
-
-    #[test]
-    fn reading_bodies_does_not_evict_manifests_from_the_block_cache() {
-        let dir = tempfile::tempdir().unwrap();
-        let db = open(dir.path(), CatalogMemory::for_budget(16 * MIB)).unwrap();
-        let [manifests, bodies] = [MANIFESTS, BODIES].map(|name| db.cf_handle(name).unwrap());
-        db.put_cf(manifests, b"key", b"manifest").unwrap();
-        for number in 0..=u8::MAX {
-            db.put_cf(bodies, [number], vec![number; 20_000]).unwrap();
-        }
-        db.flush_cf(manifests).unwrap();
-        db.flush_cf(bodies).unwrap();
-        assert!(db.get_cf(manifests, b"key").unwrap().is_some());
-        for number in 0..=u8::MAX {
-            assert!(db.get_cf(bodies, [number]).unwrap().is_some());
-        }
-        let mut cached = rocksdb::ReadOptions::default();
-        cached.set_read_tier(rocksdb::ReadTier::BlockCache);
-        assert_eq!(db.get_cf_opt(manifests, b"key", &cached).unwrap().unwrap(), b"manifest");
     }
 
     #[test]
