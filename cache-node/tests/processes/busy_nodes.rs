@@ -88,3 +88,29 @@ fn objects_are_filled_once_while_publications_are_batched() {
     assert!(fetch_all(&cluster, 2, FEW_CLIENTS) == first);
     assert_eq!(origin.requests(), OBJECTS as u64, "an object was fetched twice");
 }
+
+#[test]
+fn small_objects_of_a_peer_are_served_and_stored_without_requests_for_chunks() {
+    const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
+    const ONE_CHUNK: &str = "/o/120000/one-chunk";
+    // Nodes fetch from the origin if their peers are late.
+    let _turn = whole_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let fetch = |node| {
+        let largest = cluster.edge(node).get(ONE_CHUNK).unwrap().body;
+        (largest, fetch_all(&cluster, node, OBJECTS))
+    };
+    let bodies = fetch(0);
+    until("all objects are published", DEADLINE, || {
+        (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+    });
+    assert!(fetch(1) == bodies && fetch(2) == bodies);
+    until("every node has stored all objects", DEADLINE, || {
+        let stored = sum_metric(&cluster, &NODES, "shoal_store_objects");
+        (stored == (NODES.len() * (OBJECTS + 1)) as f64).then_some(())
+    });
+    assert_eq!(sum_metric(&cluster, &NODES, "shoal_peer_chunks_total"), 0.0);
+    assert_eq!(origin.requests(), OBJECTS as u64 + 1, "an object was fetched twice");
+}
