@@ -421,7 +421,10 @@ spec:
                         type: object
                     type: object
                   outageReaders:
-                    description: Who may read pinned private content while its upstream is down.
+                    description: |-
+                      Who may read pinned private content. With `Site`, the default, the site's `rights` decide during
+                      an outage. `Anyone` also overrides a working upstream's 401, 403 and 404, so every client of the
+                      site can read the content at any time.
                     enum:
                     - Site
                     - Anyone
@@ -2065,7 +2068,10 @@ spec:
                 minLength: 1
                 type: string
               outageReaders:
-                description: Who may read pinned private content while its upstream is down.
+                description: |-
+                  Who may read pinned private content. With `Site`, the default, the site's `rights` decide during
+                  an outage. `Anyone` also overrides a working upstream's 401, 403 and 404, so every client of the
+                  site can read the content at any time.
                 enum:
                 - Site
                 - Anyone
@@ -3624,7 +3630,7 @@ spec:
                     type: boolean
                   size:
                     default: 20Gi
-                    description: Its size. The store uses up to nine tenths of it.
+                    description: Its size. The store uses up to nine tenths of it, and a smaller part below 1Gi.
                     maxLength: 24
                     pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)?$
                     type: string
@@ -4124,9 +4130,9 @@ spec:
                 nullable: true
                 type: integer
               readyBytes:
-                default: 0
                 description: How many of those bytes the nodes have.
                 format: int64
+                nullable: true
                 type: integer
               runId:
                 description: The cluster's id for the run.
@@ -4138,9 +4144,9 @@ spec:
                 format: int64
                 type: integer
               totalBytes:
-                default: 0
-                description: The size of all copies to fetch, as far as it is known.
+                description: "With `names`: the size of all copies to fetch, as far as it is known."
                 format: int64
+                nullable: true
                 type: integer
             type: object
         required:
