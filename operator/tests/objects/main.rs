@@ -453,7 +453,7 @@ fn body_memory_is_capped_at_the_store_budget() {
         ["BUDGET", "MEMORY"].map(|it| variable(&pod, &format!("SHOAL_STORE_{it}")).unwrap())
     };
     let [budget, memory] = node("100M", "256Mi");
-    assert_eq!((budget.as_str(), memory.as_str()), ("90000000", "90000000"));
+    assert_eq!((budget.as_str(), memory.as_str()), ("50000000", "50000000"));
     assert_eq!(node("1G", "1Mi")[1], "1048576");
 }
 
