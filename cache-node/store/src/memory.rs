@@ -55,7 +55,7 @@ impl CachedManifest {
 
     fn bytes(&self) -> u64 {
         let headers = &self.manifest.head().headers;
-        let text = |h: &shoal_proto::Header| (h.name.len() + h.value.len()) as u64 + HEADER_BYTES;
+        let text = |h: &Header| (h.name.len() + h.value.len()) as u64 + HEADER_BYTES;
         size_of::<Manifest>() as u64
             + size_of_val(self.manifest.hashes()) as u64
             + size_of_val(&self.manifest.head().labels.hashes[..]) as u64
