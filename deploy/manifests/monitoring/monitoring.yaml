@@ -1120,8 +1120,8 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "max by (cluster, state) (shoal_pins{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"})",
-         "legendFormat": "{{cluster}} {{state}}"
+         "expr": "sum by (state) (max by (namespace, cluster, state) (shoal_pins{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}))",
+         "legendFormat": "{{state}}"
         }
        ],
        "gridPos": {
