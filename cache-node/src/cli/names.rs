@@ -57,6 +57,12 @@ impl NameArgs {
     /// after a second colon.
     pub(super) fn login(&self) -> Result<Option<Value>, CliError> {
         let Some(path) = &self.login_file else { return Ok(None) };
+        // The value may be the login itself, so the message does not repeat it.
+        if matches!(path.try_exists(), Ok(false)) {
+            return Err(CliError::usage(
+                "--login-file: no such file; write the login into a file, and give its path",
+            ));
+        }
         let file = SecretFile::read(path)
             .map_err(|error| CliError::usage(format!("--login-file: {error}")))?;
         let text = String::from_utf8_lossy(file.bytes());

@@ -167,6 +167,9 @@ fn a_login_fetches_a_private_image_that_stays_private() {
 
     let refused = run_for(&cluster, &site, &prefetch[..2]).unwrap_err();
     assert!(refused.contains("401") && refused.contains("--login-file"), "{refused}");
+    let mistyped = [prefetch[0], prefetch[1], "--login-file", LOGIN];
+    let refused = run_for(&cluster, &site, &mistyped).unwrap_err();
+    assert!(refused.contains("no such file") && !refused.contains(LOGIN), "{refused}");
     assert_eq!(run_for(&cluster, &site, &prefetch).unwrap()["done"], 6);
     assert_layer_is_on_all_nodes(&site);
     assert_eq!(count_downloads(&registry, &layer_path()), 1);
