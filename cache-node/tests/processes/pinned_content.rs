@@ -26,6 +26,7 @@ const LACKS_TOKENS: u16 = 3;
 const LACKS_IMAGES: u16 = 4;
 const IS_PRIVATE: u16 = 5;
 const SHOWS_LOGIN_PAGE: u16 = 6;
+const SHOWS_LOGIN_TEXT: u16 = 7;
 /// The headers of a client that has fetched an anonymous token.
 const GUEST: &[(&str, &str)] = &[("authorization", "Bearer guest")];
 const TAG: &str = "/v2/open/app/manifests/1";
@@ -149,8 +150,9 @@ fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> Up
             json!({ "token": token, "expires_in": 1 }).to_string().into_bytes(),
         );
     }
-    if state == SHOWS_LOGIN_PAGE {
-        return (200, "Content-Type: text/html".to_owned(), b"Please log in".to_vec());
+    if [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT].contains(&state) {
+        let kind = if state == SHOWS_LOGIN_PAGE { "html\r\nETag: \"login\"" } else { "plain" };
+        return (200, format!("Content-Type: text/{kind}"), b"Please log in".to_vec());
     }
     let is_private = state == IS_PRIVATE || request.target.starts_with("/v2/team/");
     let needed = if is_private { "bearer member" } else { "bearer " };
@@ -250,8 +252,10 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
     show_then_fail(LACKS_IMAGES, ("/v2/open/app/manifests/unknown", 404), 200);
     show_then_fail(IS_PRIVATE, ("/v2/open/app/manifests/unpinned", 401), 503);
     show_then_fail(WORKS, (TAG, 200), 200);
-    show_then_fail(SHOWS_LOGIN_PAGE, (TAG, 200), 503);
-    show_then_fail(WORKS, (TAG, 200), 200);
+    for state in [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT] {
+        show_then_fail(state, (TAG, 200), 503);
+        show_then_fail(WORKS, (TAG, 200), 200);
+    }
     // This registry hides a private repository.
     show_then_fail(404, (TAG, 404), 503);
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::directives::ResponseDirectives;
 use shoal_http::caching::{parts, vary};
@@ -21,7 +20,7 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
 use super::fallback::REPO_COMMIT;
-use super::guests::{GuestProof, collect_body};
+use super::guests::{GuestProof, collect_body, is_json};
 use crate::clock;
 use crate::directory::PinnedObject;
 use crate::fetch::flights::flight::wait_for_outcome;
@@ -303,9 +302,8 @@ impl FetcherState {
 /// Whether a response that the cache does not store is a document of the upstream's API, rather
 /// than a login page or content that the origin forbids storing.
 fn is_document(site: &Site, response: &OriginResponse) -> bool {
-    let kind = response.headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes());
     site.origin_authorizes()
-        && kind.is_some_and(|kind| kind.starts_with(b"application/json"))
+        && is_json(&response.headers)
         && !ResponseDirectives::from_headers(&response.headers, &site.rules).no_store
 }
 

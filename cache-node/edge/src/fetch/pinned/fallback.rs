@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::stream;
 use http::{Method, StatusCode};
 use shoal_http::caching::serve;
+use shoal_http::caching::version::ContentVersion;
 use shoal_http::keys::key::object_key;
 use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
@@ -18,7 +19,7 @@ use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionB
 use shoal_http::upstream;
 use shoal_proto::{ObjectHead, ObjectKey};
 
-use super::guests::is_html;
+use super::guests::{is_html, is_json};
 use crate::clock;
 use crate::directory::{GuestAccess, PinnedMatch};
 use crate::fetch::private::outage::ping_response;
@@ -54,6 +55,8 @@ enum PinnedRoute {
 enum AccessDoubt {
     /// A redirect may lead to a login page.
     Redirect,
+    /// A response that identifies no content, and is not a document, may be a login page.
+    Unidentified,
     /// HTML may be a login page.
     Page,
     /// A repository that refused guests may be public again.
@@ -145,6 +148,13 @@ impl FetcherState {
         match fetched {
             _ if !request.site.origin_authorizes() => None,
             Ok(Fetched::Pass(it)) if is_redirect(it.status) => Some(AccessDoubt::Redirect),
+            Ok(Fetched::Pass(it))
+                if it.status.is_success()
+                    && !ContentVersion::is_named_in(&it.headers)
+                    && !is_json(&it.headers) =>
+            {
+                Some(AccessDoubt::Unidentified)
+            }
             Ok(Fetched::Pass(it)) if is_html(&it.headers) => Some(AccessDoubt::Page),
             Ok(Fetched::Object(it)) if is_html(&*it.head) => Some(AccessDoubt::Page),
             _ => (request.policy.scope.is_some()
@@ -160,7 +170,9 @@ impl FetcherState {
         doubt: AccessDoubt,
     ) {
         let Some(request) = self.follow_route(request, route).await else { return };
-        if doubt != AccessDoubt::Page || self.has_public_file(&request).await {
+        if doubt != AccessDoubt::Page
+            || self.find_public_head(&request).await.is_some_and(|head| !is_html(&head))
+        {
             self.start_guest_check(&request);
         }
     }

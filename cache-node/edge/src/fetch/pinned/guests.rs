@@ -12,15 +12,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::version::ContentVersion;
 use shoal_http::config::credentials::Credentials;
-use shoal_http::message::hop::HeaderLookup;
-use shoal_http::rights::pinned::{self, OriginLapse};
+use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
 use shoal_http::rights::{
     AccessDecision, AuthProbe, Permission, PermissionBasis, ProbeResult, may_serve,
 };
 use shoal_http::site::Site;
+use shoal_http::upstream::RequestPolicy;
 use shoal_http::{names, upstream};
 use shoal_proto::{ObjectHead, ObjectKey};
 use tokio::sync::oneshot;
@@ -138,13 +139,15 @@ impl FetcherState {
         });
     }
 
-    /// Whether a public pin answers a request with something other than HTML.
-    pub(super) async fn has_public_file(self: &Arc<Self>, request: &FetchRequest) -> bool {
-        let answer = self.find_answer(request).filter(|it| it.guests == GuestAccess::Allowed);
-        let Some(answer) = answer else { return false };
+    /// The head with which a public pin answers a request.
+    pub(super) async fn find_public_head(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+    ) -> Option<ObjectHead> {
+        let answer = self.find_answer(request).filter(|it| it.guests == GuestAccess::Allowed)?;
         let read = FetchRequest { key: answer.pinned.key, range: None, ..request.clone() };
-        let found = self.find_pinned_object(&read, answer.pinned.object).await;
-        found.is_some_and(|found| !is_html(found.head()))
+        let found = self.find_pinned_object(&read, answer.pinned.object).await?;
+        AnswerMark::split(found.head()).map(|(_, head)| head)
     }
 
     /// Repeats a request as a guest, and updates the pins that the response concerns.
@@ -152,10 +155,12 @@ impl FetcherState {
         let Ok(response) = self.probe_for_pin(request).await else {
             return Some(OriginLapse::Outage);
         };
-        let (status, proves_scope) = (response.status, read_permission(&response).proves_scope());
-        let is_page = is_html(&response.headers);
+        let (status, permission) = (response.status, read_permission(&response));
+        let (proves_scope, headers) = (permission.proves_scope(), response.headers.clone());
         drop(response);
-        let is_login_page = is_page && status.is_success() && self.has_public_file(request).await;
+        let pinned = if status.is_success() { self.find_public_head(request).await } else { None };
+        let is_login_page = pinned
+            .is_some_and(|head| !may_be_content(&request.policy, (&permission, &headers), &head));
         let (lapse, lookups) = (OriginLapse::from_status(status), self.list_lookup_keys(request));
         let own = &lookups[..1];
         match lapse {
@@ -189,9 +194,8 @@ impl FetcherState {
         };
         let guest = build_guest_request(request, tags);
         let response = self.send_as_client(Method::GET, &guest, HeaderMap::new()).await.ok()?;
-        let kind = response.headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes());
         // A login page is not a list.
-        let is_list = kind.is_some_and(|kind| kind.starts_with(b"application/json"));
+        let is_list = is_json(&response.headers);
         (ProbeResult::from_status(response.status) != ProbeResult::Unavailable)
             .then_some(response.status == StatusCode::OK && is_list)
     }
@@ -237,6 +241,28 @@ fn build_guest_request(request: &FetchRequest, target: String) -> FetchRequest {
     let plain =
         FetchRequest::new((Arc::new(guest), policy), *key, target, client_authority.clone());
     FetchRequest { headers, is_probe: true, ..plain }.in_background()
+}
+
+/// Whether a guest's successful response may be the `pinned` content or a newer version of it,
+/// rather than a login page.
+fn may_be_content(
+    policy: &RequestPolicy,
+    (permission, headers): (&Permission, &HeaderMap),
+    pinned: &ObjectHead,
+) -> bool {
+    if policy.digest.is_some() {
+        let held = (permission, PermissionBasis::Current);
+        may_serve(policy, held, (pinned, None)) == AccessDecision::Serve
+    } else if ContentVersion::is_named_in(&hop::from_stored(&pinned.headers)) {
+        permission.covers_any(policy) && (is_html(pinned) || !is_html(headers))
+    } else {
+        is_json(headers)
+    }
+}
+
+/// Whether a response is JSON, like the documents of an upstream's API.
+pub(super) fn is_json(headers: &HeaderMap) -> bool {
+    headers.value("content-type").is_some_and(|kind| kind.starts_with(b"application/json"))
 }
 
 /// Whether a response is HTML, and so may be a login page.
