@@ -37,6 +37,8 @@ const MARK_TEXT: &str = "The tier chose this node to keep the index.\n";
 const RAFT_FOLDER: &str = "raft";
 /// Poll interval for the super-node's registration and for the closing of its databases.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a resumed super-node asks whether it still belongs to the tier.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// First pause before a super-node that could not start, or whose disk failed, is restarted;
 /// doubled each time.
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(5);
@@ -88,16 +90,7 @@ impl AutoRole {
         let marked = mark.exists();
         config.bootstrap &= !config.dir.join(RAFT_FOLDER).exists();
         warn_if_not_replacing(&config);
-        let mut wanted = marked || config.bootstrap;
-        if wanted {
-            let id = NodeId(config.me.node_id);
-            let place =
-                query_tier_presence(channels, &config.cluster_id, &other_seeds(&config), id).await;
-            if place == TierPresence::NotMember {
-                tracing::info!("the tier no longer includes this node as a super-node");
-                wanted = false;
-            }
-        }
+        let wanted = (marked || config.bootstrap) && !is_outside_tier(channels, &config).await;
         if marked && !wanted {
             update_mark(&mark, files::remove).await?;
         }
@@ -141,6 +134,7 @@ impl AutoRole {
     ) -> MemberRouter {
         let standby = self.standby.service(self.channels.security().clone(), view.clone());
         group.spawn("super-node", self.clone().run(view, group.clone()));
+        group.spawn_until_stopped("tier-presence", self.clone().retire_if_outside_tier());
         let (index, raft) = services(self.node.subscribe());
         router.add_service(index).add_service(raft).add_service(standby)
     }
@@ -221,6 +215,24 @@ impl AutoRole {
                     return;
                 }
                 SuperNodeExit::Died => return group.stop(),
+            }
+        }
+    }
+
+    /// Repeats the query of [`Self::prepare`] until the resumed super-node has reached its tier. If
+    /// all members start together, no leader answers the first query. The leader cannot retire the
+    /// super-node either: it refuses the session of one that it does not know.
+    async fn retire_if_outside_tier(self: Arc<Self>) {
+        let is_confirmed = |node: &Arc<SuperNode>| node.is_registered() && node.status().in_touch;
+        loop {
+            tokio::time::sleep(PRESENCE_INTERVAL).await;
+            let has_reached_tier = self.node.borrow().as_ref().is_some_and(is_confirmed);
+            if has_reached_tier || *self.role.borrow() != Role::Super {
+                return;
+            }
+            if is_outside_tier(&self.channels, &self.config).await {
+                self.standby.wanted.send_replace(false);
+                return;
             }
         }
     }
@@ -339,6 +351,16 @@ impl AutoRole {
         self.metrics.reset_gauges();
         self.standby.runs.send_replace(false);
     }
+}
+
+/// Whether the other super-nodes report a tier with a leader that does not include this node.
+async fn is_outside_tier(channels: &Channels, config: &SuperConfig) -> bool {
+    let (others, id) = (other_seeds(config), NodeId(config.me.node_id));
+    let presence = query_tier_presence(channels, &config.cluster_id, &others, id).await;
+    if presence == TierPresence::NotMember {
+        tracing::info!("the tier no longer includes this node as a super-node");
+    }
+    presence == TierPresence::NotMember
 }
 
 /// The configured super-nodes except this node.

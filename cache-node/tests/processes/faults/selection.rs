@@ -135,3 +135,25 @@ fn a_paused_voter_becomes_a_standby_and_is_selected_again() {
     let asked: usize = asked.trim_start_matches("node-").parse().unwrap();
     assert_eq!(cluster.edge(asked).get("/o/1000/after").unwrap().head.status, 200);
 }
+
+/// The cluster stops after a node has noted its promotion, and before the tier has recorded it.
+#[test]
+fn a_node_with_an_unfinished_promotion_rejoins_after_a_stop_of_the_cluster() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&["--auto", "2"]).start();
+    assert_eq!(await_voters(&cluster, "node-0", (1, 2)).leader, "node-0");
+    cluster.stop_member("node-1");
+    cluster.stop_member("node-0");
+    let mark = cluster.member_data("node-1").join("selected");
+    std::fs::write(&mark, "").unwrap();
+
+    let _promoted = cluster.launch("node-1");
+    until("node-1 resumes its super-node", SETTLE_DEADLINE, || {
+        (cluster.fetch_own_status("node-1")?["role"] != "node").then_some(())
+    });
+    let _leader = cluster.revive("node-0");
+    until("node-1 retires its super-node", SETTLE_DEADLINE, || (!mark.exists()).then_some(()));
+    await_voters(&cluster, "node-1", (1, 2));
+}
