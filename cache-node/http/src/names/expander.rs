@@ -203,7 +203,10 @@ impl Expander {
         if !self.requests.iter().any(|request| request.role == RequestRole::Content) {
             let remedy = match self.skipped {
                 0 => "check the name, and --include and --exclude".to_owned(),
-                count => format!("its {count} entries are on other hosts; add those to the site"),
+                count => format!(
+                    "check --include and --exclude, or add hosts to the site; entries on other \
+                     hosts: {count}"
+                ),
             };
             return Err(name_error(format!("{} selects no content", self.name), remedy));
         }

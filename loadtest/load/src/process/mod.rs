@@ -181,6 +181,9 @@ impl Drop for ManagedProcess {
 /// # Errors
 /// When it is not found.
 pub fn find_shoal(given: Option<&Path>) -> Result<PathBuf> {
+    if let Some(file) = given.filter(|file| !file.is_file()) {
+        bail!("--shoal: {} is not a file; give the path of `shoal`", file.display());
+    }
     find_program("shoal", given).context(
         "the program `shoal` is neither beside this one nor on PATH; build it there \
          (cargo build --workspace --release), or give --shoal FILE",
