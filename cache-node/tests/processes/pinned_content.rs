@@ -431,13 +431,10 @@ fn a_pinned_object_in_parts_outlasts_a_flood() {
     let pin = build_pin(&cluster, json!({ "name": format!("{}{large}", cluster.edge_url(0)) }));
     assert_eq!(pin["state"], "ready", "{pin}");
     assert_eq!(get(unpinned, "").head.status, 200);
-    // Twice the store's size. A second request makes an object as valuable as the pinned ones.
-    for number in 0..40 {
-        let target = format!("/o/1000000/flood-{number}");
-        assert_eq!(
-            [get(&target, ""), get(&target, "bytes=0-0")].map(|it| it.head.status),
-            [200, 206]
-        );
+    // Three times the store's size. Objects that are used again, once stored, displace others.
+    for number in 1..=60 {
+        assert_eq!(get(&format!("/o/1000000/flood-{number}"), "").head.status, 200);
+        assert_eq!(get(&format!("/o/1000000/flood-{}", number - 1), "").head.status, 200);
         // The first part stays, so that a response can begin although the others are evicted.
         assert_eq!(get(large, "bytes=0-99").head.status, 206);
     }
