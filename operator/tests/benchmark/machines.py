@@ -7,6 +7,7 @@ import hashlib
 import ipaddress
 import itertools
 import json
+import re
 import time
 from dataclasses import dataclass
 
@@ -93,6 +94,7 @@ class Machines:
         self.addresses = (str(FIRST_ADDRESS + number) for number in itertools.count())
         self.stopped_undrained = 0
         self.admin_calls = 0
+        self.pins = {}
 
     async def add(self, count):
         for number in range(self.count, self.count + count):
@@ -168,11 +170,13 @@ class Machines:
         await self.api.send("DELETE", f"{PODS}/{member.name}", options, allowed=(404, 409))
 
     async def serve(self, member, reader, writer):
-        """Answers one call; the operator opens a connection for each. None of these has a body."""
+        """Answers one call; the operator opens a connection for each."""
         try:
-            method, path, _ = (await reader.readuntil(b"\r\n\r\n")).decode().split(" ", 2)
+            method, path, headers = (await reader.readuntil(b"\r\n\r\n")).decode().split(" ", 2)
+            length = re.search(r"content-length: (\d+)", headers)
+            request = await reader.readexactly(int(length[1]) if length else 0)
             self.admin_calls += 1
-            document = self.respond(member, method, path)
+            document = self.respond(member, method, path, request)
             body = json.dumps(document).encode()
             status = b"404 Not Found" if document is None else b"200 OK"
             writer.write(b"HTTP/1.1 %s\r\ncontent-length: %d\r\n\r\n%s" % (status, len(body), body))
@@ -182,7 +186,16 @@ class Machines:
         finally:
             writer.close()
 
-    def respond(self, member, method, path):
+    def respond(self, member, method, path, request):
+        if path == "/v1/pins" and method == "POST":
+            pin = json.loads(request)
+            return self.pins.setdefault(pin["id"], {
+                **pin, "state": "ready", "resolved": f"sha256:{make_digest(pin['name'])}",
+                "objects": 20, "bytes": 10**8, "copies": 2, "copies_present": 2})
+        if path == "/v1/pins":
+            return {"pins": list(self.pins.values())}
+        if path.startswith("/v1/pins/"):
+            return self.pins.get(path.removeprefix("/v1/pins/"))
         if path in ("/v1/members", "/status"):
             members = [one.describe() for one in self.members.values() if one.listener]
             return {"cluster_id": f"{NAMESPACE}.demo", "membership": "1/1", "members": members}

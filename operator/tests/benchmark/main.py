@@ -6,6 +6,7 @@ kubelets and the members are simulated. The operator has the permissions of the 
 server's audit log counts its requests. For each size, the phases are:
 
   install   from creating the pool until it is Ready
+  pin       with --images: from creating their pods until all are pinned, and 90 s more
   idle      nothing changes but the machines' status
   join      one more machine, until its pod exists
   roll      from changing the pool's image until it is Ready, with maxUnavailable: 10%
@@ -34,15 +35,19 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "deploy/checks/live"))
 
 from api import ApiClient  # noqa: E402 # these need the path above
+from images import APPS, PODS_PER_IMAGE, create_pods, render_roles  # noqa: E402
 from lab import BIN, ROOT, Lab, Process, Trouble, fetch, free_port  # noqa: E402
 from machines import NAMESPACE, Machines  # noqa: E402
 from plane import CLUSTER, POOL, Plane  # noqa: E402
 
 MIB = 1024 * 1024
 UNAVAILABLE_PERCENT = 10
+IMAGES_MAX = 2000
 POLL_S, PROGRESS_S = 0.2, 15
 # A phase fails if nothing has changed for this long.
 STALL_S = 600
+# The operator polls a new pin until it has listed all pins again, which takes up to this long.
+PINS_LISTED_S = 90
 POOL_PATH = f"/apis/shoal.dev/v1alpha1/namespaces/{NAMESPACE}/cachepools/{POOL['metadata']['name']}"
 AUDIT_POLICY = {
     "apiVersion": "audit.k8s.io/v1", "kind": "Policy",
@@ -88,6 +93,10 @@ class Benchmark:
         for name in ("namespace", "operator"):
             self.kubectl("apply", "--server-side", "-f", ROOT / f"deploy/manifests/operator/{name}.yaml")
         self.kubectl("create", "namespace", NAMESPACE)
+        if options.images:
+            self.kubectl("create", "namespace", APPS)
+            (lab.folder / "roles.yaml").write_text(render_roles())
+            self.kubectl("apply", "--server-side", "--force-conflicts", "-f", lab.folder / "roles.yaml")
         token = self.kubectl("create", "token", "shoal-operator", "-n", "shoal-system", "--duration=24h")
         self.kubeconfig = self.plane.kubeconfig("operator", token.strip())
         self.api, self.admin_port, self.metrics_port = ApiClient(self.plane), free_port(), free_port()
@@ -103,7 +112,8 @@ class Benchmark:
     def start_operator(self):
         self.operator = Process(
             [self.options.operator, "run", "--lease-namespace=shoal-system",
-             f"--listen=127.0.0.1:{self.metrics_port}", f"--admin-port={self.admin_port}"],
+             f"--listen=127.0.0.1:{self.metrics_port}", f"--admin-port={self.admin_port}",
+             *([f"--pin-namespaces={APPS}"] if self.options.images else [])],
             self.lab.folder / "operator.log", env={**os.environ, "KUBECONFIG": str(self.kubeconfig)})
         self.lab.started.append(self.operator)
 
@@ -172,6 +182,17 @@ class Benchmark:
         await self.api.send("POST", POOL_PATH.rsplit("/", 1)[0], {**POOL, "spec": spec})
         await self.wait("install", lambda: self.check_pool("1"))
 
+    async def pin(self):
+        async def check():
+            count = len(self.machines.pins)
+            return count == self.options.images, f"{count} images are pinned"
+
+        await create_pods(self.api, self.options.images)
+        path = f"/apis/shoal.dev/v1alpha1/namespaces/{NAMESPACE}/cacheclusters/demo"
+        await self.api.send("PATCH", path, {"spec": {"pinImages": {"namespaceSelector": {}}}})
+        await self.wait("pin", check)
+        await asyncio.sleep(PINS_LISTED_S)
+
     async def idle(self):
         status_reports = self.machines.tasks.create_task(self.machines.report_status())
         await asyncio.sleep(self.options.idle_seconds)
@@ -216,7 +237,8 @@ class Benchmark:
             await asyncio.to_thread(self.plane.make, NAMESPACE, {**CLUSTER, "spec": spec})
             await asyncio.to_thread(self.kubectl, "wait", "--for=condition=Ready", "cachecluster/demo",
                                     "-n", NAMESPACE, "--timeout=110s")
-            for phase in (self.install, self.idle, self.join):
+            pin = [self.pin] if self.options.images else []
+            for phase in (self.install, *pin, self.idle, self.join):
                 await self.measure(phase)
             await self.wait("join", lambda: self.check_pool("1"))
             for phase in (self.roll, self.restart):
@@ -280,6 +302,8 @@ def main():
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--machines", type=parse_sizes, default="1000,5000", metavar="N,...",
                         help="the sizes (default: %(default)s)")
+    parser.add_argument("--images", type=int, default=0, metavar="N",
+                        help=f"pin N images, each with {PODS_PER_IMAGE} pods (default: none)")
     parser.add_argument("--idle-seconds", type=int, default=120, metavar="N",
                         help="length of the idle phase (default: %(default)s)")
     parser.add_argument("--operator", type=Path, default=BIN / "shoal-operator", metavar="FILE",
@@ -288,6 +312,8 @@ def main():
     options = parser.parse_args()
     if not os.access(options.operator, os.X_OK):
         parser.error(f"--operator: {options.operator} is not a program: run `make build`")
+    if not 0 <= options.images <= IMAGES_MAX:
+        parser.error(f"--images: {options.images}: use 0 to {IMAGES_MAX}, the operator's limit")
     # Each member has a listener.
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
