@@ -113,11 +113,10 @@ async fn ctrl_c_stops_all_processes() {
     let mut stderr_lines = BufReader::new(child.stderr.take().unwrap()).lines();
     let mut last_line = String::new();
     while !last_line.contains("round 1") {
-        last_line = stderr_lines
-            .next_line()
-            .await
-            .unwrap()
-            .expect("the benchmark exited before its first round");
+        let Some(line) = stderr_lines.next_line().await.unwrap() else {
+            panic!("the benchmark exited before its first round: {last_line}");
+        };
+        last_line = line;
     }
     let folder_prefix = format!("/shoal-http-{pid}-");
     assert!(processes_in(&folder_prefix) >= 4, "two nginx, a node, a super-node");

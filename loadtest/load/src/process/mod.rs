@@ -182,7 +182,7 @@ impl Drop for ManagedProcess {
 /// When it is not found.
 pub fn find_shoal(given: Option<&Path>) -> Result<PathBuf> {
     if let Some(file) = given.filter(|file| !file.is_file()) {
-        bail!("--shoal: {} is not a file; give the path of `shoal`", file.display());
+        bail!("{} is not a file; give the program `shoal` with --shoal FILE", file.display());
     }
     find_program("shoal", given).context(
         "the program `shoal` is neither beside this one nor on PATH; build it there \
