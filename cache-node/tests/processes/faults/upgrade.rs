@@ -219,7 +219,7 @@ fn members_of_the_release_keep_no_pins() {
     let [_kept, mut leaving] = ["node-1", "node-2"].map(replace);
     await_refusal(&cluster, "node-1", &pin, "upgrade all super-nodes");
     await_refusal(&cluster, "node-1", &["pins"], "upgrade all super-nodes");
-    let _others = ["super-0", "super-1"].map(replace);
+    let others = ["super-0", "super-1"].map(replace);
     await_refusal(&cluster, "node-1", &pin, "super-2 runs version 0.1.");
     cluster.stop_member("super-2");
     await_refusal(&cluster, "node-1", &pin, "super-2 runs version 0.1.");
@@ -241,5 +241,9 @@ fn members_of_the_release_keep_no_pins() {
     last.wait(DEADLINE);
     await_log_of_release(&cluster, "holds a record that cannot be read");
     std::fs::remove_dir_all(cluster.member_data("super-2")).unwrap();
-    await_log_of_release(&cluster, "this cluster uses pins");
+    // The release logs only the last reply to its requests, which need not be a refusal.
+    let _empty = cluster.launch_program("super-2", &find_release());
+    until("both super-nodes refuse the release", DEADLINE, || {
+        others.iter().all(|other| other.log().contains("this cluster uses pins")).then_some(())
+    });
 }

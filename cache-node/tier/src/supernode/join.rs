@@ -251,6 +251,8 @@ impl SuperNode {
         rpc::check_caller(self.channels.security(), &request, &info.name)?;
         self.raft.expect_tier(tier.map(TierId::from))?;
         self.raft.expect_generation(*generation)?;
+        // Checked first, so that every super-node logs this reason rather than a passing one.
+        crate::support::check_joining_tier(&info, self.index.has_used_pins())?;
         self.raft.join(info, ms(self.timing.lease_ms()), ms(WRITE_DEADLINE_MS)).await
     }
 }
