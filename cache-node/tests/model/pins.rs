@@ -19,9 +19,8 @@ const PINNING_SCENARIOS_MIN: usize = 5;
 fn close_public_content(scenario: &mut Scenario) {
     let is_public = |it: &Resource| scenario.readers[it.group].contains(&User::Anonymous);
     let Some(closed) = scenario.resources.iter().position(is_public) else { return };
-    // Guests' requests must reach the origin. Only pins may serve them in the outage, since the
-    // site's own record of public content outlasts a login page with the status 200.
-    for key in ["rights.remember_s", "ttl.min_s", "ttl.stale_if_error_s"] {
+    // Otherwise the guests would be served without a request to the origin.
+    for key in ["rights.remember_s", "ttl.min_s"] {
         scenario.settings.retain(|line| !line.starts_with(key));
         scenario.optional_settings.retain(|line| !line.starts_with(key));
         scenario.settings.push(format!("{key} = 0"));

@@ -112,6 +112,7 @@ fn presets_keep_serving_when_their_upstreams_fail() {
         packages_stay_available_on_every_node,
         a_release_is_seen_soon_and_private_indexes_stay_private,
         public_images_stay_available_and_private_ones_closed,
+        login_pages_close_public_images_and_objects,
         a_public_model_stays_available_with_its_listing,
         a_range_of_a_public_object_stays_available,
         go_follows_large_modules_and_proxies_checksums,
@@ -281,6 +282,57 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
             }
         }
     }
+}
+
+fn login_pages_close_public_images_and_objects(cluster: &Cluster) {
+    const PAGES: [&str; 3] = [
+        "Cache-Control: no-store",
+        "Content-Type: text/html\r\nETag: \"login\"",
+        "Content-Type: application/json\r\nCache-Control: private",
+    ];
+    let is_closed = Arc::new(AtomicBool::new(false));
+    let own = Arc::clone(&is_closed);
+    let site = json!({ "preset": "registry", "rights": { "remember_s": 1 } });
+    let mirror = PresetMirror::start(cluster, "closing", site, move |asked, out| {
+        let page =
+            PAGES.iter().enumerate().find(|it| asked.target.contains(&format!("/p{}", it.0)));
+        match page.filter(|_| own.load(Ordering::Relaxed)) {
+            Some((_, lines)) => answer(asked, out, 200, lines, b"please log in"),
+            // Like nginx, when it compresses.
+            None if asked.head.contains("gzip") => answer(asked, out, 200, "ETag: W/\"1\"", b"zip"),
+            None if asked.target.starts_with("/v2/") => {
+                answer(asked, out, 200, &format!("Docker-Content-Digest: {DIGEST}"), b"hello")
+            }
+            None => answer(asked, out, 200, "ETag: \"1\"", b"hello"),
+        }
+    });
+    let blob = |repository: &str| format!("/v2/{repository}/blobs/{DIGEST}");
+    let targets = ["p0", "p1", "p2", "open"].map(|it| [format!("/{it}/file"), blob(it)]).concat();
+    let find_served = |node: usize| {
+        mirror.answer_with(503);
+        let served = targets.iter().filter(|target| mirror.get(node, target).1 == "hello");
+        served.cloned().collect::<Vec<_>>()
+    };
+    let visit_all = || {
+        mirror.answer_with(200);
+        await_expiry();
+        for target in &targets {
+            // A login page does not match a blob's digest, so the node aborts that response.
+            let reply = Client::for_host(cluster.edge_url(0), mirror.name).get(target);
+            assert!(reply.map_or(target.contains("/v2/p"), |it| it.head.status == 200), "{target}");
+        }
+    };
+    until("all content is known to be public", DEADLINE, || {
+        visit_all();
+        (find_served(1) == targets).then_some(())
+    });
+    is_closed.store(true, Ordering::Relaxed);
+    until("only the open content is served", DEADLINE, || {
+        visit_all();
+        mirror.send(0, "GET", "/open/file", &[("accept-encoding", "gzip")]);
+        await_expiry();
+        [0, 1].iter().all(|node| find_served(*node) == targets[6..]).then_some(())
+    });
 }
 
 fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {

@@ -2,6 +2,7 @@
 
 use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, StatusCode};
+use shoal_proto::ObjectHead;
 
 use super::parts;
 use crate::message::digest::{self, Sha256};
@@ -28,19 +29,26 @@ fn strong_tag(value: &[u8]) -> Option<Vec<u8>> {
 
 impl ContentVersion {
     pub(crate) fn new(head: &impl HeaderLookup, length: Option<u64>) -> Self {
-        let kind = head.value("content-type").unwrap_or_default().to_ascii_lowercase();
         Self {
             tag: head.value("etag").and_then(strong_tag),
             digest: digest::stated(head).first().copied(),
             length,
-            is_html: kind.starts_with(b"text/html"),
+            is_html: head.is_html(),
         }
     }
 
     /// Whether these headers identify the body by a strong entity-tag or a digest.
     pub fn is_named_in(headers: &HeaderMap) -> bool {
-        let version = Self::new(headers, None);
-        version.tag.is_some() || version.digest.is_some()
+        Self::new(headers, None).is_named()
+    }
+
+    pub(crate) fn is_named(&self) -> bool {
+        self.tag.is_some() || self.digest.is_some()
+    }
+
+    /// The version of a stored response, or of the object that it is a part of.
+    pub fn from_stored(stored: &ObjectHead) -> Self {
+        Self::new(stored, parts::total(stored).or(stored.length))
     }
 
     /// The version that a response identifies; `sent` are the conditions of its request.

@@ -108,6 +108,18 @@ pub const TAGS_HEADER: &str = "shoal-tags";
 pub trait HeaderLookup {
     /// The first value of a header, by its name in lower case.
     fn value(&self, name: &str) -> Option<&[u8]>;
+
+    /// Whether the body is JSON, like the documents of an upstream's API.
+    fn is_json(&self) -> bool {
+        self.value("content-type").is_some_and(|kind| kind.starts_with(b"application/json"))
+    }
+
+    /// Whether the body is HTML, and so may be a login page.
+    fn is_html(&self) -> bool {
+        const HTML: &[u8] = b"text/html";
+        let start = self.value("content-type").and_then(|kind| kind.get(..HTML.len()));
+        start.is_some_and(|start| start.eq_ignore_ascii_case(HTML))
+    }
 }
 
 impl HeaderLookup for HeaderMap {

@@ -14,7 +14,6 @@ use shoal_proto::{Header, ObjectHead};
 
 use super::headers;
 use crate::caching::freshness::is_confirmed_per_use;
-use crate::caching::parts;
 use crate::caching::version::ContentVersion;
 use crate::message::digest::{self, Sha256};
 use crate::message::hop::{self, HeaderLookup};
@@ -30,7 +29,7 @@ fn equal<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<bool> {
 /// A client's permission, derived from the origin's final response to that client's own request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permission {
-    version: ContentVersion,
+    pub(super) version: ContentVersion,
     source: ContentSource,
     /// The response headers that the same identity may get again.
     headers: Vec<Header>,
@@ -76,7 +75,7 @@ pub fn may_serve(
     (permission, basis): (&Permission, PermissionBasis),
     (stored, place): (&ObjectHead, Option<ContentLocator>),
 ) -> AccessDecision {
-    let version = ContentVersion::new(stored, parts::total(stored).or(stored.length));
+    let version = ContentVersion::from_stored(stored);
     let is_named = stored.status == StatusCode::OK
         && permission.locator(policy) == place
         && permission.covers(policy, &version)
@@ -145,6 +144,18 @@ impl Permission {
     /// Whether the permission could cover any stored response.
     pub fn covers_any(&self, policy: &RequestPolicy) -> bool {
         self.covers(policy, &self.version)
+    }
+
+    /// Whether the response may be the `earlier` content or a newer version of it, rather than a
+    /// login page.
+    pub fn may_be_content(&self, policy: &RequestPolicy, earlier: &ContentVersion) -> bool {
+        if policy.digest.is_some() {
+            self.covers(policy, earlier)
+        } else if earlier.is_named() {
+            self.covers_any(policy) && (earlier.is_html || !self.version.is_html)
+        } else {
+            self.headers.is_json()
+        }
     }
 
     /// Whether a response that was fetched with other credentials has the bytes that the permission

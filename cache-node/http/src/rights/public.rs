@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, LINK, USER_AGENT, VARY};
+use http::header::{ACCEPT, CONTENT_ENCODING, LINK, USER_AGENT, VARY};
 use http::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
@@ -16,10 +16,11 @@ use super::{Permission, PermissionKey, headers};
 use crate::caching::directives::ResponseDirectives;
 use crate::config::access::OutagePolicy;
 use crate::hash::to_key;
-use crate::message::hop;
+use crate::message::hop::{self, HeaderLookup};
 use crate::message::resume::ResponseHead;
 use crate::rewrite::follow::ContentSource;
 use crate::site::Site;
+use crate::upstream::RequestPolicy;
 
 /// Longest record, in bytes: it is sent inline with its manifest.
 pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;
@@ -85,11 +86,8 @@ pub fn is_recordable_document(
         let known = ["accept-encoding", "authorization", "cookie", "origin"];
         known.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
     };
-    let is_json = answer
-        .get(CONTENT_TYPE)
-        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
     (status == StatusCode::NOT_FOUND
-        || (status == StatusCode::OK && method == Method::GET && is_json))
+        || (status == StatusCode::OK && method == Method::GET && answer.is_json()))
         && !(directives.no_store || directives.private || answer.contains_key(CONTENT_ENCODING))
         && hop::members(answer, &VARY).all(is_same_for_all)
 }
@@ -149,6 +147,24 @@ impl PublicRecord {
         };
         let response = (StatusCode::OK, &headers, self.length);
         Arc::new(Permission::from_response(response, source, &HeaderMap::new()).0)
+    }
+
+    /// Whether this response is neither the content of the record `known` nor a newer version of it.
+    pub fn may_be_login_page(&self, policy: &RequestPolicy, known: &Self) -> bool {
+        // Servers weaken the entity-tag of content that they compress.
+        let is_compressed_copy = self.find_weak_tag().is_some_and(|tag| known.has_tag(tag));
+        !(known.is_missing
+            || self.document.is_some()
+            || is_compressed_copy
+            || self.permission().may_be_content(policy, &known.permission().version))
+    }
+
+    fn find_weak_tag(&self) -> Option<&str> {
+        self.headers.iter().find(|(name, _)| name == "etag")?.1.strip_prefix("W/")
+    }
+
+    fn has_tag(&self, tag: &str) -> bool {
+        self.headers.iter().any(|(name, value)| name == "etag" && value == tag)
     }
 
     /// Whether the record is younger than `period_ms`.

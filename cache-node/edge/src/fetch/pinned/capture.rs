@@ -10,7 +10,8 @@ use futures::{StreamExt, stream};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::directives::ResponseDirectives;
 use shoal_http::caching::{parts, vary};
-use shoal_http::message::{digest, hop, resume};
+use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::message::{digest, resume};
 use shoal_http::names::{CallerLogin, NamedRequest, RequestRole};
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights::pinned::{self, AnswerMark};
@@ -20,7 +21,7 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
 use super::fallback::REPO_COMMIT;
-use super::guests::{GuestProof, collect_body, is_json};
+use super::guests::{GuestProof, collect_body};
 use crate::clock;
 use crate::directory::PinnedObject;
 use crate::fetch::flights::flight::wait_for_outcome;
@@ -303,7 +304,7 @@ impl FetcherState {
 /// than a login page or content that the origin forbids storing.
 fn is_document(site: &Site, response: &OriginResponse) -> bool {
     site.origin_authorizes()
-        && is_json(&response.headers)
+        && response.headers.is_json()
         && !ResponseDirectives::from_headers(&response.headers, &site.rules).no_store
 }
 

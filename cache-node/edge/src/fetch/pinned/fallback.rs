@@ -13,13 +13,13 @@ use http::{Method, StatusCode};
 use shoal_http::caching::serve;
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::keys::key::object_key;
+use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
 use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
 use shoal_http::upstream;
 use shoal_proto::{ObjectHead, ObjectKey};
 
-use super::guests::{is_html, is_json};
 use crate::clock;
 use crate::directory::{GuestAccess, PinnedMatch};
 use crate::fetch::private::outage::ping_response;
@@ -151,12 +151,12 @@ impl FetcherState {
             Ok(Fetched::Pass(it))
                 if it.status.is_success()
                     && !ContentVersion::is_named_in(&it.headers)
-                    && !is_json(&it.headers) =>
+                    && !it.headers.is_json() =>
             {
                 Some(AccessDoubt::Unidentified)
             }
-            Ok(Fetched::Pass(it)) if is_html(&it.headers) => Some(AccessDoubt::Page),
-            Ok(Fetched::Object(it)) if is_html(&*it.head) => Some(AccessDoubt::Page),
+            Ok(Fetched::Pass(it)) if it.headers.is_html() => Some(AccessDoubt::Page),
+            Ok(Fetched::Object(it)) if it.head.is_html() => Some(AccessDoubt::Page),
             _ => (request.policy.scope.is_some()
                 && self.find_guest_access(request) == GuestAccess::Withdrawn)
                 .then_some(AccessDoubt::Reopened),
@@ -171,7 +171,7 @@ impl FetcherState {
     ) {
         let Some(request) = self.follow_route(request, route).await else { return };
         if doubt != AccessDoubt::Page
-            || self.find_public_head(&request).await.is_some_and(|head| !is_html(&head))
+            || self.find_public_head(&request).await.is_some_and(|head| !head.is_html())
         {
             self.start_guest_check(&request);
         }

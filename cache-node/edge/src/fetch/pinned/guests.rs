@@ -15,13 +15,12 @@ use futures::StreamExt;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::config::credentials::Credentials;
-use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
 use shoal_http::rights::{
     AccessDecision, AuthProbe, Permission, PermissionBasis, ProbeResult, may_serve,
 };
 use shoal_http::site::Site;
-use shoal_http::upstream::RequestPolicy;
 use shoal_http::{names, upstream};
 use shoal_proto::{ObjectHead, ObjectKey};
 use tokio::sync::oneshot;
@@ -156,11 +155,11 @@ impl FetcherState {
             return Some(OriginLapse::Outage);
         };
         let (status, permission) = (response.status, read_permission(&response));
-        let (proves_scope, headers) = (permission.proves_scope(), response.headers.clone());
         drop(response);
         let pinned = if status.is_success() { self.find_public_head(request).await } else { None };
-        let is_login_page = pinned
-            .is_some_and(|head| !may_be_content(&request.policy, (&permission, &headers), &head));
+        let is_login_page = pinned.is_some_and(|head| {
+            !permission.may_be_content(&request.policy, &ContentVersion::from_stored(&head))
+        });
         let (lapse, lookups) = (OriginLapse::from_status(status), self.list_lookup_keys(request));
         let own = &lookups[..1];
         match lapse {
@@ -178,7 +177,7 @@ impl FetcherState {
             None if is_login_page || ProbeResult::from_status(status) == ProbeResult::Refused => {
                 self.directory.note_guests(own, true);
             }
-            None if proves_scope && request.policy.scope.is_some() => {
+            None if permission.proves_scope() && request.policy.scope.is_some() => {
                 self.directory.note_guests(&lookups, false);
             }
             None => {}
@@ -195,7 +194,7 @@ impl FetcherState {
         let guest = build_guest_request(request, tags);
         let response = self.send_as_client(Method::GET, &guest, HeaderMap::new()).await.ok()?;
         // A login page is not a list.
-        let is_list = is_json(&response.headers);
+        let is_list = response.headers.is_json();
         (ProbeResult::from_status(response.status) != ProbeResult::Unavailable)
             .then_some(response.status == StatusCode::OK && is_list)
     }
@@ -241,33 +240,6 @@ fn build_guest_request(request: &FetchRequest, target: String) -> FetchRequest {
     let plain =
         FetchRequest::new((Arc::new(guest), policy), *key, target, client_authority.clone());
     FetchRequest { headers, is_probe: true, ..plain }.in_background()
-}
-
-/// Whether a guest's successful response may be the `pinned` content or a newer version of it,
-/// rather than a login page.
-fn may_be_content(
-    policy: &RequestPolicy,
-    (permission, headers): (&Permission, &HeaderMap),
-    pinned: &ObjectHead,
-) -> bool {
-    if policy.digest.is_some() {
-        let held = (permission, PermissionBasis::Current);
-        may_serve(policy, held, (pinned, None)) == AccessDecision::Serve
-    } else if ContentVersion::is_named_in(&hop::from_stored(&pinned.headers)) {
-        permission.covers_any(policy) && (is_html(pinned) || !is_html(headers))
-    } else {
-        is_json(headers)
-    }
-}
-
-/// Whether a response is JSON, like the documents of an upstream's API.
-pub(super) fn is_json(headers: &HeaderMap) -> bool {
-    headers.value("content-type").is_some_and(|kind| kind.starts_with(b"application/json"))
-}
-
-/// Whether a response is HTML, and so may be a login page.
-pub(super) fn is_html(head: &impl HeaderLookup) -> bool {
-    head.value("content-type").unwrap_or_default().to_ascii_lowercase().starts_with(b"text/html")
 }
 
 fn read_permission(response: &OriginResponse) -> Permission {

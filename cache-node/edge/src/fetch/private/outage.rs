@@ -30,7 +30,7 @@ use crate::clock;
 use crate::fetch::Fetcher;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
 use crate::fetch::request::types::{
-    BodyStream, FetchError, FetchRequest, Lookup, Result, StaleReason,
+    BodyStream, FetchError, FetchRequest, Lookup, OriginResponse, Result, StaleReason,
 };
 use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
 use crate::metrics::ResponseSource;
@@ -91,11 +91,7 @@ impl Fetcher {
         fetched: Fetched,
     ) -> Fetched {
         let Fetched::Pass(mut response) = fetched else { return fetched };
-        let FetchRequest { site, policy, method, headers, .. } = &request;
-        let is_recordable = (policy.resource, &policy.scope) == (ResourceKind::Content, &None)
-            && site.identity.is_anonymous(request.own_target(), headers)
-            && is_recordable_document(site, method, response.head());
-        if !is_recordable {
+        if !is_public_document(&request, &response) {
             return Fetched::Pass(response);
         }
         let has_body = request.method == Method::GET && response.length != Some(0);
@@ -212,6 +208,14 @@ impl Fetcher {
     }
 }
 
+/// Whether a response is a small document for an anonymous client, which a record may contain.
+fn is_public_document(request: &FetchRequest, response: &OriginResponse) -> bool {
+    let FetchRequest { site, policy, method, headers, .. } = request;
+    (policy.resource, &policy.scope) == (ResourceKind::Content, &None)
+        && site.identity.is_anonymous(request.own_target(), headers)
+        && is_recordable_document(site, method, response.head())
+}
+
 fn is_outage(fetched: &Result<Fetched>) -> bool {
     match fetched {
         Ok(Fetched::Pass(response)) => is_transient(response.status),
@@ -244,6 +248,10 @@ fn origin_decision(
         Fetched::Pass(response) => match response.status {
             StatusCode::OK if request.method == Method::HEAD => {
                 PublicRecord::new(&response.headers, response.length, response.source)
+            }
+            StatusCode::OK if !is_public_document(request, response) => {
+                let passed = PublicRecord::new(&response.headers, response.length, response.source);
+                return Some(Finding::Unstored(passed));
             }
             // The first range of an object passes through while its parts are stored.
             StatusCode::PARTIAL_CONTENT => {

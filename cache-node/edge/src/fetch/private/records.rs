@@ -11,7 +11,7 @@
 //!
 //! Invariants: a record is based on the origin's response to a request without credentials, for its
 //! URL or its scope. The first refusal of such a request invalidates the content's record on all
-//! nodes.
+//! nodes. A login page instead of the recorded content is a refusal, whatever its status.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -69,6 +69,8 @@ impl Default for FindingRecorder {
 /// What an origin response reveals about whether content is public.
 pub(crate) enum Finding {
     Content(PublicRecord),
+    /// A successful response that is not stored. It can only replace or end an existing record.
+    Unstored(PublicRecord),
     Refusal(StatusCode),
     /// The origin did not respond in time.
     Timeout,
@@ -171,7 +173,7 @@ impl FetcherState {
         let is_urgent = match finding {
             Finding::Content(_) => answers_from_record(request) && request.user().is_none(),
             Finding::Refusal(_) => true,
-            Finding::Timeout => false,
+            Finding::Unstored(_) | Finding::Timeout => false,
         };
         let recorded = self.begin_recording(request, arrival, finding).filter(|_| is_urgent);
         let Some(recorded) = recorded else { return true };
@@ -234,10 +236,17 @@ impl RecordTask {
         };
         let known = (known.as_ref(), scope.as_ref());
         match finding {
-            Finding::Content(record) if self.keys.is_anonymous => {
-                self.record_public(record, known).await
+            Finding::Unstored(_) if known.0.is_none() => {}
+            Finding::Content(record) | Finding::Unstored(record) => {
+                if self.may_be_login_page(&record, known) {
+                    // The client's own headers may have caused it.
+                    return self.probe_as_guest(known).await;
+                } else if self.keys.is_anonymous {
+                    self.record_public(record, known).await;
+                } else {
+                    self.record_if_public(record, known).await;
+                }
             }
-            Finding::Content(record) => self.record_if_public(record, known).await,
             _ if known == (None, None) => {}
             Finding::Refusal(status) if is_still_missing(known, status) => {}
             Finding::Refusal(_) if self.keys.scope.is_none() => {
@@ -318,6 +327,10 @@ impl RecordTask {
             };
             let record = PublicRecord::new(&response.headers, length, response.source);
             drop(response);
+            if self.may_be_login_page(&record, known) {
+                refusal = Some(StatusCode::OK);
+                continue;
+            }
             self.record_public(record, known).await;
             return true;
         }
@@ -332,6 +345,10 @@ impl RecordTask {
             }
         }
         true
+    }
+
+    fn may_be_login_page(&self, response: &PublicRecord, (known, _): ExistingRecords<'_>) -> bool {
+        known.is_some_and(|known| response.may_be_login_page(&self.request.policy, known))
     }
 
     fn is_private(&self) -> bool {
