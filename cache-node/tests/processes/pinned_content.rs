@@ -390,6 +390,29 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
 }
 
 #[test]
+fn every_node_serves_a_pin_without_super_nodes() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let cluster = start_cluster(folder.path());
+    let web = PinnedUpstream::start(&cluster, json!({}), |_, _| {
+        (200, "ETag: \"1\"\r\nCache-Control: no-cache".to_owned(), b"kept".to_vec())
+    });
+    web.pin(&cluster, json!({ "name": format!("http://{}.test/a", web.site.name()) }));
+    web.expect(0, ("/unpinned", &[]), b"kept");
+    let wait_for_all = |series: &str| {
+        let is_set = |node: &&str| cluster.metric(node, series) == 1.0;
+        until(series, DEADLINE, || ["node-0", "node-1"].iter().all(is_set).then_some(()));
+    };
+    wait_for_all("shoal_pins{state=\"ready\"}");
+    cluster.kill("super-0");
+    wait_for_all("shoal_mode{mode=\"pure\"}");
+    web.set(503);
+    for node in [0, 1] {
+        web.expect(node, ("/a", &[]), b"kept");
+        assert_eq!(web.send(node, "GET", "/unpinned", &[]).head.status, 503);
+    }
+}
+
+#[test]
 fn a_cached_error_does_not_hide_a_pin() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let cluster = start_cluster(folder.path());
@@ -431,10 +454,15 @@ fn a_pinned_object_in_parts_outlasts_a_flood() {
     let pin = build_pin(&cluster, json!({ "name": format!("{}{large}", cluster.edge_url(0)) }));
     assert_eq!(pin["state"], "ready", "{pin}");
     assert_eq!(get(unpinned, "").head.status, 200);
-    // Three times the store's size. Objects that are used again, once stored, displace others.
-    for number in 1..=60 {
-        assert_eq!(get(&format!("/o/1000000/flood-{number}"), "").head.status, 200);
-        assert_eq!(get(&format!("/o/1000000/flood-{}", number - 1), "").head.status, 200);
+    // Twice the store's size. Only objects with two hits are certain to displace older ones.
+    for number in 0..40 {
+        let mut hits = 0;
+        until("the object has two hits", DEADLINE, || {
+            let head = get(&format!("/o/1000000/flood-{number}"), "").head;
+            assert_eq!(head.status, 200);
+            hits += usize::from(head.header("cache-status").contains("hit"));
+            (hits == 2).then_some(())
+        });
         // The first part stays, so that a response can begin although the others are evicted.
         assert_eq!(get(large, "bytes=0-99").head.status, 206);
     }
