@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::Header;
 
-use crate::message::hop::TAGS_HEADER;
+use crate::message::hop::{HeaderLookup, TAGS_HEADER};
 use crate::site::Site;
 
 const TAGS_HEADER_NAME: HeaderName = HeaderName::from_static(TAGS_HEADER);
@@ -73,6 +73,13 @@ pub fn edit_response(site: &Site, client: Option<IpAddr>, headers: &mut HeaderMa
     headers.remove(TAGS_HEADER_NAME);
 }
 
+/// Whether [`edit_response`] gives clients different headers for this stored response. It may have
+/// been stored before the site named one of its headers in `rules.tags`.
+pub fn differs_per_client(site: &Site, stored: &impl HeaderLookup) -> bool {
+    let mut names = site.rules.tags.iter().map(HeaderName::as_str).chain([TAGS_HEADER]);
+    site.purge.passes_tags() && names.any(|name| stored.value(name).is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -113,6 +120,15 @@ mod tests {
             let after_removal = send(&site(""), response, "10.1.1.1");
             assert_eq!(after_removal, headers("etag: x"));
         }
+    }
+
+    #[test]
+    fn responses_with_tags_in_either_form_differ_per_client() {
+        let (parent, lines) = (site(PASSES), "etag: x | cache-tag: a");
+        assert!(differs_per_client(&parent, &store(&parent, lines)));
+        assert!(differs_per_client(&parent, &headers(lines)));
+        assert!(!differs_per_client(&parent, &headers("etag: x")));
+        assert!(!differs_per_client(&site(""), &headers(lines)));
     }
 
     #[test]

@@ -115,7 +115,7 @@ impl Filter for StripPurgeTags {
     }
 
     fn edits_per_client(&self, site: &Site, head: &ObjectHead) -> bool {
-        site.purge.passes_tags() && head.header(hop::TAGS_HEADER).is_some()
+        tags::differs_per_client(site, head)
     }
 }
 
