@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::control::ControlArgs;
 use super::exit::CliError;
-use super::output::{print_as, print_note};
+use super::output::{format_count, print_as, print_note};
 use super::run_on_current_thread;
 use crate::admin::DrainStatus;
 use crate::clock;
@@ -87,9 +87,8 @@ fn format_status(status: &DrainStatus) -> String {
     let DrainStatus { state, objects_left, handed_off, handed_off_bytes, stalled, why } = status;
     let bytes = format_size(*handed_off_bytes);
     let stalled = if *stalled { ", stalled" } else { "" };
-    format!(
-        "{state}{stalled}: {objects_left} objects left, {handed_off} handed off ({bytes}); {why}"
-    )
+    let left = format_count(*objects_left, "object");
+    format!("{state}{stalled}: {left} left, {handed_off} handed off ({bytes}); {why}")
 }
 
 #[cfg(test)]

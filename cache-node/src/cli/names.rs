@@ -8,12 +8,13 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use shoal_http::names::{ContentName, NAMES_MAX, NameSpec, is_name};
+use shoal_http::names::{ContentName, NAME_PREFIXES, NAMES_MAX, NameSpec, is_name};
 
 use super::exit::CliError;
 use super::list::UrlList;
-use super::output::{Column, format_table, or_dash};
+use super::output::{Column, format_count, format_table, or_dash};
 use crate::secrets::SecretFile;
+use crate::text::suggest::nearest;
 use crate::text::units::format_size;
 
 /// What to select of a name, and how to read it.
@@ -102,12 +103,21 @@ pub(super) fn check_list(
     }
     list.check(|text| match is_name(text) {
         true => ContentName::parse(text).err().map(|error| error.to_string()),
-        false => find_url_fault(text).map(|fault| {
-            let image = format!("image:{text}");
-            let is_image = ContentName::parse(&image).is_ok();
-            if is_image { format!("{fault}; for an image, write {image}") } else { fault }
+        false => find_url_fault(text).map(|fault| match guess_name(text) {
+            Some(name) => format!("{fault}; did you mean {name}?"),
+            None => fault,
         }),
     })
+}
+
+/// The name that a text may stand for: its prefix is misspelt, or it is an image without a prefix.
+fn guess_name(text: &str) -> Option<String> {
+    let corrected = text.split_once(':').and_then(|(kind, rest)| {
+        let kinds = NAME_PREFIXES.iter().filter_map(|prefix| prefix.strip_suffix(':'));
+        Some(format!("{}:{rest}", nearest(kind, kinds)?))
+    });
+    let mut guesses = corrected.into_iter().chain([format!("image:{text}")]);
+    guesses.find(|name| ContentName::parse(name).is_ok())
 }
 
 /// What `shoal prefetch --dry-run --json` prints, and `POST /v1/names/expand` returns.
@@ -169,15 +179,32 @@ impl ExpandedName {
             count => format!(", {count} {what}"),
         };
         format!(
-            "{}{}{}: {} objects, {}{}{}{}\n",
+            "{}{}{}: {}, {}{}{}{}\n",
             format_table(&self.requests, columns),
             self.name,
             self.resolved.as_ref().map(|it| format!(" is {it}")).unwrap_or_default(),
-            self.objects,
+            format_count(self.objects, "object"),
             format_size(self.bytes),
             note(self.without_size, "of unknown size"),
             note(self.objects.saturating_sub(self.requests.len() as u64), "not listed"),
             note(self.skipped, "on other hosts left out"),
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelt_and_missing_prefixes_are_guessed() {
+        for (text, meant) in [
+            ("imgae:nginx:1.27", Some("image:nginx:1.27")),
+            ("modle:org/name", Some("model:org/name")),
+            ("nginx:1.27", Some("image:nginx:1.27")),
+            ("two words", None),
+        ] {
+            assert_eq!(guess_name(text).as_deref(), meant, "{text}");
+        }
     }
 }

@@ -116,3 +116,8 @@ pub(super) fn key_value_table((name, value): (&str, &str), facts: &[(&str, Strin
 pub(super) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
+
+/// A number with a noun whose plural ends in `s`.
+pub(super) fn format_count(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

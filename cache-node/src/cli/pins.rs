@@ -11,7 +11,7 @@ use shoal_http::names::ContentName;
 use super::control::ControlArgs;
 use super::exit::CliError;
 use super::names::NameArgs;
-use super::output::{Column, format_table, print_as, progress_bar, show_progress};
+use super::output::{Column, format_count, format_table, print_as, progress_bar, show_progress};
 use crate::admin::pins::{OutageReaders, PinList, PinProgress, PinStatus, is_pin_id};
 use crate::text::units::format_size;
 
@@ -125,8 +125,8 @@ fn find_pin(mut pins: Vec<PinStatus>, wanted: &str) -> Result<PinStatus, CliErro
 }
 
 fn format_progress(PinProgress { bytes, total_bytes, objects }: PinProgress) -> String {
-    let sizes =
-        format!("{objects} objects, {} of {}", format_size(bytes), format_size(total_bytes));
+    let objects = format_count(objects, "object");
+    let sizes = format!("{objects}, {} of {}", format_size(bytes), format_size(total_bytes));
     progress_bar(bytes * 100 / total_bytes.max(1), 100, &sizes)
 }
 
@@ -136,8 +136,8 @@ fn format_outcome(pin: &PinStatus) -> String {
         return format!("pinning {name} (id {id}); `shoal pins` shows the progress\n");
     }
     let resolved = pin.resolved.as_ref().map(|it| format!(" at {it}")).unwrap_or_default();
-    let size = format_size(pin.bytes);
-    format!("pinned {name}{resolved} (id {id}): {objects} objects, {size}, copies: {copies}\n")
+    let (objects, size) = (format_count(*objects, "object"), format_size(pin.bytes));
+    format!("pinned {name}{resolved} (id {id}): {objects}, {size}, copies: {copies}\n")
 }
 
 fn format_list(list: &PinList) -> String {

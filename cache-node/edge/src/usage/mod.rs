@@ -19,6 +19,7 @@ use percent_encoding::{CONTROLS, utf8_percent_encode};
 use shoal_http::caching::parts::{ObjectPart, PARTS_FROM_BYTES};
 use shoal_http::names::{group_name, group_version};
 use shoal_http::site::{HostHeader, Site, Sites};
+use shoal_http::upstream::ping_headers;
 use shoal_http::uri::redact::redact_target;
 use shoal_proto::wire::v1;
 use shoal_proto::{ObjectHead, ObjectKey};
@@ -109,7 +110,7 @@ impl NameRecords {
 /// The name under which a request is recorded, if it is.
 fn derive_name(url: RoutedUrl<'_>, is_stored: bool) -> Option<String> {
     let (site, _, target) = url;
-    if !site.record_names {
+    if !site.record_names || ping_headers(site, target).is_some() {
         return None;
     }
     let name = group_name(site, target).or_else(|| is_stored.then(|| format_url(url)))?;
@@ -181,6 +182,8 @@ mod tests {
         assert_eq!(records.list_names("a", "").len(), 1);
         records.retain_sites(&off);
         assert_eq!(records.list_names("a", ""), []);
+        let registry = read_sites("record_names = true\ndigests = true\naccess = \"origin\"");
+        assert!(record(&records, &registry, "/v2/").is_empty(), "a ping is not content");
     }
 
     #[test]

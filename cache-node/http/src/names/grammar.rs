@@ -15,11 +15,11 @@ const NAME_BYTES_MAX: usize = 8 * 1024;
 /// Longest tag of an image, in bytes.
 const TAG_BYTES_MAX: usize = 128;
 /// How names other than plain URLs begin.
-const PREFIXES: [&str; 6] = ["image:", "model:", "dataset:", "s3://", "hls:", "sitemap:"];
+pub const NAME_PREFIXES: [&str; 6] = ["image:", "model:", "dataset:", "s3://", "hls:", "sitemap:"];
 
 /// Whether `text` begins like a name that is not a plain URL.
 pub fn is_name(text: &str) -> bool {
-    PREFIXES.iter().any(|prefix| text.starts_with(prefix))
+    NAME_PREFIXES.iter().any(|prefix| text.starts_with(prefix))
 }
 
 /// A parsed name.

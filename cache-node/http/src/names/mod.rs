@@ -39,7 +39,9 @@ pub use clients::{
     with_anonymous_tokens,
 };
 pub use expander::{Expander, PendingDocument, REQUESTS_MAX};
-pub use grammar::{BucketPrefix, ContentName, HubRepository, ImageReference, is_name};
+pub use grammar::{
+    BucketPrefix, ContentName, HubRepository, ImageReference, NAME_PREFIXES, is_name,
+};
 pub use hub::branch_url;
 pub use login::{CallerLogin, LoginForm};
 

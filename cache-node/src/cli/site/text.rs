@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{METADATA_KEYS, SiteReport, without_metadata};
 use crate::cli::exit::CliError;
-use crate::cli::output::{Column, format_table};
+use crate::cli::output::{Column, format_count, format_table};
 
 /// All sites, one per line.
 pub(super) fn format_list(answer: &Value) -> String {
@@ -48,10 +48,10 @@ pub(super) fn format_toml(answer: &Value) -> Result<String, CliError> {
 pub(super) fn format_changes(report: &SiteReport) -> String {
     let mut text = String::new();
     for site in &report.sites {
-        let nodes = if site.applied_on == 1 { "node" } else { "nodes" };
+        let nodes = format_count(site.applied_on, "node");
         text.push_str(&format!(
-            "{} {}: revision {}, applied on {} {nodes}\n",
-            site.name, site.change, site.revision, site.applied_on
+            "{} {}: revision {}, applied on {nodes}\n",
+            site.name, site.change, site.revision
         ));
         if !site.waiting_for.is_empty() {
             text.push_str(&format!(
