@@ -249,13 +249,19 @@ where
 }
 
 /// The folder for a benchmark's data: `given`, or a temporary folder that is deleted when the
-/// returned guard is dropped.
+/// returned guard is dropped. If `given` is not empty, the run gets a new folder in it, since
+/// earlier data would turn misses into hits.
 pub(crate) fn data_folder(
     given: Option<&Path>,
     prefix: &str,
 ) -> Result<(PathBuf, Option<TempDir>)> {
     if let Some(given) = given {
-        return Ok((given.to_owned(), None));
+        if !given.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+            return Ok((given.to_owned(), None));
+        }
+        let folder = tempfile::Builder::new().prefix(prefix).tempdir_in(given)?.keep();
+        log_progress(&format!("{} is not empty; using {}", given.display(), folder.display()));
+        return Ok((folder, None));
     }
     let folder = tempfile::Builder::new().prefix(prefix).tempdir()?;
     Ok((folder.path().to_owned(), Some(folder)))
@@ -263,7 +269,17 @@ pub(crate) fn data_folder(
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::Benchmark;
+    use super::{Benchmark, data_folder};
+
+    #[test]
+    fn a_used_data_folder_gets_a_new_subfolder() {
+        let given = tempfile::tempdir().unwrap();
+        assert_eq!(data_folder(Some(given.path()), "run-").unwrap().0, given.path());
+        std::fs::write(given.path().join("earlier"), "kept").unwrap();
+        let (second, _) = data_folder(Some(given.path()), "run-").unwrap();
+        assert_eq!(second.parent(), Some(given.path()));
+        assert!(second.is_dir() && given.path().join("earlier").exists());
+    }
 
     /// Parses and validates a benchmark's flags.
     pub(crate) fn parse_flags<B: Benchmark + clap::Args>(line: &str) -> Result<B, String> {

@@ -145,6 +145,10 @@ impl Benchmark for HttpScenario {
             (Some(HttpPart::HotObjects), true) | (_, false) => {}
             (_, true) => self.workloads = Workload::value_variants().to_vec(),
         }
+        if self.only == Some(HttpPart::Workloads) && !self.against.contains(&Server::Nginx) {
+            let conflict = "--only workloads compares with nginx alone; add nginx to --against";
+            return Err(UsageError::new(conflict));
+        }
         match self.objects_bytes.len() {
             1..=OBJECTS_MAX => Ok(()),
             count => {
@@ -158,8 +162,13 @@ impl Benchmark for HttpScenario {
         stop: &CancellationToken,
     ) -> anyhow::Result<BenchOutcome<HttpComparison>> {
         let results = super::bench(self, stop).await?;
-        let (mut targets, interrupted) = (super::targets::evaluate(&results), results.interrupted);
-        targets.extend(workloads::results::evaluate(&results.workloads));
+        let (mut targets, interrupted) = (Vec::new(), results.interrupted);
+        if self.only != Some(HttpPart::Workloads) {
+            targets.extend(super::targets::evaluate(&results));
+        }
+        if self.only != Some(HttpPart::HotObjects) {
+            targets.extend(workloads::results::evaluate(&results.workloads));
+        }
         let found = HttpComparison { ratios: ratios(&results), results };
         Ok(BenchOutcome { results: found, targets, interrupted, failed: false })
     }
@@ -300,6 +309,7 @@ mod tests {
             ("--shrink 0", "--shrink"),
             ("--workloads large", "--workloads"),
             ("--only hot-objects --workloads disk", "--workloads"),
+            ("--only workloads --against varnish", "--against"),
         ]);
     }
 }

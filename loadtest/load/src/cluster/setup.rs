@@ -52,6 +52,9 @@ pub struct UpOutput {
     pub super_nodes: Vec<UpOutputMember>,
     /// The nodes.
     pub nodes: Vec<UpOutputMember>,
+    /// Keeps other load tests out of the cluster's ports while its members are stopped.
+    #[serde(skip)]
+    _reservation: Option<TcpListener>,
 }
 
 /// One member as described by `shoal up --json`.
@@ -108,10 +111,11 @@ pub async fn start_cluster(options: &UpOptions) -> Result<(ManagedProcess, UpOut
     let UpOptions { program, folder, super_nodes, nodes, origin, insecure, extra_args: more } =
         options;
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
+    let (base_port, reservation) = reserve_ports()?;
     let mut args = vec![
         "up".to_owned(),
         "--json".to_owned(),
-        format!("--base-port={}", base_port()?),
+        format!("--base-port={base_port}"),
         format!("--data-dir={}", folder.join("tier").display()),
         origin.as_ref().map_or("--demo-origin".to_owned(), |url| format!("--origin={url}")),
     ];
@@ -123,7 +127,7 @@ pub async fn start_cluster(options: &UpOptions) -> Result<(ManagedProcess, UpOut
     args.extend_from_slice(more);
     let mut up = ManagedProcess::start("shoal up", program, &args, &folder.join("up.log"), true)?;
     match up.read_json_line(UP_DEADLINE).await {
-        Ok(facts) => Ok((up, facts)),
+        Ok(facts) => Ok((up, UpOutput { _reservation: Some(reservation), ..facts })),
         Err(error) => {
             up.stop().await?;
             Err(error)
@@ -142,9 +146,10 @@ pub fn cluster_id(folder: &Path) -> Result<String> {
     record["cluster_id"].as_str().map(str::to_owned).context("cluster.json has no cluster_id")
 }
 
-/// Finds the start of a range of free ports. Each process and call starts its search at a different
-/// range, because a cluster binds its ports only later.
-fn base_port() -> Result<u16> {
+/// Finds the start of a range of free ports. A cluster binds its ports only later, so the returned
+/// listener reserves the range by holding its last port, which `shoal up` does not use. Each process
+/// and call starts its search at a different range.
+fn reserve_ports() -> Result<(u16, TcpListener)> {
     static CALLS: AtomicU32 = AtomicU32::new(0);
     let mut bases: Vec<u16> = PORTS.step_by(PORTS_PER_CLUSTER.into()).collect();
     // The last range may be incomplete.
@@ -152,8 +157,12 @@ fn base_port() -> Result<u16> {
     let turn = std::process::id().wrapping_add(CALLS.fetch_add(1, Relaxed)) as usize;
     let begin = turn % bases.len();
     bases.rotate_left(begin);
-    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let found = bases.into_iter().find(|base| (*base..base + PORTS_PER_CLUSTER).all(is_free));
+    let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok();
+    let found = bases.into_iter().find_map(|base| {
+        let last = base + PORTS_PER_CLUSTER - 1;
+        let reservation = bind(last)?;
+        (base..last).all(|port| bind(port).is_some()).then_some((base, reservation))
+    });
     found.with_context(|| {
         let Range { start, end } = PORTS;
         format!("no free ports for a tier between {start} and {end}; stop what listens there")
