@@ -17,8 +17,9 @@ use crate::admin::{ControlCall, ControlError};
 use crate::config::definition::{self, SiteFault};
 use crate::node::calls::{CallResult, TierCalls, check_count};
 
-/// Most attempts at a change while others keep changing the table.
-const TRIES_MAX: usize = 8;
+/// Most attempts at a change while others keep changing the table. Each conflict means that another
+/// change was committed, so this many simultaneous changes all succeed.
+const TRIES_MAX: usize = 64;
 
 /// A site to be written.
 struct SiteWrite {
