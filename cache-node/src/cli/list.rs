@@ -189,8 +189,16 @@ pub(super) fn find_url_fault(url: &str) -> Option<String> {
     let url = &url.replace(['"', '<', '>', '`', '^', '|', '{', '}'], "_");
     let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let scheme = url.split_once("://").map(|(scheme, _)| scheme).filter(|text| is_scheme(text));
-    if scheme.is_none() && format!("http://{url}").parse::<Uri>().is_ok() {
-        return wrong(&format!("has no scheme; write http://{shown}"));
+    if scheme.is_none()
+        && let Ok(uri) = format!("http://{url}").parse::<Uri>()
+    {
+        // The parser accepts any port, such as the tag in `nginx:1.27`.
+        let has_valid_port =
+            uri.port().is_some() || uri.authority().map(http::uri::Authority::as_str) == uri.host();
+        return match has_valid_port {
+            true => wrong(&format!("has no scheme; write http://{shown}")),
+            false => wrong(&format!("is not a URL; {WRITE}")),
+        };
     }
     let Ok(uri) = url.parse::<Uri>() else { return wrong(&format!("is not a URL; {WRITE}")) };
     let has_host = uri.authority().is_some_and(|authority| !authority.host().is_empty());
@@ -239,6 +247,12 @@ mod tests {
         assert_eq!(read(&wide).unwrap().entries, list.entries, "UTF-16");
         let missing = UrlList::read(&[], Some("/no/such/list"), false).unwrap_err();
         assert!(missing.text().contains("--file /no/such/list"), "{}", missing.text());
+    }
+
+    #[test]
+    fn a_scheme_is_suggested_only_if_it_makes_a_url() {
+        assert!(find_url_fault("d:8080/a").unwrap().ends_with("write http://d:8080/a"));
+        assert!(find_url_fault("nginx:1.27").unwrap().contains("is not a URL"));
     }
 
     #[test]
