@@ -113,6 +113,7 @@ fn presets_keep_serving_when_their_upstreams_fail() {
         a_release_is_seen_soon_and_private_indexes_stay_private,
         public_images_stay_available_and_private_ones_closed,
         login_pages_close_public_images_and_objects,
+        an_updated_object_stays_available_also_for_browsers,
         a_public_model_stays_available_with_its_listing,
         a_range_of_a_public_object_stays_available,
         go_follows_large_modules_and_proxies_checksums,
@@ -333,6 +334,26 @@ fn login_pages_close_public_images_and_objects(cluster: &Cluster) {
         await_expiry();
         [0, 1].iter().all(|node| find_served(*node) == targets[6..]).then_some(())
     });
+}
+
+fn an_updated_object_stays_available_also_for_browsers(cluster: &Cluster) {
+    let version = Arc::new(AtomicU16::new(1));
+    let own = Arc::clone(&version);
+    let site = json!({ "preset": "s3", "ttl": {}, "rights": { "remember_s": 0 } });
+    let mirror = PresetMirror::start(cluster, "updated", site, move |asked, out| {
+        let version = own.load(Ordering::Relaxed).to_string();
+        let lines =
+            format!("ETag: \"{version}\"\r\nVary: Accept-Encoding\r\nCache-Control: max-age=600");
+        answer(asked, out, 200, &lines, version.as_bytes())
+    });
+    assert_eq!([0, 1].map(|node| mirror.get(node, "/b/a").1), ["1", "1"]);
+    version.store(2, Ordering::Relaxed);
+    until("the update is seen", DEADLINE, || (mirror.get(0, "/b/a").1 == "2").then_some(()));
+    mirror.answer_with(503);
+    for headers in [&[][..], &[("accept-encoding", "gzip")]] {
+        let is_served = || (mirror.send(1, "GET", "/b/a", headers).body == b"2").then_some(());
+        until(&format!("the other node serves it with {headers:?}"), DEADLINE, is_served);
+    }
 }
 
 fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {

@@ -156,7 +156,8 @@ impl Fetcher {
         })
     }
 
-    /// Reads once under a permission that the origin gave to an earlier request.
+    /// Reads under a permission that the origin gave to an earlier request. If this node has
+    /// another version, a peer may have the permitted one.
     pub(crate) async fn read_with_earlier_permission(
         &self,
         request: &FetchRequest,
@@ -166,7 +167,12 @@ impl Fetcher {
         authorization.set_permission(Some(permission), PermissionBasis::Outage);
         let grant = authorization.grant()?;
         let request = FetchRequest { authorization: Some(authorization), ..request.clone() };
-        self.read_permitted(&request, &grant, None).await.ok()?.ok()
+        match self.read_permitted(&request, &grant, None).await.ok()? {
+            Err(Retry::Avoid(other)) => {
+                self.read_permitted(&request, &grant, Some(other)).await.ok()?.ok()
+            }
+            read => read.ok(),
+        }
     }
 
     /// Reads once under a permission.
@@ -201,9 +207,7 @@ impl Fetcher {
         Ok(match read.release(object) {
             Ok(object) => Ok(Fetched::Object(object)),
             Err(AccessDecision::Probe) => Err(Retry::Probe),
-            Err(_) if grant.basis == PermissionBasis::Outage || request.policy.digest.is_some() => {
-                Err(Retry::Origin)
-            }
+            Err(_) if request.policy.digest.is_some() => Err(Retry::Origin),
             Err(_) => Err(self.find_manifest(&head).await.map_or(Retry::Origin, Retry::Avoid)),
         })
     }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use http::header::ACCEPT_ENCODING;
 use http::{Method, StatusCode};
 use shoal_http::caching::{parts, serve};
 use shoal_http::message::hop;
@@ -153,8 +154,24 @@ impl Fetcher {
     }
 
     /// Serves content that the origin previously served publicly or, if the site allows it, to this
-    /// client.
+    /// client. Origins that compress on the fly send weak entity-tags, so often only the plain
+    /// variant is stored.
     async fn read_earlier(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+        reason: StaleReason,
+    ) -> Option<Fetched> {
+        let fetched = Box::pin(self.read_earlier_variant(request, authorization, reason)).await;
+        if fetched.is_some() || !request.headers.contains_key(ACCEPT_ENCODING) {
+            return fetched;
+        }
+        let mut plain = request.clone();
+        plain.headers.remove(ACCEPT_ENCODING);
+        Box::pin(self.read_earlier_variant(&plain, authorization, reason)).await
+    }
+
+    async fn read_earlier_variant(
         &self,
         request: &FetchRequest,
         authorization: &Authorization,
