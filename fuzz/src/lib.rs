@@ -10,6 +10,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use prost::Message;
+use shoal_http::caching::audience::ClientCredentials;
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::storable::{RequestFacts, ResponseFacts, storable};
@@ -114,7 +115,7 @@ fn check_invariants(headers: &HeaderMap) {
         return;
     };
     let response = ResponseFacts { status: StatusCode::OK, headers, length: Some(1), times: TIMES };
-    let asked = RequestFacts { method: &Method::GET, authorized: false, cookies: false };
+    let asked = RequestFacts { method: &Method::GET, credentials: &ClientCredentials::default() };
     let kept = storable(asked, response, &site).is_ok();
     assert!(!kept || !vary::is_unbounded(headers), "stored although no request can match its Vary");
 }

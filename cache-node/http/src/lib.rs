@@ -10,6 +10,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `names` | expands names of images, models and prefixes into requests |
+//! | `request_headers` | brings a client's headers into their final form |
 //! | `rights` | decides which clients may read stored content |
 //! | `rewrite` | follows redirects, and rewrites links and documents |
 //! | `keys` | cache keys, purge labels, and the keys that a request invalidates |
@@ -33,6 +34,7 @@ mod headers_tests;
 pub mod keys;
 pub mod message;
 pub mod names;
+pub mod request_headers;
 pub mod rewrite;
 pub mod rights;
 pub mod site;

@@ -21,7 +21,7 @@ const PAIRS: [(&str, &str); 6] = [
     ("/caf%c3%a9/x", "/café/x"),
     ("/@scope%2fname", "/@scope%2Fname"),
     ("/%7Eme", "/~me"),
-    ("/%61?%71=%2f", "/a?q=%2F"),
+    ("/a?%71=%2f", "/a?q=%2F"),
     ("/a?q=é", "/a?q=%c3%a9"),
 ];
 
@@ -79,6 +79,11 @@ fn every_spelling_hits_prefetches_and_purges_the_same_object() {
     }
     report(&cluster.control("node-0", &["purge", "--json", "--prefix", &url("/café")]));
     assert!(!is_hit(&cluster, "/caf%c3%a9/x"));
+    // Express has other content at a path that is encoded needlessly, but one purge covers both.
+    assert_eq!((get(&cluster, 0, "/%64"), get(&cluster, 0, "/d")), ("/%64".into(), "/d".into()));
+    until("the spelling is stored", DEADLINE, || is_hit(&cluster, "/%64").then_some(()));
+    report(&cluster.control("node-0", &["purge", "--json", &url("/d")]));
+    assert!(!is_hit(&cluster, "/%64"));
     for (one, other) in [("/a%2Fb", "/a/b"), ("/a+b", "/a%20b"), ("/B", "/b"), ("/c/../b", "/b")] {
         assert_eq!((get(&cluster, 0, one), get(&cluster, 0, other)), (one.into(), other.into()));
     }

@@ -25,7 +25,7 @@ use super::fast_path::PlainClient;
 use super::transport::head_scanner::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::transport::http2::Http2Stream;
 use super::transport::http2_executor::StreamExecutor;
-use super::transport::proxy_protocol::read_proxy_header;
+use super::transport::proxy_protocol::{ConnectionSource, read_proxy_header};
 use super::transport::stream::{ClientStream, ParkedConnection};
 use super::{Edge, EdgeTls, ReadPath, pipeline};
 use crate::refusals::LoggedRefusals;
@@ -208,10 +208,14 @@ impl<R: ReadPath> ConnectionServer<R> {
         })
     }
 
-    /// Returns the client's address: the peer's own, or the source in a listed peer's PROXY header.
-    async fn identify_client(&self, stream: &mut TcpStream, peer: IpAddr) -> io::Result<IpAddr> {
+    /// Finds the client: the peer itself, or the source in a listed peer's PROXY header.
+    async fn identify_client(
+        &self,
+        stream: &mut TcpStream,
+        peer: IpAddr,
+    ) -> io::Result<ConnectionSource> {
         if !self.edge.config.proxy_protocol_from.iter().any(|range| range.contains(peer)) {
-            return Ok(peer);
+            return Ok(ConnectionSource { address: Some(peer), had_tls: false });
         }
         let source = read_proxy_header(stream).await.inspect_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData && self.proxy_refusals.is_first(peer, ())
@@ -223,7 +227,7 @@ impl<R: ReadPath> ConnectionServer<R> {
                 );
             }
         })?;
-        Ok(source.unwrap_or(peer))
+        Ok(ConnectionSource { address: source.address.or(Some(peer)), ..source })
     }
 
     /// Serves a client until its connection ends.
@@ -235,7 +239,7 @@ impl<R: ReadPath> ConnectionServer<R> {
             let client =
                 tokio::time::timeout(limit, self.identify_client(&mut stream, peer)).await??;
             let socket = tokio::time::timeout(limit, tls_handshake(stream, tls)).await??;
-            ParkedConnection::open(socket, Some(client), limit).await
+            ParkedConnection::open(socket, client, limit).await
         });
         let opened = tokio::select! {
             opened = opened => opened,

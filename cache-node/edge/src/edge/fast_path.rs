@@ -10,7 +10,6 @@ use std::borrow::Cow;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
-use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker, ready};
@@ -18,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::message::chain;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -31,10 +30,12 @@ use super::handlers::hit::{self, CONDITIONS};
 use super::request::admission;
 use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
-use super::request::route::{RequestRoute, is_host};
+use super::request::route::is_host;
+use super::request::settled::{ArrivedRequest, SettledRequest};
 use super::response::access_log::PendingAccessEntry;
 use super::response::respond::SerializedHead;
 use super::transport::head_scanner::HEADERS_MAX;
+use super::transport::proxy_protocol::ConnectionSource;
 use super::transport::stream::ParkedConnection;
 use super::{Edge, EdgeConfig, ReadPath};
 use crate::clock;
@@ -62,7 +63,7 @@ struct PlainResponse {
 /// A client connection that has not been handed to hyper.
 pub(crate) struct PlainClient {
     socket: Socket,
-    address: Option<IpAddr>,
+    client: ConnectionSource,
     /// When the last request ended.
     since: Instant,
     /// Received bytes that have not been answered yet.
@@ -91,7 +92,7 @@ impl PlainClient {
         let (head_max, park_after) =
             (Duration::from_millis(config.head_ms), Duration::from_millis(config.park_ms));
         Self {
-            address: client,
+            client,
             socket,
             since,
             read,
@@ -122,7 +123,7 @@ impl PlainClient {
                 let Some(mut response) = self.prepare_response(edge) else {
                     return Some(ParkedConnection {
                         socket: self.socket,
-                        client: self.address,
+                        client: self.client,
                         // The time for a head does not include the pause before it.
                         since: if self.is_idle { clock::monotonic() } else { self.since },
                         read: self.read,
@@ -164,20 +165,29 @@ impl PlainClient {
             return None;
         }
         let secure = matches!(self.socket, Socket::Right(_));
-        let observed = ClientEndpoint { address: self.address, secure, authority: &lines.host };
         let request = RequestHead::plain_get(target, &lines.headers);
-        let target = || Ok(Cow::Borrowed(target));
-        let mut address = RequestRoute::find(edge, &lines.headers, observed, target).ok()?;
-        if edge.signing_keys.is_outdated(&address.site) {
+        let arrived = ArrivedRequest {
+            method: request.method,
+            observed: ClientEndpoint {
+                address: self.client.address,
+                secure: secure || self.client.had_tls,
+                authority: &lines.host,
+            },
+            target: Ok(Cow::Borrowed(target)),
+            headers: &lines.headers,
+            has_body: false,
+        };
+        let (settled, signed) = SettledRequest::new(edge, arrived).ok()?;
+        if edge.signing_keys.is_outdated(&settled.site) {
             return None;
         }
-        admission::admit(edge, &mut address, &Method::GET, &lines.headers).ok()?;
-        let (head, mut body) = hit::serialized_response(edge, &address, &lines.headers)?;
+        admission::admit(edge, &settled, &signed).ok()?;
+        let (head, mut body) = hit::serialized_response(edge, &settled)?;
         // This comes last, so that a request that goes to hyper is not charged twice.
-        if !edge.limiter.try_request(&address, &lines.headers) {
+        if !edge.limiter.try_request(&settled) {
             return None;
         }
-        let mut log = PendingAccessEntry::begin(edge, start, &request, self.address);
+        let mut log = PendingAccessEntry::begin(edge, start, &request, self.client.address);
         let mut request_trace = RequestTrace::new(edge, lines.id.clone());
         request_trace.sample_span(&request, secure);
         request_trace.record_status(head.status, head.source);
@@ -185,7 +195,7 @@ impl PlainClient {
         let (head_bytes, status) = (self.out.len(), head.status.as_u16());
         self.since = clock::monotonic();
         let took = self.since.saturating_duration_since(start);
-        let label = Some(address.site.label());
+        let label = Some(settled.site.label());
         let sent = edge.metrics.record_response(label, head.source, status, took);
         sent.add(body.len() as u64);
         if let Some(log) = &mut log {
@@ -196,6 +206,7 @@ impl PlainClient {
             self.out.extend_from_slice(&std::mem::take(&mut body));
         }
         let length = end + lines.text.len();
+        drop((settled, signed));
         self.read.advance(length);
         self.sent = 0;
         if std::mem::take(&mut self.is_idle) {

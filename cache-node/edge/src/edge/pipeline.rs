@@ -1,10 +1,8 @@
-//! Handles a client request, with one function per step: receive, admit, look up, pass to the origin,
+//! Handles a client request, with one function per step: settle, admit, look up, pass to the origin,
 //! respond.
 //!
-//! Invariants: site, authority and target are known before any lookup; path and query stay as they
-//! arrived; only `GET` and `HEAD` without a body use the cache.
+//! Invariant: no step changes the request. [`SettledRequest`] gives it its final form.
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::pin::pin;
@@ -13,18 +11,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, Either, join_all};
-use http::header::{
-    AUTHORIZATION, CONNECTION, IF_RANGE, LOCATION, RANGE, TRANSFER_ENCODING, UPGRADE,
-};
+use http::header::{CONNECTION, IF_RANGE, LOCATION, RANGE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::{compression, serve};
+use shoal_http::caching::serve;
 use shoal_http::keys::invalidate;
 use shoal_http::message::{chain, hop};
-use shoal_http::rewrite::links;
-use shoal_http::upstream;
 
 use super::handlers::fallback_timeouts::FallbackDeadline;
 use super::handlers::{health, hit, legacy_keys, purge, recorded, tunnel};
@@ -32,7 +26,10 @@ use super::request::admission;
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
-use super::request::route::{self, CacheRequest, RequestRoute};
+use super::request::route;
+use super::request::settled::{
+    ArrivedRequest, CacheRequest, RequestParts, SettledRequest, SignedForm,
+};
 use super::response::access_log::PendingAccessEntry;
 use super::response::body::{self, ClientBody};
 use super::response::filters;
@@ -43,7 +40,6 @@ use super::{Edge, ReadPath};
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched, OriginRequest};
 use crate::origin::OriginError;
-use crate::signed_url::remove_signature_cookies;
 use crate::trace;
 
 type ServiceResult = Result<Response<ClientBody>, Infallible>;
@@ -69,42 +65,44 @@ fn route_and_answer<R: ReadPath>(
     mut finisher: ResponseFinisher,
     has_reloaded: bool,
 ) -> ResponseFuture {
-    let address = match health::reply(edge, &request) {
-        Some(reply) => return finisher.finish_now(edge, &request, reply),
-        None => route::route_request(edge, &request, connection),
-    };
-    let found = match address {
-        Ok(address) if edge.signing_keys.is_outdated(&address.site) && !has_reloaded => {
-            let (edge, site, connection) = (Arc::clone(edge), address.site, Arc::clone(connection));
-            return Either::Right(Box::pin(async move {
-                edge.signing_keys.reload(&site, edge.read_path.origin().secrets_folder()).await;
-                route_and_answer(&edge, request, &connection, finisher, true).await
-            }));
-        }
-        Ok(mut address) => match admit_request(edge, &request, &mut address) {
-            None => hit::reply(edge, &request, connection, address),
-            Some(refusal) => {
-                finisher.request_trace.ensure_span(edge, &request, connection.secure);
-                Either::Left(refusal)
-            }
-        },
+    if let Some(reply) = health::reply(edge, &request) {
+        return finisher.finish_now(edge, &request, reply);
+    }
+    let arrived = ArrivedRequest::from_hyper(edge, &request, connection);
+    let (settled, signed) = match arrived.and_then(|arrived| SettledRequest::new(edge, arrived)) {
+        Ok(settled) => settled,
         Err((status, detail)) => {
             finisher.request_trace.ensure_span(edge, &request, connection.secure);
             let mut reply = Reply::refused(status, detail);
             if let Some(site) = route::find_site(edge, &request) {
                 reply.describe_error(&site);
             }
-            Either::Left(reply)
+            return finisher.finish_now(edge, &request, reply);
         }
     };
-    let client_request = match found {
-        Either::Left(reply) => return finisher.finish_now(edge, &request, reply),
-        Either::Right(client_request) => client_request,
+    if edge.signing_keys.is_outdated(&settled.site) && !has_reloaded {
+        let site = Arc::clone(&settled.site);
+        drop((settled, signed));
+        let (edge, connection) = (Arc::clone(edge), Arc::clone(connection));
+        return Either::Right(Box::pin(async move {
+            edge.signing_keys.reload(&site, edge.read_path.origin().secrets_folder()).await;
+            route_and_answer(&edge, request, &connection, finisher, true).await
+        }));
+    }
+    if let Some(refusal) = admit_request(edge, &settled, &signed) {
+        finisher.request_trace.ensure_span(edge, &request, connection.secure);
+        return finisher.finish_now(edge, &request, refusal);
+    }
+    let cached = match hit::reply(edge, &settled) {
+        Ok(reply) => return finisher.finish_now(edge, &request, reply),
+        Err(cached) => cached.map(CacheRequest::into_owned),
     };
+    let client_request = ClientRequest::new(settled, request.version(), connection);
+    drop(signed);
     let trace = finisher.request_trace.ensure_span(edge, &request, connection.secure);
     let edge = Arc::clone(edge);
     Either::Right(Box::pin(async move {
-        let reply = trace.carry(prepare_request(&edge, request, client_request)).await;
+        let reply = trace.carry(answer(&edge, request, &client_request, cached)).await;
         finisher.finish(&edge, reply)
     }))
 }
@@ -112,16 +110,15 @@ fn route_and_answer<R: ReadPath>(
 /// Counts a request against its client's limit and admits it, or returns the response that refuses it.
 fn admit_request<R>(
     edge: &Edge<R>,
-    request: &Request<Incoming>,
-    route: &mut RequestRoute<'_>,
+    request: &RequestParts<'_>,
+    signed: &SignedForm<'_>,
 ) -> Option<Reply> {
-    let (method, headers) = (request.method(), request.headers());
-    let charged = edge.limiter.charge_request(route, method, headers);
-    let refusal = charged.and_then(|()| admission::admit(edge, route, method, headers)).err()?;
-    let mut reply = refusal.into_reply(&route.site, &edge.metrics);
+    let charged = edge.limiter.charge_request(request);
+    let refusal = charged.and_then(|()| admission::admit(edge, request, signed)).err()?;
+    let mut reply = refusal.into_reply(&request.site, &edge.metrics);
     // The filters would take it for the origin's, and could lead it back to HTTP.
     let location = reply.response.headers_mut().remove(LOCATION);
-    let mut reply = reply.filtered(Arc::clone(&route.site), route.front);
+    let mut reply = reply.filtered(Arc::clone(&request.site), request.front());
     reply.response.headers_mut().extend(location.map(|location| (LOCATION, location)));
     Some(reply)
 }
@@ -153,7 +150,7 @@ impl ResponseFinisher {
         }
         let log = edge.access.as_ref().and_then(|_| {
             let head = RequestHead::new(request, &edge.mark);
-            PendingAccessEntry::begin(edge, start, &head, connection.client)
+            PendingAccessEntry::begin(edge, start, &head, connection.client.address)
         });
         Self {
             start,
@@ -225,30 +222,18 @@ impl ResponseFinisher {
     }
 }
 
-/// Moves the headers out of hyper's request, normalises them, and dispatches the request.
-async fn prepare_request<R: ReadPath>(
+/// Answers a request that has to wait. Only the body and the upgrade of `incoming` are used.
+async fn answer<R: ReadPath>(
     edge: &Edge<R>,
     mut incoming: Request<Incoming>,
-    mut request: ClientRequest,
+    request: &ClientRequest,
+    cached: Option<CacheRequest<'static>>,
 ) -> Reply {
-    let upgrade = incoming.headers().contains_key(UPGRADE);
+    let upgrade = request.headers.contains_key(UPGRADE);
     // A tunnel counts as a request in flight for as long as it is open.
     let upgrade =
         upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
-    let (parts, body) = incoming.into_parts();
-    request.headers = parts.headers;
-    if request.site.signed_urls.is_enabled() && remove_signature_cookies(&mut request.headers) {
-        // The key may depend on the cookies.
-        request.cached = None;
-    }
-    links::withhold_credentials(&request.site, &request.target, &mut request.headers);
-    upstream::withhold_credentials(&request.site, &mut request.headers);
-    request.site.cookies.remove_dropped(&mut request.headers);
-    compression::restore_origin_tag(&request.site, &request.method, &mut request.headers);
-    if request.version == Version::HTTP_2 && body.is_end_stream() {
-        hop::add_zero_length(&request.method, &mut request.headers);
-    }
-    let reply = dispatch(edge, &mut request, body, upgrade).await;
+    let reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
     let reply =
         edge.buffers.buffer_response(request.site.buffer, &edge.read_path.origin().tasks, reply);
     reply.filtered(Arc::clone(&request.site), request.front())
@@ -257,7 +242,8 @@ async fn prepare_request<R: ReadPath>(
 /// Dispatches the request to a purge, a tunnel, the cache or the origin.
 async fn dispatch<R: ReadPath>(
     edge: &Edge<R>,
-    request: &mut ClientRequest,
+    request: &ClientRequest,
+    cached: Option<CacheRequest<'static>>,
     body: Incoming,
     upgrade: Option<(OnUpgrade, InFlightRequest)>,
 ) -> Reply {
@@ -267,25 +253,16 @@ async fn dispatch<R: ReadPath>(
     if !request.site.allows(&request.method) {
         return Reply::not_allowed(request.site.methods());
     }
-    if let Some(upgrade) = upgrade
-        && let Some(protocol) = tunnel::requested_protocol(request, &body)
-    {
-        if let Err(refusal) = edge.limiter.charge_pass(request) {
-            return refusal.into_reply(&request.site, &edge.metrics);
-        }
-        return tunnel::open(edge, request, protocol, upgrade).await;
-    }
-    // Only the origin can interpret a `GET` with a body.
-    let reads = request.method == Method::GET || request.method == Method::HEAD;
-    if reads && !request.site.bypasses(&request.headers) && body.is_end_stream() {
-        if let Cow::Owned(headers) = request.site.cookies.filter_for_cache(&request.headers) {
-            request.headers = headers;
-        }
-        let cached = request.cached.take();
+    if request.uses_cache {
         return look_up(edge, request, cached).await;
     }
     if let Err(refusal) = edge.limiter.charge_pass(request) {
         return refusal.into_reply(&request.site, &edge.metrics);
+    }
+    if let Some(upgrade) = upgrade
+        && let Some(protocol) = tunnel::requested_protocol(request, &body)
+    {
+        return tunnel::open(edge, request, protocol, upgrade).await;
     }
     pass(edge, request, body).await
 }
@@ -296,40 +273,24 @@ async fn look_up<R: ReadPath>(
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
-    let ClientRequest { site, policy, method, headers: client_headers, connection, .. } = request;
+    let RequestParts { site, method, headers: client_headers, .. } = &**request;
+    let ClientRequest { policy, connection, .. } = request;
     let cached = cached.unwrap_or_else(|| {
-        let front = request.front();
-        CacheRequest::new(
-            &edge.secret,
-            site,
-            front,
-            (&request.target, policy.shared_digest),
-            client_headers,
-        )
-        .into_owned()
+        request.build_cache_request(&edge.secret, policy.shared_digest).into_owned()
     });
     let (target, interims) = (cached.target.into_owned(), request.interims());
-    // An origin that authorises each client may decide by the client's address.
-    let is_shared = !site.origin_authorizes();
-    let headers = site.forwarded.headers(
-        hop::fill_headers(client_headers),
-        client_headers,
-        request.front(),
-        is_shared,
-    );
-    let is_signed = !is_shared && policy.is_signed;
+    let is_signed = site.origin_authorizes() && policy.is_signed;
     let mut ranges = client_headers.get_all(RANGE).iter();
     let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
-    let authority = request.authority.clone();
+    let authority = request.authority.to_string();
     let mut fetch = FetchRequest {
         method: method.clone(),
-        headers,
+        headers: request.build_fill_headers(),
         conditions: hop::conditions(client_headers),
-        authorized: client_headers.contains_key(AUTHORIZATION),
         client: cached.client,
         range: range.cloned(),
         interims: interims.clone(),
-        signed: is_signed.then(|| request.target.clone()),
+        signed: is_signed.then(|| request.target.to_string()),
         ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
     };
     fetch.set_own_url(&request.target);
@@ -376,7 +337,7 @@ async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Resu
 
 /// Forwards a request to the origin, bypassing the cache.
 async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Incoming) -> Reply {
-    let ClientRequest { site, method, headers, .. } = request;
+    let RequestParts { site, method, headers, .. } = &**request;
     let forwarded = match *method {
         _ if site.bypasses(headers) => "bypass",
         Method::GET | Method::HEAD => "request",
@@ -395,7 +356,7 @@ async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Inco
         }
     }
     let interims = request.interims();
-    let sent = OriginRequest { body, interims: interims.clone(), ..request.for_origin() };
+    let sent = OriginRequest { interims: interims.clone(), ..request.for_origin(body) };
     let answer = edge.read_path.origin().fetch(site, sent, false);
     match request.connection.interim_writer.relay(interims, answer).await {
         Ok(response) => {
@@ -415,7 +376,7 @@ async fn invalidate<R: ReadPath>(
     status: StatusCode,
     headers: &HeaderMap,
 ) {
-    let ClientRequest { site, authority, target, .. } = request;
+    let RequestParts { site, authority, target, .. } = &**request;
     for target in invalidate::targets(site, authority, target, status, headers) {
         let keys = request.purged_keys(edge, &target).into_iter();
         join_all(keys.map(|key| edge.read_path.invalidate(site, key))).await;

@@ -1,7 +1,7 @@
 //! Sends the requests of a name through the read path, as the upstream's clients would.
 //!
-//! A request with a caller's login, or with none, is an ordinary client's request: the origin
-//! authorises it, and public content is recorded for outages. A request with the site's own secret
+//! A request with a caller's login, or with none, is authorised by the origin, and public content
+//! is recorded for outages. It gives clients no permission. A request with the site's own secret
 //! needs no permission, since its bytes reach no client.
 //!
 //! Invariant: a login only becomes request headers, which never leave this node for a peer.
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
 use futures::StreamExt;
-use http::header::{AUTHORIZATION, LINK};
+use http::header::LINK;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::keys::resolved_url::ResolvedUrl;
@@ -121,13 +121,12 @@ impl Fetcher {
         let key = url.request_key(&self.inner.secret, &headers);
         let policy = Arc::new(upstream::classify(site, &target, &headers));
         let plain = FetchRequest::new((Arc::clone(site), policy), key, target, authority.clone());
-        let mut request = FetchRequest { method, ..plain }.in_background();
+        let mut request = FetchRequest { method, is_from_node: true, ..plain }.in_background();
         if let Some(login) = login {
             let sent = OriginRequest { headers: headers.clone(), ..origin_request(&request) };
             let own = Box::pin(self.inner.origin.authorize_caller(site, sent, login)).await?;
             headers.extend(own);
             request.policy = Arc::new(upstream::classify(site, &request.target, &headers));
-            request.authorized = headers.contains_key(AUTHORIZATION);
             request.signed = request.policy.is_signed.then(|| request.target.clone());
         } else if !request.fills_as_site() {
             request.site = names::with_anonymous_tokens(site, &request.target);

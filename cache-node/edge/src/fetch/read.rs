@@ -17,6 +17,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use http::{Method, StatusCode};
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::serve;
@@ -26,7 +27,9 @@ use super::Fetcher;
 use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::holders::{ObjectHolders, RemoteFill};
 use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
-use super::request::types::{ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Lookup, Result};
+use super::request::types::{
+    ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Lookup, OriginResponse, Result,
+};
 use super::response::fetched::Fetched;
 use super::response::found::{FoundObject, LookupResult};
 use super::sources::from_store::LocalLookup;
@@ -58,6 +61,27 @@ enum ReadState {
     Pass,
     /// The response is ready.
     Answered(LookupResult),
+}
+
+/// Decides whether an object that the request selects may answer it. A flight may have begun under
+/// other settings of the site.
+fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
+    let Some(freshness) = request.judge(found.head()).freshness() else { return ReadState::Pass };
+    let found = found.with_freshness(freshness);
+    if serve::is_accepted(found.head(), (&request.client, &request.conditions), clock::unix_ms()) {
+        ReadState::Answered(LookupResult::Object(found))
+    } else {
+        ReadState::Pass
+    }
+}
+
+/// Answers with a response that a flight did not store.
+fn pass_own_response(response: OriginResponse, request: &FetchRequest) -> ReadState {
+    // A `304` may answer this node's conditions rather than the client's.
+    if response.status == StatusCode::NOT_MODIFIED && !allows_not_modified(&request.conditions) {
+        return ReadState::Validate(None);
+    }
+    ReadState::Answered(LookupResult::Origin(response))
 }
 
 impl Fetcher {
@@ -122,7 +146,7 @@ impl Fetcher {
                 break;
             }
             let outline = found.wait_until_stored().await?;
-            match self.assemble(&found, &request).await {
+            match self.assemble(&found, &request.for_rest_of(found.head())).await {
                 Err(error @ FetchError::OtherVersion { .. }) => {
                     tracing::info!(%error, "refetching an object that is stored in parts");
                     // First try the parts of the new version, if any; then fetch the whole object.
@@ -198,11 +222,7 @@ impl Fetcher {
                 }
                 ReadState::Unshared => ReadState::Validate(None),
                 ReadState::Check(found) if self.inner.selects(found.head(), request) => {
-                    let (client, conditions) = (&request.client, &request.conditions);
-                    match serve::is_accepted(found.head(), (client, conditions), clock::unix_ms()) {
-                        true => ReadState::Answered(LookupResult::Object(found)),
-                        false => ReadState::Pass,
-                    }
+                    check_selected(found, request)
                 }
                 ReadState::Check(other) => {
                     match self.inner.variant_key(&url, other.head(), request) {
@@ -247,20 +267,18 @@ impl Fetcher {
             job.spawn("flight");
             response
         });
+        let started_flight = own_response.is_some();
         let landed = tokio::select! {
             biased;
+            // The flight may go on as a guest after its client has been answered.
+            Some(Ok(response)) = OptionFuture::from(own_response.as_mut()) => {
+                return Ok(pass_own_response(response, request));
+            }
             landed = wait_for_outcome(&mut outcome) => landed,
             stale = self.wait_for_stale(request, flights.age(&request.key)) => return Ok(ReadState::Check(stale)),
         };
         if let Some(Ok(response)) = own_response.as_mut().map(|response| response.try_recv()) {
-            // A `304` may answer this node's conditions rather than the client's.
-            let is_for_client = response.status != StatusCode::NOT_MODIFIED
-                || allows_not_modified(&request.conditions);
-            return Ok(if is_for_client {
-                ReadState::Answered(LookupResult::Origin(response))
-            } else {
-                ReadState::Validate(None)
-            });
+            return Ok(pass_own_response(response, request));
         }
         Ok(match landed {
             FlightOutcome::Pending | FlightOutcome::Retry => ReadState::Join,
@@ -273,7 +291,7 @@ impl Fetcher {
             }
             // A copy of the previous version is still under way. Another flight gets the new one.
             FlightOutcome::Found(found)
-                if own_response.is_none() && self.is_outdated_copy(&found, request) =>
+                if !started_flight && self.is_outdated_copy(&found, request) =>
             {
                 flights.abandon(&request.key, &outcome);
                 ReadState::Join
@@ -286,7 +304,7 @@ impl Fetcher {
                 ReadState::Pass
             }
             // The request that started the flight always gets its response.
-            FlightOutcome::Found(found) if own_response.is_some() => ReadState::Check(found),
+            FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
             FlightOutcome::Found(mut found) => {
                 if found.lookup == Lookup::Miss {
                     found.lookup = Lookup::Collapsed;
@@ -318,6 +336,7 @@ impl FlightJob {
         if self.request.signed_range.is_some() && self.pending_response().is_none() {
             self.flight.mark_lookup_only();
         }
+        self.reads_response = true;
         self.try_sources().await;
         if let Some(live) = &self.live {
             // Does nothing if the object is complete. Otherwise its readers would wait forever.

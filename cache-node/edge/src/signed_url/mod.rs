@@ -14,10 +14,11 @@ use std::borrow::Cow;
 
 use data_encoding::{BASE64URL, BASE64URL_NOPAD};
 use http::HeaderMap;
-use percent_encoding::percent_decode;
 use ring::hmac;
-use shoal_http::config::cookies::{set_cookies, split_cookies};
 use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::message::cookies::{retain_cookies, split_cookies};
+use shoal_http::uri::address::normalize_authority;
+use shoal_http::uri::readings::PathReadings;
 
 use crate::secrets::SecretFile;
 
@@ -27,8 +28,6 @@ const COOKIE_START: &str = "Cloud-CDN-Cookie=";
 const COOKIES_MAX: usize = 8;
 /// Shortest key, in bytes.
 const KEY_BYTES_MIN: usize = 16;
-/// How many layers of percent-encoding are removed from a path. No prefix covers a path with more.
-const DECODINGS_MAX: usize = 4;
 
 /// A secret key that creates and verifies signatures.
 #[derive(Clone, Debug)]
@@ -176,7 +175,7 @@ impl<'a> RequestedUrl<'a> {
 
     /// Whether the path begins with `prefix`, and no origin could resolve it to another place.
     pub(crate) fn is_under(&self, prefix: &str) -> bool {
-        self.path.starts_with(prefix) && !may_climb(self.path)
+        self.path.starts_with(prefix) && PathReadings::new(self.path).is_under([prefix])
     }
 
     /// Succeeds if the query or any cookie has a valid signature for this URL. Otherwise returns the
@@ -226,21 +225,18 @@ impl<'a> RequestedUrl<'a> {
         let prefix = String::from_utf8(decode_base64(prefix)?).ok()?;
         let prefix = prefix.strip_prefix(scheme)?.strip_prefix("://")?;
         let (host, path) = prefix.split_at(prefix.find('/').unwrap_or(prefix.len()));
-        (host.eq_ignore_ascii_case(authority) && self.is_under(path))
+        let normalize = |authority| normalize_authority(authority, self.front.secure);
+        (normalize(host) == normalize(authority) && self.is_under(path))
             .then(|| restore_padding(policy))
     }
 }
 
-/// Removes the cookies with signatures from a request, and returns whether it had any.
-pub(crate) fn remove_signature_cookies(headers: &mut HeaderMap) -> bool {
+/// Removes the cookies with signatures from a request.
+pub(crate) fn remove_signature_cookies(headers: &mut Cow<'_, HeaderMap>) {
     let is_signature = |cookie: &[u8]| cookie.starts_with(COOKIE_START.as_bytes());
-    if !split_cookies(headers).any(is_signature) {
-        return false;
+    if split_cookies(headers).any(is_signature) {
+        retain_cookies(headers.to_mut(), |cookie| !is_signature(cookie));
     }
-    let kept: Vec<_> = split_cookies(headers).filter(|it| !is_signature(it)).collect();
-    let kept = kept.join(&b"; "[..]);
-    set_cookies(headers, kept);
-    true
 }
 
 /// Players that add a parameter encode the whole query again, and so turn `=` into `%3D`.
@@ -254,20 +250,6 @@ fn restore_padding(text: &str) -> Cow<'_, str> {
 /// Decodes base64url with or without padding.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
     BASE64URL_NOPAD.decode(restore_padding(text).trim_end_matches('=').as_bytes()).ok()
-}
-
-/// Whether any origin might read a segment of the path as `..`. Some decode repeatedly, treat `\` as
-/// `/`, or ignore the end of a segment, as in `..;x`.
-fn may_climb(path: &str) -> bool {
-    let mut path = path.as_bytes().to_vec();
-    for _ in 0..=DECODINGS_MAX {
-        let Cow::Owned(decoded) = Cow::from(percent_decode(&path)) else {
-            let mut segments = path.split(|byte| matches!(byte, b'/' | b'\\'));
-            return segments.any(|segment| segment.trim_ascii_start().starts_with(b".."));
-        };
-        path = decoded;
-    }
-    true
 }
 
 #[cfg(test)]

@@ -120,8 +120,8 @@ fn only_the_signature_is_removed_from_targets_and_cookies() {
     for line in [&*format!("a=1; {COOKIE_PAIR}"), "b=2"] {
         headers.append(COOKIE, line.parse().unwrap());
     }
-    assert!(remove_signature_cookies(&mut headers));
-    assert!(!remove_signature_cookies(&mut headers));
+    let mut headers = Cow::Owned(headers);
+    remove_signature_cookies(&mut headers);
     assert_eq!(headers[COOKIE], "a=1; b=2");
 }
 

@@ -193,7 +193,7 @@ fn strip_copy_suffix(opaque: &[u8]) -> Option<&[u8]> {
 
 /// Replaces a copy's entity-tag in the `If-Match` of an unsafe request by the origin's own, so that
 /// a client can update a resource that it has read compressed.
-pub fn restore_origin_tag(site: &Site, method: &Method, headers: &mut HeaderMap) {
+pub(crate) fn restore_origin_tag(site: &Site, method: &Method, headers: &mut HeaderMap) {
     if !site.compress.is_enabled() || !invalidate::is_unsafe(method) {
         return;
     }

@@ -77,6 +77,11 @@ pub fn is_confirmed_per_use(stored: &Freshness) -> bool {
     stored.lifetime_ms == PER_USE_LIFETIME_MS
 }
 
+/// Whether a stored response is content that its digest names.
+pub(crate) fn is_immutable(stored: &Freshness) -> bool {
+    stored.lifetime_ms == IMMUTABLE_LIFETIME_MS
+}
+
 /// The `freshness_lifetime` stated by the origin (RFC 9111 section 4.2.1): `s-maxage`, else
 /// `max-age`, else `Expires` minus `Date`.
 pub fn explicit_lifetime_ms(

@@ -2,7 +2,9 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `audience` | decides who may get a response |
 //! | `storable` | decides which responses may be stored |
+//! | `changed_site` | applies a site's current settings to what is stored |
 //! | `serve` | decides how a stored response may be used |
 //! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
 //! | `freshness` | lifetime and age |
@@ -15,6 +17,8 @@
 //! | `compression` | chooses between a response and its compressed copies |
 //! | `parts` | large objects that are stored in parts |
 
+pub mod audience;
+pub mod changed_site;
 pub mod compression;
 pub mod conditional;
 pub mod directives;

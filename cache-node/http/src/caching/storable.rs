@@ -1,35 +1,36 @@
 //! Decides whether a shared cache may store a response (RFC 9111 section 3).
 //!
 //! Invariants: a stored response is complete, can be reused at least once (fresh, stale or
-//! validated), and was not made for a single user. Shoal is stricter than the RFC: `Set-Cookie` is
-//! not stored unless the site allows it, nor is `Vary: *`; statuses other than 200 need stated
+//! validated), and has more than one client in its audience. Shoal is stricter than the RFC:
+//! `Vary: *` is not stored, and statuses other than 200 need stated
 //! freshness. In doubt, a response is passed through.
 
-use http::header::{CONTENT_ENCODING, LOCATION, SET_COOKIE};
+use http::header::{CONTENT_ENCODING, LOCATION};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::Freshness;
 use shoal_proto::limits::{HEADER_BLOCK_BYTES_MAX, HEADERS_MAX};
 
+use super::audience::{Audience, ClientCredentials, decide_audience};
 use super::directives::ResponseDirectives;
 use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness, has_validator};
 use super::version::ContentVersion;
 use super::{serve, vary};
 use crate::config::credentials::Scheme;
-use crate::config::options::SetCookie;
 use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::message::resume::is_transient;
 use crate::site::Site;
 use crate::uri::target;
+
+/// Most headers that are added to a stored response: two marks of its variant, and the site's stamp.
+const MARKS_MAX: usize = 3;
 
 /// The relevant facts of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestFacts<'a> {
     /// Its method.
     pub method: &'a Method,
-    /// It has an `Authorization` header.
-    pub authorized: bool,
-    /// It has a `Cookie` header.
-    pub cookies: bool,
+    /// The client's credentials that the origin received.
+    pub credentials: &'a ClientCredentials,
 }
 
 /// The relevant facts of a response.
@@ -60,13 +61,17 @@ pub enum NotStorable {
     /// `private`.
     #[error("private")]
     Private,
-    /// The request had credentials, and the response may not be reused for others.
+    /// The request had `Authorization`, and the response does not allow reuse for others.
     #[error("authorization")]
     Authorization,
-    /// The request had credentials or cookies, and the response must be validated for every use, so
-    /// it was probably made for one user.
+    /// The request had credentials, and the response must be validated for every use, so it was
+    /// probably made for one user.
     #[error("made for one user")]
     Personal,
+    /// The request had credentials, and only the site gives the response a lifetime. The same
+    /// response to a guest would be stored.
+    #[error("the site's lifetime applies only to requests without credentials")]
+    SiteLifetime,
     /// The response sets a cookie.
     #[error("set-cookie")]
     SetCookie,
@@ -146,19 +151,13 @@ pub fn storable(
     if refused && site.credentials.scheme != Scheme::None {
         return Err(NotStorable::Status);
     }
-    // The origin authorises each client, and each client gets only its own headers.
-    let origin_authorizes = site.origin_authorizes();
-    if directives.private && !origin_authorizes {
-        return Err(NotStorable::Private);
-    }
-    // RFC 9111 section 3.5.
-    if request.authorized && !directives.allows_authorized && !origin_authorizes {
-        return Err(NotStorable::Authorization);
-    }
-    // RFC 9111 section 7.3 and RFC 6265 section 8 describe the risks of cached cookies.
-    let passes = site.rules.set_cookie == SetCookie::Pass && !origin_authorizes;
-    if passes && response.headers.contains_key(SET_COOKIE) {
-        return Err(NotStorable::SetCookie);
+    // If the origin authorises each client, bytes are stored whatever their audience.
+    let audience = match decide_audience(site, request.credentials, response) {
+        Audience::Client(reason) if !site.origin_authorizes() => Err(reason),
+        Audience::Everybody | Audience::Permitted | Audience::Client(_) => Ok(()),
+    };
+    if matches!(audience, Err(NotStorable::Private | NotStorable::SetCookie)) {
+        return audience;
     }
     if vary::is_unbounded(response.headers) {
         return Err(NotStorable::Vary);
@@ -167,21 +166,14 @@ pub fn storable(
     if !reusable(response, &facts, &rules) {
         return Err(NotStorable::NeverReusable);
     }
-    if (request.authorized || request.cookies)
-        && !origin_authorizes
-        && !serve::is_ever_fresh(&facts)
-    {
-        return Err(NotStorable::Personal);
-    }
     if response.length.is_some_and(|length| length > site.max_object_bytes) {
         return Err(NotStorable::TooLarge);
     }
     let block: usize = response.headers.iter().map(|(n, v)| n.as_str().len() + v.len()).sum();
-    // A variant is stored with two additional marker headers.
-    if response.headers.len() + 1 >= HEADERS_MAX || block > HEADER_BLOCK_BYTES_MAX {
+    if response.headers.len() + MARKS_MAX > HEADERS_MAX || block > HEADER_BLOCK_BYTES_MAX {
         return Err(NotStorable::HeadersTooLarge);
     }
-    Ok(())
+    audience
 }
 
 /// Whether the URL's digest or these headers identify the content of a response, at a site whose

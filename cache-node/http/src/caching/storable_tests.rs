@@ -16,6 +16,10 @@ fn site() -> Arc<Site> {
     Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap()
 }
 
+fn find_credentials(has_any: bool, line: &str) -> ClientCredentials {
+    ClientCredentials::find(&site(), &headers(if has_any { line } else { "" }))
+}
+
 fn verdict(status: u16, lines: &str) -> Result<(), NotStorable> {
     judge(Method::GET, false, status, lines)
 }
@@ -24,7 +28,8 @@ fn judge(method: Method, authorized: bool, status: u16, lines: &str) -> Result<(
     let headers = headers(lines);
     let status = StatusCode::from_u16(status).unwrap();
     let response = ResponseFacts { status, headers: &headers, length: Some(1000), times: TIMES };
-    let request = RequestFacts { method: &method, authorized, cookies: false };
+    let credentials = &find_credentials(authorized, "authorization: a");
+    let request = RequestFacts { method: &method, credentials };
     storable(request, response, &site())
 }
 
@@ -133,7 +138,8 @@ fn credentialed_responses_need_permission() {
 fn personal_response_is_not_stored() {
     let judge = |cookies, lines: &str| {
         let headers = headers(lines);
-        let request = RequestFacts { method: &Method::GET, authorized: false, cookies };
+        let credentials = &find_credentials(cookies, "cookie: a=1");
+        let request = RequestFacts { method: &Method::GET, credentials };
         let response =
             ResponseFacts { status: StatusCode::OK, headers: &headers, length: None, times: TIMES };
         storable(request, response, &site())
@@ -176,7 +182,7 @@ fn cookies_and_variants_pass_through() {
 #[test]
 fn sizes_are_limited() {
     let headers = headers("cache-control: max-age=60");
-    let request = RequestFacts { method: &Method::GET, authorized: false, cookies: false };
+    let request = RequestFacts { method: &Method::GET, credentials: &ClientCredentials::default() };
     let with = |headers: &HeaderMap, length| {
         let response = ResponseFacts { status: StatusCode::OK, headers, length, times: TIMES };
         storable(request, response, &site())
@@ -243,7 +249,8 @@ fn origin_access_stores_only_identifiable_content() {
     ] {
         let (headers, status) = (headers(lines), StatusCode::from_u16(status).unwrap());
         let response = ResponseFacts { status, headers: &headers, length: None, times: TIMES };
-        let request = RequestFacts { method: &Method::GET, authorized: true, cookies: true };
+        let credentials = &find_credentials(true, "authorization: a | cookie: a=1");
+        let request = RequestFacts { method: &Method::GET, credentials };
         let found = storable(request, response, &Arc::clone(&site).for_target(target));
         assert_eq!(found, expected, "{target} {status} {lines}");
     }

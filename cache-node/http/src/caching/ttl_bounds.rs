@@ -4,12 +4,13 @@
 //! bounds.
 //!
 //! Invariants: only a response to a request without credentials gets a longer lifetime, and never one
-//! that the site's origin marks `private` or `no-store`. If the origin gave it no lifetime, it does not
-//! answer requests with `Authorization` or cookies.
+//! that the site's origin marks `private` or `no-store`, or that sets a cookie. If the origin gave it no
+//! lifetime, it does not answer requests with `Authorization` or cookies.
 
 use http::header::{AGE, CACHE_CONTROL, EXPIRES, PRAGMA, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
+use super::audience::{ClientCredentials, sets_personal_cookie};
 use super::directives::ResponseDirectives;
 use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness};
 use crate::config::rules::CachingRules;
@@ -36,7 +37,7 @@ impl LifetimeBounds {
         // If the origin authorises each client, `min_s` applies to its permissions instead.
         let is_public = |_: &u64| {
             !site.origin_authorizes()
-                && site.identity.user(headers).is_none()
+                && ClientCredentials::find(site, headers).is_empty()
                 && !site.identity.is_signed(target)
         };
         let min_s = site.ttl.min_s.filter(|seconds| *seconds > 0).filter(is_public);
@@ -66,7 +67,7 @@ impl LifetimeBounds {
         let stated = ResponseDirectives::from_headers(headers, &plain);
         let stated_ms = explicit_lifetime_ms(headers, ON_ARRIVAL, &plain);
         let is_update = status == StatusCode::NOT_MODIFIED;
-        if stated.no_store || stated.private {
+        if stated.no_store || stated.private || sets_personal_cookie(site, headers) {
             return;
         }
         if is_update && stated_ms.is_none() && !headers.contains_key(CACHE_CONTROL) {

@@ -24,7 +24,8 @@ use shoal_proto::{Header, ObjectHead, ObjectKey};
 use super::directives::split_unquoted;
 use crate::hash::{add_part, to_key};
 use crate::message::codings;
-use crate::message::hop::VARIANT_HEADER;
+use crate::message::hop::{VARIANT_HEADER, is_alias};
+
 /// In a mark: the request accepted gzip.
 const ASKED_GZIP: &str = "gzip";
 /// Most request headers by which a stored response may vary.
@@ -202,6 +203,10 @@ fn mark(secret: &[u8; 32], names: &[HeaderName], request: &HeaderMap) -> blake3:
         match request.contains_key(name) {
             true => add_part(&mut hasher, &normalised(name, request)),
             false => add_part(&mut hasher, b"\0absent"),
+        }
+        for alias in request.keys().filter(|other| is_alias(other.as_str(), name.as_str())) {
+            add_part(&mut hasher, alias.as_ref());
+            add_part(&mut hasher, &normalised(alias, request));
         }
     }
     hasher.finalize()

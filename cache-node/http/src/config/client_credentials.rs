@@ -10,8 +10,9 @@ use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 
 use super::access::RightsConfig;
+use super::cookies;
 use super::options::{InvalidSetting, header_name, read_list};
-use crate::hash::add_part;
+use crate::message::cookies::{list_possible_names, split_cookies};
 use crate::message::hop::{self, retain};
 use crate::uri::target;
 
@@ -116,6 +117,27 @@ const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 11] = [
     "x-hf-download-counter",
 ];
 
+/// Harmless headers that proxies, caches, browsers and players add to the requests of all clients.
+const HARMLESS_OF_PROXIES_AND_PLAYERS: [&str; 17] = [
+    "cf-ray",
+    "cf-visitor",
+    "icy-metadata",
+    "purpose",
+    "save-data",
+    "sec-purpose",
+    "service-worker",
+    "surrogate-capability",
+    "x-amz-cf-id",
+    "x-envoy-attempt-count",
+    "x-envoy-decorator-operation",
+    "x-envoy-expected-rq-timeout-ms",
+    "x-moz",
+    "x-playback-session-id",
+    "x-request-start",
+    "x-scheme",
+    "x-varnish",
+];
+
 /// Headers that belong to an identity, but that browsers and proxies also send for anonymous
 /// clients.
 const CONTEXT: [&str; 5] =
@@ -136,6 +158,7 @@ const OPERATION_NAME: &str = "x-id=GetObject";
 pub struct IdentityRules {
     credential_headers: Vec<HeaderName>,
     harmless_headers: Vec<HeaderName>,
+    harmless_cookies: Vec<String>,
     /// Normalised, and in lower case.
     credential_parameters: Vec<String>,
     harmless_parameters: Vec<String>,
@@ -167,6 +190,7 @@ impl IdentityRules {
         let rules = Self {
             credential_headers: headers(&config.credential_headers)?,
             harmless_headers: headers(&config.harmless_headers)?,
+            harmless_cookies: Vec::new(),
             credential_parameters: parameters(&config.credential_parameters)?,
             harmless_parameters: parameters(&config.harmless_parameters)?,
         };
@@ -185,10 +209,27 @@ impl IdentityRules {
         }
     }
 
+    /// Adds the site's `cookies.harmless`.
+    pub(crate) fn with_harmless_cookies(self, patterns: &[String]) -> Self {
+        Self { harmless_cookies: patterns.to_vec(), ..self }
+    }
+
+    /// Whether every cookie that an origin may find in a pair is harmless.
+    pub(crate) fn is_harmless_cookie(&self, pair: &[u8]) -> bool {
+        list_possible_names(pair).all(|name| cookies::is_listed(&self.harmless_cookies, name))
+    }
+
+    /// Whether a header may identify a user, and not only say where the request comes from.
+    pub(crate) fn names_user(&self, name: &HeaderName) -> bool {
+        self.is_identity(name)
+            && (!is_listed(&CONTEXT, name.as_str()) || self.credential_headers.contains(name))
+    }
+
     /// Whether a header may identify the client.
     fn is_identity(&self, name: &HeaderName) -> bool {
         let is_harmless = is_listed(&HARMLESS, name.as_str())
             || is_listed(&HARMLESS_OF_PACKAGE_MANAGERS, name.as_str())
+            || is_listed(&HARMLESS_OF_PROXIES_AND_PLAYERS, name.as_str())
             || hop::conditional().any(|condition| name == condition)
             || self.harmless_headers.contains(name);
         !is_harmless || self.credential_headers.contains(name)
@@ -246,26 +287,16 @@ impl IdentityRules {
 
     /// Whether no header and no known parameter identifies the client.
     pub fn is_anonymous(&self, target: &str, headers: &HeaderMap) -> bool {
-        !self.is_signed(target) && !headers.keys().any(|name| self.is_identity(name))
-    }
-
-    /// A hash of the headers that may identify a user; `None` without any. Headers that only
-    /// describe where a request comes from are ignored.
-    pub fn user(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
-        let mut lines = self.headers(headers);
-        lines.retain(|(name, _)| !is_listed(&CONTEXT, name));
-        let mut hasher = blake3::Hasher::new();
-        for part in lines.iter().flat_map(|(name, value)| [name.as_bytes(), value]) {
-            add_part(&mut hasher, part);
-        }
-        (!lines.is_empty()).then(|| *hasher.finalize().as_bytes())
+        !self.is_signed(target) && self.headers(headers).is_empty()
     }
 
     /// The headers that may identify the client, sorted by name.
     pub(crate) fn headers<'a>(&self, headers: &'a HeaderMap) -> Vec<(&'a str, &'a [u8])> {
-        let identity = headers.iter().filter(|(name, _)| self.is_identity(name));
+        let identity = headers.iter().filter(|(name, _)| *name != COOKIE && self.is_identity(name));
         let mut lines: Vec<_> =
             identity.map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
+        let cookies = split_cookies(headers).filter(|pair| !self.is_harmless_cookie(pair));
+        lines.extend(cookies.map(|pair| ("cookie", pair)));
         lines.sort_by_key(|(name, _)| *name);
         lines
     }

@@ -8,14 +8,14 @@
 use std::borrow::Cow;
 
 use http::HeaderMap;
-use http::header::COOKIE;
+use percent_encoding::percent_decode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
 use super::options::{LIST_MAX, read_list};
-use crate::message::hop;
-use crate::uri::glob::glob_matches;
+use crate::message::cookies::{cookie_name, list_possible_names, retain_cookies, split_cookies};
+use crate::uri::glob::glob_matches_by;
 
 /// Longest pattern for the names of cookies, in bytes.
 const PATTERN_BYTES_MAX: usize = 256;
@@ -33,12 +33,15 @@ pub struct CookiesConfig {
     /// The only cookies that stay in requests that use the cache; `[]` removes all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<Vec<String>>,
+    /// Cookies that are sent, but neither identify a user nor change the response.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub harmless: Vec<String>,
 }
 
 impl CookiesConfig {
     /// Checks the patterns.
     pub(crate) fn check(&self) -> Result<(), InvalidKey> {
-        const WRITE: &str = "in cookies.bypass, drop and keep, write at most 64 names each, of up \
+        const WRITE: &str = "in each list of cookies, write at most 64 names, of up \
                              to 256 bytes and without '=', ';', ',' and spaces";
         const WRITE_GLOB: &str = "cookie names are not regular expressions, and '*' alone matches \
                                   any text: write 'name_*' for '^name_.*', and ['a', 'b'] for \
@@ -53,6 +56,7 @@ impl CookiesConfig {
             ("cookies.bypass", self.bypass.as_slice()),
             ("cookies.drop", self.drop.as_slice()),
             ("cookies.keep", self.keep.as_deref().unwrap_or_default()),
+            ("cookies.harmless", self.harmless.as_slice()),
         ] {
             if let Some(name) = list.iter().find(|name| is_regular_expression(name)) {
                 return Err((field, (name.clone(), WRITE_GLOB)));
@@ -64,39 +68,43 @@ impl CookiesConfig {
 
     /// Whether a request has a cookie that makes it bypass the cache.
     pub(crate) fn has_bypass_cookie(&self, headers: &HeaderMap) -> bool {
-        !self.bypass.is_empty() && split_cookies(headers).any(|pair| is_listed(&self.bypass, pair))
+        !self.bypass.is_empty() && split_cookies(headers).any(|pair| self.is_bypass_cookie(pair))
     }
 
-    /// Removes the cookies that `drop` names, from any request.
-    pub fn remove_dropped(&self, headers: &mut HeaderMap) {
-        if !self.drop.is_empty()
-            && let Some(kept) = self.filter_cookies(headers, None)
-        {
-            set_cookies(headers, kept);
+    /// Whether an origin may find a cookie of `bypass` in a pair.
+    fn is_bypass_cookie(&self, pair: &[u8]) -> bool {
+        list_possible_names(pair).any(|name| {
+            let name = Cow::from(percent_decode(name));
+            let matches =
+                |it: &String| glob_matches_by(it.as_bytes(), &name, u8::eq_ignore_ascii_case);
+            self.bypass.iter().any(matches)
+        })
+    }
+
+    /// Removes the cookies that the origin must not get. `keep` applies if the request uses the
+    /// cache.
+    pub(crate) fn filter(&self, headers: &mut Cow<'_, HeaderMap>, uses_cache: bool) {
+        let keep = self.keep.as_deref().filter(|_| uses_cache);
+        if self.drop.is_empty() && keep.is_none() {
+            return;
+        }
+        let stays = |pair: &[u8]| {
+            let name = cookie_name(pair);
+            (keep.is_none_or(|keep| is_listed(keep, name)) && !is_listed(&self.drop, name))
+                || self.is_bypass_cookie(pair)
+        };
+        if !split_cookies(headers).all(stays) {
+            retain_cookies(headers.to_mut(), stays);
         }
     }
 
-    /// The headers of a request that uses the cache, with only the cookies that the rules leave.
-    pub fn filter_for_cache<'a>(&self, headers: &'a HeaderMap) -> Cow<'a, HeaderMap> {
-        if self.drop.is_empty() && self.keep.is_none() {
-            return Cow::Borrowed(headers);
-        }
-        let Some(kept) = self.filter_cookies(headers, self.keep.as_deref()) else {
-            return Cow::Borrowed(headers);
-        };
-        let mut headers = headers.clone();
-        set_cookies(&mut headers, kept);
-        Cow::Owned(headers)
-    }
-
-    /// The new value of `Cookie`; `None` if no cookie is removed.
-    fn filter_cookies(&self, headers: &HeaderMap, keep: Option<&[String]>) -> Option<Vec<u8>> {
-        let stays = |pair: &&[u8]| {
-            let is_kept = keep.is_none_or(|keep| is_listed(keep, pair));
-            (is_kept && !is_listed(&self.drop, pair)) || is_listed(&self.bypass, pair)
-        };
-        let kept: Vec<&[u8]> = split_cookies(headers).filter(stays).collect();
-        (kept.len() < split_cookies(headers).count()).then(|| kept.join(&b"; "[..]))
+    /// Whether `other` would cache or send a request with a cookie that these rules keep out.
+    pub(crate) fn removes_or_bypasses_more_than(&self, other: &Self) -> bool {
+        let has_more =
+            |own: &[String], others: &[String]| own.iter().any(|it| !others.contains(it));
+        has_more(&self.bypass, &other.bypass)
+            || has_more(&self.drop, &other.drop)
+            || has_more(&other.harmless, &self.harmless)
     }
 }
 
@@ -108,29 +116,15 @@ fn is_regular_expression(pattern: &str) -> bool {
         || pattern.replace(".**", "*").contains(".*")
 }
 
-/// The `name=value` pairs of all `Cookie` lines. HTTP/2 clients send one line per cookie.
-pub fn split_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
-    let lines = headers.get_all(COOKIE).into_iter();
-    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    pairs.map(<[u8]>::trim_ascii).filter(|pair| !pair.is_empty())
-}
-
-/// Replaces all `Cookie` lines with one, or removes them if `line` is empty.
-pub fn set_cookies(headers: &mut HeaderMap, line: Vec<u8>) {
-    headers.remove(COOKIE);
-    if !line.is_empty() {
-        hop::set(headers, COOKIE, line);
-    }
-}
-
-fn is_listed(patterns: &[String], pair: &[u8]) -> bool {
-    let name = pair.split(|byte| *byte == b'=').next().unwrap_or(pair);
-    let name = String::from_utf8_lossy(name.trim_ascii());
-    patterns.iter().any(|pattern| glob_matches(pattern, &name))
+/// Whether one of the patterns matches a cookie's name.
+pub(super) fn is_listed(patterns: &[String], name: &[u8]) -> bool {
+    patterns.iter().any(|pattern| glob_matches_by(pattern.as_bytes(), name, u8::eq))
 }
 
 #[cfg(test)]
 mod tests {
+    use http::header::COOKIE;
+
     use super::*;
 
     fn rules(text: &str) -> CookiesConfig {
@@ -162,12 +156,15 @@ mod tests {
             ("keep = [\"lang\"]\ndrop = [\"*\"]", &[], &[]),
             ("bypass = [\"csrf\"]\ndrop = [\"*\"]", &["csrf=a=b"], &["csrf=a=b"]),
         ] {
-            assert_eq!(*rules(text).filter_for_cache(&sent), headers(cached), "{text}");
-            let mut rest = sent.clone();
-            rules(text).remove_dropped(&mut rest);
-            assert_eq!(rest, headers(passed), "{text}");
+            for (uses_cache, expected) in [(true, cached), (false, passed)] {
+                let mut rest = Cow::Borrowed(&sent);
+                rules(text).filter(&mut rest, uses_cache);
+                assert_eq!(*rest, headers(expected), "{text}");
+            }
         }
-        assert!(matches!(rules("drop = [\"x\"]").filter_for_cache(&sent), Cow::Borrowed(_)));
+        let mut unchanged = Cow::Borrowed(&sent);
+        rules("drop = [\"x\"]").filter(&mut unchanged, true);
+        assert!(matches!(unchanged, Cow::Borrowed(_)));
     }
 
     #[test]
@@ -181,7 +178,7 @@ mod tests {
 
     #[test]
     fn regular_expressions_are_refused_in_every_list() {
-        for list in ["bypass", "drop", "keep"] {
+        for list in ["bypass", "drop", "keep", "harmless"] {
             for name in ["wp_.*", "^wp_", "a|b", "a$", "S?ESS", "a[0-9]", "a.+", r"a\d", "~*wp"] {
                 let (field, (_, remedy)) =
                     rules(&format!("{list} = ['{name}']")).check().unwrap_err();

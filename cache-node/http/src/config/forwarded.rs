@@ -10,7 +10,6 @@
 
 use std::net::IpAddr;
 
-use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -133,22 +132,29 @@ impl ForwardedRules {
     }
 
     /// How the client reached the site: as observed on its connection, or as stated by a trusted
-    /// proxy.
+    /// proxy. Most proxies pass on a client's own `X-Forwarded-Host`, so that header can select only
+    /// a host that `is_own_host` accepts.
     pub fn client_endpoint<'a>(
         &self,
         headers: &'a HeaderMap,
         observed: ClientEndpoint<'a>,
+        is_own_host: impl Fn(&str) -> bool,
     ) -> ClientEndpoint<'a> {
         if self.trust.is_empty() || !observed.address.is_some_and(|it| self.trusts(it)) {
             return observed;
         }
-        let secure = match first(headers, &PROTO) {
+        let secure = match find_last_member(headers, &PROTO) {
             Some(scheme) if scheme.eq_ignore_ascii_case("https") => true,
             Some(scheme) if scheme.eq_ignore_ascii_case("http") => false,
             _ => observed.secure,
         };
-        let named = first(headers, &HOST).filter(|host| is_authority(host));
+        let named = find_last_member(headers, &HOST).filter(|host| is_own_host(host));
         ClientEndpoint { secure, authority: named.unwrap_or(observed.authority), ..observed }
+    }
+
+    /// Whether [`ForwardedRules::headers`] replaces this header of a client.
+    pub(crate) fn replaces(&self, name: &HeaderName) -> bool {
+        self.is_enabled() && [FOR, PROTO, HOST, FORWARDED].contains(name)
     }
 
     /// Adds the site's headers about the client to a request for an origin. `client` are the
@@ -203,14 +209,9 @@ impl ForwardedRules {
     }
 }
 
-/// The first member of a list, which the proxy nearest to the client added.
-fn first<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
-    headers.get(name)?.to_str().ok()?.split(',').next().map(str::trim)
-}
-
-fn is_authority(text: &str) -> bool {
-    let parsed = text.parse::<Authority>().ok();
-    parsed.is_some_and(|parsed| !parsed.host().is_empty() && !text.contains('@'))
+/// The last member of a list. The trusted proxy wrote it; earlier ones may be the client's.
+fn find_last_member<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+    str::from_utf8(hop::members(headers, name).last()?).ok()
 }
 
 /// Appends a member to the client's list.
@@ -251,7 +252,7 @@ mod tests {
     /// The headers that the origin receives for a client's headers, as `name: value` lines.
     fn sent(rules: &ForwardedRules, client: &str, address: &str, shared: bool) -> Vec<String> {
         let client = headers(client);
-        let front = rules.client_endpoint(&client, front(address));
+        let front = rules.client_endpoint(&client, front(address), |_| true);
         let sent = rules.headers(client.clone(), &client, front, shared);
         let mut lines: Vec<_> = sent
             .iter()
@@ -301,17 +302,17 @@ mod tests {
     #[test]
     fn only_trusted_proxies_can_set_scheme_and_host() {
         let rules = rules("trust = [\"10.0.0.0/8\"]");
-        let claimed = headers("x-forwarded-proto: HTTPS, http | x-forwarded-host: www.test, x");
+        let claimed = headers("x-forwarded-proto: http, HTTPS | x-forwarded-host: x, www.test");
         let scheme_and_host = |headers: &HeaderMap, address| {
-            let found = rules.client_endpoint(headers, front(address));
+            let found = rules.client_endpoint(headers, front(address), |host| host == "www.test");
             (found.scheme(), found.authority.to_owned())
         };
         assert_eq!(scheme_and_host(&claimed, "10.1.2.3"), ("https", "www.test".to_owned()));
         assert_eq!(scheme_and_host(&claimed, "192.0.2.7"), ("http", "a.test:8080".to_owned()));
         let nonsense = headers("x-forwarded-proto: gopher | x-forwarded-host: a/b");
         assert_eq!(scheme_and_host(&nonsense, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
-        let user = headers("x-forwarded-host: u@www.test");
-        assert_eq!(scheme_and_host(&user, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
+        let of_client = headers("x-forwarded-proto: https, http | x-forwarded-host: www.test, x");
+        assert_eq!(scheme_and_host(&of_client, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
     }
 
     #[test]

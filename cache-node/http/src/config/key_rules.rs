@@ -4,14 +4,17 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use http::header::COOKIE;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName};
 use shoal_proto::ObjectKey;
 
 use super::client_credentials::IdentityRules;
-use super::cookies::{set_cookies, split_cookies};
 use super::options::{InvalidSetting, KeyConfig, LIST_MAX, header_name, read_list};
 use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
+use crate::message::cookies::{
+    has_open_quote, list_possible_names, may_be_same_name, retain_cookies, split_cookies,
+};
+use crate::message::hop;
 use crate::uri::glob::glob_matches;
 use crate::uri::target;
 
@@ -67,9 +70,29 @@ impl KeyRules {
         if self.headers.contains(&COOKIE) {
             return;
         }
-        let pair = |name: &String| Some([name.as_bytes(), b"=", cookie(headers, name)?].concat());
-        let kept = self.cookies.iter().filter_map(pair).collect::<Vec<_>>().join(&b"; "[..]);
-        set_cookies(headers, kept);
+        retain_cookies(headers, |pair| self.has_cookie(pair));
+    }
+
+    /// Whether a pair is one of `key.cookies`, in its usual spelling.
+    pub(crate) fn has_cookie(&self, pair: &[u8]) -> bool {
+        self.cookies.iter().any(|name| find_value(pair, name).is_some())
+    }
+
+    /// Whether the request's whole `Cookie` header belongs to its key.
+    pub(crate) fn has_all_cookies(&self, headers: &HeaderMap) -> bool {
+        self.headers.contains(&COOKIE) || self.has_unclear_cookies(headers)
+    }
+
+    /// Whether origins may disagree about the value of one of `key.cookies`: it is repeated, spelled
+    /// unusually, or follows an open quote.
+    fn has_unclear_cookies(&self, headers: &HeaderMap) -> bool {
+        self.cookies.iter().any(|name| {
+            let names = split_cookies(headers).flat_map(list_possible_names);
+            let count = names.filter(|other| may_be_same_name(other, name.as_bytes())).count();
+            let is_present = cookie(headers, name).is_some();
+            count > usize::from(is_present)
+                || (is_present && split_cookies(headers).any(has_open_quote))
+        })
     }
 
     /// Whether all requests for a URL have the same key.
@@ -97,14 +120,15 @@ impl KeyRules {
             add_part(&mut hasher, found.unwrap_or_default());
         };
         for name in &self.headers {
-            let lines: Vec<_> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
-            let joined = (!lines.is_empty()).then(|| lines.join(&b", "[..]));
-            part(joined.as_deref());
+            part(hop::join_header(headers, name).as_deref());
         }
         for name in &self.cookies {
             part(cookie(headers, name));
         }
         part(self.scheme.then_some(&[u8::from(secure)]));
+        if self.has_unclear_cookies(headers) {
+            part(hop::join_header(headers, &COOKIE).as_deref());
+        }
         to_key(&hasher)
     }
 }
@@ -116,7 +140,11 @@ fn parameter(pair: &str) -> Cow<'_, str> {
 
 /// The value of the first cookie with this name.
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
-    split_cookies(headers).find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    split_cookies(headers).find_map(|pair| find_value(pair, name))
+}
+
+fn find_value<'a>(pair: &'a [u8], name: &str) -> Option<&'a [u8]> {
+    pair.strip_prefix(name.as_bytes())?.strip_prefix(b"=")
 }
 
 pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
@@ -148,6 +176,8 @@ pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
+
     use super::*;
 
     const SECRET: [u8; 32] = [7; 32];

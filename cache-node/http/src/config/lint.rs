@@ -2,8 +2,9 @@
 //! refused in new input; sites that are already stored keep working.
 
 use super::errors::SiteError;
-use super::options::{KeyConfig, PathConfig, PathPattern, read_paths};
+use super::options::{KeyConfig, PathConfig, read_paths};
 use super::site_config::SiteConfig;
+use crate::uri::pattern::PathPattern;
 
 /// What is wrong with a value, and what to write instead.
 type Lint = (String, &'static str);

@@ -16,7 +16,7 @@ use super::amounts;
 use super::cookies::CookiesConfig;
 use super::site_config::HostHeader;
 use crate::message::hop::may_change;
-use crate::uri::glob::glob_matches;
+use crate::uri::pattern::PathPattern;
 use crate::uri::target;
 
 /// Most entries of any list in a site.
@@ -196,8 +196,8 @@ impl Default for HealthConfig {
 /// Validated header changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeaderEdits {
-    set: Vec<(HeaderName, HeaderValue)>,
-    remove: Vec<HeaderName>,
+    pub(crate) set: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) remove: Vec<HeaderName>,
 }
 
 impl HeaderEdits {
@@ -210,38 +210,22 @@ impl HeaderEdits {
             headers.insert(name, value.clone());
         }
     }
-}
 
-/// The paths to which a path rule applies.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PathPattern {
-    Prefix(String),
-    Glob(String),
-}
-
-impl PathPattern {
-    /// Whether `path` is included.
-    pub(crate) fn matches(&self, path: &str) -> bool {
-        match self {
-            Self::Prefix(prefix) => path.starts_with(prefix),
-            Self::Glob(glob) => glob_matches(glob, path),
-        }
+    /// The headers that are set or removed.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &HeaderName> {
+        self.set.iter().map(|(name, _)| name).chain(&self.remove)
     }
 
-    /// The prefix or the pattern.
-    pub(crate) fn pattern(&self) -> &str {
-        match self {
-            Self::Prefix(text) | Self::Glob(text) => text,
-        }
+    /// Whether the header is set or removed, so that its original value is never sent.
+    pub(crate) fn changes(&self, name: &HeaderName) -> bool {
+        self.names().any(|changed| changed == name)
     }
 
-    /// Whether all paths of `other` are included, judging only by the prefixes of both patterns.
-    pub(crate) fn covers(&self, other: &Self) -> bool {
-        let start = match self {
-            Self::Prefix(prefix) => Some(prefix.as_str()),
-            Self::Glob(glob) => glob.strip_suffix('*').filter(|start| !start.contains('*')),
-        };
-        self == other || start.is_some_and(|start| other.pattern().starts_with(start))
+    /// Removes a header too, unless it is changed already.
+    pub(crate) fn add_removal(&mut self, name: &HeaderName) {
+        if !self.changes(name) {
+            self.remove.push(name.clone());
+        }
     }
 }
 

@@ -9,14 +9,14 @@
 use std::borrow::Cow;
 
 use http::uri::Authority;
-use percent_encoding::percent_decode_str;
 
 use super::credentials::Scheme;
-use super::credentials::paths::is_unambiguous;
 use super::errors::SiteErrors;
-use super::options::{PathConfig, PathPattern, read_paths};
+use super::options::{PathConfig, read_paths};
 use super::site_config::{HostHeader, SiteConfig};
 use crate::uri::address::{canonical, host_is_valid};
+use crate::uri::pattern::PathPattern;
+use crate::uri::readings::PathReadings;
 use crate::uri::target;
 
 /// Longest `origin_path`, in bytes.
@@ -31,8 +31,8 @@ pub struct OriginRouting {
     pub(crate) added: String,
     /// The `Host` for the origin, in lower case.
     pub(crate) host: Option<String>,
-    /// Whether paths with dot segments are refused.
-    is_confined: bool,
+    /// The paths of the rule, if it changes where requests go or what they may do there.
+    route: Option<PathPattern>,
 }
 
 impl OriginRouting {
@@ -46,7 +46,7 @@ impl OriginRouting {
             stripped: rule.map(|rule| read_stripped(rule, faults)).unwrap_or_default(),
             added: site.origin_path.as_ref().map(|it| read_added(it, faults)).unwrap_or_default(),
             host: site.origin_host.as_ref().map(|host| read_host(site, host, faults)),
-            is_confined: rule.is_some_and(PathConfig::changes_requests),
+            route: rule.filter(|it| it.changes_requests()).and_then(|it| read_paths(it).ok()),
         };
         // Registries and rewritten links have routes of their own, which these would break.
         let is_mirror = !site.registries.is_empty() || site.credentials.scheme == Scheme::Registry;
@@ -58,7 +58,7 @@ impl OriginRouting {
         if rule.is_some_and(|rule| rule.origin.is_some()) && !site.registries.is_empty() {
             faults.add("origin", &site.origin, "on a site with registries, list the origin there");
         }
-        Self { is_confined: routing.is_confined || routing.maps_paths(), ..routing }
+        routing
     }
 
     /// Whether the origin's paths differ from the client's.
@@ -66,17 +66,22 @@ impl OriginRouting {
         !self.stripped.is_empty() || !self.added.is_empty()
     }
 
-    /// Whether the origin could resolve a client's target to a path outside of this route.
+    /// Whether a path rule changes where requests go, or what they may do there.
+    pub(crate) fn is_route(&self) -> bool {
+        self.route.is_some()
+    }
+
+    /// Whether every reading of a path belongs to this route.
+    pub(crate) fn covers(&self, readings: &PathReadings<'_>) -> bool {
+        !self.is_route() || readings.all(self.route.as_slice())
+    }
+
+    /// Whether the origin could resolve a client's target to a path outside of this route, or
+    /// above `origin_path`.
     pub fn may_escape(&self, target: &str) -> bool {
-        if !self.is_confined {
-            return false;
-        }
-        let path = target::normalize_path(target);
-        // Encoded slashes and similar characters cannot lead upwards without dots.
-        let decoded = percent_decode_str(&path).decode_utf8_lossy();
-        let has_no_dots = decoded.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'%')
-            && !decoded.replace([' ', '+'], "").contains("..");
-        !has_no_dots && !is_unambiguous(&path)
+        let sent = || strip_segments(target, &self.stripped).unwrap_or(target);
+        (self.is_route() && !self.covers(&PathReadings::new(target)))
+            || (self.maps_paths() && PathReadings::new(sent()).may_leave_root())
     }
 
     /// The origin's target for a client's.

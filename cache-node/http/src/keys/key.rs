@@ -46,6 +46,14 @@ pub fn request_key(
     key_for_spelling(secret, (domain, site), client_authority, &target::normalize(target), digest)
 }
 
+/// The key of a request whose URL has the key `url`. A path that is encoded needlessly gets an object
+/// of its own, which purges of the URL cover like a variant.
+pub fn spelled_key(secret: &[u8; 32], url: ObjectKey, target: &str) -> ObjectKey {
+    let Some(path) = target::find_needlessly_encoded_path(target) else { return url };
+    let mut hasher = blake3::Hasher::new_keyed(secret);
+    to_key(hasher.update(b"shoal spelled v1").update(url.as_bytes()).update(path.as_bytes()))
+}
+
 /// The key of the content that a redirect leads to, derived from the key of the requested URL.
 pub fn redirected_key(secret: &[u8; 32], key: &ObjectKey, destination: &[u8; 32]) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);

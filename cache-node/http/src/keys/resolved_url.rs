@@ -10,6 +10,7 @@ use shoal_proto::ObjectKey;
 use super::key::{object_key, purged_keys};
 use crate::site::{Site, Sites};
 use crate::upstream;
+use crate::uri::address::normalize_authority;
 use crate::uri::target;
 
 /// A URL that a site serves.
@@ -17,7 +18,7 @@ use crate::uri::target;
 pub struct ResolvedUrl {
     /// The site that serves it.
     pub site: Arc<Site>,
-    /// Host and port, as in the URL.
+    /// Host and port, normalised like those of a request.
     pub authority: String,
     /// Path and query, as in the URL.
     pub target: String,
@@ -53,9 +54,10 @@ impl ResolvedUrl {
         if authority.contains('@') {
             return Err(malformed());
         }
+        let secure = uri.scheme() == Some(&Scheme::HTTPS);
+        let authority = normalize_authority(&authority, secure).into_owned();
         let site = sites.find(&authority).ok_or_else(|| unknown_host_error(sites, &authority))?;
         let (site, target) = upstream::route(site, target::with_slash(target));
-        let secure = uri.scheme() == Some(&Scheme::HTTPS);
         Ok(Self { site, authority, target: target.into_owned(), secure })
     }
 

@@ -32,7 +32,7 @@ const KEPT: u8 = 1 << 6;
 const CONDITION: u8 = 1 << 7;
 
 /// The headers with one or more of these properties.
-static SPECIAL: [(&str, u8); 58] = [
+static SPECIAL: [(&str, u8); 62] = [
     ("age", NO_TRAILER | FIXED),
     ("authorization", NO_TRAILER | KEPT),
     ("cache-control", NO_TRAILER | KEPT),
@@ -78,16 +78,20 @@ static SPECIAL: [(&str, u8); 58] = [
     ("www-authenticate", NO_TRAILER),
     ("x-forwarded-for", CLIENT),
     ("x-forwarded-host", OVERRIDE),
+    ("x-forwarded-path", OVERRIDE),
     ("x-forwarded-port", OVERRIDE),
     ("x-forwarded-prefix", OVERRIDE),
     ("x-forwarded-proto", OVERRIDE),
     ("x-forwarded-scheme", OVERRIDE),
     ("x-forwarded-server", OVERRIDE),
+    ("x-forwarded-ssl", OVERRIDE),
+    ("x-forwarded-uri", OVERRIDE),
     ("x-host", OVERRIDE),
     ("x-http-method", OVERRIDE),
     ("x-http-method-override", OVERRIDE),
     ("x-method-override", OVERRIDE),
     ("x-original-host", OVERRIDE),
+    ("x-original-uri", OVERRIDE),
     ("x-original-url", OVERRIDE),
     ("x-real-ip", CLIENT),
     ("x-rewrite-url", OVERRIDE),
@@ -96,8 +100,8 @@ static SPECIAL: [(&str, u8); 58] = [
 /// The stored header of an object in parts, with the length of the whole body. Only sent to peers.
 pub const PARTS_HEADER: &str = "shoal-parts";
 
-/// The stored header of a variant, with the marks of the requests that select it. Only sent to
-/// peers.
+/// The stored header with the marks of the requests that select a variant, and with the stamp of the
+/// site's settings. Only sent to peers.
 pub const VARIANT_HEADER: &str = "shoal-selected";
 
 /// The stored form of a header with tags: that header's name, a space, and the tags. Only sent to
@@ -190,6 +194,37 @@ pub fn keep_end_to_end(headers: &mut HeaderMap) {
     join_lines(headers);
 }
 
+/// The client's end-to-end headers that its `Connection` header withholds from the origin.
+pub(crate) fn list_connection_options(client: &HeaderMap) -> impl Iterator<Item = HeaderName> {
+    let is_usual = |name: &[u8]| name.eq_ignore_ascii_case(b"keep-alive") || name == b"close";
+    list_named(
+        members(client, &CONNECTION).filter(move |name| !is_usual(name)),
+        KEPT | HOP | REGENERATED,
+    )
+}
+
+/// The valid names that have none of these properties.
+fn list_named<'a>(
+    names: impl Iterator<Item = &'a [u8]>,
+    properties: u8,
+) -> impl Iterator<Item = HeaderName> {
+    let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
+    names.filter(move |name| !names_with(properties).any(|special| name == special))
+}
+
+/// The names of all headers that Shoal interprets or withholds.
+pub(crate) fn special_names() -> impl Iterator<Item = &'static str> {
+    names_with(u8::MAX)
+}
+
+/// Whether two header names differ only in punctuation. CGI, PHP and WSGI servers read `X_Tenant`
+/// as `X-Tenant`.
+pub(crate) fn is_alias(one: &str, other: &str) -> bool {
+    let is_alike =
+        |(a, b): (u8, u8)| a == b || !(a.is_ascii_alphanumeric() || b.is_ascii_alphanumeric());
+    one.len() == other.len() && one != other && one.bytes().zip(other.bytes()).all(is_alike)
+}
+
 /// Removes headers that are not allowed as trailers.
 pub fn keep_trailers(trailers: &mut HeaderMap) {
     strip(trailers);
@@ -197,10 +232,7 @@ pub fn keep_trailers(trailers: &mut HeaderMap) {
 }
 
 fn strip(headers: &mut HeaderMap) {
-    let named: Vec<HeaderName> = members(headers, &CONNECTION)
-        .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .filter(|name| !names_with(KEPT).any(|kept| name == kept))
-        .collect();
+    let named: Vec<HeaderName> = list_named(members(headers, &CONNECTION), KEPT).collect();
     named.iter().for_each(|name| drop(headers.remove(name)));
     remove(headers, HOP);
 }
@@ -247,20 +279,23 @@ pub(crate) fn retain(headers: &mut HeaderMap, keep: impl Fn(&HeaderName) -> bool
     refused.iter().for_each(|name| drop(headers.remove(name)));
 }
 
-/// Joins several lines of a header with ", " (RFC 9110 section 5.3), or with "; " for `Cookie` (RFC
-/// 9113 section 8.2.3). `Set-Cookie` lines cannot be joined.
+/// The value of a header as it is sent: its lines joined with ", " (RFC 9110 section 5.3), or with
+/// "; " for `Cookie` (RFC 9113 section 8.2.3).
+pub(crate) fn join_header(headers: &HeaderMap, name: &HeaderName) -> Option<Vec<u8>> {
+    let separator: &[u8] = if name == COOKIE { b"; " } else { b", " };
+    let lines: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+    (!lines.is_empty()).then(|| lines.join(separator))
+}
+
+/// Joins the lines of each header. `Set-Cookie` lines cannot be joined.
 fn join_lines(headers: &mut HeaderMap) {
     if headers.len() == headers.keys_len() {
         return;
     }
-    let names: Vec<HeaderName> = headers.keys().cloned().collect();
+    let has_lines = |name: &&HeaderName| headers.get_all(*name).iter().nth(1).is_some();
+    let names: Vec<HeaderName> = headers.keys().filter(has_lines).cloned().collect();
     for name in names.into_iter().filter(|name| *name != SET_COOKIE) {
-        let separator: &[u8] = if name == COOKIE { b"; " } else { b", " };
-        let lines: Vec<&[u8]> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
-        if lines.len() < 2 {
-            continue;
-        }
-        let joined = lines.join(separator);
+        let joined = join_header(headers, &name).unwrap_or_default();
         set(headers, name, joined);
     }
 }

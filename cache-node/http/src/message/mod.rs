@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `hop` | selects the headers that are forwarded and stored |
 //! | `chain` | a cluster's id in `CDN-Loop` and `Cache-Status` |
+//! | `cookies` | the pairs of `Cookie`, and the names that origins read in them |
 //! | `date` | HTTP dates |
 //! | `range` | byte ranges |
 //! | `resume` | continues an interrupted transfer from an origin |
@@ -12,6 +13,7 @@
 
 pub mod chain;
 pub(crate) mod codings;
+pub mod cookies;
 pub mod date;
 pub mod digest;
 pub mod hop;

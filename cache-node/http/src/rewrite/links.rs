@@ -37,12 +37,10 @@ const START_BYTES_MAX: usize = 10 + 253 + 6 + 1;
 const STARTS: [&[u8]; 6] =
     [b"http://", b"https://", b"//", br"http:\/\/", br"https:\/\/", br"\/\/"];
 
-/// Removes a client's credentials from a request to a linked host: the client meant them for the
-/// site's own origin.
-pub fn withhold_credentials(site: &Site, target: &str, headers: &mut HeaderMap) {
-    if route(site, target).is_some() {
-        site.identity.remove_headers(headers);
-    }
+/// Whether a request goes to a linked host. That host must not get the client's credentials, which
+/// are meant for the site's own origin.
+pub(crate) fn is_for_linked_host(site: &Site, target: &str) -> bool {
+    route(site, target).is_some()
 }
 
 /// Makes a linked host's relative `Location` absolute; clients would otherwise resolve it against

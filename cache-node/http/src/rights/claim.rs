@@ -73,6 +73,19 @@ impl AccessClaim {
         });
         Self { own: permission_key(&resource, &identity), scope }
     }
+
+    /// The claim of the same request from a node itself. The origin may trust a node, or refuse
+    /// what proxies add to the requests of clients, so the two share no permission.
+    #[must_use]
+    pub fn for_node(self) -> Self {
+        let derive = |key: PermissionKey| *blake3::keyed_hash(&key, b"shoal node v1").as_bytes();
+        let scope = self.scope.map(|scope| ScopeClaim {
+            anonymous: derive(scope.anonymous),
+            readers: scope.readers.map(derive),
+            presence: scope.presence,
+        });
+        Self { own: derive(self.own), scope }
+    }
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::{Header, ObjectKey};
 
 use super::{Permission, PermissionKey, headers};
+use crate::caching::audience::sets_personal_cookie;
 use crate::caching::directives::ResponseDirectives;
 use crate::config::access::OutagePolicy;
 use crate::hash::to_key;
@@ -50,9 +51,10 @@ pub fn record_key(secret: &[u8; 32], permission: &PermissionKey) -> ObjectKey {
 }
 
 /// The headers for repeating a client's request anonymously.
-pub fn guest_headers(client: &HeaderMap) -> HeaderMap {
+pub fn guest_headers(site: &Site, client: &HeaderMap) -> HeaderMap {
     let mut headers = client.clone();
     hop::retain(&mut headers, |name| name == ACCEPT || name == USER_AGENT);
+    site.identity.remove_headers(&mut headers);
     headers
 }
 
@@ -89,6 +91,7 @@ pub fn is_recordable_document(
     (status == StatusCode::NOT_FOUND
         || (status == StatusCode::OK && method == Method::GET && answer.is_json()))
         && !(directives.no_store || directives.private || answer.contains_key(CONTENT_ENCODING))
+        && !sets_personal_cookie(site, answer)
         && hop::members(answer, &VARY).all(is_same_for_all)
 }
 

@@ -18,13 +18,11 @@ use crate::config::client_features::{self, PurgeRules, UPGRADE_FORM};
 use crate::config::client_limits::{ClientLimitRules, read_client_limits};
 use crate::config::credentials::{self, Credentials};
 use crate::config::error_pages::check_error_pages;
-use crate::config::errors::{SiteError, SiteErrors};
+use crate::config::errors::SiteErrors;
 use crate::config::forwarded::{self, ForwardedRules};
 use crate::config::hosts::{HostList, LinkHosts};
 use crate::config::key_rules::{self, KeyRules};
-use crate::config::options::{
-    self, HEALTH_FORM, HeaderEdits, InParts, PathConfig, PathPattern, TTL_S_MAX,
-};
+use crate::config::options::{self, HEALTH_FORM, HeaderEdits, InParts, PathConfig, TTL_S_MAX};
 use crate::config::registry_routes;
 use crate::config::routing::OriginRouting;
 use crate::config::rules::{self, CachingRules, LifetimeMode};
@@ -32,20 +30,24 @@ use crate::config::signed_urls::check_signed_urls;
 use crate::uri::address::{canonical, host_is_valid, parse_origin};
 use registries::{MirroredRegistry, SelectedRegistry};
 
+mod path_rules;
 mod references;
 mod registries;
 mod sites;
+mod stamp;
 
 pub use crate::config::lint::lint_site;
 pub use crate::config::origins::{Balance, BufferConfig};
 pub use crate::config::site_config::{HostHeader, SiteConfig};
 pub use crate::config::tls::OriginTls;
 pub use crate::uri::address::{OriginUrl, host_of};
+pub(crate) use path_rules::PathRule;
 pub use sites::Sites;
+pub(crate) use stamp::SettingGroup;
+pub use stamp::SiteStamp;
 
-/// Most additional origins, and most path rules, of a site.
+/// Most origins of a site.
 const ORIGINS_MAX: usize = 8;
-const PATHS_MAX: usize = 64;
 
 /// A validated site. It dereferences to its settings; those that have to be parsed have fields of their
 /// own.
@@ -56,7 +58,7 @@ pub struct Site {
     more: Vec<OriginUrl>,
     host_header: HostHeader,
     methods: Vec<Method>,
-    pub(crate) paths: Vec<(PathPattern, Arc<Self>)>,
+    pub(crate) paths: Vec<PathRule>,
     /// For URLs that name the digest of their content.
     pub(crate) immutable: Option<Arc<Self>>,
     /// This variant targets a host other than the site's own origins.
@@ -99,6 +101,8 @@ pub struct Site {
     pub credentials: Credentials,
     /// The TLS settings for the host that this variant targets.
     pub tls: OriginTls,
+    /// Identifies these settings in stored responses.
+    pub stamp: SiteStamp,
 }
 
 impl Deref for Site {
@@ -138,6 +142,11 @@ impl Site {
     /// Whether the origin decides which clients may read stored content.
     pub fn origin_authorizes(&self) -> bool {
         self.access == Access::Origin
+    }
+
+    /// Stamps the finished settings.
+    fn with_stamp(self) -> Self {
+        Self { stamp: SiteStamp::new(&self), ..self }
     }
 
     /// Adds the settings for URLs that name the digest of their content. Such content is filled
@@ -247,9 +256,8 @@ fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
     check_error_pages(&config.error_pages, faults);
     config.compress.check(config.access, faults);
     let built = build(&config, None, faults);
-    let paths = path_rules(&config, faults);
+    let paths = path_rules::read_path_rules(&config, built.as_ref(), faults);
     let site = built.filter(|_| faults.errors.len() == before)?;
-    let paths = paths.into_iter().map(|(paths, site)| (paths, Arc::new(site))).collect();
     Some(Site { paths, ..site })
 }
 
@@ -381,7 +389,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         is_other_host: false,
         by_registry: Vec::new(),
         registry: None,
-        identity,
+        identity: identity.with_harmless_cookies(&config.cookies.harmless),
         key,
         routing: OriginRouting::read(config, rule, faults),
         request_headers,
@@ -398,34 +406,9 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         links,
         credentials,
         tls: config.origin_tls.clone(),
+        stamp: SiteStamp::default(),
     };
-    Some(site.with_registries(registries).with_digests())
-}
-
-/// Validates the path rules: each results in a complete site of its own.
-fn path_rules(config: &SiteConfig, faults: &mut SiteErrors) -> Vec<(PathPattern, Site)> {
-    if config.path.len() > PATHS_MAX {
-        faults.add("path", config.path.len(), "write at most 64 path rules");
-        return Vec::new();
-    }
-    let mut read = Vec::with_capacity(config.path.len());
-    for rule in &config.path {
-        let paths = match options::read_paths(rule) {
-            Ok(paths) => paths,
-            Err((value, remedy)) => {
-                faults.add("path", value, remedy);
-                continue;
-            }
-        };
-        let mut rule_errors = SiteErrors { site: config.name.clone(), errors: Vec::new() };
-        let site = build(&rule.apply_to(config), Some(rule), &mut rule_errors);
-        // Report errors in the site itself only once.
-        rule_errors.errors.retain(|fault| !faults.errors.contains(fault));
-        let own = rule_errors.errors.into_iter();
-        faults.errors.extend(own.map(|fault| SiteError { field: "path", ..fault }));
-        read.extend(site.map(|site| (paths, site)));
-    }
-    read
+    Some(site.with_stamp().with_registries(registries).with_digests())
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ impl Site {
             credentials,
             ..variant
         };
-        Some(Arc::new(site.with_digests()))
+        Some(Arc::new(site.with_stamp().with_digests()))
     }
 
     /// Whether this is one of the site's origins.

@@ -53,7 +53,8 @@ fn paths_that_may_leave_their_route_are_refused() {
     let own_origin = "path = [{ prefix = \"/api/\", origin = \"http://api.test\" }]";
     for keys in [API, own_origin, "origin_path = \"/www\""] {
         let escapes = |rest: &str| {
-            let target = format!("/api/{rest}");
+            // The site's own `origin_path` confines the whole path.
+            let target = format!("{}/{rest}", if keys.contains("/api/") { "/api" } else { "" });
             route(keys, &target).routing.may_escape(&target)
         };
         for rest in ["..", "../x", "%2e%2E/x", "..%2fx", "..;/x", "%252e%252e/x", "a\\..\\..\\x"] {
@@ -62,8 +63,42 @@ fn paths_that_may_leave_their_route_are_refused() {
         for rest in ["", "a..b", "caf%C3%A9", "a%2Fb", "a;b", "C%23.pdf", "a//b", "x?next=/../y"] {
             assert!(!escapes(rest), "{keys} {rest}");
         }
+        for rest in ["Qu%C3%A9%20pasa%3F.html", "main...feature%2Fx", "a/../b"] {
+            assert!(!escapes(rest), "{keys} {rest}");
+        }
     }
     assert!(!route(API, "/x/../y").routing.may_escape("/x/../y"));
+}
+
+#[test]
+fn a_rule_opens_only_with_all_readings_and_closes_with_any() {
+    let keys = "ttl.default_s = 5\npath = [{ prefix = \"/static/\", ttl.forced_s = 9 }, \
+                { glob = \"*.jpg\", ttl.forced_s = 9 }, { prefix = \"/api/\", bypass = true }]";
+    let decide = |target| {
+        let site = route(keys, target);
+        (site.rules.forced_ttl_s.or(site.rules.default_ttl_s), site.bypass)
+    };
+    for target in ["/static/a.css", "/static/a%2Fb;c%3F", "/static//x/../y", "/a%20b.jpg"] {
+        assert_eq!(decide(target), (Some(9), false), "{target}");
+    }
+    for target in ["/other", "/A.JPG", "/x/../y", "/apis"] {
+        assert_eq!(decide(target), (Some(5), false), "{target}");
+    }
+    for target in ["/static/..%2Fme", "/static/..;/me", "/me;.jpg", "//static/a"] {
+        assert_eq!(decide(target), (None, false), "{target}");
+    }
+    for target in ["//api/a", "/api%2Fa", "/static/../api/a", "/API/a", "/api", "/api;v=1/a"] {
+        assert_eq!(decide(target), (None, true), "{target}");
+    }
+}
+
+#[test]
+fn an_uncertain_path_gets_no_route_and_keeps_its_protection() {
+    let keys = "path = [{ prefix = \"/api/\", origin = \"http://api.test\", \
+                request_headers = { set.x-key = \"k\", remove = [\"x-admin\"] } }]";
+    let (site, mut sent) = (route(keys, "//api/a"), crate::headers_tests::headers("x-admin: 1"));
+    site.request_headers.apply(&mut sent);
+    assert_eq!((site.origin().as_str(), site.bypass, sent.len()), ("http://o.test", true, 0));
 }
 
 #[test]

@@ -420,12 +420,10 @@ pub fn route(site: Arc<Site>, target: Cow<'_, str>) -> (Arc<Site>, Cow<'_, str>)
     }
 }
 
-/// Removes a client's credentials if they are for another upstream. A client that names a registry
-/// in the path has logged in at `/v2/`, which belongs to the site's own origin.
-pub fn withhold_credentials(site: &Site, headers: &mut HeaderMap) {
-    if site.selected_registry().is_some_and(|registry| registry.is_prefix) {
-        site.identity.remove_headers(headers);
-    }
+/// Whether a client's credentials are for another upstream. A client that names a registry in the
+/// path has logged in at `/v2/`, which belongs to the site's own origin.
+pub(crate) fn has_foreign_credentials(site: &Site) -> bool {
+    site.selected_registry().is_some_and(|registry| registry.is_prefix)
 }
 
 /// The status and reason for refusing a request that selects an upstream which the site does not

@@ -65,6 +65,23 @@ pub(crate) fn canonical(authority: &str) -> Cow<'_, str> {
     }
 }
 
+/// The one spelling of all equivalent authorities of a request (RFC 9110 section 4.2.3): canonical,
+/// without a final dot, and without the scheme's default port.
+pub fn normalize_authority(authority: &str, is_https: bool) -> Cow<'_, str> {
+    let host = host_of(authority);
+    let after_host = &authority[host.len()..];
+    let default_port = if is_https { "443" } else { "80" };
+    let port = after_host.trim_start_matches(['.', ':']);
+    let port = Some(port.trim_start_matches('0')).filter(|it| !it.is_empty()).unwrap_or(port);
+    if port.is_empty() || port == default_port {
+        canonical(host)
+    } else if after_host.strip_prefix(':') == Some(port) {
+        canonical(authority)
+    } else {
+        Cow::Owned(format!("{}:{port}", canonical(host)))
+    }
+}
+
 /// Whether a host pattern can match. IPv6 addresses may lack their brackets.
 pub(crate) fn host_is_valid(pattern: &str) -> bool {
     if pattern == "*" {

@@ -2,13 +2,17 @@
 
 /// Whether `glob` matches all of `text`; `*` matches any text, including none.
 pub(crate) fn glob_matches(glob: &str, text: &str) -> bool {
-    let (glob, text) = (glob.as_bytes(), text.as_bytes());
+    glob_matches_by(glob.as_bytes(), text.as_bytes(), u8::eq)
+}
+
+/// Like [`glob_matches`], with a comparison for single bytes.
+pub(crate) fn glob_matches_by(glob: &[u8], text: &[u8], equals: impl Fn(&u8, &u8) -> bool) -> bool {
     let (mut at, mut seen, mut star) = (0, 0, None);
     while seen < text.len() {
         if glob.get(at) == Some(&b'*') {
             star = Some((at, seen));
             at += 1;
-        } else if glob.get(at) == text.get(seen) {
+        } else if glob.get(at).is_some_and(|byte| equals(byte, &text[seen])) {
             (at, seen) = (at + 1, seen + 1);
         } else if let Some((back, from)) = star {
             star = Some((back, from + 1));

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `address` | host names, base URLs of origins, and the addresses that an origin may have |
 //! | `target` | normalises paths and queries |
+//! | `readings` | the paths that origins may read in a client's path |
+//! | `pattern` | prefixes and globs that select paths |
 //! | `raw_target` | accepts request targets that the URI parser refuses |
 //! | `reference` | splits and resolves references, such as `Location` |
 //! | `resource` | the kinds of resources that a URL can name |
@@ -12,7 +14,9 @@
 
 pub mod address;
 pub(crate) mod glob;
+pub(crate) mod pattern;
 pub mod raw_target;
+pub mod readings;
 pub mod redact;
 pub mod reference;
 pub mod resource;

@@ -74,6 +74,14 @@ pub fn is_unusual(target: &str) -> bool {
     })
 }
 
+/// The target's path, if it encodes a letter, a digit, `-`, `.` or `_`. Origins that match routes
+/// before they decode, such as Express, have other content there than at the usual spelling.
+pub(crate) fn find_needlessly_encoded_path(target: &str) -> Option<&str> {
+    let path = target.split('?').next().filter(|path| path.contains('%'))?;
+    let is_needless = |piece| matches!(piece, TargetByte::Encoded(byte, _) if is_unreserved(byte) && byte != b'~');
+    pieces(path).any(is_needless).then_some(path)
+}
+
 /// All spellings of a target's path that a configuration may contain. A token that is limited to
 /// one of them is valid for all.
 pub fn path_spellings(target: &str) -> Vec<String> {

@@ -85,7 +85,7 @@ struct FallbackLimits {
 impl FallbackDeadline {
     /// For a request whose URL has this key.
     pub(crate) fn for_request<R>(edge: &Edge<R>, request: &ClientRequest, key: ObjectKey) -> Self {
-        let ClientRequest { site, policy, headers, .. } = request;
+        let (site, policy, headers) = (&request.site, &request.policy, &request.headers);
         let later = |range: &HeaderValue| !range.as_bytes().starts_with(b"bytes=0-");
         let is_later = policy.digest.is_some() && headers.get(RANGE).is_some_and(later);
         Self(policy.client_has_fallback.then(|| FallbackLimits {

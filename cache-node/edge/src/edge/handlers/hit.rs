@@ -10,12 +10,10 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use futures::future::Either;
 use http::header::{
-    HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, RANGE, UPGRADE,
+    HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, RANGE,
 };
-use http::{HeaderMap, Method, Request};
-use http_body::Body;
+use http::{HeaderMap, Method};
 use parking_lot::RwLock;
 use shoal_http::caching::compression;
 use shoal_http::message::chain::ChainId;
@@ -23,11 +21,9 @@ use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 
 use crate::clock;
-use crate::edge::request::client_request::ClientRequest;
-use crate::edge::request::route::{CacheRequest, RequestRoute};
+use crate::edge::request::settled::{CacheRequest, RequestParts};
 use crate::edge::response::filters;
 use crate::edge::response::respond::{self, Reply, SerializedHead};
-use crate::edge::transport::connection::ClientConnection;
 use crate::edge::{Edge, ReadPath};
 use crate::fetch::{FetchedObject, Hit, HitQuery};
 use crate::metrics::ResponseSource;
@@ -36,24 +32,14 @@ use crate::metrics::ResponseSource;
 pub(crate) const CONDITIONS: [HeaderName; 5] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE];
 
-/// Returns the response if it needs no waiting; otherwise the request, for the general path.
-pub(crate) fn reply<R: ReadPath, B: Body>(
+/// Returns the response if it needs no waiting; otherwise the cache request, if that was computed.
+pub(crate) fn reply<'a, R: ReadPath>(
     edge: &Edge<R>,
-    request: &Request<B>,
-    connection: &Arc<ClientConnection>,
-    address: RequestRoute<'_>,
-) -> Either<Reply, ClientRequest> {
-    let (method, headers) = (request.method(), request.headers());
-    let reads = *method == Method::GET || *method == Method::HEAD;
-    let plain = reads && request.body().is_end_stream() && !headers.contains_key(UPGRADE);
+    request: &'a RequestParts<'_>,
+) -> Result<Reply, Option<CacheRequest<'a>>> {
+    let RequestParts { site, method, headers, .. } = request;
     let now_ms = clock::unix_ms();
-    let hit = match plain.then(|| find(edge, &address, (method, headers), now_ms)) {
-        Some(Ok(hit)) => hit,
-        missed => {
-            let cached = missed.and_then(Result::err).flatten().map(CacheRequest::into_owned);
-            return Either::Right(address.into_request(request, connection, cached));
-        }
-    };
+    let hit = find(edge, request, now_ms)?;
     let reply = match hit.note(|_| CachedHeaders::default()).filter(|_| wants_all(headers)) {
         Some(composed) => {
             let headers = composed.headers(hit.manifest().head(), hit.source(), now_ms);
@@ -61,8 +47,7 @@ pub(crate) fn reply<R: ReadPath, B: Body>(
         }
         None => respond::object(method, headers, FetchedObject::from(hit), now_ms),
     };
-    let RequestRoute { site, front, .. } = address;
-    Either::Left(reply.filtered(site, front))
+    Ok(reply.filtered(Arc::clone(site), request.front()))
 }
 
 fn wants_all(headers: &HeaderMap) -> bool {
@@ -73,13 +58,12 @@ fn wants_all(headers: &HeaderMap) -> bool {
 /// HTTP/1.1, and the body.
 pub(crate) fn serialized_response<R: ReadPath>(
     edge: &Edge<R>,
-    address: &RequestRoute<'_>,
-    headers: &HeaderMap,
+    request: &RequestParts<'_>,
 ) -> Option<(SerializedHead, Bytes)> {
     let now_ms = clock::unix_ms();
-    let hit = find(edge, address, (&Method::GET, headers), now_ms).ok()?;
+    let hit = find(edge, request, now_ms).ok()?;
     let head =
-        hit.note(|_| CachedHeaders::default())?.text(address, &hit, edge.chain_id, now_ms)?;
+        hit.note(|_| CachedHeaders::default())?.text(request, &hit, edge.chain_id, now_ms)?;
     Some((head, hit.body().clone()))
 }
 
@@ -88,28 +72,27 @@ pub(crate) fn serialized_response<R: ReadPath>(
 /// cache request, if any.
 fn find<'a, R: ReadPath>(
     edge: &Edge<R>,
-    address: &'a RequestRoute<'_>,
-    (method, headers): (&Method, &HeaderMap),
+    request: &'a RequestParts<'_>,
     now_ms: u64,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
-    let RequestRoute { site, front, target } = address;
-    if site.bypasses(headers) || site.origin_authorizes() || !site.allows(method) {
+    let (site, method, headers) = (&request.site, &request.method, &*request.headers);
+    if !request.uses_cache || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
     // Only the general path records names.
     if site.record_names {
         return Err(None);
     }
-    let headers = &*site.cookies.filter_for_cache(headers);
     // Only private content is stored by its digest.
-    let cached = CacheRequest::new(&edge.secret, site, *front, (target, None), headers);
+    let cached = request.build_cache_request(&edge.secret, None);
     let sends_body = &|head: &ObjectHead| {
         *method == Method::GET
             && wants_all(headers)
             && filters::is_same_for_all(site, head)
             && compression::choose_coding(site, (headers, headers), head).is_none()
     };
-    let query = HitQuery { key: cached.key, headers, client: &cached.client, now_ms, sends_body };
+    let query =
+        HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };
     let hit = edge.read_path.hit(&query);
     let hit = match hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())) {
         Some(hit) if site.compress.is_enabled() => edge.read_path.select_coding(site, headers, hit),
@@ -152,12 +135,12 @@ impl CachedHeaders {
     /// Returns the serialised HTTP/1.1 head, after the site's filters.
     fn text(
         &self,
-        address: &RequestRoute<'_>,
+        request: &RequestParts<'_>,
         hit: &Hit,
         chain_id: Option<ChainId>,
         now_ms: u64,
     ) -> Option<SerializedHead> {
-        let RequestRoute { site, front, .. } = address;
+        let site = &request.site;
         let facts = describe_hit(hit.manifest().head(), hit.source(), now_ms);
         if let Some((cached_facts, cached_site, text)) = &*self.text.read()
             && *cached_facts == facts
@@ -165,7 +148,7 @@ impl CachedHeaders {
         {
             return Some(text.clone());
         }
-        let text = respond::serialize_hit_head((site, *front), hit, chain_id, now_ms)?;
+        let text = respond::serialize_hit_head((site, request.front()), hit, chain_id, now_ms)?;
         *self.text.write() = Some((facts, Arc::downgrade(site), text.clone()));
         Some(text)
     }

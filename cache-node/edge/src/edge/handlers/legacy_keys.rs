@@ -7,7 +7,7 @@ use shoal_http::caching::serve::wants_origin;
 use shoal_http::keys::key::legacy_key;
 use shoal_proto::ObjectKey;
 
-use crate::edge::request::client_request::ClientRequest;
+use crate::edge::request::settled::RequestParts;
 use crate::edge::{Edge, ReadPath};
 use crate::fetch::FetchRequest;
 
@@ -15,10 +15,10 @@ use crate::fetch::FetchRequest;
 /// under the current one.
 pub(crate) async fn find_legacy_key<R: ReadPath>(
     edge: &Edge<R>,
-    request: &ClientRequest,
+    request: &RequestParts<'_>,
     fetch: &FetchRequest,
 ) -> Option<ObjectKey> {
-    let ClientRequest { site, authority, headers, .. } = request;
+    let RequestParts { site, authority, headers, .. } = request;
     let url = legacy_key(&edge.secret, site, authority, &fetch.target)?;
     if wants_origin(&fetch.client) {
         return None;

@@ -24,6 +24,8 @@ use shoal_proto::RpcError;
 
 use crate::directory::Matcher;
 use crate::edge::request::client_request::ClientRequest;
+use crate::edge::request::route;
+use crate::edge::request::settled::RequestParts;
 use crate::edge::response::respond::Reply;
 use crate::edge::{Edge, ReadPath};
 use crate::fetch::PurgeResult;
@@ -60,7 +62,7 @@ pub(crate) type PurgeRefusals = LoggedRefusals<IpAddr, String>;
 
 /// Whether the edge itself answers the request, as a purge.
 pub(crate) fn is_purge(request: &ClientRequest) -> bool {
-    let ClientRequest { site, method, .. } = request;
+    let RequestParts { site, method, .. } = &**request;
     is_purge_method(method) && (site.purge.is_enabled() || !site.methods().contains(method))
 }
 
@@ -76,10 +78,10 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
     let targets = list_targets(edge, request);
     let scopes = match &targets {
         Ok(targets) => targets.iter().map(PurgeTarget::scope).collect(),
-        Err(_) => BTreeSet::from([request.target.as_str()]),
+        Err(_) => BTreeSet::from([&*request.target]),
     };
     let Some(caller) = authorized_caller(edge, request, &scopes) else {
-        if let Some(client) = request.connection.client
+        if let Some(client) = request.connection_address
             && edge.purge_refusals.is_first(client, name.to_owned())
         {
             tracing::warn!(site = name, "a PURGE request was refused");
@@ -106,10 +108,8 @@ fn list_targets<R>(
     edge: &Edge<R>,
     request: &ClientRequest,
 ) -> Result<BTreeSet<PurgeTarget>, UnsupportedPurge> {
-    let ClientRequest { site, method, target, headers, .. } = request;
-    let is_own_host = |host: &str| {
-        edge.sites.with(|sites| sites.find(host)).is_some_and(|found| found.name() == site.name())
-    };
+    let RequestParts { site, method, target, headers, .. } = &**request;
+    let is_own_host = |host: &str| route::is_host_of(edge, site, host);
     let tag_headers = &site.rules.tags;
     PurgeRequest { method, target, headers, tag_headers, is_own_host: &is_own_host }.list_targets()
 }
@@ -175,7 +175,7 @@ fn authorized_caller<R>(
     scopes: &BTreeSet<&str>,
 ) -> Option<String> {
     let site = &request.site;
-    if request.client_address().is_some_and(|client| site.purge.allows(client)) {
+    if request.client_address.is_some_and(|client| site.purge.allows(client)) {
         return Some(BY_ADDRESS.to_owned());
     }
     let TokenPurges(authorize) = edge.token_purges.as_ref().filter(|_| site.purge.token)?;

@@ -36,7 +36,7 @@ pub(crate) fn respond<R>(
     if !status.is_success() && status != StatusCode::NOT_MODIFIED {
         return reply;
     }
-    let url = (&*request.site, request.authority.as_str(), request.target.as_str());
+    let url = (&*request.site, &*request.authority, &*request.target);
     if let Some(saved) = edge.names.record_request(url, stored.as_deref(), is_hit) {
         let body = reply.response.body_mut();
         *body = count_body(std::mem::take(body), &saved);

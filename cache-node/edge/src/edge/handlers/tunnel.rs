@@ -89,8 +89,8 @@ impl Tunnels {
 
 /// The protocol that the request may switch its connection to.
 pub(crate) fn requested_protocol(request: &ClientRequest, body: &impl Body) -> Option<String> {
-    let ClientRequest { site, method, headers, version, .. } = request;
-    let plain = *version == Version::HTTP_11
+    let (site, method, headers) = (&request.site, &request.method, &request.headers);
+    let plain = request.version == Version::HTTP_11
         && *method == Method::GET
         && body.is_end_stream()
         && !headers.contains_key(TRANSFER_ENCODING);
@@ -111,7 +111,7 @@ pub(crate) async fn open<R: ReadPath>(
     let Some(permit) = edge.tunnels.try_acquire(site.name(), site.upgrade.max) else {
         return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "too many tunnels");
     };
-    let switching = edge.read_path.origin().switch(site, request.for_origin(), &protocol);
+    let switching = edge.read_path.origin().switch(site, request.for_origin(None), &protocol);
     let (headers, origin) = match switching.await {
         Ok(UpgradeOutcome::Upgraded { headers, stream }) => (headers, stream),
         Ok(UpgradeOutcome::Declined(response)) => {

@@ -1,22 +1,20 @@
-//! Decides whether a routed request may proceed. Both the pipeline and the fast path call [`admit`]
+//! Decides whether a settled request may proceed. Both the pipeline and the fast path call [`admit`]
 //! before any lookup.
 //!
 //! Invariants: [`admit`] logs and counts nothing, because the fast path hands a request that it does
-//! not serve to the pipeline, which decides again. An admitted target contains no signature.
+//! not serve to the pipeline, which decides again.
 
-use std::borrow::Cow;
-
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use shoal_http::config::client_features::is_purge_method;
 use shoal_http::site::Site;
 use shoal_http::upstream;
 
-use super::route::RequestRoute;
+use super::settled::{RequestParts, SignedForm};
 use super::signing_keys::SigningKeys;
 use crate::clock;
 use crate::edge::Edge;
 use crate::metrics::ClientLimit;
-use crate::signed_url::{RequestedUrl, SignatureFault};
+use crate::signed_url::SignatureFault;
 
 /// Why a request is answered without a lookup and without the origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,28 +27,29 @@ pub(crate) enum Refusal {
     Limited(ClientLimit),
 }
 
-/// Admits a request and removes the signature from its target, or refuses it.
+/// Admits a request, or refuses it.
 pub(crate) fn admit<R>(
     edge: &Edge<R>,
-    route: &mut RequestRoute<'_>,
-    method: &Method,
-    headers: &HeaderMap,
+    request: &RequestParts<'_>,
+    signed: &SignedForm<'_>,
 ) -> Result<(), Refusal> {
-    if route.site.https.must_redirect(route.front, method, &route.target) {
-        return Err(redirect_to_https(route, method));
+    let RequestParts { site, method, target, .. } = request;
+    if site.https.must_redirect(request.front(), method, target) {
+        return Err(redirect_to_https(request, signed.target(request)));
     }
-    if route.site.signed_urls.is_enabled() {
-        check_signature(&edge.signing_keys, route, method, headers)?;
+    if site.signed_urls.is_enabled() {
+        check_signature(&edge.signing_keys, request, signed)?;
     }
     Ok(())
 }
 
-fn redirect_to_https(route: &RequestRoute<'_>, method: &Method) -> Refusal {
-    let redirect = route.site.https.build_redirect(route.front.authority, method, &route.target);
+fn redirect_to_https(request: &RequestParts<'_>, target: &str) -> Refusal {
+    let RequestParts { site, authority, method, .. } = request;
+    let redirect = site.https.build_redirect(authority, method, target);
     let redirect = redirect.and_then(|(status, mut location)| {
         // Routing has replaced a registry's prefix, which decides where a client's token may go.
-        if upstream::routes_by_query(&route.site) {
-            location = upstream::keep_route(&route.site, &location);
+        if upstream::routes_by_query(site) {
+            location = upstream::keep_route(site, &location);
         }
         Some(Refusal::Redirect(status, HeaderValue::try_from(location).ok()?))
     });
@@ -59,22 +58,19 @@ fn redirect_to_https(route: &RequestRoute<'_>, method: &Method) -> Refusal {
 
 fn check_signature(
     keys: &SigningKeys,
-    route: &mut RequestRoute<'_>,
-    method: &Method,
-    headers: &HeaderMap,
+    request: &RequestParts<'_>,
+    signed: &SignedForm<'_>,
 ) -> Result<(), Refusal> {
-    let (site, url) = (&route.site, RequestedUrl::new(route.front, &route.target));
+    let (RequestParts { site, method, .. }, url) = (request, signed.url(request));
     let is_open = site.signed_urls.unsigned_prefixes.iter().any(|prefix| url.is_under(prefix));
-    if !is_open && !is_edge_purge(site, method) {
-        let now_s = clock::wall_ms() / 1_000;
-        url.verify(headers, |name| keys.find(site, name), now_s).map_err(Refusal::Signature)?;
-        // A signature does not cover the method, so a link to a download must not allow a write.
-        if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method) {
-            return Err(Refusal::Status(StatusCode::FORBIDDEN, "a signature allows only reading"));
-        }
+    if is_open || is_edge_purge(site, method) {
+        return Ok(());
     }
-    if let Some(bare) = url.bare_target() {
-        route.target = Cow::Owned(bare);
+    let now_s = clock::wall_ms() / 1_000;
+    url.verify(signed.headers, |name| keys.find(site, name), now_s).map_err(Refusal::Signature)?;
+    // A signature does not cover the method, so a link to a download must not allow a write.
+    if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method) {
+        return Err(Refusal::Status(StatusCode::FORBIDDEN, "a signature allows only reading"));
     }
     Ok(())
 }

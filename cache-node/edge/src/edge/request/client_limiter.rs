@@ -5,18 +5,15 @@
 //! Nodes do not share buckets.
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use http::{HeaderMap, Method};
 use parking_lot::Mutex;
 use shoal_http::config::client_limits::TokenRate;
 use shoal_http::site::Site;
 
 use super::admission::{Refusal, is_edge_purge};
-use super::client_request::ClientRequest;
-use super::route::RequestRoute;
+use super::settled::RequestParts;
 use crate::clock;
 use crate::fetch::{Fetched, Lookup, MissCharge, MissGate};
 use crate::generations::Generations;
@@ -52,41 +49,37 @@ impl ClientLimiter {
 
     /// Takes a token for a request if the client has one, and counts nothing otherwise. The fast
     /// path then leaves the request to [`ClientLimiter::charge_request`].
-    pub(crate) fn try_request(&self, route: &RequestRoute<'_>, headers: &HeaderMap) -> bool {
-        let (site, connection) = (&route.site, route.front.address);
-        if site.limits.requests.is_none() {
-            return true;
-        }
-        let client = site.forwarded.client_address(headers, connection);
-        let bucket = self.find_bucket(site, ClientLimit::Requests, (client, connection));
+    pub(crate) fn try_request(&self, request: &RequestParts<'_>) -> bool {
+        let bucket = self.find_bucket(request, ClientLimit::Requests);
         bucket.is_none_or(|bucket| self.take_token(bucket))
     }
 
     /// Takes a token for a request, or refuses it. Purges are free, because plug-ins do not repeat
     /// a refused one.
-    pub(crate) fn charge_request(
-        &self,
-        route: &RequestRoute<'_>,
-        method: &Method,
-        headers: &HeaderMap,
-    ) -> Result<(), Refusal> {
-        match is_edge_purge(&route.site, method) || self.try_request(route, headers) {
-            true => Ok(()),
-            false => self.count_excess(&route.site, ClientLimit::Requests),
+    pub(crate) fn charge_request(&self, request: &RequestParts<'_>) -> Result<(), Refusal> {
+        if is_edge_purge(&request.site, &request.method) || self.try_request(request) {
+            return Ok(());
         }
+        self.count_excess(&request.site, ClientLimit::Requests)
     }
 
     /// Takes a token for a request that does not use the cache, or refuses it.
-    pub(crate) fn charge_pass(&self, request: &ClientRequest) -> Result<(), Refusal> {
-        match self.find_miss_bucket(request).is_none_or(|bucket| self.take_token(bucket)) {
+    pub(crate) fn charge_pass(&self, request: &RequestParts<'_>) -> Result<(), Refusal> {
+        match self
+            .find_bucket(request, ClientLimit::Misses)
+            .is_none_or(|bucket| self.take_token(bucket))
+        {
             true => Ok(()),
             false => self.count_excess(&request.site, ClientLimit::Misses),
         }
     }
 
     /// The gate at which the read path takes a token if the request turns out to be a miss.
-    pub(crate) fn create_gate(self: &Arc<Self>, request: &ClientRequest) -> Option<Arc<MissGate>> {
-        let bucket = self.find_miss_bucket(request)?;
+    pub(crate) fn create_gate(
+        self: &Arc<Self>,
+        request: &RequestParts<'_>,
+    ) -> Option<Arc<MissGate>> {
+        let bucket = self.find_bucket(request, ClientLimit::Misses)?;
         let (limiter, site) = (Arc::clone(self), Arc::clone(&request.site));
         Some(Arc::new(MissGate::new(move || {
             if limiter.take_token(bucket) {
@@ -101,14 +94,14 @@ impl ClientLimiter {
     /// after all, and refuses the request if it failed at the gate.
     pub(crate) fn settle_gate(
         &self,
-        request: &ClientRequest,
+        request: &RequestParts<'_>,
         gate: Option<&MissGate>,
         fetched: Option<&Fetched>,
     ) -> Result<(), Refusal> {
         match (gate.map(MissGate::open), fetched) {
             (Some(MissCharge::Refused), None) => return Err(Refusal::Limited(ClientLimit::Misses)),
             (Some(MissCharge::Paid), Some(fetched)) if spared_origin(&request.site, fetched) => {
-                if let Some(bucket) = self.find_miss_bucket(request) {
+                if let Some(bucket) = self.find_bucket(request, ClientLimit::Misses) {
                     self.update(bucket, |full_ns, _| Some(bucket.rate.return_token(full_ns)));
                 }
             }
@@ -117,26 +110,17 @@ impl ClientLimiter {
         Ok(())
     }
 
-    fn find_miss_bucket(&self, request: &ClientRequest) -> Option<Bucket> {
-        let client = (request.client_address(), request.connection.client);
-        self.find_bucket(&request.site, ClientLimit::Misses, client)
-    }
-
     /// `None` if the site has no such limit, or the client is exempt.
-    fn find_bucket(
-        &self,
-        site: &Site,
-        limit: ClientLimit,
-        (client, connection): (Option<IpAddr>, Option<IpAddr>),
-    ) -> Option<Bucket> {
+    fn find_bucket(&self, request: &RequestParts<'_>, limit: ClientLimit) -> Option<Bucket> {
+        let site = &request.site;
         let rate = match limit {
             ClientLimit::Requests => site.limits.requests?,
             ClientLimit::Misses => site.limits.misses?,
         };
         // Clients without a valid address share a bucket per proxy. They are not exempt with it.
-        let client = match client {
+        let client = match request.client_address {
             Some(client) => Some(site.limits.counted_address(client)?),
-            None => connection,
+            None => request.connection_address,
         };
         Some(Bucket { id: self.hasher.hash_one((site.name(), limit, client)), rate })
     }

@@ -1,62 +1,52 @@
-//! A client's request with its site, as the handlers receive it.
+//! A client's request with its connection, as the handlers receive it.
 
-use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
-use http::{HeaderMap, Method, Version};
-use shoal_http::config::forwarded::ClientEndpoint;
+use http::Version;
 use shoal_http::keys::key::purged_keys;
-use shoal_http::site::Site;
-use shoal_http::upstream::RequestPolicy;
+use shoal_http::upstream::{self, RequestPolicy};
 use shoal_proto::ObjectKey;
 
-use super::route::CacheRequest;
+use super::settled::{RequestParts, SettledRequest};
 use crate::edge::Edge;
 use crate::edge::transport::connection::ClientConnection;
-use crate::fetch::{Interims, OriginRequest};
+use crate::fetch::{Interims, OriginRequest, RequestBody};
 
-/// A client's request.
+/// A client's request. It dereferences to the parts of its final form.
 pub(crate) struct ClientRequest {
-    pub(crate) site: Arc<Site>,
+    settled: SettledRequest<'static>,
     pub(crate) policy: Arc<RequestPolicy>,
-    pub(crate) authority: String,
-    pub(crate) target: String,
-    pub(crate) method: Method,
     pub(crate) version: Version,
-    /// Empty until `prepare_request` in `pipeline.rs` moves the headers here.
-    pub(crate) headers: HeaderMap,
-    /// Whether the client used `https`, either on this connection or according to a proxy that the
-    /// site trusts.
-    pub(crate) secure: bool,
-    /// Determined on arrival, because the header that states it may be removed later.
-    pub(super) client: Option<IpAddr>,
     pub(crate) connection: Arc<ClientConnection>,
-    /// The cache request, if the fast path has already computed it.
-    pub(crate) cached: Option<CacheRequest<'static>>,
+}
+
+impl Deref for ClientRequest {
+    type Target = RequestParts<'static>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.settled
+    }
 }
 
 impl ClientRequest {
-    pub(crate) fn front(&self) -> ClientEndpoint<'_> {
-        ClientEndpoint {
-            address: self.connection.client,
-            secure: self.secure,
-            authority: &self.authority,
-        }
+    pub(crate) fn new(
+        settled: SettledRequest<'_>,
+        version: Version,
+        connection: &Arc<ClientConnection>,
+    ) -> Self {
+        let policy = upstream::classify(&settled.site, &settled.target, &settled.headers).into();
+        Self { settled: settled.into_owned(), policy, version, connection: Arc::clone(connection) }
     }
 
-    /// The client's address, as far as the site trusts the proxies in between.
-    pub(crate) fn client_address(&self) -> Option<IpAddr> {
-        self.client
-    }
-
-    /// Builds an origin request with the client's headers and the site's forwarding headers.
-    pub(crate) fn for_origin(&self) -> OriginRequest {
-        let headers = self.headers.clone();
+    /// Builds the origin request for a request that does not use the cache.
+    pub(crate) fn for_origin(&self, body: Option<RequestBody>) -> OriginRequest {
         OriginRequest {
             method: self.method.clone(),
-            target: self.target.clone(),
-            client_authority: self.authority.clone(),
-            headers: self.site.forwarded.headers(headers, &self.headers, self.front(), false),
+            target: self.target.to_string(),
+            client_authority: self.authority.to_string(),
+            headers: self.build_pass_headers(self.version, body.is_some()),
+            body,
             policy: Arc::clone(&self.policy),
             ..OriginRequest::default()
         }

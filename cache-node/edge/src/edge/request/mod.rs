@@ -6,7 +6,8 @@
 //! | `admission` | refuses requests before any lookup |
 //! | `signing_keys` | the keys that verify signed URLs |
 //! | `client_request` | the request, as the handlers receive it |
-//! | `route` | finds its site, target and cache key |
+//! | `settled` | its final form, and its cache key |
+//! | `route` | finds its site and target |
 //! | `request_trace` | its id and its span |
 //! | `request_head` | what the access log and spans record of it |
 
@@ -16,4 +17,5 @@ pub(super) mod client_request;
 pub(super) mod request_head;
 pub(super) mod request_trace;
 pub(super) mod route;
+pub(super) mod settled;
 pub(super) mod signing_keys;

@@ -9,6 +9,7 @@ mod cookies;
 mod documents;
 mod error_pages;
 mod failures;
+mod final_form;
 mod floods;
 mod forwarding;
 mod header_table;

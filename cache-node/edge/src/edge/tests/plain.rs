@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::rig::*;
 use crate::edge::fast_path::PlainClient;
+use crate::edge::transport::proxy_protocol::ConnectionSource;
 use crate::edge::transport::stream::ParkedConnection;
 use crate::edge::{AccessAddresses, AccessFormat, AccessLog, Edge, EdgeConfig, serve};
 use crate::socket::Socket;
@@ -78,7 +79,8 @@ async fn send_to_fast_path(edge: &Edge<Arc<FakeReadPath>>, request: &str) -> Raw
     client.write_all(request.as_bytes()).await.unwrap();
     client.shutdown().await.unwrap();
     let socket = Socket::Left(listener.accept().await.unwrap().0);
-    let opened = ParkedConnection::open(socket, Some(address.ip()), Duration::from_secs(30));
+    let source = ConnectionSource { address: Some(address.ip()), had_tls: false };
+    let opened = ParkedConnection::open(socket, source, Duration::from_secs(30));
     let plain = PlainClient::new(opened.await.unwrap().0, &edge.config);
     let (never, mut text) = (CancellationToken::new(), String::new());
     let served = async { plain.serve(edge, &never, &never).await.is_none() };

@@ -80,6 +80,7 @@ impl ReadPath for Arc<FakeReadPath> {
             return Err(FetchError::NotCached);
         }
         request.charge_miss()?;
+        let credentials = request.credentials();
         let request_ms = clock::unix_ms();
         let origin_request = OriginRequest {
             method: request.method.clone(),
@@ -97,8 +98,7 @@ impl ReadPath for Arc<FakeReadPath> {
             length: response.length,
             times,
         };
-        let authorized = request.authorized;
-        let request_facts = RequestFacts { method: &request.method, authorized, cookies: false };
+        let request_facts = RequestFacts { method: &request.method, credentials: &credentials };
         let is_shared = is_for_all_spellings(&request.target, facts.status, facts.headers).is_ok();
         if !is_shared || storable(request_facts, facts, &request.site).is_err() {
             return Ok(Fetched::Pass(response));

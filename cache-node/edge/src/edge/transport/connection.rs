@@ -1,7 +1,6 @@
 //! State shared between a client connection and its requests, outside hyper: the requests in
 //! flight, when the last one ended, and whether they are blocked on the client.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -13,6 +12,7 @@ use super::batch::BodyBuffers;
 use super::head_scanner::NextBodyLength;
 use super::http2_watchdog::ConnectionActivity;
 use super::interim::InterimWriter;
+use super::proxy_protocol::ConnectionSource;
 use super::stream::ParkedConnection;
 use crate::clock;
 use crate::socket::Socket;
@@ -20,9 +20,8 @@ use crate::splice::PartQueue;
 
 /// A client's connection. The request counters wrap around.
 pub(crate) struct ClientConnection {
-    /// The peer's address, or the source in its PROXY header.
-    pub(crate) client: Option<IpAddr>,
-    /// Whether the client uses TLS.
+    pub(crate) client: ConnectionSource,
+    /// Whether this connection uses TLS.
     pub(crate) secure: bool,
     pub(crate) is_http2: bool,
     pub(crate) interim_writer: InterimWriter,
@@ -51,7 +50,7 @@ impl ClientConnection {
     /// Creates the state of a connection that has been idle since `created`.
     pub(crate) fn new(
         socket: &Socket,
-        client: Option<IpAddr>,
+        client: ConnectionSource,
         born: Instant,
         is_http2: bool,
     ) -> Arc<Self> {

@@ -2,8 +2,11 @@
 //! client's address. The header precedes TLS and HTTP.
 //!
 //! Invariants: the caller decides by the peer's address whether there is a header; nothing is
-//! guessed from the bytes. No byte after the header is consumed. Extensions of version 2 are skipped
-//! without being stored, so a header never makes a request count as HTTPS.
+//! guessed from the bytes. No byte after the header is consumed. Of the extensions of version 2,
+//! only the one about the client's TLS is used, and none is stored.
+//!
+//! Decided: only that extension makes a request count as HTTPS. A load balancer that relays TCP
+//! passes on the client's own `X-Forwarded-Proto`.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -20,6 +23,20 @@ const V2_FIXED_BYTES: usize = 16;
 /// Version 2: the command for the load balancer's own connections, and that for relayed ones.
 const V2_LOCAL: u8 = 0x20;
 const V2_PROXY: u8 = 0x21;
+/// Version 2: the type and length of an extension, and the first byte of its value.
+const V2_EXTENSION_HEAD_BYTES: usize = 4;
+/// Version 2: the extension `PP2_TYPE_SSL`, and the flag `PP2_CLIENT_SSL` in its first byte.
+const V2_TYPE_TLS: u8 = 0x20;
+const V2_CLIENT_TLS: u8 = 0x01;
+
+/// Where a connection comes from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ConnectionSource {
+    /// The peer's address, or the source in its PROXY header.
+    pub(crate) address: Option<IpAddr>,
+    /// The PROXY header states that the load balancer has terminated the client's TLS.
+    pub(crate) had_tls: bool,
+}
 
 /// What the first bytes of a connection are.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,19 +44,20 @@ enum ParsedProxyHeader {
     /// The beginning of a header.
     Incomplete,
     Invalid,
-    /// A header of `length` bytes, whose extensions may not have arrived yet. Health checks and
-    /// protocols other than TCP have no `source`.
+    /// A header of `length` bytes, which may not all have arrived yet. Health checks and protocols
+    /// other than TCP have no `source`, and their extensions are skipped.
     Valid {
         length: usize,
+        extensions_at: usize,
         source: Option<IpAddr>,
     },
 }
 
-/// Consumes the header, and returns the client's address if the header has one.
+/// Consumes the header, and returns what it states about the client.
 ///
 /// # Errors
 /// `InvalidData` if the connection begins with anything else.
-pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
+pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<ConnectionSource> {
     let (mut bytes, mut consumed) = ([0; V1_BYTES_MAX], 0);
     loop {
         let end = consumed + stream.peek(&mut bytes[consumed..]).await?;
@@ -52,15 +70,39 @@ pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Opti
                 consumed += stream.read_exact(&mut bytes[consumed..end]).await?;
             }
             ParsedProxyHeader::Invalid => return Err(ErrorKind::InvalidData.into()),
-            ParsedProxyHeader::Valid { length, source } => {
-                while consumed < length {
-                    let count = (length - consumed).min(bytes.len());
-                    consumed += stream.read_exact(&mut bytes[..count]).await?;
-                }
-                return Ok(source);
+            ParsedProxyHeader::Valid { length, extensions_at, source } => {
+                skip(stream, extensions_at - consumed).await?;
+                let had_tls = read_extensions(stream, length - extensions_at).await?;
+                return Ok(ConnectionSource { address: source, had_tls });
             }
         }
     }
+}
+
+/// Consumes `left` bytes of extensions, and returns whether one states that the client uses TLS.
+async fn read_extensions(stream: &mut TcpStream, mut left: usize) -> io::Result<bool> {
+    let mut has_tls = false;
+    while left >= V2_EXTENSION_HEAD_BYTES {
+        let mut head = [0; V2_EXTENSION_HEAD_BYTES - 1];
+        left -= stream.read_exact(&mut head).await?;
+        let mut length = usize::from(u16::from_be_bytes([head[1], head[2]])).min(left);
+        left -= length;
+        if head[0] == V2_TYPE_TLS && length > 0 {
+            has_tls |= stream.read_u8().await? & V2_CLIENT_TLS != 0;
+            length -= 1;
+        }
+        skip(stream, length).await?;
+    }
+    skip(stream, left).await?;
+    Ok(has_tls)
+}
+
+async fn skip(stream: &mut TcpStream, mut count: usize) -> io::Result<()> {
+    let mut bytes = [0; V1_BYTES_MAX];
+    while count > 0 {
+        count -= stream.read_exact(&mut bytes[..count.min(V1_BYTES_MAX)]).await?;
+    }
+    Ok(())
 }
 
 fn parse_header(bytes: &[u8]) -> ParsedProxyHeader {
@@ -92,7 +134,7 @@ fn parse_version_1(bytes: &[u8]) -> Option<ParsedProxyHeader> {
         }
         _ => return None,
     };
-    Some(ParsedProxyHeader::Valid { length: end + 1, source })
+    Some(ParsedProxyHeader::Valid { length: end + 1, extensions_at: end + 1, source })
 }
 
 /// Parses the binary header; `None` if it is invalid.
@@ -104,6 +146,7 @@ fn parse_version_2(bytes: &[u8]) -> Option<ParsedProxyHeader> {
     };
     let announced = usize::from(u16::from_be_bytes([high, low]));
     let length = V2_FIXED_BYTES + announced;
+    let extensions_at = V2_FIXED_BYTES + if protocol == 0x11 { 12 } else { 36 };
     let source = match (command, protocol) {
         // TCP over IPv4 and over IPv6: two addresses and two ports, the source first.
         (V2_PROXY, 0x11) if announced >= 12 => {
@@ -114,12 +157,12 @@ fn parse_version_2(bytes: &[u8]) -> Option<ParsedProxyHeader> {
         }
         // Unspecified, UDP and Unix sockets.
         (V2_LOCAL, _) | (V2_PROXY, 0x00 | 0x12 | 0x22 | 0x31 | 0x32) => {
-            return Some(ParsedProxyHeader::Valid { length, source: None });
+            return Some(ParsedProxyHeader::Valid { length, extensions_at: length, source: None });
         }
         _ => return None,
     };
     Some(match source {
-        Some(_) => ParsedProxyHeader::Valid { length, source },
+        Some(_) => ParsedProxyHeader::Valid { length, extensions_at, source },
         None => ParsedProxyHeader::Incomplete,
     })
 }
@@ -131,6 +174,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    const TLS_EXTENSION: [u8; 8] = [V2_TYPE_TLS, 0, 5, V2_CLIENT_TLS, 0, 0, 0, 1];
 
     fn version_2(command: u8, protocol: u8, rest: &[u8]) -> Vec<u8> {
         let length = u16::try_from(rest.len()).unwrap().to_be_bytes();
@@ -151,6 +196,11 @@ mod tests {
                 version_2(V2_PROXY, 0x21, &[&six.octets()[..], &[0; 20][..]].concat()),
                 Some(six.into()),
             ),
+            (
+                version_2(V2_PROXY, 0x11, &[&addresses[..], &[4, 0, 0], &TLS_EXTENSION].concat()),
+                four,
+            ),
+            (version_2(V2_PROXY, 0x11, &[&addresses[..], &[V2_TYPE_TLS, 0, 1, 0]].concat()), four),
             (version_2(V2_LOCAL, 0x11, &addresses), None),
             (version_2(V2_LOCAL, 0x00, &[]), None),
         ]
@@ -173,7 +223,9 @@ mod tests {
                 let (found, ()) = tokio::join!(read_proxy_header(&mut server), send_rest);
                 let mut rest = String::new();
                 server.read_to_string(&mut rest).await.unwrap();
-                assert_eq!((found.unwrap(), &*rest), (source, "GET /"), "{header:?} at {split}");
+                let had_tls = header.ends_with(&TLS_EXTENSION);
+                let expected = ConnectionSource { address: source, had_tls };
+                assert_eq!((found.unwrap(), &*rest), (expected, "GET /"), "{header:?} at {split}");
             }
         }
     }
@@ -202,7 +254,7 @@ mod tests {
     proptest! {
         /// The reader's buffer is enough to decide, whatever a damaged header contains.
         #[test]
-        fn a_full_buffer_is_never_incomplete(example in 0..8_usize, at in 0..V1_BYTES_MAX, byte: u8) {
+        fn a_full_buffer_is_never_incomplete(example in 0..10_usize, at in 0..V1_BYTES_MAX, byte: u8) {
             let mut bytes = examples().swap_remove(example).0;
             bytes.resize(V1_BYTES_MAX, b'x');
             bytes[at] = byte;

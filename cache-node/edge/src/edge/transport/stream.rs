@@ -9,7 +9,6 @@
 //!   incomplete.
 
 use std::io::{self, ErrorKind, IoSlice};
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,6 +23,7 @@ use tokio_util::either::Either;
 
 use super::connection::ClientConnection;
 use super::head_scanner::HeadScanner;
+use super::proxy_protocol::ConnectionSource;
 use crate::clock;
 use crate::edge::EdgeConfig;
 use crate::idle_timer::IdleTimer;
@@ -39,8 +39,7 @@ const BUSY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection between two requests, or before the first one.
 pub(crate) struct ParkedConnection {
     pub(crate) socket: Socket,
-    /// The peer's address, or the source in its PROXY header.
-    pub(crate) client: Option<IpAddr>,
+    pub(crate) client: ConnectionSource,
     /// When the last request ended.
     pub(crate) since: Instant,
     /// Bytes received since the last request ended.
@@ -54,7 +53,7 @@ impl ParkedConnection {
     /// When the client does not send enough bytes within `limit`.
     pub(crate) async fn open(
         mut socket: Socket,
-        client: Option<IpAddr>,
+        client: ConnectionSource,
         limit: Duration,
     ) -> io::Result<(Self, bool)> {
         let (since, mut read) = (clock::monotonic(), BytesMut::new());

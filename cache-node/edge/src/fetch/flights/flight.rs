@@ -154,6 +154,11 @@ impl Flights {
 }
 
 impl Flight {
+    /// Watches the flight's outcome.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<FlightOutcome> {
+        self.outcome.subscribe()
+    }
+
     /// Sets the outcome, for all requests that wait.
     pub(crate) fn set(&self, outcome: FlightOutcome) {
         self.outcome.send_replace(outcome);

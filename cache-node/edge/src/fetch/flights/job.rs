@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
+use shoal_http::caching::changed_site::SiteVerdict;
 use shoal_http::caching::parts;
 use shoal_http::rewrite::links;
 use shoal_proto::{LeaseId, NodeId, ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, FillEntry, Live};
-use tokio::sync::{OwnedMutexGuard, oneshot, watch};
+use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::flight::{Flight, FlightOutcome, wait_for_outcome};
 use super::holders::{ObjectHolders, RemoteFill, SlowHolders};
@@ -62,6 +63,8 @@ pub(crate) struct FlightJob {
     pub(crate) request: FetchRequest,
     pub(crate) flight: Flight,
     pub(crate) purpose: FlightPurpose,
+    /// The key is that of a response, not that of a compressed copy or of a pin's snapshot.
+    pub(crate) reads_response: bool,
     /// The right to fill, while this node fills.
     pub(crate) lease: Option<GrantedLease>,
     /// A stored object that may be validated, or served when the origin fails.
@@ -118,6 +121,7 @@ impl FlightJob {
             request,
             flight,
             purpose: FlightPurpose::Store,
+            reads_response: false,
             lease: None,
             stale: None,
             live: None,
@@ -152,12 +156,12 @@ impl FlightJob {
     pub(crate) async fn store(
         mut self,
         answer: ClassifiedResponse,
-        outcome: &mut watch::Receiver<FlightOutcome>,
     ) -> (FlightOutcome, Option<OriginResponse>) {
+        let mut outcome = self.flight.subscribe();
         *self.pending_response() = Some(answer);
         let mut own = self.begin_serving();
         self.spawn_fill();
-        let outcome = wait_for_outcome(outcome).await;
+        let outcome = wait_for_outcome(&mut outcome).await;
         (outcome, own.try_recv().ok())
     }
 
@@ -200,6 +204,15 @@ impl FlightJob {
         matches!(self.purpose, FlightPurpose::Client(_))
     }
 
+    /// What the site's current settings make of an object. A copy is taken as it is: its request
+    /// may lack the URL that selects the settings.
+    pub(crate) fn judge(&self, head: &ObjectHead) -> SiteVerdict {
+        if self.reads_response && !matches!(self.purpose, FlightPurpose::Copy(_)) {
+            return self.request.judge(head);
+        }
+        SiteVerdict::Usable(head.freshness)
+    }
+
     /// Whether another flight has stored the object since the request looked in the store.
     pub(crate) async fn has_arrived_meanwhile(&mut self) -> bool {
         let Some(found) = self.inner.store.get(&self.key()).await else { return false };
@@ -207,11 +220,17 @@ impl FlightJob {
             self.known.stale = self.request.avoid;
             return false;
         }
-        if self.inner.may_serve(&found) {
+        let head = found.manifest().head();
+        let by_site = self.judge(head);
+        if by_site == SiteVerdict::Unusable {
+            self.known.stale = Some(found.manifest_id());
+            return false;
+        }
+        let is_current = by_site.is_fresh(clock::unix_ms()) || !self.selects(head);
+        if is_current && self.inner.may_serve(&found) {
             self.flight.set(FlightOutcome::Found(FoundObject::stored(found, Lookup::Hit)));
             return true;
         }
-        let head = found.manifest().head();
         // Another variant's validator says nothing about this one.
         if self.inner.directory.verdict(head) != FenceVerdict::Gone && self.selects(head) {
             self.known.stale = Some(found.manifest_id());

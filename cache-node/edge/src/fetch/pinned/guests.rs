@@ -74,7 +74,9 @@ impl FetcherState {
             return Ok(false);
         }
         let shown = self.probe_for_pin(request).await?;
-        if ProbeResult::from_status(shown.status) != ProbeResult::Allowed {
+        if ProbeResult::from_status(shown.status) != ProbeResult::Allowed
+            || request.is_only_audience(&shown)
+        {
             return Ok(false);
         }
         match proof {

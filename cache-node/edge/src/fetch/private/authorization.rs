@@ -72,11 +72,17 @@ impl FetcherState {
             request.policy.digest.is_some() && !permission.covers_any(&request.policy);
         if !adds_nothing || grant.is_none() {
             let period = Duration::from_secs(request.site.rights.remember_s);
-            self.permissions.grant(&authorization.claim, &permission, (sent, period));
+            let is_personal = request.is_only_audience(response);
+            if is_personal {
+                self.permissions.forget(&authorization.claim);
+            } else {
+                self.permissions.grant(&authorization.claim, &permission, (sent, period));
+            }
             *grant = Some(HeldPermission {
                 permission: Arc::clone(&permission),
                 basis: PermissionBasis::Current,
                 once,
+                is_personal,
             });
         }
         permission
@@ -130,7 +136,8 @@ impl FetcherState {
             None => {
                 let sent = clock::monotonic();
                 let (outcome, response) = self.probe(request, authorization).await;
-                *shared = Some((sent..clock::monotonic(), outcome.clone()));
+                let is_personal = authorization.grant().is_some_and(|grant| grant.is_personal);
+                *shared = (!is_personal).then(|| (sent..clock::monotonic(), outcome.clone()));
                 (outcome, response, PermissionBasis::Current)
             }
         };

@@ -42,7 +42,7 @@ impl FetchRequest {
     /// Releases an object to the client, with the client's own headers, if the client's permission
     /// covers it.
     fn release(&self, mut object: FetchedObject) -> Result<FetchedObject, AccessDecision> {
-        let HeldPermission { permission, basis, mut once } =
+        let HeldPermission { permission, basis, mut once, .. } =
             self.grant().ok_or(AccessDecision::Probe)?;
         match may_serve(&self.policy, (&permission, basis), (&object.head, self.locator)) {
             AccessDecision::Serve => {}

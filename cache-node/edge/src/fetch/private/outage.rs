@@ -255,7 +255,8 @@ fn origin_decision(
     fetched: &Fetched,
 ) -> Option<Finding> {
     let current =
-        grant.filter(|grant| grant.basis == PermissionBasis::Current).map(|grant| grant.permission);
+        grant.filter(|grant| grant.basis == PermissionBasis::Current && !grant.is_personal);
+    let current = current.map(|grant| grant.permission);
     let record = match fetched {
         Fetched::Object(FetchedObject { head, .. }) => {
             let permission = current?;
@@ -263,9 +264,13 @@ fn origin_decision(
             PublicRecord::new(&hop::from_stored(&head.headers), length, permission.source())
         }
         Fetched::Pass(response) => match response.status {
-            StatusCode::OK if request.method == Method::HEAD => {
+            StatusCode::OK
+                if request.method == Method::HEAD && !request.is_only_audience(response) =>
+            {
                 PublicRecord::new(&response.headers, response.length, response.source)
             }
+            // It may be a login page, which ends a record. It must not replace one.
+            StatusCode::OK if request.is_only_audience(response) => return Some(Finding::Personal),
             StatusCode::OK if !is_public_document(request, response) => {
                 let passed = PublicRecord::new(&response.headers, response.length, response.source);
                 return Some(Finding::Unstored(passed));

@@ -78,6 +78,11 @@ impl Permissions {
         }
     }
 
+    /// Removes the client's permission for its URL.
+    pub(crate) fn forget(&self, claim: &AccessClaim) {
+        self.0.lock().remove(&claim.own);
+    }
+
     /// Removes every permission that would let the client read, after the origin refused it with
     /// `status`.
     pub(crate) fn revoke(&self, claim: &AccessClaim, status: StatusCode) {

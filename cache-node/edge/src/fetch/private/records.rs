@@ -71,6 +71,8 @@ pub(crate) enum Finding {
     Content(PublicRecord),
     /// A successful response that is not stored. It can only replace or end an existing record.
     Unstored(PublicRecord),
+    /// A successful response for one client. A guest's probe decides about an existing record.
+    Personal,
     Refusal(StatusCode),
     /// The origin did not respond in time.
     Timeout,
@@ -173,7 +175,7 @@ impl FetcherState {
         let is_urgent = match finding {
             Finding::Content(_) => answers_from_record(request) && request.user().is_none(),
             Finding::Refusal(_) => true,
-            Finding::Unstored(_) | Finding::Timeout => false,
+            Finding::Unstored(_) | Finding::Personal | Finding::Timeout => false,
         };
         let recorded = self.begin_recording(request, arrival, finding).filter(|_| is_urgent);
         let Some(recorded) = recorded else { return true };
@@ -236,7 +238,7 @@ impl RecordTask {
         };
         let known = (known.as_ref(), scope.as_ref());
         match finding {
-            Finding::Unstored(_) if known.0.is_none() => {}
+            Finding::Unstored(_) | Finding::Personal if known.0.is_none() => {}
             Finding::Content(record) | Finding::Unstored(record) => {
                 if self.may_be_login_page(&record, known) {
                     // The client's own headers may have caused it.
@@ -253,7 +255,9 @@ impl RecordTask {
                 self.invalidate(self.keys.url).await
             }
             // A registry also refuses a client that has no token yet.
-            Finding::Refusal(_) | Finding::Timeout => return self.probe_as_guest(known).await,
+            Finding::Personal | Finding::Refusal(_) | Finding::Timeout => {
+                return self.probe_as_guest(known).await;
+            }
         }
         true
     }
@@ -301,7 +305,7 @@ impl RecordTask {
         if policy.scope.is_some() {
             guest.credentials = Credentials::for_guest(site);
         }
-        let (site, headers) = (Arc::new(guest), guest_headers(headers));
+        let (site, headers) = (Arc::new(guest), guest_headers(site, headers));
         let request =
             FetchRequest { site, headers, is_probe: true, ..self.request.clone() }.in_background();
         let method = if policy.scope.is_some() { &Method::GET } else { method };
@@ -326,8 +330,9 @@ impl RecordTask {
                 _ => return false,
             };
             let record = PublicRecord::new(&response.headers, length, response.source);
+            let is_personal = request.is_only_audience(&response);
             drop(response);
-            if self.may_be_login_page(&record, known) {
+            if is_personal || self.may_be_login_page(&record, known) {
                 refusal = Some(StatusCode::OK);
                 continue;
             }

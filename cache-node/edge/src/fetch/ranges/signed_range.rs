@@ -248,7 +248,7 @@ impl Fetcher {
             let (mut outcome, flight) = self.inner.flights.join(request.key, true);
             if let Some(flight) = flight {
                 let job = FlightJob::new(&self.inner, request.clone(), flight);
-                return match job.store(classified, &mut outcome).await {
+                return match job.store(classified).await {
                     (_, Some(response)) => Ok(request.pass(response)),
                     (FlightOutcome::Found(found), None) if !found.is_outline() => {
                         Ok(self.send_whole(found, request))

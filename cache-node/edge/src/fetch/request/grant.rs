@@ -19,6 +19,8 @@ pub(crate) struct HeldPermission {
     pub(crate) basis: PermissionBasis,
     /// Headers of the origin's response that only this request may receive.
     pub(crate) once: Vec<Header>,
+    /// The response was for this request alone, so no other request may rely on it.
+    pub(crate) is_personal: bool,
 }
 
 /// The authorisation state of one client request, shared by all requests made on its behalf.
@@ -42,7 +44,11 @@ impl Authorization {
     pub(crate) fn new(inner: &FetcherState, request: &FetchRequest) -> Self {
         let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
         let sent = (method, request.own_target(), headers);
-        let claim = AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        let mut claim =
+            AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        if request.is_from_node {
+            claim = claim.for_node();
+        }
         let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
         let remembered = inner.permissions.find((&claim, policy), period, arrived);
         let this =
@@ -57,8 +63,12 @@ impl Authorization {
         permission: Option<Arc<Permission>>,
         basis: PermissionBasis,
     ) {
-        *self.grant.lock() =
-            permission.map(|permission| HeldPermission { permission, basis, once: Vec::new() });
+        *self.grant.lock() = permission.map(|permission| HeldPermission {
+            permission,
+            basis,
+            once: Vec::new(),
+            is_personal: false,
+        });
     }
 
     /// The latest permission.

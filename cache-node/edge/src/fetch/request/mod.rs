@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `types` | the request, the result of its lookup, and errors |
+//! | `credentials` | the client's credentials, and the request without them |
 //! | `grant` | the permission that the request holds |
 //! | `miss_gate` | applies the client's limit for misses |
 //! | `origin_response` | sends the request to the origin, and decides how the response may be used |
@@ -10,6 +11,7 @@
 //! | `remaining_range` | requests the rest of an interrupted body |
 //! | `sharing_history` | the keys whose responses could not be shared recently |
 
+pub(super) mod credentials;
 pub(super) mod grant;
 pub(super) mod miss_gate;
 pub(super) mod origin_response;

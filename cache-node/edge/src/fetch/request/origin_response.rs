@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::header::COOKIE;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::freshness::ExchangeTimes;
@@ -20,7 +19,7 @@ use shoal_http::rewrite::follow;
 use shoal_http::rights::{self, ContentLocator};
 use shoal_proto::ObjectHead;
 
-use super::sharing_history::{Sharing, UserHash};
+use super::sharing_history::Sharing;
 use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
 use crate::fetch::FetcherState;
@@ -79,11 +78,6 @@ impl ClassifiedResponse {
 }
 
 impl FetchRequest {
-    /// A hash of the request's cookies and credentials, which identifies its user.
-    pub(crate) fn user(&self) -> Option<UserHash> {
-        self.site.identity.user(&self.headers)
-    }
-
     /// Whether an unstored response to this request proves the stored copy outdated. Transient
     /// failures and private responses do not.
     pub(crate) fn invalidates_stored_copy(&self, status: StatusCode, reason: NotStorable) -> bool {
@@ -121,8 +115,7 @@ impl FetchRequest {
         }
         let sent = self.site.routing.map_to_origin(&self.target);
         is_for_all_spellings(&sent, response.status, response.headers)?;
-        let cookies = self.headers.contains_key(COOKIE);
-        let request = RequestFacts { method: &Method::GET, authorized: self.authorized, cookies };
+        let request = RequestFacts { method: &Method::GET, credentials: &self.credentials() };
         storable(request, response, &self.site)
     }
 
@@ -157,6 +150,7 @@ impl FetchRequest {
         let (status, headers, length) = response.head();
         let storable = self.may_store(ResponseFacts { status, headers, length, times });
         let whole_storable = match status {
+            _ if storable == Err(NotStorable::SiteLifetime) && !is_transient(status) => storable,
             // An error says nothing about how the next response is shared.
             _ if status.is_client_error() || status.is_server_error() => return (storable, None),
             // Nor does a login page that is returned instead of protected content.
@@ -174,6 +168,7 @@ impl FetchRequest {
             // Another spelling of the URL, or another client, may still get a shareable response.
             Ok(()) | Err(NotStorable::Spelling | NotStorable::Refused) => Sharing::Shared,
             Err(NotStorable::TooLarge) => Sharing::Unshared,
+            Err(NotStorable::SiteLifetime) => Sharing::GuestsOnly,
             Err(_) => self.user().map_or(Sharing::Unshared, Sharing::Personal),
         };
         (storable, Some(used))
@@ -331,6 +326,7 @@ impl FetcherState {
         let Some(used) = used.filter(|_| request.part().is_none()) else { return };
         let for_one = matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
         match used {
+            Sharing::GuestsOnly => {}
             Sharing::Shared if !for_one => self.recent.lock().forget(&request.key),
             used => self.recent.lock().record(clock::unix_ms(), request.key, used),
         }

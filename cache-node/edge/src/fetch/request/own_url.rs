@@ -18,10 +18,11 @@ use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::caching::storable::NotStorable;
 use shoal_http::message::resume::is_transient;
 
+use super::origin_response::ClassifiedResponse;
 use super::sharing_history::Sharing;
 use super::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::clock;
-use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::flights::job::FlightJob;
 use crate::fetch::{Fetched, Fetcher};
 use crate::origin::OriginError;
 
@@ -33,6 +34,13 @@ pub(crate) struct OwnUrl {
     is_page_load: bool,
     /// The client's response has been fetched with this URL.
     is_answered: AtomicBool,
+}
+
+impl OwnUrl {
+    /// Whether the client's response has been fetched with this URL.
+    pub(crate) fn is_answered(&self) -> bool {
+        self.is_answered.load(Ordering::Relaxed)
+    }
 }
 
 impl FetchRequest {
@@ -75,7 +83,7 @@ impl FetchRequest {
         );
         match self.classify_sharing(response, times) {
             (storable, Some(Sharing::Shared)) => storable == Err(NotStorable::Spelling),
-            (_, Some(Sharing::Unshared | Sharing::Personal(_))) => true,
+            (_, Some(Sharing::Unshared | Sharing::Personal(_) | Sharing::GuestsOnly)) => true,
             (storable, None) => {
                 storable.is_err() && !is_transient(response.status) && !is_about_conditions
             }
@@ -94,8 +102,7 @@ impl Fetcher {
         own.is_answered.store(false, Ordering::Relaxed);
         match self.get_by_key(request.clone()).await? {
             Fetched::Pass(response)
-                if !own.is_answered.load(Ordering::Relaxed)
-                    && request.is_for_one_client(&response) =>
+                if !own.is_answered() && request.is_for_one_client(&response) =>
             {
                 // Release its budget permit before sending another request.
                 drop(response);
@@ -131,9 +138,9 @@ impl Fetcher {
 }
 
 impl FlightJob {
-    /// Requests a page with the URL of the client that started the flight. Returns `None` if the
-    /// key's URL is needed after all.
-    pub(crate) async fn try_own_url(&mut self) -> Option<FlightStep> {
+    /// Requests a page with the URL of the client that started the flight. Returns the response if
+    /// it is for that client alone, and `None` if the key's URL is needed after all.
+    pub(crate) async fn try_own_url(&mut self) -> Option<Result<ClassifiedResponse>> {
         let is_first =
             self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
         let own =
@@ -146,14 +153,12 @@ impl FlightJob {
             Err(FetchError::Origin(
                 OriginError::Unreachable { .. } | OriginError::Malformed { .. },
             )) => return None,
-            Err(error) => return Some(self.end_with_origin_error(error)),
+            Err(error) => return Some(Err(error)),
         };
         if !sent.is_for_one_client(&answer.response) {
             return None;
         }
         own.is_answered.store(true, Ordering::Relaxed);
-        self.inner.record_sharing(&self.request, answer.response.status, answer.sharing);
-        let reason = "the response to the client's own URL is not shared";
-        Some(self.pass_response(answer.response, answer.sharing, reason).await)
+        Some(Ok(answer))
     }
 }

@@ -56,7 +56,7 @@ impl RemainingRange {
         // The request for a copy has a key, but no locator.
         let locator =
             request.locator.or_else(|| ContentSource::Linked.locator(&request.policy, &whole));
-        let request = FetchRequest { locator, ..request.clone() };
+        let request = FetchRequest { locator, ..request.for_rest_of(&whole) };
         Self { inner: Arc::clone(inner), request, whole, range }
     }
 

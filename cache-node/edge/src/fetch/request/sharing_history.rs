@@ -18,7 +18,7 @@ const KEYS_MAX: usize = 32_768;
 /// How long a key is remembered at most, in milliseconds.
 const REMEMBERED_MS: u64 = 120_000;
 
-/// A hash of a request's cookies and credentials.
+/// A hash of a request's credentials.
 pub(crate) type UserHash = [u8; 32];
 
 /// A placeholder for all users, recorded after two different users in a row got private responses.
@@ -31,6 +31,9 @@ pub(crate) enum Sharing {
     Unshared,
     /// It was for this user alone.
     Personal(UserHash),
+    /// It could have been shared if its request had had no credentials. This is never recorded: a
+    /// guest's request follows.
+    GuestsOnly,
     /// It can be shared, but the client had a copy already: the next request fetches all of it.
     Shared,
 }
@@ -67,7 +70,7 @@ impl SharingHistory {
             Some(Sharing::Personal(known)) => {
                 user.is_some_and(|user| [user, ALL_USERS].contains(&known))
             }
-            Some(Sharing::Shared) | None => false,
+            Some(Sharing::GuestsOnly | Sharing::Shared) | None => false,
         }
     }
 

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue, Method};
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::parts::ObjectPart;
-use shoal_http::caching::vary;
 use shoal_http::rights::ContentLocator;
 use shoal_http::site::Site;
 use shoal_http::upstream::{AllowedConditions, RequestPolicy};
@@ -48,8 +46,6 @@ pub struct FetchRequest {
     /// The client's conditional headers and `Range`, unchanged: they go to the origin with a request
     /// whose response may be for this client alone.
     pub conditions: HeaderMap,
-    /// The client's `Authorization` was present (RFC 9111 section 3.5).
-    pub authorized: bool,
     /// The client's `Cache-Control` directives that the site honours.
     pub client: RequestDirectives,
     /// The client's `Range`, if the request has exactly one.
@@ -70,6 +66,8 @@ pub struct FetchRequest {
     /// The content locator that the key was derived from. Only content with this locator is stored
     /// under the key.
     pub(crate) locator: Option<ContentLocator>,
+    /// This node sends the request for a prefetch or a pin, not for a client.
+    pub(crate) is_from_node: bool,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
     /// The client's range and conditions, if the origin accepts no others. In that case, bytes that
@@ -115,7 +113,6 @@ impl FetchRequest {
             client_authority,
             headers: HeaderMap::new(),
             conditions: HeaderMap::new(),
-            authorized: false,
             client: RequestDirectives::default(),
             range: None,
             extent: Extent::Wanted,
@@ -125,6 +122,7 @@ impl FetchRequest {
             own_url: None,
             authorization: None,
             locator: None,
+            is_from_node: false,
             is_probe: false,
             signed_range: None,
             priority: PrioritySource::default(),
@@ -135,17 +133,6 @@ impl FetchRequest {
     /// The same request without the client's conditions, own URL and informational responses.
     pub(crate) fn without_client(self) -> Self {
         Self { conditions: HeaderMap::new(), interims: None, own_url: None, ..self }
-    }
-
-    /// The request that refreshes `stored` in the background. The visitor who happened to cause it must
-    /// not make the response private, so it has only the cookies that select `stored`.
-    pub(crate) fn for_refresh(&self, stored: &ObjectHead) -> Self {
-        let mut request = self.clone().without_client();
-        request.miss_gate = None;
-        if !self.site.origin_authorizes() && !vary::varies_by(stored, &COOKIE) {
-            self.site.key.keep_keyed_cookies(&mut request.headers);
-        }
-        request
     }
 
     /// The target of requests with the client's own credentials.
@@ -191,9 +178,11 @@ pub struct ReadProgress {
     pub at: watch::Receiver<u32>,
 }
 
-/// A request for an object that needs no waiting, with the headers as the client sent them.
+/// A request for an object that needs no waiting, in its final form.
 #[derive(Clone, Copy)]
 pub struct HitQuery<'a> {
+    /// The site's settings for the request.
+    pub site: &'a Site,
     /// The key.
     pub key: ObjectKey,
     /// The client's headers.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::{parts, serve};
-use shoal_proto::ObjectHead;
+use shoal_proto::{Freshness, ObjectHead};
 use shoal_swarm::{Live, LiveEnd};
 
 use super::body::{self, StoredBody};
@@ -67,6 +67,14 @@ impl FoundObject {
     /// Marks the object as revalidated. `head`, if given, applies to this request only.
     pub(crate) fn confirmed(self, head: Option<ObjectHead>) -> Self {
         Self { lookup: Lookup::Revalidated, confirmed: head.map(Arc::new), ..self }
+    }
+
+    /// The same object with the freshness that the site's current settings give it.
+    pub(crate) fn with_freshness(self, freshness: Freshness) -> Self {
+        if freshness == self.head().freshness {
+            return self;
+        }
+        Self { confirmed: Some(Arc::new(ObjectHead { freshness, ..self.head().clone() })), ..self }
     }
 
     /// The same lookup result with the body of `object`, which is served with `head`.

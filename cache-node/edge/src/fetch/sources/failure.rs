@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use parking_lot::Mutex;
-use shoal_http::caching::serve::{OriginFailure, may_serve_stale_on_error};
+use shoal_http::caching::serve::OriginFailure;
 use shoal_http::keys::key::error_key;
 use shoal_http::message::resume::is_transient;
 use shoal_http::site::Site;
@@ -82,18 +82,17 @@ impl FetcherState {
         let head = stored.manifest().head();
         let is_allowed = request.avoid != Some(stored.manifest_id())
             && self.is_usable(head, request)
-            && may_serve_stale_on_error(
-                &head.freshness,
-                OriginFailure::Unreachable,
-                clock::unix_ms(),
-            );
+            && request.may_serve_on_error(head, OriginFailure::Unreachable);
         is_allowed.then(|| FoundObject::stored(stored, Lookup::Stale(reason)))
     }
 
     /// Finds the fresh cached error that is stored next to the object.
     pub(crate) async fn find_error(&self, request: &FetchRequest) -> Option<FoundObject> {
         let stored = self.store.get(&error_key(&self.secret, &request.key)).await?;
-        let answers = self.may_serve(&stored) && self.selects(stored.manifest().head(), request);
+        let head = stored.manifest().head();
+        let answers = self.may_serve(&stored)
+            && request.judge(head).is_fresh(clock::unix_ms())
+            && self.selects(head, request);
         answers.then(|| FoundObject::stored(stored, Lookup::Hit))
     }
 }
@@ -165,11 +164,11 @@ impl FlightJob {
     pub(crate) async fn store_error(&mut self, classified: ClassifiedResponse) -> FlightStep {
         const REASON: &str = "the origin has failed";
         let key = error_key(&self.inner.secret, &self.key());
-        let (mut outcome, Some(flight)) = self.inner.flights.join(key, true) else {
+        let (_, Some(flight)) = self.inner.flights.join(key, true) else {
             return self.pass_response(classified.response, None, REASON).await;
         };
         let job = FlightJob::new(&self.inner, FetchRequest { key, ..self.request.clone() }, flight);
-        let (outcome, response) = job.store(classified, &mut outcome).await;
+        let (outcome, response) = job.store(classified).await;
         if let Some(response) = response {
             return self.pass_response(response, None, REASON).await;
         }
@@ -209,8 +208,7 @@ impl FlightJob {
     fn serve_stale(&self, failure: OriginFailure, why: &str) -> bool {
         // Readers of a growing object cannot switch to another object.
         let stale = self.stale.clone().filter(|stale| {
-            let facts = &stale.manifest().head().freshness;
-            self.live.is_none() && may_serve_stale_on_error(facts, failure, clock::unix_ms())
+            self.live.is_none() && self.request.may_serve_on_error(stale.manifest().head(), failure)
         });
         let Some(stale) = stale else { return false };
         tracing::info!(why, "serving a stale object");

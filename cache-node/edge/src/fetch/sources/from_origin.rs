@@ -70,36 +70,53 @@ impl FlightJob {
         self.abort(REASON)
     }
 
-    async fn fill_from_start(&mut self) -> FlightStep {
-        if self.request.own_url.is_some()
-            && let Some(step) = Box::pin(self.try_own_url()).await
-        {
-            return step;
+    /// Gets the response to store, or the step that ends this attempt.
+    async fn obtain_response(&mut self) -> Result<ClassifiedResponse, FlightStep> {
+        // Keep the fence position from before its origin request, regardless of the lease.
+        if let Some(pending) = self.pending_response().take() {
+            return self.replace_by_guests(pending).await;
         }
-        let classified = match self.pending_response().take() {
-            // Keep the fence position from before the origin request, regardless of the lease.
-            Some(answer) => answer,
-            None => {
-                let mut extra = self.choose_headers();
-                // A passed-through response must satisfy the client's preconditions.
-                for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
-                    if let Some(condition) = self.request.conditions.get(&name) {
-                        extra.insert(name, condition.clone());
-                    }
-                }
-                match self.fetch_for_fill(extra).await {
-                    // Only later fences cover the response: every fence known to this node or to
-                    // the lease's grantor predates the origin request.
-                    Ok(answer) => {
-                        let lease_position = self.lease.map_or(0, |lease| lease.fence_position);
-                        ClassifiedResponse {
-                            position: answer.position.max(lease_position),
-                            ..answer
-                        }
-                    }
-                    Err(error) => return self.end_with_origin_error(error),
-                }
+        if self.request.own_url.is_some()
+            && let Some(own) = Box::pin(self.try_own_url()).await
+        {
+            let own = own.map_err(|error| self.end_with_origin_error(error))?;
+            if own.sharing == Some(Sharing::GuestsOnly) {
+                return self.replace_by_guests(own).await;
             }
+            self.inner.record_sharing(&self.request, own.response.status, own.sharing);
+            let reason = "the response to the client's own URL is not shared";
+            return Err(self.pass_response(own.response, own.sharing, reason).await);
+        }
+        if let Some(of_guest) = self.fetch_as_guest_first().await {
+            return of_guest;
+        }
+        let own = self.request_first_response().await?;
+        self.replace_by_guests(own).await
+    }
+
+    /// Sends the flight's request to the origin.
+    pub(super) async fn request_first_response(
+        &mut self,
+    ) -> Result<ClassifiedResponse, FlightStep> {
+        let mut extra = self.choose_headers();
+        // A passed-through response must satisfy the client's preconditions.
+        for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
+            if let Some(condition) = self.request.conditions.get(&name) {
+                extra.insert(name, condition.clone());
+            }
+        }
+        let answer = self.fetch_for_fill(extra).await;
+        let answer = answer.map_err(|error| self.end_with_origin_error(error))?;
+        // Only later fences cover the response: every fence known to this node or to the lease's
+        // grantor predates the origin request.
+        let lease_position = self.lease.map_or(0, |lease| lease.fence_position);
+        Ok(ClassifiedResponse { position: answer.position.max(lease_position), ..answer })
+    }
+
+    async fn fill_from_start(&mut self) -> FlightStep {
+        let classified = match self.obtain_response().await {
+            Ok(classified) => classified,
+            Err(step) => return step,
         };
         let status = classified.response.status;
         if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
@@ -281,7 +298,7 @@ impl FlightJob {
         let (outcome, pass_ms) = match sharing {
             Some(Sharing::Unshared) => (FlightOutcome::Pass, PASS_MS),
             None => (FlightOutcome::Error, 0),
-            Some(Sharing::Personal(_)) => (FlightOutcome::Personal, 0),
+            Some(Sharing::Personal(_) | Sharing::GuestsOnly) => (FlightOutcome::Personal, 0),
             // The client already had a copy; the next request fetches the whole object.
             Some(Sharing::Shared) => (FlightOutcome::Retry, 0),
         };

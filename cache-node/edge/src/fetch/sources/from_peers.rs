@@ -48,8 +48,9 @@ impl FlightJob {
                 Err(step) => return step,
             };
         }
-        self.hidden = (self.is_handoff() || self.takes_stale)
-            && !manifest.head().freshness.is_fresh(clock::unix_ms());
+        let is_stale = !manifest.head().freshness.is_fresh(clock::unix_ms());
+        self.hidden = ((self.is_handoff() || self.takes_stale) && is_stale)
+            || self.is_stale_by_site(manifest.head());
         if let Some(stale) = self.stale.as_ref().filter(|it| it.object_id() == holders.object) {
             let tier = stale.tier();
             let Some(_admission) = self.inner.admit(manifest.head(), self.checked_position).await
@@ -171,13 +172,6 @@ impl FlightJob {
         let me = (self.inner.gatherer.me, zone.as_str());
         let order = order_for_manifest(&holders.nodes, me, self.key());
         self.fetch_first_manifest(order, holders).await
-    }
-
-    /// Whether the object has been replaced, so that this flight's client would not get it.
-    pub(crate) fn is_outdated(&self, head: &ObjectHead) -> bool {
-        self.live.is_none()
-            && self.selects(head)
-            && self.request.origin_confirmed_other_version(head)
     }
 
     pub(crate) fn is_acceptable(&self, head: &ObjectHead, now_ms: u64) -> bool {

@@ -7,7 +7,11 @@
 use std::cell::Cell;
 
 use http::{HeaderMap, StatusCode};
-use shoal_http::caching::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, wants_origin};
+use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
+use shoal_http::caching::serve::{
+    OnHit, OriginFailure, is_accepted, is_ever_fresh, may_serve_stale_on_error, on_hit,
+    wants_origin,
+};
 use shoal_http::caching::{parts, vary};
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::keys_of_all_versions;
@@ -86,11 +90,17 @@ impl Fetcher {
             return LocalLookup::Nothing;
         }
         let head = stored.manifest().head();
-        let verdict = self.inner.directory.verdict(head);
-        if verdict != FenceVerdict::Gone && !self.inner.selects(head, request) {
+        let (verdict, by_site) = (self.inner.directory.verdict(head), request.judge(head));
+        let Some(freshness) = by_site.freshness().filter(|_| verdict != FenceVerdict::Gone) else {
+            return LocalLookup::Nothing;
+        };
+        if !self.inner.selects(head, request) {
             return LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit));
         }
-        if verdict != FenceVerdict::Gone && !is_ever_fresh(&head.freshness) {
+        if matches!(by_site, SiteVerdict::Unconfirmed(_)) {
+            return LocalLookup::Nothing;
+        }
+        if !is_ever_fresh(&freshness) {
             let error = self.inner.find_error(request).await;
             return error.map_or_else(
                 || LocalLookup::Unconfirmed(FoundObject::stored(stored, Lookup::Hit)),
@@ -100,7 +110,7 @@ impl Fetcher {
         if verdict != FenceVerdict::Clear || !self.inner.directory.has_session_lease() {
             return LocalLookup::Nothing;
         }
-        match on_hit(&head.freshness, &request.client, clock::unix_ms()) {
+        match on_hit(&freshness, &request.client, clock::unix_ms()) {
             OnHit::Serve => LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit)),
             OnHit::ServeStale => {
                 LocalLookup::Found(FoundObject::stored(stored, Lookup::Stale(StaleReason::Client)))
@@ -118,6 +128,23 @@ impl Fetcher {
     }
 }
 
+impl FetchRequest {
+    /// What the site's current settings make of a stored response. A part is reached only through
+    /// its outline, which is judged instead.
+    pub(crate) fn judge(&self, head: &ObjectHead) -> SiteVerdict {
+        match self.part() {
+            Some(_) => SiteVerdict::Usable(head.freshness),
+            None => judge_stored(&self.site, head),
+        }
+    }
+
+    /// Whether the stored response may be served although its validation failed.
+    pub(crate) fn may_serve_on_error(&self, head: &ObjectHead, failure: OriginFailure) -> bool {
+        let freshness = self.judge(head).freshness();
+        freshness.is_some_and(|it| may_serve_stale_on_error(&it, failure, clock::unix_ms()))
+    }
+}
+
 impl FetcherState {
     /// Whether a stored object may be served without a request to another node or the origin.
     pub(crate) fn may_serve(&self, object: &StoredObject) -> bool {
@@ -132,6 +159,7 @@ impl FetcherState {
         let HitQuery { client, headers, now_ms, .. } = *query;
         on_hit(&head.freshness, client, now_ms) == OnHit::Serve
             && is_accepted(head, (client, headers), now_ms)
+            && judge_stored(query.site, head) == SiteVerdict::Usable(head.freshness)
             && parts::total(head).is_none()
             // A pin may replace a cached error.
             && (head.status < StatusCode::BAD_REQUEST.as_u16() || !self.directory.has_pins())
@@ -145,9 +173,11 @@ impl FetcherState {
     }
 
     /// Whether the origin may confirm a stored response for the request: the request selects it,
-    /// and no purge covers it.
+    /// and neither a purge nor a change of the site rules it out.
     pub(crate) fn is_usable(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
-        self.selects(head, request) && !self.directory.is_purged(head)
+        self.selects(head, request)
+            && !self.directory.is_purged(head)
+            && request.judge(head) != SiteVerdict::Unusable
     }
 
     /// Computes the key of the request's own variant, given that the stored variant `other` does
@@ -178,7 +208,9 @@ impl FlightJob {
             headers
                 .retain(|it| rights::headers::is_stored(site, &it.name) && !is_variant(&it.name));
         }
-        vary::marked(headers, &self.inner.secret, &self.request.headers)
+        let mut headers = vary::marked(headers, &self.inner.secret, &self.request.headers);
+        headers.push(site.stamp.to_header());
+        headers
     }
 
     /// The labels by which purges match an object of this flight.

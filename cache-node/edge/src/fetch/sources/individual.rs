@@ -11,13 +11,14 @@ use bytes::Bytes;
 use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE, SET_COOKIE};
 use http::{Method, StatusCode};
 use shoal_http::caching::freshness::freshness;
+use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::caching::validation::{ConfirmedCopy, Validation};
 use shoal_http::caching::{conditional, parts};
 use shoal_http::message::hop;
 use shoal_proto::{Header, ObjectHead};
 
 use crate::fetch::Fetcher;
-use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::flight::{Flight, FlightOutcome};
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
@@ -54,6 +55,12 @@ impl Fetcher {
         };
         match (validation.confirms(&head, &classified.response.headers), known) {
             (ConfirmedCopy::Stored, Some(known)) => {
+                if known.growing().is_none()
+                    && request.gains_lifetime(&head, &classified)
+                    && let (_, Some(flight)) = self.inner.flights.join(request.key, true)
+                {
+                    return self.store(request, Some(known), classified, flight).await;
+                }
                 let head = confirmed_head(&known, head, &classified, request);
                 Ok(LookupResult::Object(known.confirmed(head)))
             }
@@ -84,11 +91,23 @@ impl Fetcher {
         if request.method != Method::GET || classified.storable.is_err() || has_preconditions {
             return Ok(LookupResult::Origin(classified.response));
         }
-        let (mut outcome, flight) = self.inner.flights.join(request.key, true);
-        let Some(flight) = flight else { return Ok(LookupResult::Origin(classified.response)) };
+        let (_, Some(flight)) = self.inner.flights.join(request.key, true) else {
+            return Ok(LookupResult::Origin(classified.response));
+        };
+        self.store(request, known, classified, flight).await
+    }
+
+    /// Stores a response, or renews `known` with a `304`, and returns the result for the client.
+    async fn store(
+        &self,
+        request: &FetchRequest,
+        known: Option<FoundObject>,
+        classified: ClassifiedResponse,
+        flight: Flight,
+    ) -> Result<LookupResult> {
         let mut job = FlightJob::new(&self.inner, request.clone(), flight);
         job.stale = known.and_then(FoundObject::into_stored);
-        match job.store(classified, &mut outcome).await {
+        match job.store(classified).await {
             (_, Some(response)) => Ok(LookupResult::Origin(response)),
             (FlightOutcome::Found(found), None) => Ok(LookupResult::Object(found)),
             (FlightOutcome::Failed(error), None) => Err(error),
@@ -106,6 +125,21 @@ impl Fetcher {
             return Box::pin(self.pass_own_url(request, own)).await;
         }
         self.inner.send_as_client(request.method.clone(), request, request.conditions.clone()).await
+    }
+}
+
+impl FetchRequest {
+    /// Whether a `304` gives a lifetime to a copy that was validated for each use (RFC 9111 section
+    /// 4.3.4). A `304` that sets a cookie must reach its client as it is.
+    fn gains_lifetime(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
+        let update = &classified.response.headers;
+        let Some(headers) = conditional::merge_not_modified(&stored.headers, update) else {
+            return false;
+        };
+        let (headers, rules) = (hop::from_stored(&headers), self.rules_of(stored));
+        !update.contains_key(SET_COOKIE)
+            && is_ever_fresh(&freshness(&headers, classified.times, &rules))
+            && self.may_store(classified.facts(StatusCode::OK, &headers, stored.length)).is_ok()
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `copies` | requests, takes and hands off copies |
 //! | `deferred_copies` | copies small objects of a busy node at their second request |
 //! | `from_origin` | the origin |
+//! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |
 //! | `validate` | asks the origin whether an object is still current |
 //! | `individual` | requests that cannot share a response |
 //! | `failure` | what clients get while the origin fails or is slow |
@@ -25,6 +26,7 @@ pub(super) mod followed_bytes;
 pub(super) mod from_origin;
 pub(super) mod from_peers;
 pub(super) mod from_store;
+pub(super) mod guest_fill;
 pub(super) mod individual;
 pub(super) mod resume_fill;
 pub(super) mod slow_peers;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use shoal_http::caching::changed_site::SiteVerdict;
 use shoal_http::message::resume::{self, Continuation};
 use shoal_proto::limits::{CHUNK_BYTES_MIN, INLINE_BODY_BYTES_MAX};
 use shoal_proto::wire::v1::follow_failed::Reason;
@@ -55,6 +56,24 @@ impl FlightJob {
     /// The pace that the holders of this object must keep, if any.
     pub(crate) fn pace_for(&self, head: &ObjectHead) -> Option<Pace> {
         (self.may_leave_holders() && resume::strong_tag(head).is_some()).then(Pace::default)
+    }
+
+    /// Whether this flight's client would not get the object: the origin has replaced it, or the
+    /// site has changed.
+    pub(crate) fn is_outdated(&self, head: &ObjectHead) -> bool {
+        let is_replaced = self.selects(head) && self.request.origin_confirmed_other_version(head);
+        self.live.is_none() && (is_replaced || self.judge(head) == SiteVerdict::Unusable)
+    }
+
+    /// Whether the index takes an object for fresh, although the site's current settings need a
+    /// validation. The flight stores it, and its requests then look in the store again.
+    pub(crate) fn is_stale_by_site(&self, head: &ObjectHead) -> bool {
+        let now_ms = clock::unix_ms();
+        !self.tierless
+            && self.live.is_none()
+            && head.freshness.is_fresh(now_ms)
+            && !self.judge(head).is_fresh(now_ms)
+            && self.selects(head)
     }
 
     /// A stale copy of the same object needs only the new manifest.
@@ -101,6 +120,10 @@ impl FlightJob {
                         return None;
                     }
                 }
+                // The publisher's manifest may be that of a later validation.
+                Ok((manifest, _))
+                    if self.is_stale_by_site(manifest.head())
+                        && holders.manifest != Some(manifest.id()) => {}
                 Ok((manifest, body)) if self.is_acceptable(manifest.head(), clock::unix_ms()) => {
                     return Some((manifest, body));
                 }

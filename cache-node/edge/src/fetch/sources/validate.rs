@@ -11,14 +11,13 @@ use std::sync::Arc;
 
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::freshness::freshness;
-use shoal_http::caching::serve::{OriginFailure, may_serve_stale_on_error};
+use shoal_http::caching::serve::OriginFailure;
 use shoal_http::caching::storable::NotStorable;
 use shoal_http::caching::{conditional, parts};
 use shoal_http::keys::label;
 use shoal_http::message::{hop, resume};
 use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 
-use crate::clock;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
@@ -34,11 +33,6 @@ enum Validity {
     Changed(ClassifiedResponse),
     /// The request to the origin failed.
     Unknown(FetchError),
-}
-
-/// Whether an object may be served although the origin is unreachable.
-fn may_serve_unconfirmed(head: &ObjectHead) -> bool {
-    may_serve_stale_on_error(&head.freshness, OriginFailure::Unreachable, clock::unix_ms())
 }
 
 impl FlightJob {
@@ -147,13 +141,17 @@ impl FlightJob {
             Validity::Current(_) => Ok(true),
             Validity::Changed(answer) => {
                 let failure = OriginFailure::Status(answer.response.status.as_u16());
-                if may_serve_stale_on_error(&head.freshness, failure, clock::unix_ms()) {
+                if self.request.may_serve_on_error(head, failure) {
                     return Ok(false);
                 }
                 *self.pending_response() = Some(answer);
                 Err(self.pass_through())
             }
-            Validity::Unknown(_) if may_serve_unconfirmed(head) => Ok(false),
+            Validity::Unknown(_)
+                if self.request.may_serve_on_error(head, OriginFailure::Unreachable) =>
+            {
+                Ok(false)
+            }
             Validity::Unknown(error) => Err(self.fail(error)),
         }
     }
@@ -175,7 +173,11 @@ impl FlightJob {
                 *self.pending_response() = Some(answer);
                 return Ok(None);
             }
-            Validity::Unknown(_) if may_serve_unconfirmed(&head) => return Ok(Some(manifest)),
+            Validity::Unknown(_)
+                if self.request.may_serve_on_error(&head, OriginFailure::Unreachable) =>
+            {
+                return Ok(Some(manifest));
+            }
             Validity::Unknown(error) => return Err(self.fail(error)),
         };
         let headers = match answer.response.status {
@@ -184,8 +186,22 @@ impl FlightJob {
             }
             _ => Some(hop::to_stored(&answer.response.headers)),
         };
-        Ok(headers
-            .map(|headers| manifest.refreshed(self.refresh(manifest.head(), headers, &answer))))
+        Ok(headers.map(|headers| match self.may_store_renewed(&head, &headers, &answer) {
+            Ok(()) => manifest.refreshed(self.refresh(manifest.head(), headers, &answer)),
+            // The origin has confirmed it, but with headers for this client alone.
+            Err(_) => manifest,
+        }))
+    }
+
+    /// Whether a confirmed object may be stored with its updated `headers`.
+    fn may_store_renewed(
+        &self,
+        head: &ObjectHead,
+        headers: &[Header],
+        classified: &ClassifiedResponse,
+    ) -> Result<(), NotStorable> {
+        let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
+        self.request.may_store(classified.facts(status, &hop::from_stored(headers), head.length))
     }
 
     /// Continues when responses for this key are currently not stored. This node contacts the
@@ -240,10 +256,7 @@ impl FlightJob {
         let Some(headers) = headers else {
             return self.continue_without_stale("the origin validated another version");
         };
-        let renewed = hop::from_stored(&headers);
-        let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
-        let storable = self.request.may_store(classified.facts(status, &renewed, head.length));
-        if let Err(reason) = storable {
+        if let Err(reason) = self.may_store_renewed(head, &headers, &classified) {
             return self.confirm_once(stale, reason).await;
         }
         let manifest = manifest.refreshed(self.refresh(head, headers, &classified));

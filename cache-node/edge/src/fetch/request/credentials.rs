@@ -1,0 +1,87 @@
+//! The client's credentials in a request, and the same request without them.
+
+use http::{HeaderMap, StatusCode};
+use shoal_http::caching::audience::{
+    Audience, ClientCredentials, decide_audience, has_site_lifetime,
+};
+use shoal_http::caching::freshness::ExchangeTimes;
+use shoal_http::caching::storable::ResponseFacts;
+use shoal_http::config::credentials::LoginFacts;
+use shoal_http::message::hop;
+use shoal_proto::ObjectHead;
+
+use super::sharing_history::UserHash;
+use super::types::{FetchRequest, OriginResponse};
+
+impl FetchRequest {
+    /// The client's credentials that reach the origin. With the site's secret, none do.
+    pub(crate) fn credentials(&self) -> ClientCredentials {
+        let login = LoginFacts {
+            method: &self.method,
+            target: &self.target,
+            headers: &self.headers,
+            resource: self.policy.resource,
+            has_body: false,
+            confirmed: false,
+        };
+        if self.site.credentials.is_open_to_all() && self.site.credentials.applies_to(login) {
+            return ClientCredentials::default();
+        }
+        ClientCredentials::find(&self.site, &self.headers)
+    }
+
+    /// A hash that identifies the request's user; `None` for a guest.
+    pub(crate) fn user(&self) -> Option<UserHash> {
+        self.credentials().hash_user(&self.headers)
+    }
+
+    /// Whether nobody but this request's client may get the response, or rely on it.
+    pub(crate) fn is_only_audience(&self, response: &OriginResponse) -> bool {
+        let (status, headers, length) = response.head();
+        let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
+        let facts = ResponseFacts { status, headers, length, times };
+        matches!(decide_audience(&self.site, &self.credentials(), facts), Audience::Client(_))
+    }
+
+    /// The credentials to leave out when more of a shared response is requested. A response with
+    /// the site's lifetime was made for guests, and must stay so.
+    pub(crate) fn list_unwanted_credentials(&self, shared: &ObjectHead) -> ClientCredentials {
+        let credentials = self.credentials();
+        // The request for a part is derived from that for the rest of its outline.
+        if credentials.is_empty() || self.site.origin_authorizes() || self.part().is_some() {
+            return ClientCredentials::default();
+        }
+        let (status, headers) = read_head(shared);
+        if !has_site_lifetime(&self.site.rules.for_status(status), &headers) {
+            return ClientCredentials::default();
+        }
+        credentials.outside_vary(&headers)
+    }
+
+    /// The same request without these credentials.
+    pub(crate) fn without(&self, credentials: &ClientCredentials) -> Self {
+        let mut request = self.clone();
+        credentials.remove(&self.site, &mut request.headers);
+        request
+    }
+
+    /// The request for the missing bytes of a shared response.
+    pub(crate) fn for_rest_of(&self, shared: &ObjectHead) -> Self {
+        self.without(&self.list_unwanted_credentials(shared))
+    }
+
+    /// The request that refreshes `stored` in the background. The visitor who happened to cause it must
+    /// not make the response private, so it has only the cookies that select `stored`.
+    pub(crate) fn for_refresh(&self, stored: &ObjectHead) -> Self {
+        let cookies = if self.site.origin_authorizes() {
+            ClientCredentials::default()
+        } else {
+            self.credentials().only_cookies().outside_vary(&read_head(stored).1)
+        };
+        Self { miss_gate: None, ..self.without(&cookies).without_client() }
+    }
+}
+
+fn read_head(head: &ObjectHead) -> (StatusCode, HeaderMap) {
+    (StatusCode::from_u16(head.status).unwrap_or_default(), hop::from_stored(&head.headers))
+}

@@ -1,0 +1,153 @@
+//! Gets the response that a flight stores, if its request has credentials and the lifetime comes
+//! from the site. Such a lifetime shares only the response to a *guest*: the same request without the
+//! credentials.
+//!
+//! The guest's request comes first if the site's lifetime is certain to apply: it is forced, or the
+//! stale copy has it. Otherwise the client's own request comes first, since the origin may mark its
+//! response as private or as public. If only the credentials keep that response from being shared,
+//! the guest's request follows under the same lease.
+//!
+//! Invariants: a response that was requested with credentials is never stored here. A client gets
+//! a guest's response only if it would also get that response as a hit.
+
+use http::header::RANGE;
+use http::{Method, StatusCode};
+use shoal_http::caching::audience::ClientCredentials;
+use shoal_http::caching::freshness::freshness;
+use shoal_http::caching::serve::is_ever_fresh;
+use shoal_http::message::hop::HeaderLookup;
+use shoal_http::message::resume::is_transient;
+use shoal_proto::wire::v1::follow_failed::Reason;
+
+use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::sharing_history::Sharing;
+use crate::fetch::request::types::OriginResponse;
+
+/// A client's own response of more bytes is dropped for the guest's, so that the origin sends it
+/// only once.
+const OWN_BYTES_MAX: u64 = 1024 * 1024;
+
+/// What a guest's response must have in common with the client's. A refusal or a login page must
+/// not take the place of the content.
+#[derive(Clone, Copy, Debug)]
+struct ExpectedResponse {
+    /// 200 also stands for 206 and 304.
+    status: u16,
+    is_html: Option<bool>,
+    length: Option<u64>,
+}
+
+impl ExpectedResponse {
+    fn describe(response: &OriginResponse) -> Self {
+        let has_content = response.status != StatusCode::NOT_MODIFIED;
+        let status = response.status.as_u16();
+        Self {
+            status: if matches!(status, 206 | 304) { 200 } else { status },
+            is_html: has_content.then(|| response.headers.is_html()),
+            length: response.length.filter(|length| has_content && *length > OWN_BYTES_MAX),
+        }
+    }
+
+    fn matches(self, guest: Self) -> bool {
+        self.status == guest.status
+            && self.is_html.zip(guest.is_html).is_none_or(|(own, other)| own == other)
+            && (self.length.is_none() || self.length == guest.length)
+    }
+}
+
+impl FlightJob {
+    /// Requests the object without the credentials, if the site's lifetime is certain to apply.
+    pub(super) async fn fetch_as_guest_first(
+        &mut self,
+    ) -> Option<Result<ClassifiedResponse, FlightStep>> {
+        let (request, stale) = (&self.request, self.stale.as_ref().map(|it| it.manifest().head()));
+        let credentials = match stale {
+            Some(stale) => request.list_unwanted_credentials(stale),
+            None if request.site.rules.forced_ttl_s.is_some()
+                && !request.site.origin_authorizes() =>
+            {
+                Some(request.credentials()).filter(|it| !it.has_authorization())?
+            }
+            None => return None,
+        };
+        if credentials.is_empty() || request.part().is_some() {
+            return None;
+        }
+        let status = stale.map_or(StatusCode::OK.as_u16(), |stale| stale.status);
+        let expected = ExpectedResponse { status, is_html: None, length: None };
+        Some(Box::pin(self.fetch_as_guest(credentials, expected)).await)
+    }
+
+    /// Replaces the client's own response by a guest's, if only that one could be shared.
+    pub(super) async fn replace_by_guests(
+        &mut self,
+        own: ClassifiedResponse,
+    ) -> Result<ClassifiedResponse, FlightStep> {
+        // The stale copy's headers decide about a `304` for it.
+        let is_update = own.response.status == StatusCode::NOT_MODIFIED && self.stale.is_some();
+        if own.sharing != Some(Sharing::GuestsOnly) || is_update || self.request.part().is_some() {
+            return Ok(own);
+        }
+        let credentials = self.request.credentials().outside_vary(&own.response.headers);
+        let expected = ExpectedResponse::describe(&own.response);
+        let has_own_url = self.request.usable_own_url().map(|own| own.is_answered());
+        // The client wants neither a response for another URL, nor a range that this node chose.
+        let is_wanted =
+            has_own_url.unwrap_or(expected.length.is_none()) && self.requested.is_none();
+        if is_wanted {
+            self.send_to_client(own.response);
+            let range = self.request.range.clone().map(|range| (RANGE, range));
+            self.request = self.request.clone().without_client();
+            self.request.conditions.extend(range);
+            self.request.method = Method::GET;
+        } else {
+            drop(own);
+        }
+        Box::pin(self.fetch_as_guest(credentials, expected)).await
+    }
+
+    /// Continues the flight as a guest. Ends it if the guest's response cannot answer the client.
+    async fn fetch_as_guest(
+        &mut self,
+        credentials: ClientCredentials,
+        expected: ExpectedResponse,
+    ) -> Result<ClassifiedResponse, FlightStep> {
+        let guest = self.request.without(&credentials);
+        let client = std::mem::replace(&mut self.request, guest);
+        let classified = self.request_first_response().await?;
+        let (status, headers, _) = classified.response.head();
+        if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
+            return Ok(classified);
+        }
+        if self.serves_stale_for(status) {
+            return Err(FlightStep::Landed);
+        }
+        let may_share = if status.is_client_error() || status.is_server_error() {
+            classified.storable.is_ok()
+        } else {
+            classified.sharing == Some(Sharing::Shared)
+        };
+        if may_share
+            && expected.matches(ExpectedResponse::describe(&classified.response))
+            && is_ever_fresh(&freshness(headers, classified.times, &client.rules_for(status)))
+            && credentials.outside_vary(headers) == credentials
+        {
+            return Ok(classified);
+        }
+        let reason = classified.storable.err();
+        drop(classified);
+        if reason.is_some_and(|reason| self.request.invalidates_stored_copy(status, reason)) {
+            self.remove_stale().await;
+        }
+        // The client's next attempt sends its own request. A failure says nothing about the next one.
+        let personal = client.user().filter(|_| !is_transient(status)).map(Sharing::Personal);
+        self.inner.record_sharing(&client, status, personal);
+        self.entry.ended(Reason::NotStorable, "guests do not get this response");
+        self.flight.land_unfilled();
+        self.flight.set(FlightOutcome::Personal);
+        self.validation_lock = None;
+        Err(FlightStep::Landed)
+    }
+}

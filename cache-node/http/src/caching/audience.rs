@@ -1,0 +1,168 @@
+//! PURE. Decides who may get a response, and what counts as a client's credentials.
+//!
+//! Invariants: only the origin can address everybody with its response to a request with
+//! credentials. A lifetime from a site or a preset says nothing about the audience. A response that
+//! sets a cookie is one client's, unless the site's `set_cookie` says otherwise.
+
+use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE, VARY};
+use http::{HeaderMap, HeaderName};
+
+use super::directives::ResponseDirectives;
+use super::freshness::freshness;
+use super::serve::is_ever_fresh;
+use super::storable::{NotStorable, ResponseFacts};
+use crate::config::options::SetCookie;
+use crate::config::rules::{CachingRules, LifetimeMode};
+use crate::hash::add_part;
+use crate::message::cookies::{retain_cookies, split_cookies};
+use crate::message::{digest, hop};
+use crate::site::Site;
+
+/// Who may get a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// Every client whose request selects it.
+    Everybody,
+    /// Clients with a permission of the origin, at a site with `access = "origin"`.
+    Permitted,
+    /// Only the client that requested it, for this reason.
+    Client(NotStorable),
+}
+
+/// The headers by which the origin may recognise a request's user: `Authorization`, cookies and
+/// unknown headers, unless the site has them in its key, declares them harmless or does not send
+/// them. A request without any is a *guest's*.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientCredentials(Vec<HeaderName>);
+
+impl ClientCredentials {
+    /// Finds the credentials among the headers for an origin.
+    pub fn find(site: &Site, headers: &HeaderMap) -> Self {
+        let is_credential = |name: &&HeaderName| match **name {
+            _ if site.request_headers.changes(name) => false,
+            // RFC 9111 section 3.5 makes no exception for keys.
+            AUTHORIZATION => true,
+            COOKIE => {
+                !site.key.has_all_cookies(headers)
+                    && !split_cookies(headers).all(|pair| is_shared_cookie(site, pair))
+            }
+            _ => site.identity.names_user(name) && !site.key.headers.contains(name),
+        };
+        let mut names: Vec<_> = headers.keys().filter(is_credential).cloned().collect();
+        names.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+        Self(names)
+    }
+
+    /// Whether the request is a guest's.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the client has logged in by `Authorization`.
+    pub fn has_authorization(&self) -> bool {
+        self.0.contains(&AUTHORIZATION)
+    }
+
+    /// The credentials that do not select the response by `Vary`. The others are part of the key
+    /// of its variant.
+    #[must_use]
+    pub fn outside_vary(&self, response: &HeaderMap) -> Self {
+        let is_varied = |name: &HeaderName| {
+            hop::members(response, &VARY).any(|it| it.eq_ignore_ascii_case(name.as_ref()))
+        };
+        Self(self.0.iter().filter(|name| !is_varied(name)).cloned().collect())
+    }
+
+    /// Removes the credentials from the headers in which they were found.
+    pub fn remove(&self, site: &Site, headers: &mut HeaderMap) {
+        for name in &self.0 {
+            if name == COOKIE {
+                retain_cookies(headers, |pair| is_shared_cookie(site, pair));
+            } else {
+                headers.remove(name);
+            }
+        }
+    }
+
+    /// Keeps only the cookies.
+    #[must_use]
+    pub fn only_cookies(mut self) -> Self {
+        self.0.retain(|name| name == COOKIE);
+        self
+    }
+
+    /// A hash that tells users apart; `None` for a guest.
+    pub fn hash_user(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
+        let mut hasher = blake3::Hasher::new();
+        for name in &self.0 {
+            add_part(&mut hasher, name.as_ref());
+            headers.get_all(name).iter().for_each(|line| add_part(&mut hasher, line.as_bytes()));
+        }
+        (!self.is_empty()).then(|| *hasher.finalize().as_bytes())
+    }
+}
+
+/// Whether a request for a shared response may have this cookie.
+fn is_shared_cookie(site: &Site, pair: &[u8]) -> bool {
+    site.key.has_cookie(pair) || site.identity.is_harmless_cookie(pair)
+}
+
+/// Whether a response sets a cookie that makes it one client's. Content with a verified digest is
+/// the same for all, and some registries set a cookie with every response.
+pub fn sets_personal_cookie(site: &Site, response: &HeaderMap) -> bool {
+    let has_digest = || {
+        site.rules.lifetimes == LifetimeMode::Immutable
+            || (site.origin_authorizes() && site.digests && !digest::stated(response).is_empty())
+    };
+    site.rules.set_cookie == SetCookie::Pass && response.contains_key(SET_COOKIE) && !has_digest()
+}
+
+/// Decides who may get the response to a request with these credentials.
+pub fn decide_audience(
+    site: &Site,
+    credentials: &ClientCredentials,
+    response: ResponseFacts<'_>,
+) -> Audience {
+    if sets_personal_cookie(site, response.headers) {
+        return Audience::Client(NotStorable::SetCookie);
+    }
+    if site.origin_authorizes() {
+        return Audience::Permitted;
+    }
+    let rules = site.rules.for_status(response.status);
+    if ResponseDirectives::from_headers(response.headers, &rules).private {
+        return Audience::Client(NotStorable::Private);
+    }
+    if credentials.is_empty() {
+        return Audience::Everybody;
+    }
+    let is_fresh_by = |rules| is_ever_fresh(&freshness(response.headers, response.times, rules));
+    if !is_fresh_by(&rules) {
+        return Audience::Client(NotStorable::Personal);
+    }
+    let origin_rules =
+        CachingRules { default_ttl_s: None, forced_ttl_s: None, ..rules.clone().into_owned() };
+    let stated = ResponseDirectives::from_headers(response.headers, &origin_rules);
+    let forbids_sharing = stated.private || (stated.no_store && !stated.must_understand);
+    let is_for_everybody = !forbids_sharing
+        && is_fresh_by(&origin_rules)
+        && (stated.allows_authorized || !credentials.has_authorization());
+    let is_variant =
+        !credentials.has_authorization() && credentials.outside_vary(response.headers).is_empty();
+    if is_for_everybody || is_variant {
+        Audience::Everybody
+    } else if has_site_lifetime(&rules, response.headers) {
+        Audience::Client(NotStorable::SiteLifetime)
+    } else {
+        Audience::Client(NotStorable::Authorization)
+    }
+}
+
+/// Whether the lifetime of a response comes from the site, given the rules for its status.
+pub fn has_site_lifetime(rules: &CachingRules, response: &HeaderMap) -> bool {
+    ResponseDirectives::from_headers(response, rules).is_site_ttl
+}
+
+#[cfg(test)]
+#[path = "audience_tests.rs"]
+mod tests;

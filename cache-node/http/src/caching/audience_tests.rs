@@ -1,0 +1,88 @@
+//! Who may get a response, and what counts as credentials.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+
+use super::*;
+use crate::caching::freshness::ExchangeTimes;
+use crate::headers_tests::headers;
+use crate::site::Sites;
+
+const LOGINS: [&str; 4] =
+    ["authorization: Bearer t", "private-token: t", "x-jfrog-art-api: t", "cookie: session=t"];
+
+fn site(keys: &str) -> Arc<Site> {
+    let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o\"\n{keys}");
+    Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
+}
+
+fn decide(keys: &str, request: &str, status: u16, response: &str) -> Audience {
+    let (site, headers_of_response) = (site(keys), headers(response));
+    let response = ResponseFacts {
+        status: StatusCode::from_u16(status).unwrap(),
+        headers: &headers_of_response,
+        length: None,
+        times: ExchangeTimes { request_ms: 0, response_ms: 0 },
+    };
+    decide_audience(&site, &ClientCredentials::find(&site, &headers(request)), response)
+}
+
+#[test]
+fn a_sites_lifetime_shares_only_the_response_to_a_guest() {
+    for (keys, status, response) in [
+        ("ttl.default_s = 9", 200, ""),
+        ("ttl.default_s = 9", 200, "cache-control: public"),
+        ("ttl.default_s = 9", 301, "cache-control: must-revalidate"),
+        ("ttl.forced_s = 9", 200, "cache-control: max-age=0, private, must-revalidate"),
+        ("ttl.forced_s = 9", 200, "cache-control: no-store, public, max-age=60"),
+        ("ttl.negative_s = { 404 = 9 }", 404, ""),
+    ] {
+        assert_eq!(decide(keys, "accept: a/b", status, response), Audience::Everybody, "{keys}");
+        for login in LOGINS {
+            let audience = decide(keys, login, status, response);
+            assert_eq!(audience, Audience::Client(NotStorable::SiteLifetime), "{keys} {login}");
+        }
+    }
+}
+
+#[test]
+fn the_origin_can_address_everybody() {
+    for keys in ["", "ttl.default_s = 9", "ttl.forced_s = 9"] {
+        for login in LOGINS {
+            let public = decide(keys, login, 200, "cache-control: public, max-age=60");
+            assert_eq!(public, Audience::Everybody, "{keys} {login}");
+            let plain = decide(keys, login, 200, "cache-control: max-age=60");
+            assert_eq!(plain == Audience::Everybody, login != LOGINS[0], "{keys} {login}");
+        }
+    }
+}
+
+#[test]
+fn keyed_harmless_and_unsent_headers_are_not_credentials() {
+    let keys = "ttl.default_s = 9\nkey = { headers = [\"x-tenant\"], cookies = [\"lang\"] }\n\
+                cookies.harmless = [\"_ga*\"]\nrights.harmless_headers = [\"x-build\"]\n\
+                request_headers.remove = [\"x-user\"]";
+    let guest = "x-tenant: a | cookie: lang=de; _ga_1=2 | x-build: 7 | x-user: u | referer: /";
+    assert_eq!(decide(keys, guest, 200, ""), Audience::Everybody);
+    for cookie in ["_ga=1; session=t", "_ga=1, session=t", "_ga=1 session=t"] {
+        assert_ne!(decide(keys, &format!("cookie: {cookie}"), 200, ""), Audience::Everybody);
+    }
+    assert_eq!(decide(keys, "cookie: session=t", 200, "vary: Cookie"), Audience::Everybody);
+
+    let (site, mut sent) = (site(keys), headers("cookie: a=1; lang=de | x-key: k | x-tenant: a"));
+    ClientCredentials::find(&site, &sent).remove(&site, &mut sent);
+    assert_eq!(sent, headers("cookie: lang=de | x-tenant: a"));
+}
+
+#[test]
+fn a_response_that_sets_a_cookie_is_one_clients() {
+    let response = "cache-control: public, max-age=60 | set-cookie: guest=1";
+    for keys in ["", "ttl.forced_s = 9", "access = \"origin\""] {
+        assert_eq!(decide(keys, "", 200, response), Audience::Client(NotStorable::SetCookie));
+    }
+    assert_eq!(decide("set_cookie = \"strip\"", "", 200, response), Audience::Everybody);
+    let manifest = format!("{response} | docker-content-digest: sha256:{}", "ab".repeat(32));
+    let registry = "access = \"origin\"\ndigests = true";
+    assert_eq!(decide(registry, "", 200, &manifest), Audience::Permitted);
+}

@@ -1,0 +1,105 @@
+//! PURE. Applies a site's current settings to a response that was stored under other settings, or by
+//! an earlier release.
+//!
+//! Invariants: a response never lives longer than both the old and the current settings allow. A
+//! longer lifetime applies after the next validation.
+
+use http::{Method, StatusCode};
+use shoal_proto::{Freshness, ObjectHead};
+
+use super::audience::ClientCredentials;
+use super::directives::ResponseDirectives;
+use super::freshness::{ExchangeTimes, freshness, is_confirmed_per_use, is_immutable};
+use super::serve::is_ever_fresh;
+use super::storable::{RequestFacts, ResponseFacts, storable};
+use crate::message::hop;
+use crate::site::{SettingGroup, Site};
+
+/// What a site's current settings make of a stored response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SiteVerdict {
+    /// It may be used with this freshness.
+    Usable(Freshness),
+    /// The origin must confirm it first. While the origin fails, this freshness applies.
+    Unconfirmed(Freshness),
+    /// It was made for other clients, or may no longer be stored.
+    Unusable,
+}
+
+impl SiteVerdict {
+    /// The freshness that decides whether the response may be served while the origin fails.
+    pub fn freshness(self) -> Option<Freshness> {
+        match self {
+            Self::Usable(freshness) | Self::Unconfirmed(freshness) => Some(freshness),
+            Self::Unusable => None,
+        }
+    }
+
+    /// Whether the response may be served without the origin.
+    pub fn is_fresh(self, now_ms: u64) -> bool {
+        matches!(self, Self::Usable(freshness) if freshness.is_fresh(now_ms))
+    }
+}
+
+/// Whether the response was fetched with credentials or for a key that the site no longer has. If
+/// the origin authorises each client, a permission decides instead.
+pub fn has_other_requester(site: &Site, head: &ObjectHead) -> bool {
+    !site.origin_authorizes() && site.stamp.has_changed(SettingGroup::Requester, head) == Some(true)
+}
+
+/// Judges a stored response by the site's current settings.
+pub fn judge_stored(site: &Site, head: &ObjectHead) -> SiteVerdict {
+    let stored = head.freshness;
+    if site.stamp.is_on(head) || (site.origin_authorizes() && is_immutable(&stored)) {
+        return SiteVerdict::Usable(stored);
+    }
+    let has_changed = |group| site.stamp.has_changed(group, head);
+    let (status, headers) =
+        (StatusCode::from_u16(head.status).unwrap_or_default(), &hop::from_stored(&head.headers));
+    let times =
+        ExchangeTimes { request_ms: stored.response_time_ms, response_ms: stored.response_time_ms };
+    let rules = site.rules.for_status(status);
+    let directives = ResponseDirectives::from_headers(headers, &rules);
+    let mut current = freshness(headers, times, &rules);
+    if let Some(max_s) = site.ttl.max_s.filter(|_| !directives.is_site_ttl && !directives.immutable)
+        && !is_confirmed_per_use(&current)
+    {
+        let max_ms = stored.initial_age_ms.saturating_add(max_s.saturating_mul(1_000));
+        current.lifetime_ms = current.lifetime_ms.min(max_ms);
+    }
+    let shortest = Freshness {
+        initial_age_ms: stored.initial_age_ms.max(current.initial_age_ms),
+        lifetime_ms: stored.lifetime_ms.min(current.lifetime_ms),
+        validate_always: stored.validate_always || current.validate_always,
+        ..current
+    };
+    if site.origin_authorizes() {
+        return match has_changed(SettingGroup::Lifetimes) {
+            Some(true) if is_confirmed_per_use(&stored) != is_confirmed_per_use(&current) => {
+                SiteVerdict::Unconfirmed(stored)
+            }
+            Some(true) => SiteVerdict::Usable(shortest),
+            Some(false) | None => SiteVerdict::Usable(stored),
+        };
+    }
+    let guest = RequestFacts { method: &Method::GET, credentials: &ClientCredentials::default() };
+    if has_other_requester(site, head)
+        || has_changed(SettingGroup::Exchange) == Some(true)
+        || storable(guest, ResponseFacts { status, headers, length: None, times }, site).is_err()
+    {
+        return SiteVerdict::Unusable;
+    }
+    // Earlier releases did not record who asked, and gave a site's lifetime to anybody's response.
+    let may_be_personal = match has_changed(SettingGroup::Credentials) {
+        Some(has_changed) => has_changed && directives.is_site_ttl,
+        None => directives.is_site_ttl || !site.stamp.is_plain(),
+    };
+    if is_ever_fresh(&current) && (may_be_personal || !is_ever_fresh(&stored)) {
+        return SiteVerdict::Unconfirmed(shortest);
+    }
+    SiteVerdict::Usable(shortest)
+}
+
+#[cfg(test)]
+#[path = "changed_site_tests.rs"]
+mod tests;

@@ -1,0 +1,88 @@
+//! What changed settings make of stored responses.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::caching::vary;
+use crate::headers_tests::{headers, stored};
+use crate::site::Sites;
+
+const FRESH: &str = "etag: \"1\" | cache-control: max-age=600";
+const UNDATED: &str = "etag: \"1\"";
+const OPEN: &str =
+    "credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }";
+
+fn site(keys: &str) -> Arc<Site> {
+    let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o\"\n{keys}");
+    Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
+}
+
+/// A response as an earlier release stored it at time 0.
+fn store_unstamped(keys: &str, lines: &str) -> ObjectHead {
+    let (headers, times) = (headers(lines), ExchangeTimes { request_ms: 0, response_ms: 0 });
+    let freshness = freshness(&headers, times, &site(keys).rules);
+    let headers = vary::marked(hop::to_stored(&headers), &[0; 32], &http::HeaderMap::new());
+    ObjectHead { headers, freshness, ..stored(&[]) }
+}
+
+fn judge(before: &str, lines: &str, after: &str) -> SiteVerdict {
+    let mut head = store_unstamped(before, lines);
+    head.headers.push(site(before).stamp.to_header());
+    judge_stored(&site(after), &head)
+}
+
+#[test]
+fn a_response_that_was_fetched_otherwise_is_unusable_in_both_directions() {
+    for (one, other) in [
+        (OPEN, ""),
+        ("key.headers = [\"x-user\"]", "key.headers = [\"x-team\"]"),
+        ("key.headers = [\"id\"]", "key.cookies = [\"id\"]"),
+        ("request_headers.set.authorization = \"a\"", ""),
+        ("request_headers.set.x-tenant = \"a\"", "request_headers.set.x-tenant = \"b\""),
+        ("origin_tls.client_cert = \"c\"", ""),
+        ("set_cookie = \"strip\"", ""),
+        ("ttl.min_s = 900", ""),
+    ] {
+        assert!(judge(one, FRESH, one).is_fresh(0), "{one}");
+        assert_eq!(judge(one, FRESH, other), SiteVerdict::Unusable, "{one}");
+        assert_eq!(judge(other, FRESH, one), SiteVerdict::Unusable, "{one}");
+    }
+    let private = "cache-control: private";
+    assert_eq!(judge("ttl.forced_s = 600", private, ""), SiteVerdict::Unusable);
+}
+
+#[test]
+fn a_shorter_lifetime_applies_at_once_and_a_longer_one_after_a_validation() {
+    for (before, lines, after) in [
+        ("ttl.default_s = 600", UNDATED, "ttl.default_s = 5"),
+        ("ttl.default_s = 5", UNDATED, "ttl.default_s = 600"),
+        ("", FRESH, "ttl.max_s = 5"),
+        ("", FRESH, "ttl.forced_s = 5"),
+    ] {
+        let verdict = judge(before, lines, after);
+        assert!(verdict.is_fresh(4_000) && !verdict.is_fresh(6_000), "{after}: {verdict:?}");
+    }
+    assert!(matches!(judge("", UNDATED, "ttl.default_s = 5"), SiteVerdict::Unconfirmed(_)));
+    let window = judge("", FRESH, "ttl.stale_if_error_s = 7").freshness().unwrap();
+    assert_eq!((window.lifetime_ms, window.stale_if_error_ms), (600_000, 7_000));
+}
+
+#[test]
+fn a_sites_lifetime_needs_a_guests_validation_if_the_request_may_have_had_credentials() {
+    let (timed, harmless) =
+        ("ttl.default_s = 600", "ttl.default_s = 600\ncookies.harmless = [\"a\"]");
+    assert!(matches!(judge(harmless, UNDATED, timed), SiteVerdict::Unconfirmed(_)));
+    assert!(judge(harmless, FRESH, timed).is_fresh(0));
+    let judge_earlier = |keys, lines| judge_stored(&site(keys), &store_unstamped(keys, lines));
+    assert!(matches!(judge_earlier(timed, UNDATED), SiteVerdict::Unconfirmed(_)));
+    assert!(matches!(judge_earlier(OPEN, FRESH), SiteVerdict::Unconfirmed(_)));
+    assert!(judge_earlier(timed, &format!("{FRESH} | vary: accept-encoding")).is_fresh(0));
+}
+
+/// A different stamp would make an upgrade fetch everything again.
+#[test]
+fn the_stamp_of_a_site_never_changes() {
+    let keys = format!("{OPEN}\nkey.cookies = [\"a\"]\nttl.min_s = 9\ncookies.harmless = [\"b\"]");
+    let stamp = site(&keys).stamp.to_header().value;
+    assert_eq!(&str::from_utf8(&stamp).unwrap()[..31], "site.");
+}

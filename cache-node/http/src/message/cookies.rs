@@ -1,0 +1,56 @@
+//! PURE. Splits and edits the `Cookie` header, and finds the names that origins may read in it.
+
+use http::HeaderMap;
+use http::header::COOKIE;
+use percent_encoding::percent_decode;
+
+use super::hop;
+
+/// The `name=value` pairs of all `Cookie` lines. HTTP/2 clients send one line per cookie.
+pub fn split_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.get_all(COOKIE).into_iter();
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.map(<[u8]>::trim_ascii).filter(|pair| !pair.is_empty())
+}
+
+/// Replaces all `Cookie` lines with one that has the pairs which `keep` accepts.
+pub fn retain_cookies(headers: &mut HeaderMap, keep: impl Fn(&[u8]) -> bool) {
+    let kept: Vec<&[u8]> = split_cookies(headers).filter(|pair| keep(pair)).collect();
+    let line = kept.join(&b"; "[..]);
+    headers.remove(COOKIE);
+    if !line.is_empty() {
+        hop::set(headers, COOKIE, line);
+    }
+}
+
+/// The name of a pair.
+pub(crate) fn cookie_name(pair: &[u8]) -> &[u8] {
+    pair.split(|byte| *byte == b'=').next().unwrap_or(pair).trim_ascii()
+}
+
+/// The name of a pair, and those of the further cookies that some origins find in it: Python's
+/// `SimpleCookie` and older Java servers also split at spaces and commas.
+pub(crate) fn list_possible_names(pair: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let assignments = pair.split_inclusive(|byte| *byte == b'=').filter(|it| it.ends_with(b"="));
+    let further = assignments.filter_map(|text| {
+        let text = cookie_name(text);
+        Some(&text[text.iter().rposition(|byte| b", \t".contains(byte))? + 1..])
+    });
+    std::iter::once(cookie_name(pair)).chain(further)
+}
+
+/// Whether some origin may take one name for the other. ASP.NET ignores letter case, PHP reads `.`
+/// as `_` and `a[b]` as `a`, and several servers decode names or trim Unicode spaces.
+pub(crate) fn may_be_same_name(one: &[u8], other: &[u8]) -> bool {
+    fn letters(name: &[u8]) -> impl Iterator<Item = u8> {
+        let before_index = percent_decode(name).take_while(|byte| *byte != b'[');
+        before_index.filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase())
+    }
+    letters(one).eq(letters(other))
+}
+
+/// Whether origins may read the `;` after a pair as a part of its quoted value.
+pub(crate) fn has_open_quote(pair: &[u8]) -> bool {
+    let quotes = pair.iter().filter(|byte| **byte == b'"').count();
+    quotes % 2 == 1 || (quotes > 0 && pair.contains(&b'\\'))
+}

@@ -1,0 +1,147 @@
+//! PURE. Identifies the settings under which a response was stored, so that a changed site applies
+//! to what is stored already. `caching::changed_site` decides what a difference means.
+//!
+//! The stamp is one more line of [`VARIANT_HEADER`], which earlier releases ignore and never send to
+//! clients.
+//!
+//! Invariant: the same settings have the same stamp on every node and in every release. Add a new
+//! setting to a hash only if it differs from its default.
+
+use std::fmt::Write;
+
+use blake3::Hasher;
+use bytes::Bytes;
+use http::HeaderName;
+use shoal_proto::{Header, ObjectHead};
+
+use super::Site;
+use crate::config::forwarded::ForwardedHeaders;
+use crate::config::options::SetCookie;
+use crate::hash::add_part;
+use crate::message::hop::VARIANT_HEADER;
+
+/// How a stamp begins. The marks of variants are hexadecimal.
+const START: &str = "site";
+/// Hexadecimal digits per group of settings.
+const DIGITS: usize = 8;
+
+/// A group of settings that has a hash of its own in the stamp.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SettingGroup {
+    /// On whose behalf the origin was asked: the site's credentials, and the names in its key.
+    Requester,
+    /// Other settings that changed the request or the stored headers.
+    Exchange,
+    /// What counts as a client's credentials.
+    Credentials,
+    /// How long the response is fresh, and may be served stale.
+    Lifetimes,
+}
+
+/// Hashes of the settings that shape a stored response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteStamp {
+    text: Bytes,
+    /// Nothing but the client's request says who asks the origin.
+    is_plain: bool,
+}
+
+impl SiteStamp {
+    pub(super) fn new(site: &Site) -> Self {
+        let requester = describe_requester(site);
+        let is_plain = requester.is_empty();
+        let mut text = START.to_owned();
+        for parts in [
+            requester,
+            describe_exchange(site),
+            describe_credentials(site),
+            describe_lifetimes(site),
+        ] {
+            let mut hasher = Hasher::new();
+            parts.iter().for_each(|part| add_part(&mut hasher, part.as_bytes()));
+            let _ = write!(text, ".{}", &hasher.finalize().to_hex()[..DIGITS]);
+        }
+        Self { text: text.into(), is_plain }
+    }
+
+    /// The header that is stored with a response, after the marks of its variant.
+    pub fn to_header(&self) -> Header {
+        Header { name: VARIANT_HEADER.to_owned(), value: self.text.clone() }
+    }
+
+    /// Whether the response was stored under these settings.
+    pub(crate) fn is_on(&self, head: &ObjectHead) -> bool {
+        find_stamp(head) == Some(&self.text)
+    }
+
+    /// Whether a group of settings has changed since the response was stored; `None` if an earlier
+    /// release stored it.
+    pub(crate) fn has_changed(&self, group: SettingGroup, head: &ObjectHead) -> Option<bool> {
+        let find_hash = |text| <[u8]>::split(text, |byte| *byte == b'.').nth(group as usize + 1);
+        Some(find_hash(find_stamp(head)?) != find_hash(&self.text))
+    }
+
+    /// Whether the site neither logs in itself nor has headers or cookies in its key.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.is_plain
+    }
+}
+
+fn find_stamp(head: &ObjectHead) -> Option<&Bytes> {
+    let last = head.headers.iter().rfind(|header| header.name == VARIANT_HEADER)?;
+    last.value.starts_with(START.as_bytes()).then_some(&last.value)
+}
+
+/// One part for each name.
+fn list<'a>(setting: &'a str, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    let mut parts: Vec<_> = names.into_iter().map(|name| format!("{setting} {name}")).collect();
+    parts.sort_unstable();
+    parts
+}
+
+fn describe_requester(site: &Site) -> Vec<String> {
+    let credentials = Some(&site.credentials).filter(|it| it.is_open_to_all());
+    let account =
+        credentials.map(|it| it.identity.map_or(it.secret.as_str(), |cloud| cloud.name()));
+    [
+        list("key.headers", site.key.headers.iter().map(HeaderName::as_str)),
+        list("key.cookies", site.key.cookies.iter().map(String::as_str)),
+        list("credentials", account),
+        list("client_cert", site.tls.client_cert.as_deref()),
+        list("request_headers.set", site.request_headers.set.iter().map(|it| it.0.as_str())),
+    ]
+    .concat()
+}
+
+fn describe_exchange(site: &Site) -> Vec<String> {
+    let edits = &site.request_headers;
+    let mut parts = list("request_headers.remove", edits.remove.iter().map(HeaderName::as_str));
+    parts.extend(
+        edits.set.iter().map(|(name, it)| format!("{name} {}", it.as_bytes().escape_ascii())),
+    );
+    parts.extend(site.ttl.min_s.map(|seconds| format!("min_s {seconds}")));
+    let forwarded = &site.config.forwarded;
+    let flags = [
+        ("x-forwarded", forwarded.send == ForwardedHeaders::XForwarded),
+        ("forwarded", forwarded.send == ForwardedHeaders::Forwarded),
+        ("shared_address", forwarded.shared_address),
+        ("strip", site.rules.set_cookie == SetCookie::Strip),
+        ("store", site.rules.set_cookie == SetCookie::Store),
+    ];
+    parts.extend(list("flag", flags.into_iter().filter(|flag| flag.1).map(|flag| flag.0)));
+    parts
+}
+
+fn describe_credentials(site: &Site) -> Vec<String> {
+    [
+        list("harmless_headers", site.rights.harmless_headers.iter().map(String::as_str)),
+        list("credential_headers", site.rights.credential_headers.iter().map(String::as_str)),
+        list("cookies.harmless", site.cookies.harmless.iter().map(String::as_str)),
+    ]
+    .concat()
+}
+
+/// A difference in this group only makes nodes compute the lifetime again, so its form may change.
+fn describe_lifetimes(site: &Site) -> Vec<String> {
+    vec![format!("{:?} {:?} {:?}", site.ttl, site.rules.targeted, site.rules.unclear_age)]
+}

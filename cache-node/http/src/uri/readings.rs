@@ -1,0 +1,274 @@
+//! PURE. Lists the paths that an origin may read in a client's path.
+//!
+//! A path goes to the origin as the client spelled it. Servers, and the proxies in front of them,
+//! decode it, merge its slashes, resolve its dots and cut it, in any order. A rule that opens
+//! something must match [all](PathReadings::all) results, and a rule that closes something applies
+//! if it matches one.
+//!
+//! Invariants: all spellings that share a cache key have the same readings. A path with too many
+//! readings satisfies no `all`.
+
+use std::borrow::Cow;
+
+use percent_encoding::percent_decode;
+
+use super::pattern::PathPattern;
+use super::target;
+
+/// Most readings of a path. Ordinary names have fewer than ten.
+const READINGS_MAX: usize = 32;
+/// Most bytes in all readings of a path, which bounds the time to match them.
+const READINGS_BYTES_MAX: usize = 32 * 1024;
+
+/// One thing that some server does to a path; `None` if it changes nothing.
+type Transformation = fn(&[u8]) -> Option<Vec<u8>>;
+
+const TRANSFORMATIONS: [Transformation; 10] = [
+    decode,
+    decode_utf16_escapes,
+    fold_to_ascii,
+    replace_backslashes,
+    remove_controls,
+    cut_at_delimiter,
+    remove_segment_parameters,
+    trim_segments,
+    merge_slashes,
+    remove_authority,
+];
+
+/// The readings of one path.
+#[derive(Debug)]
+pub struct PathReadings<'a> {
+    literal: Cow<'a, str>,
+    /// The readings that differ from the normalised path.
+    others: Vec<Vec<u8>>,
+    /// `others` lacks some readings.
+    is_incomplete: bool,
+    /// A reading has the segment `..`.
+    goes_up: bool,
+    /// A reading has more `..` than folders before it.
+    leaves_root: bool,
+}
+
+impl<'a> PathReadings<'a> {
+    /// Finds the readings of a target's path. Does not allocate for a plain path.
+    pub fn new(target: &'a str) -> Self {
+        let mut readings = Self {
+            literal: target::normalize_path(target),
+            others: Vec::new(),
+            is_incomplete: false,
+            goes_up: false,
+            leaves_root: false,
+        };
+        if !is_plain(readings.literal.as_bytes()) {
+            readings.add_all();
+        }
+        readings
+    }
+
+    /// The normalised path.
+    pub(crate) fn literal(&self) -> &str {
+        &self.literal
+    }
+
+    /// The other readings; `None` if there are too many.
+    pub(crate) fn others(&self) -> Option<&[Vec<u8>]> {
+        (!self.is_incomplete).then_some(&self.others)
+    }
+
+    /// Whether each reading matches one of the patterns.
+    pub(crate) fn all(&self, patterns: &[PathPattern]) -> bool {
+        let is_listed = |path: &Vec<u8>| patterns.iter().any(|it| it.matches_reading(path));
+        patterns.iter().any(|pattern| pattern.matches(&self.literal))
+            && self.others().is_some_and(|others| others.iter().all(is_listed))
+    }
+
+    /// Whether each reading begins with one of the prefixes, and stays below the origin's root.
+    pub fn is_under<'p>(&self, prefixes: impl IntoIterator<Item = &'p str>) -> bool {
+        let parse = |prefix| PathPattern::Prefix(target::normalize(prefix).into_owned());
+        !self.may_leave_root() && self.all(&prefixes.into_iter().map(parse).collect::<Vec<_>>())
+    }
+
+    /// Whether an origin may find the segment `..` in the path.
+    pub(crate) fn may_go_up(&self) -> bool {
+        self.goes_up || self.is_incomplete
+    }
+
+    /// Whether the path may lead out of a folder that is put before it.
+    pub(crate) fn may_leave_root(&self) -> bool {
+        self.leaves_root || self.is_incomplete
+    }
+
+    /// Transforms each reading in every way, until no new reading appears.
+    fn add_all(&mut self) {
+        let (mut path, mut done, mut bytes) = (self.literal.as_bytes().to_vec(), 0, 0);
+        loop {
+            let resolved = self.resolve_dots(&path);
+            let changed = TRANSFORMATIONS.iter().filter_map(|transform| transform(&path));
+            for reading in changed.chain(resolved) {
+                if reading != self.literal.as_bytes() && !self.others.contains(&reading) {
+                    bytes += reading.len();
+                    self.others.push(reading);
+                }
+            }
+            self.is_incomplete = self.others.len() >= READINGS_MAX || bytes > READINGS_BYTES_MAX;
+            match self.others.get(done) {
+                Some(next) if !self.is_incomplete => path.clone_from(next),
+                _ => return,
+            }
+            done += 1;
+        }
+    }
+
+    /// Removes dot segments (RFC 3986 section 5.2.4), and notes where they lead.
+    fn resolve_dots(&mut self, path: &[u8]) -> Option<Vec<u8>> {
+        let is_dots = |segment: &[u8]| matches!(segment, b"." | b"..");
+        split_segments(path).find(|segment| is_dots(segment))?;
+        let mut kept: Vec<&[u8]> = vec![b""];
+        for segment in split_segments(path).skip(1) {
+            if segment == b".." {
+                self.goes_up = true;
+                self.leaves_root |= kept.len() == 1;
+                kept.truncate((kept.len() - 1).max(1));
+            } else if segment != b"." {
+                kept.push(segment);
+            }
+        }
+        kept.extend(split_segments(path).next_back().filter(|it| is_dots(it)).map(|_| &b""[..]));
+        Some(kept.join(&b'/'))
+    }
+}
+
+/// Whether every server reads the normalised path as it is.
+fn is_plain(path: &[u8]) -> bool {
+    let mut before = 0;
+    for &byte in path {
+        let is_special = matches!(byte, b'%' | b'\\' | b';' | b'#' | ..=b' ' | 0x7f..);
+        if is_special || (byte == b'/' && matches!(before, b'/' | b'.' | b'+')) {
+            return false;
+        }
+        before = byte;
+    }
+    !matches!(before, b'.' | b'+')
+}
+
+fn split_segments(path: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/')
+}
+
+/// Changes each segment; `None` if all stay the same.
+fn map_segments(path: &[u8], change: fn(&[u8]) -> &[u8]) -> Option<Vec<u8>> {
+    split_segments(path).find(|segment| change(segment) != *segment)?;
+    Some(split_segments(path).map(change).collect::<Vec<_>>().join(&b'/'))
+}
+
+/// Removes one layer of percent-encoding. Each proxy of a chain may do that.
+pub(super) fn decode(path: &[u8]) -> Option<Vec<u8>> {
+    match Cow::from(percent_decode(path)) {
+        Cow::Owned(decoded) => Some(decoded),
+        Cow::Borrowed(_) => None,
+    }
+}
+
+/// IIS reads `%u002e` as a dot.
+fn decode_utf16_escapes(path: &[u8]) -> Option<Vec<u8>> {
+    path.windows(2).find(|pair| pair.eq_ignore_ascii_case(b"%u"))?;
+    let (mut decoded, mut rest) = (Vec::new(), path);
+    while let Some((&byte, after)) = rest.split_first() {
+        let digits = after.get(1..5).filter(|_| rest[..2].eq_ignore_ascii_case(b"%u"));
+        let code = digits.and_then(|it| u32::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+        if let Some(character) = code.and_then(char::from_u32) {
+            decoded.extend(character.to_string().bytes());
+            rest = &after[5..];
+        } else {
+            decoded.push(byte);
+            rest = after;
+        }
+    }
+    Some(decoded)
+}
+
+/// Unicode normalisation and Windows code pages turn some characters into ASCII. Lenient decoders
+/// accept overlong UTF-8, and skip other invalid bytes.
+fn fold_to_ascii(path: &[u8]) -> Option<Vec<u8>> {
+    if path.is_ascii() {
+        return None;
+    }
+    let (mut shortened, mut rest) = (Vec::new(), path);
+    loop {
+        let (byte, after) = match rest {
+            [0xc0, low @ 0x80..=0xbf, after @ ..]
+            | [0xe0, 0x80, low @ 0x80..=0xbf, after @ ..]
+            | [0xf0, 0x80, 0x80, low @ 0x80..=0xbf, after @ ..] => (low - 0x80, after),
+            [0xc1, low @ 0x80..=0xbf, after @ ..] => (low - 0x40, after),
+            [byte, after @ ..] => (*byte, after),
+            [] => break,
+        };
+        shortened.push(byte);
+        rest = after;
+    }
+    let valid: String = shortened.utf8_chunks().map(|chunk| chunk.valid()).collect();
+    let fold = |character: char| match character {
+        '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(character) - 0xfee0).unwrap_or('?'),
+        '\u{2024}' | '\u{fe52}' => '.',
+        '\u{2044}' | '\u{2215}' => '/',
+        '\u{2216}' | '\u{fe68}' => '\\',
+        '\u{37e}' => ';',
+        other => other,
+    };
+    let folded: String = valid.replace(['\u{2025}', '\u{fe30}'], "..").chars().map(fold).collect();
+    Some(folded.into_bytes())
+}
+
+/// Windows and the URL parser of browsers and Node.js read a backslash as a slash.
+fn replace_backslashes(path: &[u8]) -> Option<Vec<u8>> {
+    let replace = |byte: &u8| if *byte == b'\\' { b'/' } else { *byte };
+    path.contains(&b'\\').then(|| path.iter().map(replace).collect())
+}
+
+/// That URL parser also skips tabs and line breaks.
+fn remove_controls(path: &[u8]) -> Option<Vec<u8>> {
+    path.iter().find(|byte| byte.is_ascii_control())?;
+    Some(path.iter().copied().filter(|byte| !byte.is_ascii_control()).collect())
+}
+
+/// A server that parses a decoded path again ends it at a delimiter. One delimiter at a time is
+/// enough, since the result is cut again.
+fn cut_at_delimiter(path: &[u8]) -> Option<Vec<u8>> {
+    let is_end = |byte: &u8| matches!(byte, b';' | b'?' | b'#') || byte.is_ascii_control();
+    path.iter().rposition(is_end).map(|end| path[..end].to_vec())
+}
+
+/// Tomcat and Jetty read `/a;x/b` as `/a/b`.
+fn remove_segment_parameters(path: &[u8]) -> Option<Vec<u8>> {
+    map_segments(path, |segment| segment.split(|byte| *byte == b';').next().unwrap_or(segment))
+}
+
+/// Windows ignores dots and spaces at the end of a name, and some servers decode `+` as a space.
+fn trim_segments(path: &[u8]) -> Option<Vec<u8>> {
+    map_segments(path, |segment| {
+        let dots = segment.iter().filter(|byte| **byte == b'.').count();
+        if segment.iter().all(|byte| b". +".contains(byte)) && dots > 0 {
+            return &b".."[..dots.min(2)];
+        }
+        let last = segment.iter().rposition(|byte| !b". ".contains(byte));
+        &segment[..last.map_or(0, |at| at + 1)]
+    })
+}
+
+fn merge_slashes(path: &[u8]) -> Option<Vec<u8>> {
+    path.windows(2).find(|pair| pair == b"//")?;
+    let mut merged = path.to_vec();
+    merged.dedup_by(|one, other| (*one, *other) == (b'/', b'/'));
+    Some(merged)
+}
+
+/// `new URL(target, base)` reads `//host/a` as `/a`.
+fn remove_authority(path: &[u8]) -> Option<Vec<u8>> {
+    let rest = path.strip_prefix(b"//")?;
+    Some(rest.iter().position(|byte| *byte == b'/').map_or(&b"/"[..], |at| &rest[at..]).to_vec())
+}
+
+#[cfg(test)]
+#[path = "readings_tests.rs"]
+mod tests;

@@ -1,0 +1,179 @@
+//! Tests who gets a response if its lifetime comes from the site, if it sets a cookie, or if the site
+//! changes after it was stored.
+
+use std::io::Write;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::common::{
+    AfterReply, Cluster, ScriptedOrigin, ScriptedRequest, Site, generate_bytes, share_cluster,
+    until,
+};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+/// Large enough to be stored in parts.
+const FILM_BYTES: usize = 9 * 1024 * 1024;
+const ANN: &[(&str, &str)] = &[("cookie", "session=ann")];
+
+/// The value of the header by which the origin recognises a user.
+fn find_user(request: &ScriptedRequest) -> &str {
+    let names = ["cookie: ", "private-token: ", "authorization: ", "x-user: ", "x-team: "];
+    let mut lines = request.head.lines();
+    lines.find_map(|line| names.iter().find_map(|name| line.strip_prefix(name))).unwrap_or("guest")
+}
+
+/// Starts an origin whose body names the user. The first segment of the path selects the response.
+fn start_origin() -> ScriptedOrigin {
+    ScriptedOrigin::start(|request, out| {
+        let (user, kind) = (find_user(request), request.target.split('/').nth(1).unwrap());
+        let is_conditional = request.head.contains("if-none-match");
+        let (status, line) = match kind {
+            "members" if user == "guest" => (401, ""),
+            "account" if user != "guest" => (200, "Cache-Control: private\r\n"),
+            "public" => (200, "Cache-Control: max-age=600\r\n"),
+            "file" if is_conditional => (304, "ETag: \"1\"\r\n"),
+            "dated" if is_conditional => (304, "ETag: \"1\"\r\nCache-Control: max-age=600\r\n"),
+            "file" | "dated" => (200, "ETag: \"1\"\r\n"),
+            "token" => (200, "Content-Type: application/json\r\nSet-Cookie: a=1\r\n"),
+            "tagged" => (200, "ETag: \"1\"\r\nCache-Control: max-age=600\r\nSet-Cookie: a=1\r\n"),
+            _ => (200, ""),
+        };
+        if matches!(kind, "token" | "tagged") && request.head.contains("x-request-id: outage") {
+            return Ok(AfterReply::Reset);
+        }
+        let body = if status == 304 { "" } else { user };
+        write!(out, "HTTP/1.1 {status} X\r\n{line}Content-Length: {}\r\n\r\n{body}", body.len())?;
+        Ok(AfterReply::Keep)
+    })
+}
+
+fn get(site: &Site, node: usize, target: &str, headers: &[(&str, &str)]) -> (u16, String) {
+    let reply = site.edge(node).request("GET", target, headers).unwrap();
+    (reply.head.status, String::from_utf8(reply.body).unwrap())
+}
+
+/// Repeats a request until it is a hit, and returns the body.
+fn until_hit(site: &Site, node: usize, target: &str, headers: &[(&str, &str)]) -> String {
+    until(&format!("{target} is a hit"), DEADLINE, || {
+        let reply = site.edge(node).request("GET", target, headers).unwrap();
+        let is_hit = reply.head.header("cache-status").contains("; hit");
+        is_hit.then(|| String::from_utf8(reply.body).unwrap())
+    })
+}
+
+fn change_site(cluster: &Cluster, site: &Site, setting: &str) {
+    let changed = cluster.control("node-0", &["site", "set", site.name(), setting]);
+    assert_eq!(changed.code, Some(0), "{}", changed.errors);
+}
+
+#[test]
+fn a_sites_lifetime_shares_what_guests_get() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let path = json!([{ "prefix": "/static/", "ttl": { "forced_s": 600 } }]);
+    let site =
+        cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 }, "path": path }));
+
+    assert_eq!(get(&site, 0, "/static/a", ANN).1, "guest");
+    assert_eq!(until_hit(&site, 1, "/static/a", &[("cookie", "_ga=2")]), "guest");
+    assert_eq!(origin.requests_for("/static/a").len(), 1, "a forced lifetime needs one request");
+
+    assert_eq!(get(&site, 0, "/page", ANN).1, "session=ann");
+    assert_eq!(until_hit(&site, 1, "/page", &[("cookie", "_ga=2")]), "guest");
+    assert_eq!(origin.requests_for("/page").len(), 2, "the client's request, and a guest's");
+
+    for _ in 0..3 {
+        assert_eq!(get(&site, 0, "/account", ANN).1, "session=ann", "no guest's page replaces it");
+    }
+    for (number, name) in ["private-token", "authorization", "cookie"].into_iter().enumerate() {
+        let target = format!("/members/{number}");
+        for node in [0, 1, 0] {
+            assert_eq!(get(&site, node, &target, &[(name, "ann")]), (200, "ann".to_owned()));
+            assert_eq!(get(&site, node, &target, &[]).0, 401, "{name}");
+        }
+    }
+}
+
+#[test]
+fn clients_with_cookies_share_the_parts_of_a_large_file() {
+    let (cluster, film) = (share_cluster(2), generate_bytes(1, FILM_BYTES));
+    let content = film.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let (first, last) = request.range.unwrap();
+        let last = last.min(FILM_BYTES - 1);
+        let (range, length) = (format!("{first}-{last}/{FILM_BYTES}"), last + 1 - first);
+        write!(out, "HTTP/1.1 206 X\r\nETag: \"1\"\r\nContent-Range: bytes {range}\r\n")?;
+        write!(out, "Content-Length: {length}\r\n\r\n")?;
+        out.write_all(&content[first..=last])?;
+        Ok(AfterReply::Keep)
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
+    let read = |node: usize, mebibytes: std::ops::Range<usize>| {
+        let (start, end) = (mebibytes.start << 20, mebibytes.end << 20);
+        let range = format!("bytes={start}-{}", end - 1);
+        let reply = site.edge(node).request("GET", "/film", &[ANN[0], ("range", &range)]).unwrap();
+        assert!(reply.body == film[start..end], "{range}");
+        reply.head.header("cache-status").contains("; hit")
+    };
+    for (node, mebibytes) in [(0, 0..2), (1, 5..7)] {
+        until("the range is a hit", DEADLINE, || read(node, mebibytes.clone()).then_some(()));
+    }
+    let requests = origin.requests_for("/film");
+    let of_client = requests.iter().filter(|request| find_user(request) != "guest").count();
+    assert_eq!(of_client, 1, "only the first request has the cookie: {requests:?}");
+}
+
+#[test]
+fn a_changed_site_applies_to_what_all_nodes_have_stored() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({ "key": { "headers": ["x-user"] } }));
+    assert_eq!(until_hit(&site, 0, "/public", &[("x-user", "7")]), "7");
+    assert_eq!(get(&site, 0, "/file", &[]).1, "guest");
+
+    change_site(&cluster, &site, "ttl.default_s=600");
+    assert_eq!(until_hit(&site, 0, "/file", ANN), "guest");
+    change_site(&cluster, &site, "ttl.default_s=0");
+    for node in [1, 0] {
+        until("the file is validated again", DEADLINE, || {
+            let reply = site.edge(node).get("/file").unwrap();
+            reply.head.header("cache-status").contains("fwd-status=304").then_some(())
+        });
+    }
+
+    change_site(&cluster, &site, "key.headers=[\"x-team\"]");
+    for node in [1, 0] {
+        assert_eq!(until_hit(&site, node, "/public", &[("x-team", "7")]), "7");
+    }
+    let requests = origin.requests_for("/public");
+    assert!(requests.last().unwrap().head.contains("x-team: 7"), "user 7's page is not team 7's");
+}
+
+#[test]
+fn a_304_with_a_lifetime_makes_the_copy_fresh() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({}));
+    assert_eq!(until_hit(&site, 0, "/dated", &[]), "guest");
+    let before = origin.requests();
+    assert_eq!(until_hit(&site, 1, "/dated", &[]), "guest");
+    assert_eq!(origin.requests(), before, "the other node pulls the fresh copy");
+}
+
+#[test]
+fn a_guests_response_with_a_cookie_is_neither_remembered_nor_public() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let keys = json!({
+        "access": "origin",
+        "rights": { "unreachable": "public" },
+        "ttl": { "stale_if_error_s": 600 },
+    });
+    let site = cluster.add_site_with(origin.url(), keys);
+    for target in ["/token", "/tagged"] {
+        for _ in 0..5 {
+            let reply = site.edge(0).get(target).unwrap();
+            assert_eq!(reply.head.header("set-cookie"), "a=1", "each guest gets its own");
+        }
+        for node in [0, 1] {
+            assert_eq!(get(&site, node, target, &[("x-request-id", "outage")]).0, 502, "{target}");
+        }
+    }
+}
