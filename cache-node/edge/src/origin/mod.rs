@@ -74,6 +74,7 @@ use pools::{Pools, SitePools};
 use routing::bypass::Bypasses;
 use routing::health::OriginHealth;
 use slots::RequestSlots;
+use transport::bound_login::has_bound_login;
 use transport::connect::{self, OriginConnector};
 use transport::http1::{self, Reuse};
 use transport::http2;
@@ -333,7 +334,8 @@ impl OriginClient {
             self.metrics.for_site(site.label()).count_response(response.status().as_u16());
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
-        if site.http2 && origin.scheme == Scheme::HTTPS && !self.has_encoded_target(&head) {
+        let needs_http1 = || self.has_encoded_target(&head) || has_bound_login(head.headers());
+        if site.http2 && origin.scheme == Scheme::HTTPS && !needs_http1() {
             let pools = self.select_pools(site, &head).await.map_err(fail)?;
             let sent = pools.http2.send(site, head, body).await;
             if !matches!(sent, Ok(http2::Http2Outcome::WantsHttp1(..))) {

@@ -256,3 +256,42 @@ async fn certificates_are_verified() {
         assert!(refused.to_string().contains("certificate"), "{refused}");
     }
 }
+
+#[tokio::test]
+async fn a_connection_with_a_windows_login_serves_no_other_request() {
+    for logins in [
+        &["NTLM a"][..],
+        &["negotiate a"],
+        &["KERBEROS\ta"],
+        &["Nego2 a"],
+        &["Basic a", "ntlm a"],
+        &["Basic a, Negotiate a"],
+    ] {
+        let rig = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
+        let lines = logins.iter().map(|it| (http::header::AUTHORIZATION, it.parse().unwrap()));
+        let request =
+            OriginRequest { target: "/".into(), headers: lines.collect(), ..Default::default() };
+        collect(rig.client.send(&rig.site(""), request).await).await.unwrap();
+        collect(rig.send("GET", None).await).await.unwrap();
+        assert_eq!(rig.connections(), 2, "{logins:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_windows_login_of_a_site_takes_neither_a_pooled_connection_nor_http2() {
+    let origin = start_tls_origin(&[b"h2", b"http/1.1"]).await;
+    let client = origin.client(origin.roots.clone());
+    for (http2, login, version, connections) in [
+        (false, "Bearer ntlm", "HTTP/1.1", 1),
+        (false, "Bearer ntlm", "HTTP/1.1", 1),
+        (false, "NTLM a", "HTTP/1.1", 2),
+        (true, "Bearer a", "HTTP/2.0", 3),
+        (true, "Negotiate a", "HTTP/1.1", 4),
+        (true, "Negotiate a", "HTTP/1.1", 5),
+    ] {
+        let more = format!("http2 = {http2}\nrequest_headers.set.authorization = {login:?}");
+        let body = collect(origin.get(&client, &more).await).await.unwrap();
+        assert!(body.starts_with(version), "{more}: {body}");
+        assert_eq!(origin.connections.load(Ordering::Relaxed), connections, "{more}");
+    }
+}

@@ -17,6 +17,7 @@ use hyper_util::rt::TokioTimer;
 use shoal_http::site::Site;
 use shoal_http::uri::raw_target::RawTargetMark;
 
+use super::bound_login::has_bound_login;
 use super::connect::{ConnectionExecutor, OriginConnector};
 use super::proxy;
 use super::tracked::ConnectionState;
@@ -91,6 +92,7 @@ impl OriginClient {
         head.headers_mut().extend(login.map(|login| (PROXY_AUTHORIZATION, login)));
         self.metrics.for_site(site.label()).count_request();
         let client = match reuse {
+            Reuse::Pooled if has_bound_login(head.headers()) => &pools.http1.fresh,
             Reuse::Pooled if self.has_encoded_target(&head) => &pools.http1.raw,
             Reuse::Pooled => &pools.http1.pooled,
             Reuse::Fresh => &pools.http1.fresh,

@@ -6,10 +6,12 @@
 //! | `http2` | requests over HTTP/2, for sites that enable it |
 //! | `connect` | opens TCP and TLS connections |
 //! | `proxy` | tunnels through an egress proxy |
+//! | `bound_login` | recognises logins that authenticate a connection |
 //! | `tracked` | a connection, and what is known about it |
 //! | `framing` | detects malformed header lines |
 //! | `targets` | writes targets that the URI parser refuses |
 
+pub(super) mod bound_login;
 pub(super) mod connect;
 pub(super) mod framing;
 pub(super) mod http1;
