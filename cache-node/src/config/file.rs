@@ -24,7 +24,7 @@ const KEY_CHARS_MAX: usize = 31;
 /// The name of the tables that describe sites.
 pub(super) const SITE: &str = "site";
 /// The name of the tables that describe tokens of control calls.
-pub(super) const TOKENS: &str = "admin.tokens";
+pub(crate) const TOKENS: &str = "admin.tokens";
 
 /// A `[[site]]` or `[[admin.tokens]]` table as written in the file.
 pub(super) type ListTable<'a> = Spanned<DeValue<'a>>;
@@ -135,7 +135,7 @@ fn hint(prefix: &str, name: &str) -> String {
 }
 
 /// A key's name for messages. One that is longer than any real key may be a secret, and is hidden.
-pub(super) fn display_key(name: &str) -> Cow<'_, str> {
+pub(crate) fn display_key(name: &str) -> Cow<'_, str> {
     match name.chars().count() {
         0..=KEY_CHARS_MAX => name.into(),
         count => format!("(a key of {count} characters)").into(),

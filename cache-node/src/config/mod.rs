@@ -32,6 +32,7 @@ use shoal_http::config::egress::Egress;
 use shoal_http::site::SiteConfig;
 use shoal_proto::ClusterId;
 
+pub(crate) use file::{TOKENS, display_key};
 pub use problem::{ConfigErrors, SettingSource};
 pub use settings::{Setting, SettingValue, Settings};
 pub(crate) use values::{NAME_EXPECTED as MEMBER_NAME_EXPECTED, is_member_name};

@@ -1,7 +1,9 @@
 //! `shoal site`: the cluster's sites, read from the index and changed there; every node applies a
 //! change at once.
 
+mod json;
 mod site_file;
+mod stray_keys;
 mod text;
 mod upgrade;
 mod warnings;
@@ -212,9 +214,13 @@ impl SetArgs {
 
     /// Sets every site of a file, in one change.
     async fn set_from_file(&self) -> Result<(), CliError> {
-        let sites = site_file::read_sites(&self.what)?;
+        let site_file::SiteFile { sites, member_tables } = site_file::read_sites(&self.what)?;
         let given: Vec<_> = sites.iter().map(|(_, site)| site.clone()).collect();
         self.replace(sites).await?;
+        if !member_tables.is_empty() {
+            let tables = member_tables.join("], [");
+            print_note(&format!("note: a member's own settings were not applied: [{tables}]"));
+        }
         self.warn(&given).await;
         Ok(())
     }

@@ -1,10 +1,14 @@
 //! Reads sites from TOML or JSON files, and removes single keys for `--unset`.
+//!
+//! Invariant: every part of a file is applied, refused, or reported as a member's own settings.
 
 use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::without_metadata;
+use super::json::find_repeated_key;
+use super::stray_keys::find_stray_keys;
+use super::{METADATA_KEYS, without_metadata};
 use crate::cli::exit::CliError;
 use crate::config::definition;
 use crate::input::{self, STANDARD_INPUT};
@@ -13,20 +17,29 @@ use crate::text::json_fault;
 /// Largest file, in bytes.
 const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// The sites of the file, or of standard input for `-`, with their names.
-pub(super) fn read_sites(file: &str) -> Result<Vec<(String, Value)>, CliError> {
+/// The content of a file.
+#[derive(Debug)]
+pub(super) struct SiteFile {
+    /// The sites, with their names.
+    pub(super) sites: Vec<(String, Value)>,
+    /// The other tables, if it is a member's configuration file.
+    pub(super) member_tables: Vec<String>,
+}
+
+/// Reads the file, or standard input for `-`.
+pub(super) fn read_sites(file: &str) -> Result<SiteFile, CliError> {
     let shown = if file == STANDARD_INPUT { "standard input" } else { file };
     let text = input::read_text(Path::new(file), FILE_BYTES_MAX).map_err(|error| {
         let hint =
             "expected a TOML or JSON file with sites, - for standard input, or NAME KEY=VALUE";
         CliError::usage(format!("{shown}: {error}; {hint}"))
     })?;
-    parse_sites(&text).map_err(|why| CliError::usage(format!("{shown}: {why}")))
+    parse_file(&text).map_err(|why| CliError::usage(format!("{shown}: {why}")))
 }
 
-fn parse_sites(text: &str) -> Result<Vec<(String, Value)>, String> {
+fn parse_file(text: &str) -> Result<SiteFile, String> {
     let document: Value = match is_json(text) {
-        true => serde_json::from_str(text).map_err(|error| json_fault(&error))?,
+        true => parse_json(text)?,
         false => match toml::from_str::<toml::Table>(text) {
             Ok(table) if table.is_empty() => return Err("no site in it".to_owned()),
             Ok(table) => serde_json::to_value(table).map_err(|error| error.to_string())?,
@@ -38,20 +51,44 @@ fn parse_sites(text: &str) -> Result<Vec<(String, Value)>, String> {
             }
         },
     };
+    let mut beside = Map::new();
     let found = match document {
         Value::Array(sites) => sites,
-        // A configuration file, or the output of `list --json`; other keys are ignored.
+        // A configuration file, or the output of `list --json`.
         Value::Object(mut keys) => match keys.remove("site").or_else(|| keys.remove("sites")) {
-            Some(Value::Array(sites)) => sites,
+            Some(Value::Array(sites)) => {
+                beside = keys;
+                sites
+            }
             Some(_) => return Err("\"site\" is not a list; write [[site]]".to_owned()),
             None => vec![Value::Object(keys)],
         },
         _ => return Err("not a site; write an object or a table".to_owned()),
     };
+    check_metadata(&beside)?;
+    let beside = without_metadata(beside);
+    let faults = find_stray_keys("", &beside);
+    if !faults.is_empty() {
+        return Err(faults.join("\n"));
+    }
     if found.is_empty() {
         return Err("no site in it".to_owned());
     }
-    found.into_iter().map(split_name).collect()
+    let sites = found.into_iter().map(split_name).collect::<Result<_, _>>()?;
+    Ok(SiteFile { sites, member_tables: beside.keys().cloned().collect() })
+}
+
+fn parse_json(text: &str) -> Result<Value, String> {
+    let document = serde_json::from_str(text).map_err(|error| json_fault(&error))?;
+    find_repeated_key(text).map_or(Ok(document), Err)
+}
+
+/// Refuses settings under the keys that responses add, since those keys are left out.
+fn check_metadata(keys: &Map<String, Value>) -> Result<(), String> {
+    let is_table = |key: &&str| keys.get(*key).is_some_and(|it| it.is_object() || it.is_array());
+    METADATA_KEYS.into_iter().find(is_table).map_or(Ok(()), |key| {
+        Err(format!("[{key}] is not a table of a site; correct its name, or remove it"))
+    })
 }
 
 /// Whether the text is meant as JSON. JSON arrays and TOML tables both begin with `[`, but table
@@ -66,6 +103,7 @@ fn split_name(site: Value) -> Result<(String, Value), String> {
     let Value::Object(keys) = site else {
         return Err("a site that is not a table; write [[site]]".to_owned());
     };
+    check_metadata(&keys)?;
     let mut keys = without_metadata(keys);
     let Some(Value::String(name)) = keys.remove("name") else {
         return Err("a site without a name; write name = \"...\"".to_owned());
@@ -106,6 +144,39 @@ mod tests {
 
     use super::*;
     use crate::config::assignment::insert;
+
+    fn parse_sites(text: &str) -> Result<Vec<(String, Value)>, String> {
+        parse_file(text).map(|file| file.sites)
+    }
+
+    #[test]
+    fn no_part_of_a_file_is_dropped() {
+        for (more, words) in [
+            ("[[path]]\nbypass = true", ["[[path]]", "[[site.path]]"]),
+            ("[cookies]\nbypass = [\"a\"]", ["[cookies]", "[site.cookies]"]),
+            ("[cookeis]\nbypass = [\"a\"]", ["[cookeis]", "did you mean cookies?"]),
+            ("[[sites]]\nname = \"b\"", ["[[sites]]", "as [[site]]"]),
+            ("[[stie.path]]\nbypass = true", ["[stie]", "site"]),
+            ("[log]\nbypass = true", ["log.bypass", "below [[site]]"]),
+            ("[[edge.path]]\nbypass = true", ["[[edge.path]]", "[[site.path]]"]),
+            ("[site.source]\nbypass = true", ["[source]", "remove it"]),
+        ] {
+            let fault = parse_sites(&format!("[[site]]\nname = \"a\"\n{more}")).unwrap_err();
+            assert!(words.iter().all(|word| fault.contains(word)), "{fault}");
+        }
+        for (text, word) in [
+            ("bypass = true\n[[site]]\nname = \"a\"", "bypass belongs to no site"),
+            (r#"{"sites": [{"name": "a"}], "path": [{"bypass": true}]}"#, "[[path]]"),
+            (r#"[{"name": "a", "path": [{"bypass": true}], "path": []}]"#, "\"path\" is repeated"),
+        ] {
+            let fault = parse_sites(text).unwrap_err();
+            assert!(fault.contains(word), "{fault}");
+        }
+        let member = "[node]\nname = \"n\"\n[[admin.tokens]]\nname = \"t\"\n[[site]]\nname = \"a\"";
+        let mut tables = parse_file(member).unwrap().member_tables;
+        tables.sort();
+        assert_eq!(tables, ["admin", "node"]);
+    }
 
     #[test]
     fn files_are_toml_or_json_with_one_site_or_more() {
