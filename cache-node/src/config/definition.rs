@@ -7,6 +7,7 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use shoal_http::config::errors::SiteError;
+use shoal_http::config::void_patterns::find_void_patterns;
 use shoal_http::site::{SiteConfig, Sites, lint_site};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
@@ -48,9 +49,14 @@ impl From<SiteError> for SiteFault {
 /// Every fault found.
 pub fn read(name: &str, definition: &Value) -> Result<SiteConfig, Vec<SiteFault>> {
     let site = parse(name, definition, presets::fill)?;
-    match lint_site(&site) {
-        errors if errors.is_empty() => Ok(site),
-        errors => Err(errors.into_iter().map(SiteFault::from).collect()),
+    let mut errors = lint_site(&site);
+    let mut void = find_void_patterns(&site);
+    void.retain(|error| errors.iter().all(|known| known.value != error.value));
+    errors.extend(void);
+    if errors.is_empty() {
+        Ok(site)
+    } else {
+        Err(errors.into_iter().map(SiteFault::from).collect())
     }
 }
 

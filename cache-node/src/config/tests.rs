@@ -434,6 +434,13 @@ fn default_memory_is_capped_by_the_budget() {
 }
 
 #[test]
+fn a_void_pattern_is_a_warning() {
+    let rule = "name = \"docs\"\npath = [{ glob = \"/(a|b)/*\", bypass = true }]";
+    let warnings = ConfigFixture::new().with("name = \"docs\"", rule).load(&[]).unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("/(a|b)/*")), "{warnings:?}");
+}
+
+#[test]
 fn a_budget_beyond_the_disk_is_a_warning() {
     let huge = ConfigFixture::new().with("budget = \"1GiB\"", "budget = \"1000TiB\"");
     let warnings = huge.load(&[]).unwrap().warnings;

@@ -86,3 +86,4 @@ mod tag_purges;
 mod tiers;
 mod traces;
 mod variants;
+mod void_protections;

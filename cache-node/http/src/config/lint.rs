@@ -44,8 +44,11 @@ fn key_faults(key: &KeyConfig) -> Vec<Lint> {
 
 /// A prefix with an asterisk matches only paths that contain one.
 fn prefix_fault(rule: &PathConfig) -> Option<Lint> {
-    let prefix = rule.prefix.as_ref().filter(|prefix| prefix.contains('*'))?;
-    Some((prefix.clone(), "write the prefix without '*', or `glob` for a pattern"))
+    let prefix = rule.prefix.as_ref().filter(|prefix| prefix.replace("\\*", "").contains('*'))?;
+    Some((
+        prefix.clone(),
+        "write the prefix without '*', `glob` for a pattern, or '\\*' for an asterisk",
+    ))
 }
 
 /// Finds rules that never apply, because the first matching rule wins and an earlier rule covers

@@ -8,6 +8,7 @@
 //! | `presets` | settings for the usual kinds of upstreams |
 //! | `errors` | collects invalid settings |
 //! | `lint` | finds valid settings that have no effect |
+//! | `void_patterns` | finds patterns and names that cannot match as intended |
 //! | `amounts` | times and sizes, with or without a unit |
 //! | `options` | lifetimes, header edits, path rules and health checks |
 //! | `path_rules` | combines a path rule with its site's settings |
@@ -63,3 +64,4 @@ pub mod schema;
 pub mod signed_urls;
 pub(crate) mod site_config;
 pub(crate) mod tls;
+pub mod void_patterns;

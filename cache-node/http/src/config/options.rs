@@ -15,6 +15,7 @@ pub use super::query::{QueryConfig, QueryKeyword};
 use super::amounts;
 use super::cookies::CookiesConfig;
 use super::site_config::HostHeader;
+use super::void_patterns::unescape_path;
 use crate::message::hop::may_change;
 use crate::uri::pattern::PathPattern;
 use crate::uri::target;
@@ -301,15 +302,21 @@ pub(crate) fn check_negative(config: &BTreeMap<String, u64>) -> Result<(), Inval
 
 pub(crate) fn read_paths(config: &PathConfig) -> Result<PathPattern, InvalidSetting> {
     const WRITE: &str = "give each path rule a prefix or a glob that begins with '/'";
+    const WRITE_NO_QUERY: &str = "path rules do not see the query, and only '*' in a glob is \
+                                  special: remove '?' and '#', or write %3F and %23 for them";
     let (text, paths): (_, fn(String) -> PathPattern) = match (&config.prefix, &config.glob) {
         (Some(prefix), None) => (prefix, PathPattern::Prefix),
         (None, Some(glob)) => (glob, PathPattern::Glob),
         _ => return Err(("both or none".to_owned(), WRITE)),
     };
     let is_valid = text.starts_with('/') || (text.starts_with('*') && config.glob.is_some());
-    if !is_valid || text.len() > PATTERN_BYTES_MAX || text.contains(['?', '#']) {
+    if !is_valid || text.len() > PATTERN_BYTES_MAX {
         return Err((text.clone(), WRITE));
     }
+    if text.contains(['?', '#']) {
+        return Err((text.clone(), WRITE_NO_QUERY));
+    }
+    let text = unescape_path(text, config.prefix.is_some());
     // Request paths are normalised the same way before they are compared.
     Ok(paths(target::normalize(&text.replace(' ', "%20")).into_owned()))
 }

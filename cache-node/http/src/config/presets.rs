@@ -81,6 +81,7 @@ mod tests {
     use super::*;
     use crate::config::lint::lint_site;
     use crate::config::site_config::SiteConfig;
+    use crate::config::void_patterns::find_void_patterns;
     use crate::site::Sites;
 
     fn read(preset: &SitePreset) -> SiteConfig {
@@ -96,6 +97,7 @@ mod tests {
             let site = read(preset);
             assert!(site.origin.starts_with("http"), "{}", preset.name);
             assert_eq!(lint_site(&site), [], "{}", preset.name);
+            assert_eq!(find_void_patterns(&site), [], "{}", preset.name);
             Sites::new(vec![site]).unwrap();
             let client = preset.client("http://cache:8080/", "http://o.test:81");
             assert!(client.contains("http://cache:8080"), "{client}");

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use shoal_http::config::void_patterns::find_void_patterns;
 use shoal_http::site::{SiteConfig, Sites};
 use shoal_proto::wire::v1;
 
@@ -32,6 +33,8 @@ pub(super) enum SiteNotice {
     Clashes { site: String, host: String },
     /// This version cannot read a site of the index.
     Unreadable { site: String, why: String },
+    /// A site of the index has a pattern that would be refused now.
+    VoidPattern { why: String },
     /// The index does not accept the file's sites.
     Refused { sites: String, why: String },
 }
@@ -51,6 +54,10 @@ impl SiteNotice {
                 position,
                 "the file's site was deleted from the index, and is not served: restore it with \
                  `shoal site set`"
+            ),
+            Self::VoidPattern { why } => tracing::warn!(
+                why,
+                "a site's setting has no effect: correct it with `shoal site set`, and purge the site"
             ),
             Self::Clashes { site, host } => tracing::error!(
                 site,
@@ -93,6 +100,8 @@ pub(super) fn resolve(
             }
         }
     }
+    let void_patterns = configs.iter().flat_map(find_void_patterns);
+    notices.extend(void_patterns.map(|error| SiteNotice::VoidPattern { why: error.to_string() }));
     let mut pending = Vec::new();
     let hosts: HashSet<String> = configs.iter().flat_map(hosts_of).collect();
     for site in file {

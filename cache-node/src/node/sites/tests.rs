@@ -54,6 +54,16 @@ fn index_overrides_the_file() {
 }
 
 #[test]
+fn stored_site_with_a_void_pattern_is_served_with_a_warning() {
+    let keys = br#"{"hosts": ["a.test"], "origin": "http://o", "path": [{"glob": "/(a|b)/*"}]}"#;
+    let stored =
+        v1::SiteDefinition { definition: keys.to_vec().into(), ..indexed("a", "a.test", 7) };
+    let served = served::resolve(&table(&[stored], &[]), &[], &[]);
+    assert!(served.is_complete && served.sites.find("a.test").is_some());
+    assert!(matches!(served.notices.first(), Some(SiteNotice::VoidPattern { .. })));
+}
+
+#[test]
 fn file_site_with_a_taken_host_is_not_served() {
     let known = table(&[indexed("docs", "Docs.test", 7)], &[]);
     let served = served::resolve(&known, &[site("mine", "docs.test")], &[]);
