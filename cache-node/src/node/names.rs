@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::resume::is_transient;
 use shoal_http::names::{
-    self, CallerLogin, ContentName, Expander, Expansion, NAMES_MAX, NameSpec, NamedRequest,
-    PendingDocument, REQUESTS_MAX, ReadDocument,
+    self, CallerLogin, ContentName, Expander, Expansion, LoginRecipient, NAMES_MAX, NameSpec,
+    NamedRequest, PendingDocument, REQUESTS_MAX, ReadDocument,
 };
 use shoal_proto::units::format_size;
 
@@ -55,27 +55,27 @@ enum DocumentSource<'a> {
 impl ContentCalls {
     /// Lists the requests of names with their sizes; no content is fetched.
     pub(super) async fn show_expansions(self, call: ControlCall) -> CallResult {
-        let ExpandBody { names, login } = call.parse_body()?;
+        let ExpandBody { names, mut login } = call.parse_body()?;
         check_count(names.len(), NAMES_MAX, "names")?;
-        let expansions = self.expand_names((&names, &[]), login.as_ref(), &call).await?;
+        let expansions = self.expand_names((&names, &[]), login.as_mut(), &call).await?;
         let mut room = (LISTED_MAX, LISTED_BYTES_MAX);
         let described: Vec<_> = expansions.iter().map(|it| describe(it, &mut room)).collect();
         Ok(json!({ "names": described }))
     }
 
-    /// Expands the names of one call, which share the limit for requests. The call's `urls` get
-    /// the login too.
+    /// Expands the names of one call, which share the limit for requests. Binds the login to
+    /// their upstream, which the call's `urls` must have too.
     pub(super) async fn expand_names(
         &self,
         (specs, urls): (&[NameSpec], &[NamedRequest]),
-        login: Option<&CallerLogin>,
+        mut login: Option<&mut CallerLogin>,
         call: &ControlCall,
     ) -> Result<Vec<Expansion>, ControlError> {
-        let expanders = specs.iter().map(|spec| self.check_name(spec, login));
+        let expanders = specs.iter().map(|spec| self.check_name(spec, login.as_deref()));
         let expanders: Vec<Expander> = expanders.collect::<Result<_, _>>()?;
-        let origins = expanders.iter().map(|it| it.origin().to_owned());
-        check_one_upstream(login, origins.chain(urls.iter().map(|it| it.url.site.origin())))?;
-        let source = DocumentSource::Upstream(login, DOCUMENT_WAIT);
+        let of_urls = urls.iter().map(|it| LoginRecipient::for_url(&it.url));
+        bind_login(login.as_deref_mut(), expanders.iter().map(Expander::recipient).chain(of_urls))?;
+        let source = DocumentSource::Upstream(login.as_deref(), DOCUMENT_WAIT);
         let (mut expansions, mut count) = (Vec::new(), 0);
         for expander in expanders {
             let expansion = self.run_expander(expander, source, Some(call)).await?;
@@ -86,15 +86,18 @@ impl ContentCalls {
         Ok(expansions)
     }
 
-    /// The requests that a name stands for. With `call`, its token must cover all of them.
+    /// The requests that a name stands for, all of which the call's token must cover. Binds the
+    /// login to the name's upstream.
     pub(super) async fn expand_name(
         &self,
         spec: &NameSpec,
-        login: Option<&CallerLogin>,
+        mut login: Option<&mut CallerLogin>,
         call: Option<&ControlCall>,
     ) -> Result<Expansion, ControlError> {
-        let expander = self.check_name(spec, login)?;
-        self.run_expander(expander, DocumentSource::Upstream(login, DOCUMENT_WAIT), call).await
+        let expander = self.check_name(spec, login.as_deref())?;
+        bind_login(login.as_deref_mut(), [expander.recipient()].into_iter())?;
+        let source = DocumentSource::Upstream(login.as_deref(), DOCUMENT_WAIT);
+        self.run_expander(expander, source, call).await
     }
 
     /// Checks a name as far as that needs no document.
@@ -224,15 +227,13 @@ impl ContentCalls {
     }
 }
 
-/// Refuses a login for several upstreams, since each would get the password of another.
-pub(super) fn check_one_upstream(
-    login: Option<&CallerLogin>,
-    mut origins: impl Iterator<Item = String>,
+/// Binds a call's login, if it has one, to the upstream of everything that the call names.
+pub(super) fn bind_login(
+    login: Option<&mut CallerLogin>,
+    mut recipients: impl Iterator<Item = LoginRecipient>,
 ) -> Result<(), ControlError> {
-    let Some(first) = login.and_then(|_| origins.next()) else { return Ok(()) };
-    let Some(other) = origins.find(|origin| *origin != first) else { return Ok(()) };
-    let message = format!("the login would go to both {first} and {other}");
-    Err(ControlError::invalid(message, "make one call per upstream"))
+    let Some(login) = login else { return Ok(()) };
+    recipients.try_for_each(|recipient| login.bind(recipient)).map_err(invalid_url_error)
 }
 
 /// Describes an expansion. `room` is how many requests, and bytes of URLs, may still be listed.

@@ -152,11 +152,11 @@ impl ContentCalls {
         let body: PrefetchBody = call.parse_body()?;
         body.check_counts()?;
         let key = body.placement_key();
-        let PrefetchBody { urls, names, login, to } = body;
+        let PrefetchBody { urls, names, mut login, to } = body;
         let requests = urls.iter().map(|url| self.plan_url(url, login.as_ref(), &call));
         let mut requests = requests.collect::<Result<Vec<_>, ControlError>>()?;
         let nodes = to.select(&self.directory.view(), &key)?;
-        let expansions = self.expand_names((&names, &requests), login.as_ref(), &call).await?;
+        let expansions = self.expand_names((&names, &requests), login.as_mut(), &call).await?;
         for expansion in expansions {
             // The expansion has just read the other requests.
             let content = expansion.requests.into_iter();

@@ -16,14 +16,14 @@ use serde_json::{Value, json};
 use shoal_http::keys::label::{self, TAG_BYTES_MAX};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
 use shoal_http::keys::tags::split_tags;
-use shoal_http::names::{CallerLogin, Expander, NAMES_MAX, NameSpec};
+use shoal_http::names::{CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec};
 use shoal_http::site::Site;
 use shoal_proto::limits::FENCES_MAX;
 use shoal_proto::{ObjectKey, RpcError};
 
 use super::calls::{self, CallResult, check_count};
 use super::content::{ContentCalls, authorize_url, invalid_url_error};
-use super::names::check_one_upstream;
+use super::names::bind_login;
 use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
@@ -74,10 +74,10 @@ enum CheckedPurge {
 
 impl CheckedPurge {
     /// The upstream from which its documents are read, if it needs any.
-    fn find_origin(&self) -> Option<String> {
+    fn find_recipient(&self) -> Option<LoginRecipient> {
         match self {
             Self::Planned(_) => None,
-            Self::Name(name) => Some(name.origin().to_owned()),
+            Self::Name(name) => Some(name.recipient()),
         }
     }
 }
@@ -109,11 +109,11 @@ impl ContentCalls {
     }
 
     pub(super) async fn purge(self, call: ControlCall) -> CallResult {
-        let PurgeCallBody { purges, login, soft } = call.parse_body()?;
+        let PurgeCallBody { purges, mut login, soft } = call.parse_body()?;
         check_count(purges.len(), PURGES_MAX, "purges")?;
         let checked = purges.into_iter().map(|item| self.check(item, login.as_ref(), &call));
         let checked: Vec<CheckedPurge> = checked.collect::<Result<_, _>>()?;
-        let planned = self.plan_names(checked, login.as_ref(), &call).await?;
+        let planned = self.plan_names(checked, login.as_mut(), &call).await?;
         let begun = clock::monotonic();
         let done: Vec<Value> = futures::stream::iter(planned)
             .map(|one| self.purge_one(one, soft, call.caller()))
@@ -154,19 +154,19 @@ impl ContentCalls {
     async fn plan_names(
         &self,
         checked: Vec<CheckedPurge>,
-        login: Option<&CallerLogin>,
+        mut login: Option<&mut CallerLogin>,
         call: &ControlCall,
     ) -> Result<Vec<PlannedPurge>, ControlError> {
-        let origins: Vec<_> = checked.iter().filter_map(CheckedPurge::find_origin).collect();
-        if !origins.is_empty() {
-            check_count(origins.len(), NAMES_MAX, "names")?;
-            check_one_upstream(login, origins.into_iter())?;
+        let recipients: Vec<_> = checked.iter().filter_map(CheckedPurge::find_recipient).collect();
+        if !recipients.is_empty() {
+            check_count(recipients.len(), NAMES_MAX, "names")?;
+            bind_login(login.as_deref_mut(), recipients.into_iter())?;
             // Another node may just have completed a pin.
             if let Err(error) = self.directory.update_pins().await {
                 tracing::debug!(%error, "the pins were not updated");
             }
         }
-        let (mut planned, mut room) = (Vec::new(), NAME_KEYS_MAX);
+        let (login, mut planned, mut room) = (login.as_deref(), Vec::new(), NAME_KEYS_MAX);
         for purge in checked {
             planned.push(match purge {
                 CheckedPurge::Planned(purge) => purge,

@@ -18,6 +18,7 @@ mod bad_origins;
 mod buckets;
 mod budget;
 mod busy_nodes;
+mod caller_secrets;
 mod certificates;
 mod client_features;
 mod client_tls;

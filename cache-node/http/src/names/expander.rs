@@ -8,7 +8,8 @@ use shoal_proto::units::format_size;
 use super::base::NameBase;
 use super::grammar::ContentName;
 use super::{
-    Expansion, NameSpec, NamedRequest, ReadDocument, RequestRole, bucket, hub, image, name_error,
+    Expansion, LoginRecipient, NameSpec, NamedRequest, ReadDocument, RequestRole, bucket, hub,
+    image, name_error,
 };
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::site::{Site, Sites};
@@ -67,7 +68,7 @@ pub struct Expander {
     pub(super) is_for_purge: bool,
     pub(super) resolved: Option<String>,
     pub(super) skipped: u64,
-    origin: String,
+    recipient: LoginRecipient,
     pending: VecDeque<PendingDocument>,
     documents: usize,
     requests: Vec<NamedRequest>,
@@ -91,7 +92,7 @@ impl Expander {
             is_for_purge: false,
             resolved: None,
             skipped: 0,
-            origin: String::new(),
+            recipient: LoginRecipient::default(),
             pending: VecDeque::new(),
             documents: 0,
             requests: Vec::new(),
@@ -113,7 +114,7 @@ impl Expander {
         }
         let first = this.pending.front().map(|it| &it.url);
         let first = first.or(this.requests.first().map(|it| &it.url));
-        this.origin = first.map(|url| url.site.origin()).unwrap_or_default();
+        this.recipient = first.map(LoginRecipient::for_url).unwrap_or_default();
         Ok(this)
     }
 
@@ -129,9 +130,9 @@ impl Expander {
         &self.base.site
     }
 
-    /// The upstream that has the name: the site's origin, or one of its registries.
-    pub fn origin(&self) -> &str {
-        &self.origin
+    /// The upstream that has the name: that of its first request.
+    pub fn recipient(&self) -> LoginRecipient {
+        self.recipient.clone()
     }
 
     /// The parsed name.

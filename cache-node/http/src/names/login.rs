@@ -1,6 +1,8 @@
 //! PURE. The credentials that the caller of a control call gives for private content.
 //!
-//! Invariant: they cannot be serialised, and neither `Debug` nor an error shows any part of them.
+//! Invariants: they cannot be serialised, and neither `Debug` nor an error shows any part of them.
+//! They are bound to the upstream that the caller has named, and [`CallerLogin::is_for`] decides for
+//! every request whether it goes there. Unbound credentials go nowhere.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,9 +12,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::name_error;
-use crate::keys::resolved_url::ResolveError;
-use crate::site::{Site, SiteConfig};
-use crate::upstream::{self, UpstreamKind};
+use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+use crate::site::{Site, SiteConfig, host_of};
+use crate::upstream::{self, UpstreamKind, link_routes};
 
 /// Longest user, password or token, in bytes.
 const PART_BYTES_MAX: usize = 16 * 1024;
@@ -25,6 +27,38 @@ pub struct CallerLogin {
     secret: String,
     session: Option<String>,
     region: Option<String>,
+    recipient: Option<LoginRecipient>,
+}
+
+/// An upstream: the servers that may get a request, and the virtual host there.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoginRecipient {
+    origins: Vec<String>,
+    /// `Host`, without a port.
+    host: String,
+    /// The host that the origin learns from forwarding headers, or else `host`.
+    forwarded_host: String,
+}
+
+impl LoginRecipient {
+    /// The upstream that serves a URL.
+    pub fn for_url(url: &ResolvedUrl) -> Self {
+        Self::new(&url.site, &url.authority)
+    }
+
+    fn new(site: &Site, client_authority: &str) -> Self {
+        Self {
+            origins: site.origins().map(ToString::to_string).collect(),
+            host: host_of(&site.host_for(client_authority)).to_owned(),
+            forwarded_host: host_of(&site.host_in_keys(client_authority)).to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for LoginRecipient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (host {})", self.origins.join(", "), self.forwarded_host)
+    }
 }
 
 /// How a site's upstream expects a [`CallerLogin`].
@@ -49,6 +83,25 @@ pub enum LoginForm<'a> {
 }
 
 impl CallerLogin {
+    /// Binds the credentials to an upstream that the caller has named.
+    ///
+    /// # Errors
+    /// When they are bound to another one, since each would get the password of the other.
+    pub fn bind(&mut self, recipient: LoginRecipient) -> Result<(), ResolveError> {
+        let first = self.recipient.get_or_insert_with(|| recipient.clone());
+        if *first == recipient {
+            return Ok(());
+        }
+        let problem = format!("the login would go to both {first} and {recipient}");
+        Err(name_error(problem, "make one call per upstream"))
+    }
+
+    /// Whether a request may carry the credentials. `site` has the settings for `target`.
+    pub fn is_for(&self, site: &Site, client_authority: &str, target: &str) -> bool {
+        self.recipient == Some(LoginRecipient::new(site, client_authority))
+            && link_routes::route(site, target).is_none()
+    }
+
     /// How these credentials are sent to the site's upstream.
     ///
     /// # Errors
@@ -63,7 +116,7 @@ impl CallerLogin {
                 "leave the login out, or set the site's access to \"origin\"",
             ));
         }
-        let Self { user, secret, session, region } = self;
+        let Self { user, secret, session, region, recipient: _ } = self;
         Ok(match (user.as_deref(), upstream::find_kind(site)) {
             (None, _) => LoginForm::Token(secret),
             (Some(user), UpstreamKind::Registry) => LoginForm::Registry(user, secret),
@@ -96,7 +149,8 @@ impl CallerLogin {
             (None, None, Some(token)) => (None, token),
             _ => return None,
         };
-        let login = Self { user, secret, session: take("session"), region: take("region") };
+        let (session, region) = (take("session"), take("region"));
+        let login = Self { user, secret, session, region, recipient: None };
         (are_valid && parts.is_empty()).then_some(login)
     }
 }

@@ -10,7 +10,7 @@
 //! | `base` | finds the site that serves a name |
 //! | `grammar` | parses and prints names |
 //! | `clients` | what clients send, and the name that a request belongs to |
-//! | `login` | the credentials of a caller |
+//! | `login` | the credentials of a caller, and the one upstream that gets them |
 //! | `xml` | reads elements of listings and sitemaps |
 //!
 //! Invariants: every request of an expansion goes to the name's site, whatever a document says.
@@ -43,7 +43,7 @@ pub use grammar::{
     BucketPrefix, ContentName, HubRepository, ImageReference, NAME_PREFIXES, is_name,
 };
 pub use hub::branch_url;
-pub use login::{CallerLogin, LoginForm};
+pub use login::{CallerLogin, LoginForm, LoginRecipient};
 
 use crate::keys::key::{object_key, redirected_key};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};

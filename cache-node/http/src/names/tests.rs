@@ -398,3 +398,35 @@ fn a_login_is_never_shown_and_needs_an_origin_that_authorises() {
     ));
     assert!(login.select_form(&web).is_err());
 }
+
+#[test]
+fn a_login_is_for_one_server_and_virtual_host() {
+    let site = |name: &str, more: &str| {
+        format!("name = '{name}'\nhosts = ['*.{name}']\norigin = 'http://o.test'\n{more}")
+    };
+    let routes = "links = ['files.test']\npath = [{ prefix = '/shop/', origin = 'http://s.test' }, \
+                  { prefix = '/blog/', origin_host = 'b.test' }, { prefix = '/c', bypass = true }]";
+    let sites = sites_with(&[
+        &site("routes", routes),
+        &site("client", "host_header = 'client'"),
+        &site("spare", "more_origins = ['http://spare.test']"),
+    ]);
+    for (named, requested, is_sent) in [
+        ("a.routes/", "b.routes/c", true),
+        ("a.routes/", "a.routes/shop/", false),
+        ("a.routes/shop/", "a.routes/", false),
+        ("a.routes/", "a.routes/blog/", false),
+        ("a.routes/", "a.routes/.shoal/https/files.test/a", false),
+        ("a.routes/", "a.spare/", false),
+        ("a.client:8080/", "A.client/b", true),
+        ("a.client/", "b.client/", false),
+        ("images/v2/?ns=docker.io", "images/v2/?ns=r.test:5000", false),
+    ] {
+        let [named, url] = [named, requested]
+            .map(|url| ResolvedUrl::resolve(&sites, &format!("http://{url}")).unwrap());
+        let mut login: CallerLogin = serde_json::from_value(json!({ "token": "t" })).unwrap();
+        assert!(!login.is_for(&url.site, &url.authority, &url.target), "it is not bound yet");
+        login.bind(LoginRecipient::for_url(&named)).unwrap();
+        assert_eq!(login.is_for(&url.site, &url.authority, &url.target), is_sent, "{requested}");
+    }
+}

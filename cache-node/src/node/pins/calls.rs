@@ -66,8 +66,9 @@ impl PinCalls {
             body;
         self.content.directory.check_pin_support().await?;
         let registration = self.register_build()?;
+        let mut login = login;
         let spec = NameSpec { name, site, platforms, include, exclude };
-        let expansion = self.content.expand_name(&spec, login.as_ref(), Some(&call)).await?;
+        let expansion = self.content.expand_name(&spec, login.as_mut(), Some(&call)).await?;
         let (site, is_open) = (expansion.site.name(), outage_readers == OutageReaders::Anyone);
         call.authorize(Target::Site(site))?;
         if is_open {

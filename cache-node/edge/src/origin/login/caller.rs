@@ -1,8 +1,8 @@
 //! Turns the credentials of a control call's caller into the headers that the caller's own client
 //! would send. The read path then treats the request like that of any client.
 //!
-//! Invariants: nothing here is cached. A password goes only to the site's origin, and to the token
-//! servers in its `credentials.token_hosts`.
+//! Invariants: nothing here is cached. A login goes only to the upstream that it is bound to, and to
+//! the token servers in the site's `credentials.token_hosts`.
 
 use data_encoding::BASE64;
 use http::header::{AUTHORIZATION, HOST};
@@ -10,7 +10,6 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use shoal_http::config::credentials::Credentials;
 use shoal_http::names::{CallerLogin, LoginForm};
 use shoal_http::site::Site;
-use shoal_http::upstream::link_routes;
 
 use super::challenge::Challenge;
 use super::s3::{self, AccessKey};
@@ -37,7 +36,7 @@ impl From<OriginError> for CallerError {
 }
 
 impl OriginClient {
-    /// The headers that authorise `request` as the caller.
+    /// The headers that authorise `request` as the caller; none if it goes to another upstream.
     ///
     /// # Errors
     /// When the site takes no login, or a registry refuses it.
@@ -48,7 +47,7 @@ impl OriginClient {
         login: &CallerLogin,
     ) -> Result<HeaderMap, CallerError> {
         let value = match login.select_form(site).map_err(|error| error.to_string())? {
-            _ if link_routes::route(site, &request.target).is_some() => None,
+            _ if !login.is_for(site, &request.client_authority, &request.target) => None,
             LoginForm::Token(token) => Some(secret_value(&format!("Bearer {token}"))?),
             LoginForm::Password(user, password) => Some(basic_value(user, password)?),
             LoginForm::Registry(user, password) => {

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
 use shoal_http::rewrite::follow::{self, ContentSource, RedirectOutcome};
 use shoal_http::site::Site;
-use shoal_http::upstream::describe_error;
+use shoal_http::upstream::{describe_error, link_routes};
 use shoal_http::uri::reference::RequestDestination;
 
 use crate::origin::{
@@ -106,7 +106,10 @@ impl OriginClient {
                 let reason = "redirects that were followed lead in a circle or too far";
                 return Err(bad_redirect(reason.to_owned()));
             }
-            let changes_host = next.other_host != destination.other_host;
+            // A path of the origin may be the route to a link host.
+            let link_host = |target| link_routes::route(site, target).map(|(host, _)| host);
+            let changes_host = next.other_host != destination.other_host
+                || link_host(&next.target) != link_host(&destination.target);
             if destination.other_host.is_none() {
                 linked = linked.or_else(|| follow::linked_tag(&response.headers));
                 let policy = Arc::make_mut(&mut request.policy);
