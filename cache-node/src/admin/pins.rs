@@ -14,6 +14,15 @@ pub fn is_pin_id(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
+/// How a selector begins, which stands for a name where a call takes an id.
+pub const SELECTOR_PREFIX: &str = "name:";
+
+/// The selector for a canonical name. Lists hide the tokens in names, so only the member can find the
+/// pin of such a name; the hash keeps the tokens out of the call's path.
+pub fn derive_selector(name: &str) -> String {
+    format!("{SELECTOR_PREFIX}{}", blake3::hash(name.as_bytes()).to_hex())
+}
+
 /// The state of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

@@ -1,7 +1,8 @@
 //! Lists of URLs from arguments, a file or standard input. Comments and blank lines are accepted.
 //!
 //! Invariants: the whole list is read and checked, here and by the called member, before any entry
-//! is acted on; every error names its file, line and text; no message shows a password.
+//! is acted on; every error names its file, line and text; no message shows a password or
+//! the token of a URL.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -9,6 +10,7 @@ use std::path::Path;
 use http::{Method, Uri};
 use serde::Deserialize;
 use serde_json::Value;
+use shoal_http::names::redact_message;
 
 use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
@@ -89,7 +91,10 @@ impl UrlList {
         &self,
         find_fault: impl Fn(&str) -> Option<String>,
     ) -> Result<(), CliError> {
-        let faults = self.entries.iter().map(|entry| Some((entry.line, find_fault(&entry.url)?)));
+        let faults = self
+            .entries
+            .iter()
+            .map(|entry| Some((entry.line, redact_message(&find_fault(&entry.url)?))));
         self.fail_on_faults(faults.flatten())
     }
 

@@ -6,13 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
-use shoal_http::names::ContentName;
+use shoal_http::names::{ContentName, redact_message};
 
-use super::control::ControlArgs;
+use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
 use super::names::NameArgs;
 use super::output::{Column, format_count, format_table, print_as, progress_bar, show_progress};
-use crate::admin::pins::{OutageReaders, PinList, PinProgress, PinStatus, is_pin_id};
+use crate::admin::pins::{
+    OutageReaders, PinList, PinProgress, PinStatus, derive_selector, is_pin_id,
+};
 use crate::text::units::format_size;
 
 /// Path of the control calls.
@@ -95,8 +97,7 @@ pub(super) fn run_unpin(args: &UnpinArgs) -> Result<(), CliError> {
         let pin: PinStatus = if is_pin_id(&args.pin) {
             args.control.call(Method::GET, &format!("{PATH}/{}", args.pin), Value::Null).await?
         } else {
-            let list: PinList = args.control.call(Method::GET, PATH, Value::Null).await?;
-            find_pin(list.pins, &args.pin)?
+            find_pin(&args.control, &args.pin).await?
         };
         let path = format!("{PATH}/{}", pin.id);
         args.control.call::<Value>(Method::DELETE, &path, Value::Null).await?;
@@ -111,17 +112,28 @@ pub(super) fn run_list(args: &PinsArgs) -> Result<(), CliError> {
     print_as(args.control.json, &list, || format_list(&list))
 }
 
-/// Finds the only pin with this name.
-fn find_pin(mut pins: Vec<PinStatus>, wanted: &str) -> Result<PinStatus, CliError> {
-    let name = ContentName::parse(wanted).ok().map(|name| name.to_string());
-    pins.retain(|pin| pin.name == wanted || Some(&pin.name) == name.as_ref());
+/// Finds the only pin with this name, as it is listed or as it was pinned.
+async fn find_pin(control: &ControlArgs, wanted: &str) -> Result<PinStatus, CliError> {
+    let PinList { mut pins, .. } = control.call(Method::GET, PATH, Value::Null).await?;
+    let name = ContentName::parse(wanted).map_or(wanted.to_owned(), |name| name.to_string());
+    pins.retain(|pin| pin.name == wanted || pin.name == name);
+    let shown = redact_message(wanted);
     if pins.len() > 1 {
         let ids: Vec<_> = pins.iter().map(|pin| pin.id.as_str()).collect();
-        let message = format!("{wanted} has several pins; give one of the ids {}", ids.join(", "));
+        let message = format!("{shown} has several pins; give one of the ids {}", ids.join(", "));
         return Err(CliError::run(message));
     }
-    let unknown = || CliError::run(format!("there is no pin {wanted:?}; `shoal pins` lists them"));
-    pins.pop().ok_or_else(unknown)
+    if let Some(pin) = pins.pop() {
+        return Ok(pin);
+    }
+    let path = format!("{PATH}/{}", derive_selector(&name));
+    control.try_call(Method::GET, &path, Value::Null).await?.map_err(|error| {
+        if error.code == "not-found" {
+            CliError::run(format!("there is no pin {shown:?}; `shoal pins` lists them"))
+        } else {
+            refusal_error(&error)
+        }
+    })
 }
 
 fn format_progress(PinProgress { bytes, total_bytes, objects }: PinProgress) -> String {

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use shoal_http::caching::vary;
 use shoal_http::keys::resolved_url::{ResolveError, ResolvedUrl};
 use shoal_http::message::hop;
+use shoal_http::names::redact_message;
 use shoal_http::site::Sites;
 use shoal_http::uri::target;
 use shoal_proto::ObjectKey;
@@ -106,7 +107,7 @@ pub(super) fn authorize_url(url: &ResolvedUrl, call: &ControlCall) -> Result<(),
 
 /// The error for a URL or site that does not exist here.
 pub(super) fn invalid_url_error(error: ResolveError) -> ControlError {
-    ControlError::invalid(error.problem, error.remedy)
+    ControlError::invalid(redact_message(&error.problem), error.remedy)
 }
 
 /// The body of calls that describe a client's request.

@@ -2,7 +2,7 @@
 //! every URL against the caller's token.
 //!
 //! Invariants: an expansion reads only manifests, listings, playlists and sitemaps. Names and
-//! logins are never logged. A login goes to only one upstream.
+//! logins are never logged, and no response has the token of a URL. A login goes to only one upstream.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::resume::is_transient;
 use shoal_http::names::{
     self, CallerLogin, ContentName, Expander, Expansion, LoginRecipient, NAMES_MAX, NameSpec,
-    NamedRequest, PendingDocument, REQUESTS_MAX, ReadDocument,
+    NamedRequest, PendingDocument, REQUESTS_MAX, ReadDocument, redact_message, redact_name,
 };
 use shoal_proto::units::format_size;
 
@@ -189,7 +189,7 @@ impl ContentCalls {
         source: DocumentSource<'_>,
     ) -> Result<(HeaderMap, Vec<u8>), ControlError> {
         let (url, bytes_max) = (&pending.url, pending.bytes_max());
-        let problem = |what: &str| format!("{name}: {}: {what}", url.path());
+        let problem = |what: &str| redact_message(&format!("{name}: {}: {what}", url.path()));
         let missing = || ControlError::invalid(problem("it is not stored"), "check the name");
         let read = match source {
             DocumentSource::Stored => {
@@ -248,7 +248,7 @@ fn describe(expansion: &Expansion, room: &mut (usize, usize)) -> Value {
     let is_unsized =
         |it: &&NamedRequest| it.bytes.is_none() && it.role == names::RequestRole::Content;
     json!({
-        "name": name,
+        "name": redact_name(name, &site.rights.credential_parameters),
         "site": site.name(),
         "resolved": resolved,
         "objects": requests.len(),
@@ -259,7 +259,9 @@ fn describe(expansion: &Expansion, room: &mut (usize, usize)) -> Value {
     })
 }
 
-/// A URL as its clients write it.
+/// A URL as its clients write it, without its tokens.
 pub(super) fn format_url(url: &ResolvedUrl) -> String {
-    format!("{}://{}{}", if url.secure { "https" } else { "http" }, url.authority, url.target)
+    let scheme = if url.secure { "https" } else { "http" };
+    let text = format!("{scheme}://{}{}", url.authority, url.target);
+    redact_name(&text, &url.site.rights.credential_parameters)
 }

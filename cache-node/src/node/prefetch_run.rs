@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use serde::Deserialize;
 use serde_json::json;
-use shoal_http::names::{CallerLogin, NamedRequest};
+use shoal_http::names::{CallerLogin, NamedRequest, redact_message, redact_name};
 use shoal_proto::ObjectKey;
 use shoal_proto::units::format_size;
 use shoal_swarm::Source;
@@ -169,9 +169,12 @@ impl ContentCalls {
             };
             let (outcome, counted) = self.with_progress(plan, (request, Some(node)), fetch).await;
             let ready = request.bytes.filter(|_| outcome.is_ok()).unwrap_or(0);
-            let url = || plan.urls.get(index).cloned().unwrap_or_else(|| format_url(&request.url));
-            let outcome =
-                outcome.map_err(|why| json!({ "url": url(), "node": node.name, "message": why }));
+            let outcome = outcome.map_err(|why| {
+                let secrets = &request.url.site.rights.credential_parameters;
+                let spelled = plan.urls.get(index).map(|url| redact_name(url, secrets));
+                let url = spelled.unwrap_or_else(|| format_url(&request.url));
+                json!({ "url": url, "node": node.name, "message": redact_message(&why) })
+            });
             self.jobs.change(&plan.id, |job| {
                 job.ready_bytes = (job.ready_bytes - counted).saturating_add(ready);
                 job.record(outcome);

@@ -16,7 +16,9 @@ use serde_json::{Value, json};
 use shoal_http::keys::label::{self, TAG_BYTES_MAX};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
 use shoal_http::keys::tags::split_tags;
-use shoal_http::names::{CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec};
+use shoal_http::names::{
+    CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec, redact_message,
+};
 use shoal_http::site::Site;
 use shoal_proto::limits::FENCES_MAX;
 use shoal_proto::{ObjectKey, RpcError};
@@ -183,7 +185,8 @@ impl ContentCalls {
         (login, call): (Option<&CallerLogin>, &ControlCall),
         room: &mut usize,
     ) -> Result<PlannedPurge, ControlError> {
-        let (name, site) = (expander.name().to_string(), Arc::clone(expander.site()));
+        let (name, site) =
+            (redact_message(&expander.name().to_string()), Arc::clone(expander.site()));
         let (secret, mut keys) = (self.secret.as_bytes(), HashSet::new());
         for request in self.expand_for_purge(expander, login, call).await? {
             keys.extend(request.url.purged_keys(secret));

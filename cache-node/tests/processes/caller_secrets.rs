@@ -77,3 +77,35 @@ fn a_login_does_not_follow_a_redirect_to_the_route_of_a_link_host() {
         run_command(&cluster, &["prefetch", &url, "--login-file", login.path().to_str().unwrap()]);
     assert_eq!(had_login(&files, "/file"), Some(false), "{text}");
 }
+
+#[test]
+fn pins_and_prefetches_show_no_tokens() {
+    let (cluster, origin) = (share_cluster(1), start_origin(&["/a?token=hush"]));
+    let keys = json!({ "access": "origin", "rights": { "credential_parameters": ["md5"] } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    let url = |path: &str| format!("http://{}.test{path}", site.name());
+    let run = |succeeds: bool, arguments: &[&str]| {
+        let (is_done, text) = run_command(&cluster, arguments);
+        assert!(is_done == succeeds && !text.contains("hush"), "{arguments:?}: {text}");
+        text
+    };
+    let [first, second] = ["/a?v=1&md5=hush1", "/a?v=1&md5=hush2"].map(url);
+    let listed = url("/a?v=1&md5=*");
+    run(true, &["pin", &first]);
+    run(true, &["pin", &second, "--json"]);
+    run(false, &["pin", &url("/missing;jsessionid=hush?private_token=hush")]);
+    run(false, &["pin", &format!("hls:{first}")]);
+    run(false, &["pin", &url("/a b?md5=hush")]);
+    assert!(run(true, &["pins"]).contains(&listed));
+    run(true, &["pins", "--json"]);
+    run(false, &["prefetch", &url("/missing?md5=hush"), "--json"]);
+    run(false, &["prefetch", &url("/a b?md5=hush")]);
+    run(false, &["prefetch", &format!("sitemap:{}", url("/missing?md5=hush"))]);
+    run(true, &["prefetch", &format!("sitemap:{}", url("/map.xml?md5=hush")), "--dry-run"]);
+
+    assert!(run(false, &["unpin", &listed]).contains("several pins"));
+    run(true, &["unpin", &first]);
+    assert!(run(false, &["unpin", &first]).contains("there is no pin"));
+    run(true, &["unpin", &listed]);
+    assert!(!run(true, &["pins"]).contains(&listed));
+}

@@ -8,6 +8,7 @@ use http::Method;
 use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
+use shoal_http::names::{redact_message, redact_name};
 
 use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login, node_listeners};
 use crate::apply::Writable;
@@ -194,7 +195,9 @@ fn record_prefetch_progress(
     (status.failed, status.bytes) = (whole(run.failed), whole(run.bytes));
     let text = |failure: &Value| {
         let field = |key: &str| failure[key].as_str().unwrap_or_default();
-        format!("{} at {}: {}", field("url"), field("node"), field("message"))
+        // Nodes of earlier releases report whole URLs.
+        let url = redact_name(field("url"), &[]);
+        format!("{url} at {}: {}", field("node"), redact_message(field("message")))
     };
     status.failures = run.failures.iter().take(FAILURES_MAX).map(text).collect();
     if !run.finished {

@@ -11,6 +11,7 @@
 //! | `grammar` | parses and prints names |
 //! | `clients` | what clients send, and the name that a request belongs to |
 //! | `login` | the credentials of a caller, and the one upstream that gets them |
+//! | `shown` | removes tokens from names and messages |
 //! | `xml` | reads elements of listings and sitemaps |
 //!
 //! Invariants: every request of an expansion goes to the name's site, whatever a document says.
@@ -24,6 +25,7 @@ mod grammar;
 mod hub;
 mod image;
 mod login;
+mod shown;
 mod web;
 mod xml;
 
@@ -44,6 +46,7 @@ pub use grammar::{
 };
 pub use hub::branch_url;
 pub use login::{CallerLogin, LoginForm, LoginRecipient};
+pub use shown::{redact_message, redact_name};
 
 use crate::keys::key::{object_key, redirected_key};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};

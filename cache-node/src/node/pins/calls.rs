@@ -1,13 +1,13 @@
 //! The control calls under `/v1/pins`.
 //!
-//! Invariant: a new pin is checked completely, and its known size is reserved in the quota, before
+//! Invariants: no response has the token of a URL. A new pin is checked completely, and its known size is reserved in the quota, before
 //! any content is fetched.
 
 use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::json;
-use shoal_http::names::{CallerLogin, Expansion, NameSpec};
+use shoal_http::names::{CallerLogin, Expansion, NameSpec, redact_message, redact_name};
 use shoal_proto::limits::PIN_COPIES_MAX;
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
@@ -17,7 +17,10 @@ use super::build::{BuildRegistration, PinBuild};
 use super::quota::{PinQuota, QUOTA_REMEDY};
 use super::states::{PinGroup, derive_state, group_by_id};
 use super::{PinKeeper, sealing_key};
-use crate::admin::pins::{ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinStatus, is_pin_id};
+use crate::admin::pins::{
+    ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinStatus, SELECTOR_PREFIX, derive_selector,
+    is_pin_id,
+};
 use crate::admin::tokens::{Target, Verb};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
@@ -125,7 +128,11 @@ impl PinCalls {
 
     /// Shows one pin to a caller that may change it.
     pub(in crate::node) async fn show(self, call: ControlCall) -> CallResult {
-        let pin = self.read_status(call.name()).await?;
+        let pin = if call.name().starts_with(SELECTOR_PREFIX) {
+            self.find_by_selector(&call).await?
+        } else {
+            self.read_status(call.name()).await?
+        };
         call.authorize(Target::Site(&pin.site))?;
         calls::json(pin)
     }
@@ -200,11 +207,37 @@ impl PinCalls {
         group.map(|group| self.describe(group)).ok_or_else(|| unknown_pin_error(id))
     }
 
+    /// Finds the only pin that the caller may change, and whose whole name has the call's selector.
+    async fn find_by_selector(&self, call: &ControlCall) -> Result<PinStatus, ControlError> {
+        self.update_mirror().await?;
+        let records: Vec<_> =
+            self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
+        let is_wanted = |PinGroup { shown, .. }: &PinGroup<'_>| {
+            derive_selector(&self.open_description(shown).name) == call.name()
+                && call.authorize(Target::Site(&shown.site)).is_ok()
+        };
+        let groups = group_by_id(records.iter().map(|record| &**record)).filter(is_wanted);
+        let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
+        if pins.len() > 1 {
+            let ids: Vec<_> = pins.iter().map(|pin| pin.id.as_str()).collect();
+            let remedy = format!("give one of the ids {}", ids.join(", "));
+            return Err(ControlError::conflict("the name has several pins", remedy));
+        }
+        pins.pop().ok_or_else(|| unknown_pin_error(call.name()))
+    }
+
+    fn open_description(&self, record: &PinRecord) -> v1::PinDescription {
+        let (sealer, key) = (&self.keeper.parts.sealer, sealing_key(record.serial));
+        sealer.open_message(&key, &record.sealed_description).unwrap_or_default()
+    }
+
     fn describe(&self, PinGroup { shown, attempt }: PinGroup<'_>) -> PinStatus {
         let sealer = &self.keeper.parts.sealer;
-        let description =
-            sealer.open_message(&sealing_key(shown.serial), &shown.sealed_description);
-        let v1::PinDescription { id, name, resolved } = description.unwrap_or_default();
+        let v1::PinDescription { id, name, resolved } = self.open_description(shown);
+        let name = match self.content.sites.get().get(&shown.site) {
+            Some(site) => redact_name(&name, &site.rights.credential_parameters),
+            None => redact_name(&name, &["*".to_owned()]),
+        };
         let attempt_in = |phase| attempt.filter(|record| record.phase() == phase);
         let building = attempt_in(PinPhase::Building).map(|record| PinProgress {
             objects: record.objects,
@@ -214,7 +247,7 @@ impl PinCalls {
         let error = attempt_in(PinPhase::Failed).map(|record| {
             let key = sealing_key(record.serial);
             let failure = sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure);
-            failure.unwrap_or_default().message
+            redact_message(&failure.unwrap_or_default().message)
         });
         let health = shown.health.unwrap_or_default();
         PinStatus {

@@ -31,6 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use shoal_http::names::redact_message;
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase};
 use shoal_proto::{ObjectId, ObjectKey, RpcError};
@@ -227,6 +228,7 @@ impl PinKeeper {
 
     /// Ends a build with an error. Does nothing if the build has ended already.
     async fn fail_build(&self, serial: u64, message: &str) -> Result<(), RpcError> {
+        let message = redact_message(message);
         let failure = v1::PinFailure { message: message.chars().take(FAILURE_CHARS_MAX).collect() };
         let sealed = self.parts.sealer.seal_message(&sealing_key(serial), &failure)?;
         self.change(serial, 0, Change::Fail(sealed)).await.map(drop)
