@@ -1,6 +1,7 @@
 //! Validation of sites, and finding them by host.
 
 use super::*;
+use crate::config::errors::SiteError;
 use crate::config::options::SetCookie;
 
 fn config(name: &str, hosts: &[&str], origin: &str) -> SiteConfig {
