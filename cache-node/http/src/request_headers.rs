@@ -45,7 +45,9 @@ impl RoutedRequest<'_> {
     pub fn settle_headers(&self, headers: &mut Cow<'_, HeaderMap>) -> bool {
         let Self { site, method, target, .. } = *self;
         let aliases = headers.keys().filter(|name| is_alias_of_known(site, name)).cloned();
-        let withheld: Vec<_> = hop::list_connection_options(headers).chain(aliases).collect();
+        // A client must not hide its address, which a proxy in front has added to these headers.
+        let named = hop::list_connection_options(headers).filter(|it| !site.forwarded.replaces(it));
+        let withheld: Vec<_> = named.chain(aliases).collect();
         for name in withheld {
             headers.to_mut().remove(name);
         }
@@ -58,8 +60,9 @@ impl RoutedRequest<'_> {
             && !site.bypasses(headers)
             && site.upgrade.requested_protocol(headers).is_none();
         site.cookies.filter(headers, uses_cache);
-        // `hop::fill_headers` removes every override from a request that uses the cache.
-        if !uses_cache {
+        // `hop::fill_headers` removes every override from a request that uses the cache. A purge reaches
+        // no origin, and names its targets in such headers.
+        if !uses_cache && !site.is_purge(method) {
             self.remove_overrides(headers.to_mut());
             compression::restore_origin_tag(site, method, headers.to_mut());
         }

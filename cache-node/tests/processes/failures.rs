@@ -184,7 +184,11 @@ fn a_response_slower_than_its_lifetime_serves_all_waiting_clients() {
     thread::scope(|scope| {
         // A client that starts late on a busy machine needs a response of its own.
         scope.spawn(|| assert!(site.measure_crowd("/stated") <= 2));
-        assert_eq!(site.measure_crowd("/old"), 1);
+        assert_eq!(
+            site.measure_crowd("/old"),
+            2,
+            "the first client's own, and one without cookies"
+        );
         assert_eq!(site.measure_crowd("/old"), 0, "the site's lifetime counts from the receipt");
     });
 }

@@ -184,24 +184,25 @@ fn redirects_to_different_files_with_one_tag_share_nothing() {
 fn each_client_gets_shared_bytes_with_its_own_headers() {
     let origin = ScriptedOrigin::start(|asked, out| {
         let name = user(asked);
+        let cookie = if name == "bob" { "X-Id" } else { "Set-Cookie" };
         let lines = format!(
             "ETag: \"1\"\r\nCache-Control: private, max-age=600\r\nX-Account: {name}-account\r\n\
-             Set-Cookie: id={name}\r\nContent-Disposition: inline; filename={name}.pdf"
+             {cookie}: id={name}\r\nContent-Disposition: inline; filename={name}.pdf"
         );
         file(asked, out, &lines, b"report")
     });
     let site = PrivateSite::start(&origin, &[PRIVATE]);
-    for (node, user) in [(0, "ann"), (0, "bob"), (1, "dan")] {
+    // An answer that sets a cookie is not remembered, so Ann gets her own twice.
+    for (node, user) in [(0, "ann"), (0, "bob"), (1, "dan"), (0, "ann")] {
         let Reply { head, body, .. } = site.get(node, "/report", user);
-        let found =
-            ["x-account", "set-cookie", "content-disposition"].map(|name| head.header(name));
+        let cookie = if user == "bob" { "x-id" } else { "set-cookie" };
+        let found = ["x-account", cookie, "content-disposition"].map(|name| head.header(name));
         let own = ["NAME-account", "id=NAME", "inline; filename=NAME.pdf"];
         assert_eq!(found, own.map(|value| value.replace("NAME", user)));
         assert_eq!(body, b"report");
     }
     let remembered = site.get(0, "/report", "bob").head;
-    let found =
-        ["x-account", "set-cookie", "content-disposition"].map(|name| remembered.header(name));
+    let found = ["x-account", "x-id", "content-disposition"].map(|name| remembered.header(name));
     assert_eq!(found, ["", "", "inline; filename=bob.pdf"]);
     assert_eq!(downloads(&origin, "/report"), 1);
     assert!(!crate::redirects::any_file_contains(site.cluster.data_dir(), "ann-account"));

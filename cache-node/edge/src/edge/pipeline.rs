@@ -247,7 +247,7 @@ async fn dispatch<R: ReadPath>(
     body: Incoming,
     upgrade: Option<(OnUpgrade, InFlightRequest)>,
 ) -> Reply {
-    if purge::is_purge(request) {
+    if request.site.is_purge(&request.method) {
         return purge::handle(edge, request).await;
     }
     if !request.site.allows(&request.method) {

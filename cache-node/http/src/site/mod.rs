@@ -14,7 +14,7 @@ use shoal_proto::limits::{NAME_BYTES_MAX, OBJECT_BYTES_MAX};
 
 use crate::config::access::Access;
 use crate::config::client_credentials::IdentityRules;
-use crate::config::client_features::{self, PurgeRules, UPGRADE_FORM};
+use crate::config::client_features::{self, PurgeRules, UPGRADE_FORM, is_purge_method};
 use crate::config::client_limits::{ClientLimitRules, read_client_limits};
 use crate::config::credentials::{self, Credentials};
 use crate::config::error_pages::check_error_pages;
@@ -199,6 +199,11 @@ impl Site {
     pub fn allows(&self, method: &Method) -> bool {
         let is_same = |allowed: &Method| allowed.as_str().eq_ignore_ascii_case(method.as_str());
         self.methods.is_empty() || self.methods.iter().any(is_same)
+    }
+
+    /// Whether Shoal answers the method itself, as a purge.
+    pub fn is_purge(&self, method: &Method) -> bool {
+        is_purge_method(method) && (self.purge.is_enabled() || !self.methods.contains(method))
     }
 
     /// Whether a request with these headers bypasses the cache.

@@ -92,7 +92,7 @@ docs  docs.test *.docs.test  http://o.test  file         7
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("site.toml");
         std::fs::write(&file, &text).unwrap();
-        let (name, keys) = site_file::read_sites(file.to_str().unwrap()).unwrap().remove(0);
+        let (name, keys) = site_file::read_sites(file.to_str().unwrap()).unwrap().sites.remove(0);
         assert_eq!((name.as_str(), &keys["max_object_bytes"]), ("docs", &json!(1024)));
         assert_eq!(keys.as_object().unwrap().len(), 3);
     }

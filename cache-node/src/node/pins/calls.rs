@@ -1,7 +1,7 @@
 //! The control calls under `/v1/pins`.
 //!
-//! Invariants: no response has the token of a URL. A new pin is checked completely, and its known size is reserved in the quota, before
-//! any content is fetched.
+//! Invariants: no response has the token of a URL. A new pin is checked completely, and its known size
+//! is reserved in the quota, before any content is fetched.
 
 use std::sync::Arc;
 

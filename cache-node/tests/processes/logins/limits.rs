@@ -42,6 +42,8 @@ fn a_client_cannot_change_what_the_secret_does() {
         "x-amz-copy-source",
         "cookie",
         "x_http_method",
+        "x-http-method-override",
+        "x-method-override",
     ];
     let mut headers = vec![("x-theme", "dark"), ("accept", "a/b"), ("upgrade", "h2c")];
     headers.extend(foreign.map(|name| (name, "chosen")));
@@ -57,9 +59,7 @@ fn a_client_cannot_change_what_the_secret_does() {
         assert_eq!(kept, ["dark", "a/b", "site"]);
     }
     for (target, headers) in [
-        ("/api/b", &[("x-http-method-override", "DELETE")][..]),
-        ("/api/b", &[("x-method-override", "DELETE")]),
-        ("/pub/b?_method=DELETE", &[]),
+        ("/pub/b?_method=DELETE", &[][..]),
         ("/pub/c", &[("connection", "upgrade"), ("upgrade", "websocket")]),
         ("/pub/b?sudo=root", &[]),
         ("/private", &[]),

@@ -16,7 +16,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
-use shoal_http::config::client_features::is_purge_method;
 use shoal_http::keys::label;
 use shoal_http::keys::purge_request::{PurgeRequest, PurgeTarget, UnsupportedPurge};
 use shoal_http::uri::target;
@@ -60,13 +59,7 @@ impl TokenPurges {
 /// Remembers which refused clients have been logged, and for which site.
 pub(crate) type PurgeRefusals = LoggedRefusals<IpAddr, String>;
 
-/// Whether the edge itself answers the request, as a purge.
-pub(crate) fn is_purge(request: &ClientRequest) -> bool {
-    let RequestParts { site, method, .. } = &**request;
-    is_purge_method(method) && (site.purge.is_enabled() || !site.methods().contains(method))
-}
-
-/// Handles a request for which [`is_purge`] holds.
+/// Handles a request whose method is a purge at its site.
 pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest) -> Reply {
     let (site, name) = (&request.site, request.site.name());
     if !site.purge.is_enabled() {

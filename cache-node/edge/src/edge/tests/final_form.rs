@@ -28,6 +28,15 @@ async fn get(rig: &EdgeRig, path: &str, lines: &str) -> RawResponse {
     rig.send(&format!("GET {path} HTTP/1.1\r\n{lines}\r\n\r\n")).await
 }
 
+/// Returns once the response is in the store.
+async fn get_and_store(rig: &EdgeRig, path: &str, lines: &str) -> RawResponse {
+    let count_stored = || rig.edge.read_path.stored.lock().unwrap().len();
+    let before = count_stored();
+    let response = get(rig, path, lines).await;
+    until(|| response.cache_status().contains("hit") || count_stored() > before).await;
+    response
+}
+
 #[tokio::test]
 async fn no_spelling_changes_the_page_of_the_next_client() {
     let keys = "key = { headers = [\"x-tenant\"], cookies = [\"lang\"] }\nforwarded.send = \"x-forwarded\"";
@@ -46,25 +55,23 @@ async fn no_spelling_changes_the_page_of_the_next_client() {
     .into_iter()
     .enumerate()
     {
-        get(&rig, &format!("/{number}"), &format!("{host}{odd}")).await;
-        until(|| rig.edge.read_path.stored.lock().unwrap().len() == 2 * number + 1).await;
-        let next = get(&rig, &format!("/{number}"), &format!("{host}{usual}")).await;
+        let path = format!("/{number}");
+        get_and_store(&rig, &path, &format!("{host}{odd}")).await;
+        let next = get_and_store(&rig, &path, &format!("{host}{usual}")).await;
         assert_eq!(next.body(), format!("{page}{more}"), "{odd}");
-        until(|| rig.edge.read_path.stored.lock().unwrap().len() == 2 * number + 2).await;
     }
 }
 
 #[tokio::test]
 async fn equivalent_hosts_are_one_host() {
-    let rig = start_rig("forwarded.send = \"x-forwarded\"\npurge.from = [\"127.0.0.1\"]").await;
+    let purging = start_rig("purge.from = [\"127.0.0.1\"]").await;
+    let rig = start_rig("forwarded.send = \"x-forwarded\"").await;
     for host in ["A.Test", "a.test.", "a.test:80", "a.test.:080"] {
-        assert_eq!(get(&rig, "/", &format!("Host: {host}")).await.body(), "a.test | a.test");
-        until(|| !rig.edge.read_path.stored.lock().unwrap().is_empty()).await;
-        assert_eq!(
-            rig.send("PURGE / HTTP/1.1\r\nHost: a.test\r\n\r\n").await.status(),
-            200,
-            "{host}"
-        );
+        let line = format!("Host: {host}");
+        assert_eq!(get(&rig, &format!("/{host}"), &line).await.body(), "a.test | a.test");
+        assert_eq!(get_and_store(&purging, "/", &line).await.body(), "a.test");
+        let purged = purging.send("PURGE / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
+        assert_eq!(purged.status(), 200, "{host}");
     }
     assert_eq!(get(&rig, "/", "Host: a.test:443").await.body(), "a.test:443 | a.test:443");
 }

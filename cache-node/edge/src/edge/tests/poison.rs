@@ -68,14 +68,14 @@ async fn get_with_a_body_is_not_cached() {
     assert_eq!(log.lock().unwrap().len(), 2);
 }
 
-/// Paths that an origin could distinguish get separate keys. Only spellings that are equivalent
-/// under RFC 3986 section 6.2.2 share one.
+/// Paths that an origin could distinguish get separate keys. Express distinguishes even `/%61` from
+/// `/a`, although RFC 3986 section 6.2.2 calls them equivalent.
 #[tokio::test]
 async fn distinct_paths_have_distinct_keys() {
     let (rig, log) = EdgeRig::new(account_origin).await;
     let paths = [
         "/a", "/A", "/%2561", "//a", "/%2Fa", "/./a", "/b/../a", "/a/", "/a?", "/a;x", "/a%20",
-        "/a+", "/a.",
+        "/a+", "/a.", "/%61", "/~",
     ];
     for path in paths {
         rig.get(path, "").await;
@@ -86,7 +86,7 @@ async fn distinct_paths_have_distinct_keys() {
         paths.map(|path| format!("GET {path}")),
         "each path reaches the origin unchanged"
     );
-    assert_eq!(rig.get("/%61", "").await.body(), "/a -");
+    assert_eq!(rig.get("/%7e", "").await.body(), "/~ -");
 }
 
 /// An error for an unusual spelling is not cached for the usual one.
