@@ -137,16 +137,16 @@ pub fn decide_audience(
         return Audience::Everybody;
     }
     let is_fresh_by = |rules| is_ever_fresh(&freshness(response.headers, response.times, rules));
-    if !is_fresh_by(&rules) {
-        return Audience::Client(NotStorable::Personal);
-    }
     let origin_rules =
         CachingRules { default_ttl_s: None, forced_ttl_s: None, ..rules.clone().into_owned() };
     let stated = ResponseDirectives::from_headers(response.headers, &origin_rules);
+    let allows_login = stated.allows_authorized || !credentials.has_authorization();
+    if !is_fresh_by(&rules) {
+        let reason = if allows_login { NotStorable::Personal } else { NotStorable::Authorization };
+        return Audience::Client(reason);
+    }
     let forbids_sharing = stated.private || (stated.no_store && !stated.must_understand);
-    let is_for_everybody = !forbids_sharing
-        && is_fresh_by(&origin_rules)
-        && (stated.allows_authorized || !credentials.has_authorization());
+    let is_for_everybody = !forbids_sharing && is_fresh_by(&origin_rules) && allows_login;
     let is_variant =
         !credentials.has_authorization() && credentials.outside_vary(response.headers).is_empty();
     if is_for_everybody || is_variant {

@@ -84,5 +84,5 @@ fn a_sites_lifetime_needs_a_guests_validation_if_the_request_may_have_had_creden
 fn the_stamp_of_a_site_never_changes() {
     let keys = format!("{OPEN}\nkey.cookies = [\"a\"]\nttl.min_s = 9\ncookies.harmless = [\"b\"]");
     let stamp = site(&keys).stamp.to_header().value;
-    assert_eq!(&str::from_utf8(&stamp).unwrap()[..31], "site.");
+    assert_eq!(&str::from_utf8(&stamp).unwrap()[..31], "site.e07d7ffb.753648e8.a6322a79");
 }
