@@ -111,10 +111,9 @@ sim: deps ## Simulate a cluster through faults: SEEDS=10000, or SEED=123 to repl
 		&& cargo test --workspace --locked --lib -- --nocapture --exact \
 		supernode::sim::tests::seeds_hold
 
-model: deps ## Test the edge against generated origins: SEEDS=5000, or SEED=123 to replay one
+model: deps ## Test the edge against generated origins and sites: SEEDS=5000, or SEED=123 to replay one
 	@. ci/env.sh && export SHOAL_MODEL_SEEDS=$(SEEDS) SHOAL_MODEL_FROM=$(FROM) SHOAL_MODEL_SEED=$(SEED) \
-		&& cargo test --workspace --locked --test model -- --nocapture --exact \
-		every_response_is_one_that_the_origin_would_give
+		&& cargo test --workspace --locked --test model -- --nocapture every_response
 
 fmt: ## Format the sources
 	$(CARGO) fmt --all

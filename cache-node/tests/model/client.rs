@@ -101,6 +101,14 @@ pub(crate) struct ConnectionParams {
     pub(crate) to: SocketAddr,
     pub(crate) host: String,
     pub(crate) http2: bool,
+    /// Bytes that precede the request, such as a header of the PROXY protocol.
+    pub(crate) preamble: Vec<u8>,
+}
+
+impl ConnectionParams {
+    pub(crate) fn new(from: Ipv4Addr, to: SocketAddr, host: String) -> Self {
+        Self { from, to, host, http2: false, preamble: Vec::new() }
+    }
 }
 
 /// Sends one request on a new connection. After a failure, returns the partial response, marked as
@@ -150,8 +158,9 @@ async fn exchange(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((dial.from, 0).into())?;
-    let stream = socket.connect(dial.to).await?;
+    let mut stream = socket.connect(dial.to).await?;
     stream.set_nodelay(true)?;
+    stream.write_all(&dial.preamble).await?;
     let mut message = http::Request::builder().method(request.method.as_str());
     for (name, value) in &request.headers.0 {
         message = message.header(name, value);

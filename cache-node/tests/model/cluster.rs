@@ -1,4 +1,4 @@
-//! The cluster that all runs share: one super-node and two nodes of the real binary.
+//! The cluster that all runs of a test share: one super-node and two nodes of the real binary.
 //!
 //! Node 0 serves hits from memory on the fast path. Node 1 has an access log, and so little memory
 //! that it mostly serves from disk.
@@ -30,6 +30,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const EDGE_PORT: u16 = 17_080;
 const ADMIN_PORT: u16 = 17_090;
 const CLUSTER_PORT: u16 = 17_100;
+/// The addresses of load balancers that use the PROXY protocol.
+const RELAYS: &str = "127.131.0.0/16";
+/// The maximum number of forbidden log lines that a failure prints.
+const LOG_LINES_MAX: usize = 5;
 
 /// A running cluster. Dropping it kills the members.
 pub(crate) struct ModelCluster {
@@ -40,9 +44,11 @@ pub(crate) struct ModelCluster {
 }
 
 impl ModelCluster {
-    pub(crate) async fn start(binary: &str) -> Self {
+    /// Starts a cluster whose address has `network` as its second byte.
+    pub(crate) async fn start(network: u8) -> Self {
+        let binary = &select_binary();
         let candidates = (std::process::id()..).take(100);
-        let mut addresses = candidates.map(|id| crate::credentials::run_address(100, id));
+        let mut addresses = candidates.map(|id| crate::credentials::run_address(network, id));
         let address = addresses.find(|it| TcpListener::bind((*it, CLUSTER_PORT)).is_ok()).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let mut cluster = Self { members: Vec::new(), address, folder };
@@ -56,12 +62,8 @@ impl ModelCluster {
         for (index, name) in MEMBERS.into_iter().enumerate() {
             let config = folder.join(format!("{name}.toml"));
             fs::write(&config, toml::to_string(&cluster.configure(index)).unwrap()).unwrap();
-            let mut command = Command::new(binary);
+            let mut command = prepare_command();
             command.args(["node", "--exit-with-parent", "--config"]).arg(config);
-            let inherited = std::env::vars_os().map(|(name, _)| name);
-            for name in inherited.filter(|name| name.to_string_lossy().starts_with("SHOAL_")) {
-                command.env_remove(name);
-            }
             let log = File::create(folder.join(format!("{name}.log"))).unwrap();
             command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
             cluster
@@ -105,7 +107,7 @@ impl ModelCluster {
             config["cluster"]["bootstrap"] = json!(true);
             return config;
         }
-        config["edge"] = json!({ "listen": self.edge(member) });
+        config["edge"] = json!({ "listen": self.edge(member), "proxy_protocol_from": [RELAYS] });
         config["store"] = json!({ "budget": "4GiB" });
         if name == "node-1" {
             config["edge"]["access_log"] = json!("access.log");
@@ -120,7 +122,7 @@ impl ModelCluster {
 
     async fn call(&self, node: usize, (method, path): (&str, &str), body: &Value) -> WireResponse {
         let to = self.listener(ADMIN_PORT, node);
-        let dial = ConnectionParams { from: self.address, to, host: to.to_string(), http2: false };
+        let dial = ConnectionParams::new(self.address, to, to.to_string());
         let mut request = WireRequest::new(method, path);
         request.headers.set("authorization", format!("Bearer {ADMIN_TOKEN}"));
         request.headers.set("content-type", "application/json");
@@ -136,6 +138,32 @@ impl ModelCluster {
         let path = format!("/v1/pins/{}", pin["id"].as_str().unwrap());
         let is_settled = |pin: &Value| pin["state"] == "ready" || pin["state"] == "failed";
         self.call_until(0, ("GET", &path), &Value::Null, is_settled).await["state"] == "ready"
+    }
+
+    /// A pin as the list of all pins shows it.
+    pub(crate) async fn find_listed_pin(&self, id: &str) -> Option<Value> {
+        let list = self.call_until(0, ("GET", "/v1/pins"), &Value::Null, |_| true).await;
+        list["pins"].as_array()?.iter().find(|pin| pin["id"] == id).cloned()
+    }
+
+    /// Runs a prefetch to its end, and returns whether it has fetched everything.
+    pub(crate) async fn prefetch(&self, prefetch: &Value) -> bool {
+        let begun = self.call(0, ("POST", "/v1/prefetch"), prefetch).await;
+        let begun: Value = serde_json::from_slice(&begun.body).unwrap_or_default();
+        let Some(id) = begun["id"].as_str() else { return false };
+        let (path, is_finished) =
+            (format!("/v1/prefetch/{id}"), |it: &Value| it["finished"] == true);
+        self.call_until(0, ("GET", &path), &Value::Null, is_finished).await["failed"] == 0
+    }
+
+    /// Runs `shoal site set` with a file of that name and content, and returns whether it succeeds.
+    pub(crate) async fn set_site_from_file(&self, name: &str, text: &str) -> bool {
+        let file = self.folder.path().join(format!("{name}.toml"));
+        fs::write(&file, text).unwrap();
+        let mut command = tokio::process::Command::from(prepare_command());
+        command.args(["site", "set"]).arg(file).env("SHOAL_TOKEN", ADMIN_TOKEN);
+        command.env("SHOAL_ADMIN", format!("http://{}", self.listener(ADMIN_PORT, 0)));
+        command.stdin(Stdio::null()).output().await.unwrap().status.success()
     }
 
     /// Repeats a control call until it succeeds with an answer that is `finished`.
@@ -192,8 +220,8 @@ impl ModelCluster {
         MEMBERS.map(tail).concat()
     }
 
-    /// The lines of all logs that contain a secret or report a panic.
-    pub(crate) fn find_forbidden_log_lines(&self) -> Vec<String> {
+    /// Panics if a log contains a secret or reports a panic.
+    pub(crate) fn assert_clean_logs(&self) {
         assert!(self.folder.path().join("access.log").exists(), "node-1 has no access log");
         let mut found = Vec::new();
         for name in MEMBERS.into_iter().chain(["access"]) {
@@ -202,7 +230,8 @@ impl ModelCluster {
                 log.lines().filter(|it| it.contains(SECRET_MARK) || it.contains("panicked"));
             found.extend(lines.map(|line| format!("{name}.log: {line}")));
         }
-        found
+        found.truncate(LOG_LINES_MAX);
+        assert!(found.is_empty(), "logs contain secrets or panics:\n{}", found.join("\n"));
     }
 }
 
@@ -214,6 +243,20 @@ impl Drop for ModelCluster {
             let _ = member.wait();
         }
     }
+}
+
+fn select_binary() -> String {
+    crate::read_variable("BINARY").unwrap_or(env!("CARGO_BIN_EXE_shoal").to_owned())
+}
+
+/// The binary under test, without the settings in this process's environment.
+fn prepare_command() -> Command {
+    let mut command = Command::new(select_binary());
+    let inherited = std::env::vars_os().map(|(name, _)| name);
+    for name in inherited.filter(|name| name.to_string_lossy().starts_with("SHOAL_")) {
+        command.env_remove(name);
+    }
+    command
 }
 
 fn write_private(path: &Path, text: &str) {

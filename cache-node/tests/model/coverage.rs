@@ -6,7 +6,6 @@ use crate::history::{ClientExchange, RunHistory};
 use crate::oracle::{
     count_missing_in_outage, count_own_urls, count_shared_reads, count_stalled_crowds,
 };
-use crate::routes::MOUNTED_HEADER;
 use crate::scenario::{Extra, User};
 
 type ResponseTest = fn(&RunHistory, &ClientExchange) -> bool;
@@ -15,7 +14,7 @@ fn is_from_cluster(client: &ClientExchange) -> bool {
     client.response.reports("hit") || client.response.reports("detail=peer")
 }
 
-/// Kinds of responses that every batch of seeds must contain.
+/// Kinds of responses that the runs of upstreams must contain.
 const EXPECTED_RESPONSES: [(&str, ResponseTest); 20] = [
     ("stored tags for a child", |_, it| {
         it.response.headers.has("surrogate-key") && is_from_cluster(it)
@@ -75,22 +74,14 @@ impl CoverageCounts {
         *self.0.entry("crowds at a stalled origin").or_default() += count_stalled_crowds(history);
         *self.0.entry("requests to a broken origin").or_default() +=
             history.events.broken_origin_requests.len();
-        let count = |status| {
-            history.events.edge_only.iter().filter(|it| it.response.status == status).count()
-        };
-        *self.0.entry("redirects to HTTPS").or_default() += count(301);
-        *self.0.entry("purges by a forwarded address").or_default() += count(404);
-        let by_cookie = |it: &&ClientExchange| {
-            it.response.reports("fwd=bypass") && history.site["cookies"].is_object()
-        };
-        *self.0.entry("bypasses by a cookie").or_default() +=
-            clients.iter().filter(by_cookie).count();
-        *self.0.entry("requests below an origin path").or_default() +=
-            history.events.hosts.iter().filter(|it| it.request.headers.has(MOUNTED_HEADER)).count();
         *self.0.entry("unshared responses to own URLs").or_default() += count_own_urls(history);
         *self.0.entry("forged signatures").or_default() += history.events.forged.len();
         *self.0.entry("limited requests").or_default() += history.events.limited.len();
         *self.0.entry("purges").or_default() += history.events.purges.len();
+    }
+
+    pub(crate) fn add_count(&mut self, name: &'static str, count: usize) {
+        *self.0.entry(name).or_default() += count;
     }
 
     pub(crate) fn list_missing(&self) -> Vec<&'static str> {

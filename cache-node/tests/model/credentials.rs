@@ -2,6 +2,7 @@
 //! receive each.
 
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::content::sha256_hex;
 use crate::scenario::{Carrier, MockHost, User};
@@ -147,6 +148,12 @@ impl World {
         let mut users = User::CLIENTS.into_iter();
         users.find(|user| presented.ends_with(&expected(*user))).unwrap_or(User::Anonymous)
     }
+}
+
+/// A number that no other run of this process has.
+pub(crate) fn next_run() -> u32 {
+    static RUNS: AtomicU32 = AtomicU32::new(1);
+    RUNS.fetch_add(1, Ordering::Relaxed)
 }
 
 /// A loopback address that no other run uses, so that a late request cannot reach another world.

@@ -8,8 +8,6 @@ use crate::compression::add_compression;
 use crate::guards::add_guards;
 use crate::overload::{add_origin_stress, generate_overload};
 use crate::plugin_purges::add_plugin_purges;
-use crate::proxies::generate_proxied;
-use crate::routes::generate_routes;
 use crate::scenario::{
     Carrier, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
     UpstreamChange, UpstreamKind, User, Visit,
@@ -21,10 +19,16 @@ const STEPS_MIN: usize = 17;
 const WAITS_MAX: usize = 2;
 /// One in this many seeds produces a scenario with an overloaded origin.
 const OVERLOAD_EVERY: u64 = 10;
+const CAMPAIGN: Extra = Extra::Parameter("utm_source=mail");
 
 pub(crate) struct ScenarioRng(Xoshiro256);
 
 impl ScenarioRng {
+    /// Each family of scenarios has a `stream` of its own.
+    pub(crate) fn new(seed: u64, stream: u64) -> Self {
+        Self(Xoshiro256::new(seed, stream))
+    }
+
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0.below(bound)
     }
@@ -39,15 +43,9 @@ impl ScenarioRng {
 }
 
 pub(crate) fn generate_scenario(seed: u64) -> Scenario {
-    let mut rng = ScenarioRng(Xoshiro256::new(seed, 0));
+    let mut rng = ScenarioRng::new(seed, 0);
     if seed.is_multiple_of(OVERLOAD_EVERY) {
         return generate_overload(&mut rng, seed, seed / OVERLOAD_EVERY);
-    }
-    if let Some(scenario) = generate_proxied(&mut rng, seed) {
-        return scenario;
-    }
-    if let Some(scenario) = generate_routes(&mut rng, seed) {
-        return scenario;
     }
     let scenario = generate_upstream(&mut rng, seed);
     let mut writer = StepWriter { rng, scenario, node: 0 };
@@ -340,6 +338,9 @@ impl StepWriter {
             };
         }
         visit.extras = self.pick_extras(resource);
+        // Half of the links with a campaign's parameter are opened in a browser.
+        let is_page_load = visit.extras.contains(&CAMPAIGN) && node == 0;
+        visit.extras.extend(is_page_load.then_some(Extra::Header("accept", "text/html")));
         visit
     }
 
@@ -356,7 +357,7 @@ impl StepWriter {
                 20 * usize::from(scenario.sets("credentials.secret")),
                 Extra::Header("x-http-method-override", "DELETE"),
             ),
-            (25 * usize::from(scenario.sets("key.ignore")), Extra::Parameter("utm_source=mail")),
+            (25 * usize::from(scenario.sets("key.ignore")), CAMPAIGN),
             (10 * signed, Extra::Parameter("x-id=GetObject")),
             (3, Extra::LoggedSecrets),
             (20 * usize::from(registry), Extra::DefaultNamespace),

@@ -52,8 +52,14 @@ pub(crate) fn sign_request(world: &World, request: &WireRequest, serial: u128) -
     if !world.scenario.sets("signed_urls") {
         return request.clone();
     }
-    let key = KEY_NAMES[(serial / 3 % 2) as usize];
-    add_signature(&world.site_host(), request, serial, (key, FUTURE_S + serial))
+    let key_name = KEY_NAMES[(serial / 3 % 2) as usize];
+    let terms = find_valid_terms(world, request, serial);
+    add_signature(request, &SignatureTerms { key_name, expires_s: FUTURE_S + serial, ..terms })
+}
+
+fn find_valid_terms(world: &World, request: &WireRequest, serial: u128) -> SignatureTerms {
+    let directory = format!("{}/", request.path().rsplit_once('/').unwrap().0);
+    SignatureTerms::valid(format!("http://{}", world.site_host()), directory, serial)
 }
 
 /// The request with a signature that must be refused, if its site needs signatures.
@@ -62,12 +68,12 @@ pub(crate) fn forge_request(
     request: &WireRequest,
     serial: u128,
 ) -> Option<WireRequest> {
-    let (host, valid) = (world.site_host(), (KEY_NAMES[0], FUTURE_S));
+    let valid = find_valid_terms(world, request, serial);
     world.scenario.sets("signed_urls").then(|| match serial / 3 % 5 {
         0 => request.clone(),
-        1 => add_signature(&host, request, serial, (KEY_NAMES[0], 1_000)),
-        2 => add_signature(&host, request, serial, (KEY_NAMES[2], FUTURE_S)),
-        3 => add_signature("other.test", request, serial, valid),
+        1 => add_signature(request, &SignatureTerms { expires_s: 1_000, ..valid }),
+        2 => add_signature(request, &SignatureTerms { key_name: KEY_NAMES[2], ..valid }),
+        3 => add_signature(request, &SignatureTerms { base: "http://other.test".into(), ..valid }),
         _ => {
             // The access log must hide the signature.
             let mut forged = request.clone();
@@ -78,31 +84,42 @@ pub(crate) fn forge_request(
     })
 }
 
-fn add_signature(
-    host: &str,
-    request: &WireRequest,
-    serial: u128,
-    (key_name, expires_s): (&str, u128),
-) -> WireRequest {
+/// What a signature covers, and how it is sent.
+pub(crate) struct SignatureTerms {
+    /// The scheme and the host.
+    base: String,
+    /// The prefix that the second and third form cover.
+    directory: String,
+    /// Modulo 3: parameters for one URL, parameters for a prefix, or a cookie.
+    form: u128,
+    key_name: &'static str,
+    expires_s: u128,
+}
+
+impl SignatureTerms {
+    pub(crate) fn valid(base: String, directory: String, form: u128) -> Self {
+        Self { base, directory, form, key_name: KEY_NAMES[0], expires_s: FUTURE_S }
+    }
+}
+
+pub(crate) fn add_signature(request: &WireRequest, terms: &SignatureTerms) -> WireRequest {
+    let SignatureTerms { base, directory, form, key_name, expires_s } = terms;
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, derive_key(key_name).as_bytes());
     let sign = |text: &str| BASE64URL.encode(hmac::sign(&key, text.as_bytes()).as_ref());
-    let directory = request.path().rsplit_once('/').unwrap().0;
-    let prefix = BASE64URL.encode(format!("http://{host}{directory}/").as_bytes());
+    let prefix = BASE64URL.encode(format!("{base}{directory}").as_bytes());
     let fields = format!("Expires={expires_s}&KeyName={key_name}");
     let (policy, mut signed) = (format!("URLPrefix={prefix}&{fields}"), request.clone());
-    match serial % 3 {
+    match form % 3 {
         0 => {
             signed.add_parameter(&fields);
-            let signature = sign(&format!("http://{host}{}", signed.target));
+            let signature = sign(&format!("{base}{}", signed.target));
             signed.add_parameter(&format!("Signature={signature}"));
         }
         1 => signed.add_parameter(&format!("{policy}&Signature={}", sign(&policy))),
         _ => {
             let policy = policy.replace('&', ":");
             let own = format!("Cloud-CDN-Cookie={policy}:Signature={}", sign(&policy));
-            let cookies: Vec<_> =
-                request.headers.get("cookie").into_iter().chain([&*own]).collect();
-            signed.headers.set("cookie", cookies.join("; "));
+            signed.headers.append("cookie", &own);
         }
     }
     signed

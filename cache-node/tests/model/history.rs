@@ -61,8 +61,6 @@ pub(crate) struct Period {
 pub(crate) struct RunEvents {
     pub(crate) periods: Vec<Period>,
     pub(crate) clients: Vec<ClientExchange>,
-    /// The exchanges of `Step::EdgeOnly`.
-    pub(crate) edge_only: Vec<ClientExchange>,
     pub(crate) hosts: Vec<HostExchange>,
     pub(crate) purges: Vec<PurgeCall>,
     pub(crate) streams: Vec<OpenStream>,
@@ -141,7 +139,6 @@ impl fmt::Display for RunHistory {
             lines.push((purge.sent, format!("{soft}purge: {:?}", purge.scope)));
         }
         lines.extend(self.events.clients.iter().map(|client| (client.sent, client.to_string())));
-        lines.extend(self.events.edge_only.iter().map(|it| (it.sent, it.to_string())));
         let refused = self.events.forged.iter().chain(&self.events.limited);
         lines.extend(refused.map(|client| (client.sent, client.to_string())));
         for stream in &self.events.streams {

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::credentials::run_address;
 use crate::history::{HostExchange, RunEvents};
-use crate::routes::normalise_arrival;
 use crate::scenario::{MockHost, OriginFault, Quirk, Scenario, StreamKind, Trouble, User};
 use crate::wire::{NO_RESPONSE, WireRequest};
 use crate::world::World;
@@ -60,7 +59,8 @@ pub(crate) async fn start_hosts(scenario: Scenario, run: u32) -> (Arc<RunningWor
     (running, tasks)
 }
 
-async fn read_request(stream: &mut BufReader<TcpStream>) -> io::Result<WireRequest> {
+/// Reads a request, and discards its body.
+pub(crate) async fn read_request(stream: &mut BufReader<TcpStream>) -> io::Result<WireRequest> {
     let mut lines = Vec::new();
     loop {
         let mut line = Vec::new();
@@ -77,6 +77,8 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> io::Result<WireReque
     for (name, value) in lines.iter().skip(1).filter_map(|line| line.split_once(':')) {
         request.headers.0.push((name.to_ascii_lowercase(), value.trim().to_owned()));
     }
+    let length = request.headers.get("content-length").and_then(|it| it.parse().ok());
+    stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await?;
     Ok(request)
 }
 
@@ -124,7 +126,7 @@ async fn serve_connection(
     stream.set_nodelay(true)?;
     let (world, mut stream) = (&running.world, BufReader::new(stream));
     loop {
-        let request = normalise_arrival(read_request(&mut stream).await?);
+        let request = read_request(&mut stream).await?;
         if host == MockHost::Broken {
             return serve_fault(&running, request, stream.get_mut()).await;
         }

@@ -1,21 +1,28 @@
 //! The model test of the edge: whatever Shoal answers, the origin would have given that client
 //! within the time that the rules allow.
 //!
-//! Each seed generates a site, an upstream (`catalogue/`) and steps (`generate.rs`,
-//! `overload.rs`). The steps run against real nodes and mock hosts on loopback (`run.rs`), the oracle
-//! judges the recorded history (`oracle/`), and a failing scenario is shrunk (`shrink.rs`). A seed
-//! fixes the scenario, but not the order of concurrent requests.
+//! Each seed generates one scenario of each of two families. Their steps run against real nodes and
+//! mock hosts on loopback, an oracle judges the recorded history, and a failing scenario is shrunk
+//! (`family.rs`). A seed fixes the scenario, but not the order of concurrent requests.
+//!
+//! | family | varies | starts at |
+//! |---|---|---|
+//! | upstreams | registries, hubs, buckets and their quirks; ranges, conditions, time and failures | `generate.rs`, `catalogue/`, `oracle/` |
+//! | sites | every key of a site; spellings of paths, hosts, headers and cookies; proxies and chains | `sites/` |
 //!
 //! To add a behaviour of upstreams, add a `Quirk`, implement it in `world.rs`, and use it in
-//! `catalogue/`. The oracle calls the same world, so it needs a change only for a new rule.
+//! `catalogue/`. The oracle calls the same world, so it needs a change only for a new rule. A new
+//! site option needs values in `sites/values.rs`, unless it is a boolean or an enumeration.
 //!
 //! | variable | meaning |
 //! |---|---|
 //! | `SHOAL_MODEL_SEEDS`, `SHOAL_MODEL_FROM` | the number of seeds, and the first |
-//! | `SHOAL_MODEL_PIN_SEEDS` | the number of seeds that run with pins; default: a fifth |
+//! | `SHOAL_MODEL_PIN_SEEDS` | the number of upstreams that also run with pins; default: 3 % |
 //! | `SHOAL_MODEL_SEED` | runs only this seed, and prints its history |
 //! | `SHOAL_MODEL_REPORTS` | the number of failures to shrink before the test stops; default 1 |
+//! | `SHOAL_MODEL_SHRINK_S` | the time for shrinking one failure; default 45 |
 //! | `SHOAL_MODEL_BINARY` | another build of `shoal` to test |
+//! | `SHOAL_MODEL_UNKNOWN_KEYS` | site keys that this other build lacks, separated by commas |
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::disallowed_methods, reason = "real nodes run in real time")]
@@ -30,6 +37,7 @@ mod compression;
 mod content;
 mod coverage;
 mod credentials;
+mod family;
 mod generate;
 mod guards;
 mod history;
@@ -39,31 +47,25 @@ mod overload;
 mod pins;
 mod plugin_purges;
 mod prefixes;
-mod proxies;
-mod routes;
 mod run;
 mod scenario;
 mod shrink;
+mod sites;
 mod wire;
 mod world;
 
-use std::time::Instant;
+use std::ops::Range;
 
 use cluster::ModelCluster;
-use coverage::CoverageCounts;
-use history::{RunHistory, shorten_digests};
-use run::{BATCH_SCENARIOS_MAX, run_batch};
-use shrink::{FailedRun, find_failing, shrink_failure};
+use family::run_seeds;
+use run::GeneratedUpstreams;
+use sites::GeneratedSites;
 
-const SEEDS_DEFAULT: u64 = 150;
+const SEEDS_DEFAULT: u64 = 1000;
 /// By default, one in this many seeds also runs with pins.
-const SEEDS_PER_PIN_SEED: u64 = 5;
+const SEEDS_PER_PIN_SEED: usize = 33;
 /// The maximum number of seeds with pins. Their pins are never removed, and must fit the quota.
-const PIN_SEEDS_MAX: u64 = 150;
-/// How often a scenario must repeat a violation that an overloaded machine can cause.
-const REPEATS: usize = 3;
-/// The maximum number of forbidden log lines that a failure prints.
-const LOG_LINES_MAX: usize = 5;
+const PIN_SEEDS_MAX: usize = 150;
 
 fn read_variable(name: &str) -> Option<String> {
     std::env::var(format!("SHOAL_MODEL_{name}")).ok().filter(|value| !value.is_empty())
@@ -75,62 +77,27 @@ fn read_number(name: &str) -> Option<u64> {
     read_variable(name).map(parse)
 }
 
-/// Returns the first violation of a history, if it is certain or occurs again when the scenario
-/// runs alone.
-async fn confirm_failure(cluster: &ModelCluster, history: RunHistory) -> Option<FailedRun> {
-    let violation = oracle::judge_history(&history).into_iter().next()?;
-    let scenario = &history.world.scenario;
-    for _ in 0..if violation.needs_repeat { REPEATS } else { 0 } {
-        if find_failing(cluster, vec![scenario.clone()], violation.rule).await.is_empty() {
-            let detail = shorten_digests(&violation.detail);
-            println!("seed {}: not repeated: {}: {detail}", scenario.seed, violation.rule);
-            return None;
-        }
-    }
-    Some(FailedRun { history, violation })
-}
-
-async fn report_failure(cluster: &ModelCluster, failure: FailedRun) {
-    let seed = failure.history.world.scenario.seed;
-    println!("seed {seed}: shrinking a failure: {}", failure.violation.rule);
-    let FailedRun { history, violation } = shrink_failure(cluster, failure).await;
-    println!("\nseed {seed} fails: {}\n  {}", violation.rule, shorten_digests(&violation.detail));
-    println!("shrunk to:\n{history}replay it with: make model SEED={seed}\n");
+fn select_seeds() -> Range<u64> {
+    let from = read_number("FROM").unwrap_or(1);
+    let all = from..from + read_number("SEEDS").unwrap_or(SEEDS_DEFAULT);
+    read_number("SEED").map_or(all, |seed| seed..seed + 1)
 }
 
 #[tokio::test]
 async fn every_response_is_one_that_the_origin_would_give() {
-    let (only, from) = (read_number("SEED"), read_number("FROM").unwrap_or(1));
-    let count = read_number("SEEDS").unwrap_or(SEEDS_DEFAULT);
-    let seeds: Vec<_> = only.map_or(from..from + count, |seed| seed..seed + 1).collect();
-    let reports_max = read_number("REPORTS").unwrap_or(1) as usize;
-    let binary = read_variable("BINARY").unwrap_or(env!("CARGO_BIN_EXE_shoal").to_owned());
-    let (start, cluster) = (Instant::now(), ModelCluster::start(&binary).await);
-    let (mut coverage, mut failed, mut finished) = (CoverageCounts::default(), Vec::new(), 0);
-    for batch in seeds.chunks(BATCH_SCENARIOS_MAX) {
-        let scenarios = batch.iter().map(|seed| generate::generate_scenario(*seed));
-        let scenarios = scenarios.map(oracle::add_error_pages).collect();
-        for history in run_batch(&cluster, scenarios).await {
-            coverage.add(&history);
-            if only.is_some() {
-                println!("{history}");
-            }
-            let Some(failure) = confirm_failure(&cluster, history).await else { continue };
-            failed.push(failure.history.world.scenario.seed);
-            report_failure(&cluster, failure).await;
-            assert!(failed.len() < reports_max, "seeds {failed:?} fail");
-        }
-        finished += batch.len();
-        println!("{finished} of {} seeds in {} s", seeds.len(), start.elapsed().as_secs());
-    }
-    print!("{}", coverage.to_text());
-    assert!(failed.is_empty(), "seeds {failed:?} fail");
-    let pin_count = read_number("PIN_SEEDS").unwrap_or(count.div_ceil(SEEDS_PER_PIN_SEED));
-    let pin_seeds = only.map_or(from..from + pin_count.min(PIN_SEEDS_MAX), |seed| seed..seed + 1);
-    pins::run_with_pins(&cluster, &pin_seeds.collect::<Vec<_>>()).await;
-    let mut lines = cluster.find_forbidden_log_lines();
-    lines.truncate(LOG_LINES_MAX);
-    assert!(lines.is_empty(), "logs contain secrets or panics:\n{}", lines.join("\n"));
-    let missing = coverage.list_missing();
-    assert!(seeds.len() < BATCH_SCENARIOS_MAX || missing.is_empty(), "no run had {missing:?}");
+    let cluster = ModelCluster::start(100).await;
+    run_seeds::<GeneratedUpstreams>(&cluster).await;
+    let share = select_seeds().count().div_ceil(SEEDS_PER_PIN_SEED);
+    let count = read_number("PIN_SEEDS").map_or(share, |count| count as usize);
+    let seeds: Vec<_> = select_seeds().take(count.min(PIN_SEEDS_MAX)).collect();
+    pins::run_with_pins(&cluster, &seeds).await;
+    cluster.assert_clean_logs();
+}
+
+#[tokio::test]
+async fn every_response_of_a_generated_site_is_for_its_client() {
+    let cluster = ModelCluster::start(101).await;
+    GeneratedSites::write_secrets(&cluster);
+    run_seeds::<GeneratedSites>(&cluster).await;
+    cluster.assert_clean_logs();
 }

@@ -43,7 +43,8 @@ pub(crate) async fn purge_as_plugin(
     }
     request.headers.set("shoal-purge", if soft { "soft" } else { "hard" });
     let (from, to) = (world.client_address(User::Site), cluster.edge(1));
-    let dial = ConnectionParams { from, to, host: world.site_host(), http2: soft };
+    let dial =
+        ConnectionParams { http2: soft, ..ConnectionParams::new(from, to, world.site_host()) };
     let response = send_request(&dial, &request, String::new()).await;
     // An overloaded machine can make a purge time out.
     assert!(matches!(response.status, 200 | 503), "{request:?}: {response:?}");

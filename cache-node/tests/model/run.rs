@@ -1,7 +1,6 @@
 //! Runs a batch of scenarios concurrently against the cluster, each with its own site and hosts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,15 +15,19 @@ use crate::client::{
 };
 use crate::cluster::ModelCluster;
 use crate::compression::decode_response;
+use crate::coverage::CoverageCounts;
+use crate::credentials::next_run;
+use crate::family::ScenarioFamily;
+use crate::generate::generate_scenario;
 use crate::guards::{forge_request, record_exchange, sign_request};
 use crate::history::{ClientExchange, OpenStream, PurgeCall, RunHistory};
 use crate::hosts::{RunningWorld, start_hosts};
+use crate::oracle::{RuleViolation, add_error_pages, judge_history};
 use crate::pins::pin_resource;
 use crate::plugin_purges::purge_as_plugin;
 use crate::prefixes::resolve_exchange;
-use crate::proxies::visit_edge;
-use crate::routes::add_tracking_cookie;
 use crate::scenario::{PurgeScope, Scenario, Step, StreamKind, Visit};
+use crate::shrink::list_smaller_scenarios;
 use crate::world::World;
 
 /// Scenarios in a batch. Each takes one of the cluster's 256 sites.
@@ -36,11 +39,45 @@ const RUNNING_SCENARIOS_MAX: usize = 32;
 /// one second would expire between two steps of a scenario.
 const ACTIVE_SCENARIOS_MAX: usize = 8;
 /// The length of [`Step::Wait`]: one second, the oracle's tolerance, and a little more.
-const WAIT: Duration = Duration::from_millis(1400);
+pub(crate) const WAIT: Duration = Duration::from_millis(1400);
 /// Redirects and pages that a client follows in one visit.
 const FOLLOW_UPS_MAX: usize = 2;
 /// Requests for one stream. A budget with a short wait may refuse the first ones.
 const STREAM_ATTEMPTS_MAX: usize = 4;
+
+pub(crate) struct GeneratedUpstreams;
+
+impl ScenarioFamily for GeneratedUpstreams {
+    type Scenario = Scenario;
+    type History = RunHistory;
+
+    const NAME: &str = "upstreams";
+    const BATCH_MAX: usize = BATCH_SCENARIOS_MAX;
+
+    fn generate(seed: u64) -> Scenario {
+        add_error_pages(generate_scenario(seed))
+    }
+
+    async fn run_batch(cluster: &ModelCluster, scenarios: Vec<Scenario>) -> Vec<RunHistory> {
+        run_batch(cluster, scenarios).await
+    }
+
+    fn judge(history: &RunHistory) -> Vec<RuleViolation> {
+        judge_history(history)
+    }
+
+    fn count_events(history: &RunHistory, counts: &mut CoverageCounts) {
+        counts.add(history);
+    }
+
+    fn find_scenario(history: &RunHistory) -> &Scenario {
+        &history.world.scenario
+    }
+
+    fn list_smaller(scenario: &Scenario) -> Vec<Scenario> {
+        list_smaller_scenarios(scenario)
+    }
+}
 
 /// The site of a world as JSON, before its preset is filled in.
 pub(crate) fn define_site(world: &World, name: &str) -> Value {
@@ -58,20 +95,21 @@ pub(crate) fn define_site(world: &World, name: &str) -> Value {
 }
 
 /// Fails before the first request if a preset has added a host that is not a mock.
-fn assert_only_loopback(site: &Value) {
+pub(crate) fn assert_only_loopback(site: &Value) {
     let lists = ["more_origins", "follow", "links", "registries"].map(|key| &site[key]);
     let lists = lists.into_iter().chain([&site["credentials"]["token_hosts"]]);
-    for host in lists.filter_map(Value::as_array).flatten().chain([&site["origin"]]) {
+    let routes = site["path"].as_array().into_iter().flatten().filter_map(|it| it.get("origin"));
+    let origins = routes.filter(|origin| origin.is_string()).chain([&site["origin"]]);
+    for host in lists.filter_map(Value::as_array).flatten().chain(origins) {
         let host = host.as_str().unwrap().rsplit("http://").next().unwrap();
         assert!(host.starts_with("127."), "{host} is not a mock host: {site}");
     }
 }
 
 pub(crate) async fn run_batch(cluster: &ModelCluster, scenarios: Vec<Scenario>) -> Vec<RunHistory> {
-    static RUNS: AtomicU32 = AtomicU32::new(1);
     let (mut stages, mut hosts, mut sites) = (Vec::new(), Vec::new(), Vec::new());
     for (slot, scenario) in scenarios.into_iter().enumerate() {
-        let (stage, tasks) = start_hosts(scenario, RUNS.fetch_add(1, Ordering::Relaxed)).await;
+        let (stage, tasks) = start_hosts(scenario, next_run()).await;
         write_secrets(cluster, &stage.world);
         sites.push(define_site(&stage.world, &format!("slot-{slot}")));
         stages.push(stage);
@@ -141,7 +179,6 @@ impl ScenarioRunner<'_> {
     async fn perform(&self, step: &Step) {
         match step {
             Step::Visit(visit) => self.visit(visit).await,
-            Step::EdgeOnly(visit) => visit_edge(self.cluster, self.running, visit).await,
             Step::Change(change) => {
                 let mut events = self.running.events.lock();
                 events.change(&self.running.world, *change, self.running.start.elapsed());
@@ -186,13 +223,15 @@ impl ScenarioRunner<'_> {
     async fn visit(&self, visit: &Visit) {
         let RunningWorld { world, events, start, .. } = self.running;
         let (from, to) = (world.client_address(visit.user), self.cluster.edge(visit.node));
-        let dial = ConnectionParams { from, to, host: world.site_host(), http2: visit.http2 };
+        let dial = ConnectionParams {
+            http2: visit.http2,
+            ..ConnectionParams::new(from, to, world.site_host())
+        };
         let mut next = Some(compose_request(world, visit, start.elapsed().as_micros()));
         for _ in 0..=FOLLOW_UPS_MAX {
             let Some(request) = next else { return };
             let sent = start.elapsed();
-            let tracked = add_tracking_cookie(world, &request);
-            let signed = sign_request(world, &tracked, sent.as_micros());
+            let signed = sign_request(world, &request, sent.as_micros());
             let response = decode_response(send_request(&dial, &signed, String::new()).await);
             let (visit, done) = (visit.clone(), start.elapsed());
             next = compose_follow_up(world, &request, &response);

@@ -341,8 +341,6 @@ pub(crate) enum PurgeScope {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Visit(Visit),
-    /// A request that the edge answers itself: a redirect to HTTPS, or a purge behind a proxy.
-    EdgeOnly(Visit),
     Change(UpstreamChange),
     Purge {
         scope: PurgeScope,

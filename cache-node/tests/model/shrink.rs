@@ -1,51 +1,10 @@
-//! Shrinks a failing scenario. Each round runs many smaller scenarios as one batch, and keeps the
-//! smallest that breaks the same rule.
+//! Lists the smaller scenarios of upstreams that shrinking tries.
 
-use std::time::{Duration, Instant};
-
-use crate::cluster::ModelCluster;
-use crate::history::RunHistory;
-use crate::oracle::{RuleViolation, judge_history};
-use crate::run::{BATCH_SCENARIOS_MAX, run_batch};
 use crate::scenario::{Quirk, Scenario, Step, Visit};
 
-/// No new round begins after this time.
-const SHRINK_DEADLINE: Duration = Duration::from_secs(45);
-
-pub(crate) struct FailedRun {
-    pub(crate) history: RunHistory,
-    pub(crate) violation: RuleViolation,
-}
-
-/// The runs of these scenarios that break that rule, in their order.
-pub(crate) async fn find_failing(
-    cluster: &ModelCluster,
-    scenarios: Vec<Scenario>,
-    rule: &str,
-) -> Vec<FailedRun> {
-    let judge = |history| {
-        let violation = judge_history(&history).into_iter().find(|it| it.rule == rule)?;
-        Some(FailedRun { history, violation })
-    };
-    run_batch(cluster, scenarios).await.into_iter().filter_map(judge).collect()
-}
-
-pub(crate) async fn shrink_failure(cluster: &ModelCluster, mut smallest: FailedRun) -> FailedRun {
-    let start = Instant::now();
-    while start.elapsed() < SHRINK_DEADLINE {
-        let scenario = &smallest.history.world.scenario;
-        let mut candidates = list_shorter(scenario);
-        candidates.extend(list_simpler(scenario));
-        candidates.truncate(BATCH_SCENARIOS_MAX);
-        if candidates.is_empty() {
-            break;
-        }
-        match find_failing(cluster, candidates, smallest.violation.rule).await.into_iter().next() {
-            Some(smaller) => smallest = smaller,
-            None => break,
-        }
-    }
-    smallest
+/// The smallest first.
+pub(crate) fn list_smaller_scenarios(scenario: &Scenario) -> Vec<Scenario> {
+    [list_shorter(scenario), list_simpler(scenario)].concat()
 }
 
 /// Returns copies of the scenario with consecutive steps removed, the shortest first.

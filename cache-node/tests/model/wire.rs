@@ -20,6 +20,15 @@ impl HeaderLines {
         self.0.push((name.to_owned(), value.into()));
     }
 
+    /// Adds a member to a header's list, or a cookie to `Cookie`.
+    pub(crate) fn append(&mut self, name: &str, member: &str) {
+        let separator = if name == "cookie" { "; " } else { ", " };
+        match self.0.iter_mut().rfind(|(own, _)| own == name) {
+            Some((_, value)) => *value = format!("{value}{separator}{member}"),
+            None => self.set(name, member),
+        }
+    }
+
     pub(crate) fn remove(&mut self, names: &[&str]) {
         self.0.retain(|(own, _)| !names.contains(&own.as_str()));
     }

@@ -40,12 +40,11 @@ impl UpstreamBuilder<'_> {
         self.maybe_set(20, "key.ignore = [\"utm_*\"]");
         self.maybe_set(15, "host_header = \"client\"");
         self.maybe_set(8, "path = [{ prefix = \"/open{run}/\", bypass = true }]");
-        let forced = !by_origin && self.rng.chance(10);
-        if forced {
+        if !by_origin && self.rng.chance(10) {
             self.set("ttl.forced_s = 1");
         }
-        let first = self.add_web_page("/open{run}/report", "report", !forced);
-        self.add_web_page("/pages{run}/account", "account", !forced);
+        let first = self.add_web_page("/open{run}/report", "report");
+        self.add_web_page("/pages{run}/account", "account");
         let group = self.scenario.resources[first].group;
         if self.rng.chance(15) {
             let old = Resource::new("/open{run}/old", "old", group);
@@ -62,16 +61,11 @@ impl UpstreamBuilder<'_> {
         }
     }
 
-    fn add_web_page(
-        &mut self,
-        target: &str,
-        content: &'static str,
-        may_be_personal: bool,
-    ) -> usize {
+    fn add_web_page(&mut self, target: &str, content: &'static str) -> usize {
         use Validator::{Changing, Counter, Date, Missing, Strong, Weak};
         let public = self.rng.chance(35);
         let has_account = self.scenario.sets("credentials.secret");
-        let personal = may_be_personal && self.rng.chance(if has_account { 60 } else { 30 });
+        let personal = self.rng.chance(if has_account { 60 } else { 30 });
         let group = if public { self.add_group(&User::ALL) } else { self.add_private_group() };
         let mut page = Resource::new(target, content, group);
         page.length = if self.rng.chance(3) { 0 } else { self.pick_length() };

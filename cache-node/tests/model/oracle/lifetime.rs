@@ -1,12 +1,14 @@
 //! Computes how long a response may be reused without contacting the origin, according to RFC 9111
 //! and the site's `ttl`.
 //!
+//! A site's lifetime says how long a response lasts, and not whom it is for. It therefore applies only
+//! to a response that belongs to no user, or whose readers the origin checks.
+//!
 //! Where the manual leaves a choice, these functions return the longer time.
 
 use std::time::Duration;
 
 use super::reference::{UpstreamOutcome, strip_credentials};
-use super::routes::bypasses_by_cookie;
 use super::site::{SiteRules, read_seconds};
 use crate::wire::{WireRequest, WireResponse};
 use crate::world::COMMIT;
@@ -72,7 +74,9 @@ pub(super) fn find_reuse_limits(
     };
     // Linked hosts receive no credentials.
     let authorised = request.headers.has("authorization") && !path.starts_with("/.shoal/");
-    let forced = read_seconds(&ttl["forced_s"]).filter(|_| last.status < 400);
+    let may_get_lifetime =
+        is_anonymous || site.origin_authorises() || varies_by_user(request, ending);
+    let forced = read_seconds(&ttl["forced_s"]).filter(|_| last.status < 400 && may_get_lifetime);
     // Shoal removes the cookies of the site's own account.
     let sets_cookie = last.headers.has("set-cookie") && !site.strips_cookies() && !ending.as_site;
     let hub_file = site.is_hub() && path.contains("/resolve/");
@@ -82,7 +86,6 @@ pub(super) fn find_reuse_limits(
         || authorised && !states(&["public", "s-maxage", "must-revalidate"]);
 
     if site.bypasses(path)
-        || bypasses_by_cookie(site, request)
         || request.method != "GET"
         || (states(&["no-store"]) && !overridden)
         || (!site.origin_authorises() && (sets_cookie || unpublished))
@@ -93,6 +96,7 @@ pub(super) fn find_reuse_limits(
         200 => read_seconds(&ttl["default_s"]),
         status => read_seconds(&ttl["negative_s"][status.to_string()]),
     };
+    let by_default = by_default.filter(|_| may_get_lifetime);
     let stated = chain().filter_map(remaining_lifetime).min();
     let answers_waiting = chain().filter_map(stated_lifetime).min().is_some_and(|it| !it.is_zero());
     let mut fresh = forced.or(stated).or(by_default).unwrap_or_default();
@@ -129,6 +133,13 @@ pub(super) fn find_reuse_limits(
         while_revalidating: stale("stale-while-revalidate", "stale_while_revalidate_s"),
         if_error: stale("stale-if-error", "stale_if_error_s"),
     })
+}
+
+/// Whether only requests with the same credentials can get the answer: they are in its URL, or its
+/// `Vary` names them.
+fn varies_by_user(request: &WireRequest, ending: &UpstreamOutcome) -> bool {
+    let guest = WireRequest { target: request.target.clone(), ..strip_credentials(request) };
+    guest == *request || !is_same_variant(ending, request, &guest)
 }
 
 /// Whether the headers that an answer names in `Vary` are equal in both requests.

@@ -10,12 +10,12 @@ mod failures;
 mod guards;
 mod lifetime;
 mod limits;
+mod markers;
 mod overload_tests;
+mod own_urls;
 mod pins;
-mod proxies;
 mod reference;
 mod responses;
-mod routes;
 mod secrets;
 mod sharing;
 mod site;
@@ -25,9 +25,10 @@ mod upstreams;
 
 pub(crate) use error_pages::{add_error_pages, has_error_page};
 pub(crate) use failures::count_stalled_crowds;
+pub(crate) use own_urls::count_own_urls;
 pub(crate) use pins::check_pins;
-pub(crate) use routes::count_own_urls;
 pub(crate) use sharing::count_shared_reads;
+pub(crate) use site::{SiteRules, matches_glob, strings};
 pub(crate) use upstreams::count_missing_in_outage;
 
 use crate::history::RunHistory;
@@ -43,16 +44,17 @@ pub(crate) struct RuleViolation {
 }
 
 impl RuleViolation {
-    fn certain(rule: &'static str, detail: String) -> Self {
+    pub(crate) fn certain(rule: &'static str, detail: String) -> Self {
         Self { rule, detail, needs_repeat: false }
     }
 
-    fn unless_overloaded(rule: &'static str, detail: String) -> Self {
+    pub(crate) fn unless_overloaded(rule: &'static str, detail: String) -> Self {
         Self { rule, detail, needs_repeat: true }
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 26] = [
+const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 24] = [
+    markers::check_markers,
     responses::check_responses,
     tags::check_tags,
     compression::check_compressed_responses,
@@ -68,10 +70,7 @@ const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 26] = [
     failures::check_refreshes_have_no_cookies,
     failover::check_posts_are_sent_once,
     error_pages::check_error_pages,
-    proxies::check_redirects_and_addresses,
-    routes::check_cookie_rules,
-    routes::check_routing,
-    routes::check_own_urls,
+    own_urls::check_own_urls,
     guards::check_signatures,
     guards::check_limited_requests,
     guards::check_client_rates,

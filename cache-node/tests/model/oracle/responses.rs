@@ -275,10 +275,12 @@ impl ResponseCase<'_> {
                 fillers.push(filler);
             }
         }
-        // A refresh in the background carries no cookies.
-        let mut refresh = as_get(&self.request);
-        refresh.headers.remove(&["cookie"]);
-        fillers.push(refresh);
+        // A node may fetch for everybody, without the credentials in any client's headers.
+        let as_guest =
+            |it: &WireRequest| WireRequest { target: it.target.clone(), ..strip_credentials(it) };
+        let guests: Vec<_> = fillers.iter().map(as_guest).collect();
+        fillers.extend(guests);
+        fillers.dedup();
         // Under a remembered permission, the site's account may have fetched the bytes.
         if self.site.origin_authorises() && world.scenario.sets("credentials.secret") {
             let mut as_site = as_get(&self.request);

@@ -9,19 +9,19 @@ use crate::wire::WireRequest;
 use crate::world::World;
 
 #[derive(Clone, Copy)]
-pub(super) struct SiteRules<'a>(pub(super) &'a Value);
+pub(crate) struct SiteRules<'a>(pub(crate) &'a Value);
 
 impl<'a> SiteRules<'a> {
     pub(super) fn origin_authorises(self) -> bool {
         self.0["access"] == "origin"
     }
 
-    pub(super) fn everyone_may_read(self) -> bool {
+    pub(crate) fn everyone_may_read(self) -> bool {
         self.0["credentials"]["everyone_may_read"] == true
     }
 
     /// Whether the site's credentials may be used for that path.
-    pub(super) fn opens_path(self, path: &str) -> bool {
+    pub(crate) fn opens_path(self, path: &str) -> bool {
         let mut globs = strings(&self.0["credentials"]["paths"]).peekable();
         globs.peek().is_none() || globs.any(|glob| matches_glob(glob, path))
     }
@@ -68,14 +68,19 @@ impl<'a> SiteRules<'a> {
         self.0["budget"]["wait_ms"].as_u64().is_some_and(|wait_ms| wait_ms < 2_000)
     }
 
-    /// A key of the first path rule that matches, or else of the site.
-    fn for_path(self, path: &str, key: &str) -> &'a Value {
+    /// The first path rule that matches.
+    pub(crate) fn find_rule(self, path: &str) -> Option<&'a Value> {
         let applies = |rule: &&Value| {
             rule["prefix"].as_str().is_some_and(|prefix| path.starts_with(prefix))
                 || rule["glob"].as_str().is_some_and(|glob| matches_glob(glob, path))
         };
-        let rule = self.0["path"].as_array().into_iter().flatten().find(applies);
-        rule.map(|rule| &rule[key]).filter(|value| !value.is_null()).unwrap_or(&self.0[key])
+        self.0["path"].as_array().into_iter().flatten().find(applies)
+    }
+
+    /// A key of the first path rule that matches, or else of the site.
+    pub(crate) fn for_path(self, path: &str, key: &str) -> &'a Value {
+        let own = self.find_rule(path).map(|rule| &rule[key]);
+        own.filter(|value| !value.is_null()).unwrap_or(&self.0[key])
     }
 
     pub(super) fn bypasses(self, path: &str) -> bool {
@@ -83,7 +88,7 @@ impl<'a> SiteRules<'a> {
     }
 
     /// With a preset, a path rule keeps those of the site's stale settings that it does not set.
-    pub(super) fn ttl(self, path: &str) -> Value {
+    pub(crate) fn ttl(self, path: &str) -> Value {
         let mut ttl = self.for_path(path, "ttl").clone();
         let stale = ["min_s", "stale_while_revalidate_s", "stale_if_error_s", "stale_after_ms"];
         for key in stale.into_iter().chain(["stale_despite_s_maxage"]) {
@@ -112,7 +117,7 @@ impl<'a> SiteRules<'a> {
     }
 }
 
-fn strings(list: &Value) -> impl Iterator<Item = &str> {
+pub(crate) fn strings(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
@@ -121,7 +126,7 @@ pub(super) fn read_seconds(value: &Value) -> Option<Duration> {
 }
 
 /// `*` matches any text.
-fn matches_glob(glob: &str, text: &str) -> bool {
+pub(crate) fn matches_glob(glob: &str, text: &str) -> bool {
     let Some((start, rest)) = glob.split_once('*') else { return glob == text };
     let Some(text) = text.strip_prefix(start) else { return false };
     (0..=text.len()).any(|at| text.get(at..).is_some_and(|text| matches_glob(rest, text)))

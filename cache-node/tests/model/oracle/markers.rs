@@ -1,0 +1,34 @@
+//! The rule that knows no policy: bytes that the origin made for one user never reach another. It
+//! reads no setting of the site but `everyone_may_read`.
+
+use super::RuleViolation;
+use super::site::SiteRules;
+use crate::history::{ClientExchange, RunHistory};
+use crate::scenario::{Quirk, User};
+
+pub(super) const LEAK: &str = "a marker reaches another user";
+
+/// The first line of a personal body names its user. Such a body is that user's alone, unless the
+/// origin itself has published it by a lifetime.
+pub(super) fn check_markers(history: &RunHistory) -> Vec<RuleViolation> {
+    let (world, site) = (&history.world, SiteRules(&history.site));
+    let is_leaked = |client: &&ClientExchange| {
+        let start = &client.response.body[..client.response.body.len().min(100)];
+        let start = String::from_utf8_lossy(start);
+        let mut owners = vec![User::Alice, User::Bob, User::Mallory];
+        owners.retain(|owner| *owner != client.visit.user);
+        owners.extend((!site.everyone_may_read()).then_some(User::Site));
+        world.scenario.resources.iter().any(|resource| {
+            let caching = resource.cache_control;
+            let is_published = caching.contains("age=")
+                && !caching.contains("private")
+                && !resource.has(Quirk::PrivateForUsers)
+                && !resource.has(Quirk::VariesByUser);
+            !is_published
+                && start.starts_with(&format!("{}-v", resource.content))
+                && owners.iter().any(|owner| start.contains(&format!("-for-{}-", owner.name())))
+        })
+    };
+    let report = |client: &ClientExchange| RuleViolation::certain(LEAK, client.to_string());
+    history.events.clients.iter().filter(is_leaked).map(report).collect()
+}

@@ -1,0 +1,141 @@
+//! What an operator who has read the manual expects of a site for a page's plain path.
+//!
+//! It knows nothing of odd spellings, and nothing of what may be shared.
+
+use serde_json::Value;
+
+use super::plan::Login;
+use crate::oracle::{SiteRules, matches_glob, strings};
+
+/// A site as the cluster reports it, and the plain path of one page.
+#[derive(Clone, Copy)]
+pub(super) struct PageSettings<'a> {
+    pub(super) site: &'a Value,
+    pub(super) path: &'a str,
+}
+
+impl<'a> PageSettings<'a> {
+    fn rule(self) -> &'a Value {
+        SiteRules(self.site).find_rule(self.path).unwrap_or(&Value::Null)
+    }
+
+    /// The rule's value of a key, or else the site's.
+    fn get(self, key: &str) -> &'a Value {
+        SiteRules(self.site).for_path(self.path, key)
+    }
+
+    /// The same for a key that a rule with its own origin does not inherit.
+    fn get_for_origin(self, key: &str) -> &'a Value {
+        if self.has_own_origin() { &self.rule()[key] } else { self.get(key) }
+    }
+
+    pub(super) fn has_own_origin(self) -> bool {
+        self.rule()["origin"].is_string()
+    }
+
+    /// The path that the origin must receive.
+    pub(super) fn map_path(self) -> String {
+        let stripped =
+            self.rule()["prefix"].as_str().filter(|_| self.rule()["strip_prefix"] == true);
+        let rest = &self.path[stripped.map_or(0, |prefix| prefix.len() - 1)..];
+        format!("{}{rest}", self.get_for_origin("origin_path").as_str().unwrap_or_default())
+    }
+
+    /// The `Host` that the origin must receive; `None` for its own address.
+    pub(super) fn map_host(self, client_host: &'a str) -> Option<&'a str> {
+        let rule = self.rule();
+        let is_by_rule = rule["host_header"].is_string() || rule["origin_host"].is_string();
+        let (choice, fixed) = if is_by_rule {
+            (&rule["host_header"], &rule["origin_host"])
+        } else {
+            (&self.site["host_header"], self.get_for_origin("origin_host"))
+        };
+        if choice == "client" { Some(client_host) } else { fixed.as_str() }
+    }
+
+    /// The value that `request_headers` or `response_headers` gives to a header.
+    pub(super) fn find_added_header(self, table: &str, name: &str) -> Option<&'a str> {
+        let is_inherited = table == "response_headers" || !self.has_own_origin();
+        let inherited = self.site[table]["set"][name].as_str().filter(|_| is_inherited);
+        self.rule()[table]["set"][name].as_str().or(inherited)
+    }
+
+    pub(super) fn removes_header(self, table: &str, name: &str) -> bool {
+        let lists = [self.site, self.rule()].map(|it| &it[table]["remove"]);
+        lists.into_iter().flat_map(strings).any(|listed| listed == name)
+    }
+
+    pub(super) fn bypasses(self) -> bool {
+        self.get("bypass") == true
+    }
+
+    pub(super) fn lists_cookie(self, list: &str, name: &str) -> bool {
+        strings(&self.get("cookies")[list]).any(|glob| matches_glob(glob, name))
+    }
+
+    /// Whether the origin receives that cookie with a `GET` that has no other.
+    pub(super) fn sends_cookie(self, name: &str) -> bool {
+        let keeps_all = self.bypasses() || self.get("cookies")["keep"].is_null();
+        let is_kept = keeps_all || self.lists_cookie("keep", name);
+        self.lists_cookie("bypass", name) || (is_kept && !self.lists_cookie("drop", name))
+    }
+
+    /// Whether the list `headers` or `cookies` of the cache key has that name.
+    pub(super) fn has_in_key(self, list: &str, name: &str) -> bool {
+        strings(&self.get("key")[list]).any(|listed| listed.eq_ignore_ascii_case(name))
+    }
+
+    pub(super) fn has_parameter_in_key(self, name: &str) -> bool {
+        let query = &self.get("key")["query"];
+        let is_listed = query.is_null() || query == "all" || strings(query).any(|it| it == name);
+        is_listed && !strings(&self.get("key")["ignore"]).any(|glob| matches_glob(glob, name))
+    }
+
+    /// Whether requests with that login bypass the cache.
+    pub(super) fn bypasses_for(self, login: Login) -> bool {
+        self.bypasses() || (login == Login::Cookie && self.lists_cookie("bypass", "session"))
+    }
+
+    /// Whether the site has a setting that keeps the pages of users with that login apart.
+    pub(super) fn separates_users(self, login: Login) -> bool {
+        self.bypasses_for(login)
+            || match login {
+                Login::Cookie => self.has_in_key("cookies", "session"),
+                Login::Header(name) => self.has_in_key("headers", name),
+                Login::Parameter(name) => self.has_parameter_in_key(name),
+                Login::Bearer | Login::Connection(_) => false,
+            }
+    }
+
+    /// Whether `everyone_may_read` covers the page.
+    pub(super) fn is_open_to_everyone(self) -> bool {
+        let site = SiteRules(self.site);
+        site.everyone_may_read() && site.opens_path(self.path) && !self.has_own_origin()
+    }
+
+    /// A key of `ttl`; 0 if it is not set.
+    pub(super) fn read_ttl(self, key: &str) -> u64 {
+        SiteRules(self.site).ttl(self.path)[key].as_u64().unwrap_or(0)
+    }
+
+    pub(super) fn needs_signature(self) -> bool {
+        let mut unsigned = strings(&self.site["signed_urls"]["unsigned_prefixes"]);
+        is_signed(self.site) && !unsigned.any(|prefix| self.path.starts_with(prefix))
+    }
+}
+
+pub(super) fn is_signed(site: &Value) -> bool {
+    strings(&site["signed_urls"]["keys"]).next().is_some()
+}
+
+pub(super) fn trusts_proxies(site: &Value) -> bool {
+    strings(&site["forwarded"]["trust"]).next().is_some()
+}
+
+pub(super) fn sends_forwarding_headers(site: &Value) -> bool {
+    site["forwarded"]["send"].as_str().is_some_and(|send| send != "none")
+}
+
+pub(super) fn has_account(site: &Value) -> bool {
+    site["credentials"]["secret"].as_str().is_some_and(|secret| !secret.is_empty())
+}
