@@ -66,13 +66,18 @@ const EXCLUDED_PAIRS: &[ExcludedPair] = &[
     },
     ExcludedPair {
         one: MIRROR_KEYS,
-        other: &["path[].origin", "origin_path", "path[].strip_prefix", "episode Sitemap"],
-        reason: "Shoal refuses routes on a site with registries",
+        other: &["path[].origin", "episode Sitemap"],
+        reason: "Shoal refuses a rule's own origin on a site with registries",
     },
     ExcludedPair {
-        one: &["links"],
+        one: &["host_header"],
+        other: &["origin_host"],
+        reason: "Shoal refuses two choices of the origin's Host",
+    },
+    ExcludedPair {
+        one: &["links", "registries", "credentials.registries"],
         other: PATH_MAPPINGS,
-        reason: "Shoal refuses to change the paths of a site with links",
+        reason: "Shoal refuses to change the paths of a site with links or registries",
     },
 ];
 

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 use shoal_http::config::presets::{MERGED_TABLES, SitePreset};
-use shoal_http::site::Sites;
+use shoal_http::site::{Sites, lint_site};
 
 use super::values::{ModelKey, RULE, is_within, list_model_keys};
 use crate::generate::ScenarioRng;
@@ -117,7 +117,8 @@ impl SiteSettings {
             text = text.replace(&format!("{{{server}}}"), &format!("127.0.1.{number}:80"));
             text = text.replace(&format!("{{{server}:ip}}"), &format!("127.0.1.{number}"));
         }
-        serde_json::from_str(&text).is_ok_and(|site| Sites::new(vec![site]).is_ok())
+        let is_valid = |site| lint_site(&site).is_empty() && Sites::new(vec![site]).is_ok();
+ serde_json::from_str(&text).is_ok_and(is_valid)
     }
 
     /// The site, with its preset and the keys that its settings need.
