@@ -207,16 +207,31 @@ impl<'a> RequestedUrl<'a> {
         key: &SigningKey,
         now_s: u64,
     ) -> Result<(), SignatureFault> {
-        let signed = self.signed_text(fields).ok_or(SignatureFault::Invalid)?;
         let signature = decode_base64(fields.signature).ok_or(SignatureFault::Invalid)?;
-        hmac::verify(&key.0, signed.as_bytes(), &signature).map_err(|_| SignatureFault::Invalid)?;
+        let is_signed_for = |authority: &str| {
+            let signed = self.signed_text(fields, authority);
+            signed.is_some_and(|text| hmac::verify(&key.0, text.as_bytes(), &signature).is_ok())
+        };
+        // A client or a proxy may spell the host differently than the signer did.
+        let spelled = self.front.authority;
+        let is_signed_for_usual_host = || {
+            let usual = normalize_authority(spelled, self.front.secure);
+            usual != spelled && is_signed_for(&usual)
+        };
+        if !is_signed_for(spelled) && !is_signed_for_usual_host() {
+            return Err(SignatureFault::Invalid);
+        }
         let expires_s: u64 = fields.expires.parse().map_err(|_| SignatureFault::Invalid)?;
         if now_s < expires_s { Ok(()) } else { Err(SignatureFault::Expired) }
     }
 
     /// The text that must have been signed; `None` if the fields cannot cover this URL.
-    fn signed_text<'f>(&self, fields: &SignatureFields<'f>) -> Option<Cow<'f, str>> {
-        let (scheme, authority) = (self.front.scheme(), self.front.authority);
+    fn signed_text<'f>(
+        &self,
+        fields: &SignatureFields<'f>,
+        authority: &str,
+    ) -> Option<Cow<'f, str>> {
+        let scheme = self.front.scheme();
         let SignatureFields { before, policy, after, .. } = *fields;
         let Some(prefix) = fields.prefix else {
             let url = format!("{scheme}://{authority}{}?{before}{policy}", self.path);

@@ -97,6 +97,9 @@ fn the_spellings_of_players_and_browsers_are_accepted() {
     let encoded = PREFIX.replace("==&", "%3D%3D&").trim_end_matches('=').to_owned() + "%3d";
     assert_eq!(verify(&format!("{plain}?a=1&{encoded}&_HLS_msn=7"), ""), Ok(()));
     assert_eq!(verify(URL.trim_end_matches('='), ""), Ok(()));
+    for host in ["A.test", "a.test.", "a.test:443"] {
+        assert_eq!(verify(&URL.replacen("a.test", host, 1), ""), Ok(()), "{host}");
+    }
     let quoted = COOKIE_PAIR.replacen('=', "=\"", 1) + "\"";
     let outdated = COOKIE_PAIR.replace("2000", "1000");
     assert_eq!(verify(plain, &format!("a=b; {outdated}; {quoted}")), Ok(()));
