@@ -34,7 +34,8 @@ pub(crate) struct AccessKey {
 /// Region and service.
 pub(super) type Scope<'a> = (&'a str, &'a str);
 
-/// The target in the encoding that signatures are computed from, with sorted parameters.
+/// The target in the encoding that signatures are computed from, with parameters sorted by name.
+/// The values of a repeated parameter keep their order, which can change the response.
 pub(super) fn canonical(target: &str) -> String {
     let encode = |text: &str, set| {
         percent_encode(&percent_decode_str(text).collect::<Vec<u8>>(), set).to_string()
@@ -52,7 +53,7 @@ pub(super) fn canonical(target: &str) -> String {
             None => (encode(parameter, RESERVED), String::new()),
         })
         .collect();
-    parameters.sort();
+    parameters.sort_by(|one, other| one.0.cmp(&other.0));
     let parameters: Vec<_> = parameters.into_iter().map(|(name, value)| name + &value).collect();
     if parameters.is_empty() { path } else { format!("{path}?{}", parameters.join("&")) }
 }
@@ -163,6 +164,7 @@ mod tests {
             ("/b?prefix=a+b&list-type=2&delimiter=/", "/b?delimiter=%2F&list-type=2&prefix=a%20b"),
             ("/b?uploads&&a=", "/b?a=&uploads"),
             ("/b?x=a=b%26c", "/b?x=a%3Db%26c"),
+            ("/b?v=2&a&v=1", "/b?a&v=2&v=1"),
             ("/b?", "/b"),
         ] {
             assert_eq!(canonical(target), sent);
