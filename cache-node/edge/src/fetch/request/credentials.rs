@@ -16,18 +16,23 @@ use super::types::{FetchRequest, OriginResponse};
 impl FetchRequest {
     /// The client's credentials that reach the origin. With the site's secret, none do.
     pub(crate) fn credentials(&self) -> ClientCredentials {
+        if self.uses_open_secret(&self.target) {
+            return ClientCredentials::default();
+        }
+        ClientCredentials::find(&self.site, &self.headers)
+    }
+
+    /// Whether a request for this target gets the secret of a site with `everyone_may_read`.
+    pub(crate) fn uses_open_secret(&self, target: &str) -> bool {
         let login = LoginFacts {
             method: &self.method,
-            target: &self.target,
+            target,
             headers: &self.headers,
             resource: self.policy.resource,
             has_body: false,
             confirmed: false,
         };
-        if self.site.credentials.is_open_to_all() && self.site.credentials.applies_to(login) {
-            return ClientCredentials::default();
-        }
-        ClientCredentials::find(&self.site, &self.headers)
+        self.site.credentials.is_open_to_all() && self.site.credentials.applies_to(login)
     }
 
     /// A hash that identifies the request's user; `None` for a guest.

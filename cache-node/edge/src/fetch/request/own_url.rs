@@ -50,7 +50,8 @@ impl FetchRequest {
         // parameters that the site removes.
         if !self.site.key.changes_query()
             || target == self.own_target()
-            || self.site.credentials.is_open_to_all()
+            || self.uses_open_secret(&self.target)
+            || self.uses_open_secret(target)
         {
             return;
         }
