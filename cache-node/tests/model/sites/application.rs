@@ -66,10 +66,14 @@ impl OriginCall<'_> {
     pub(super) fn find_page(&self) -> Option<usize> {
         let dialect = self.stage.plan.dialect;
         let wanted = dialect.read_path(self.request.path());
+        // The signatures of object stores do not tell `%2F` from `/`.
+        let is_store = self.read_header("authorization").is_some_and(|it| it.starts_with("AWS4-"));
+        let slash = if is_store { "/" } else { "%2F" };
         self.stage.paths.iter().position(|path| {
             let settings = PageSettings { site: self.site(), path };
+            let mapped = settings.map_path().replace("%2f", slash).replace("%2F", slash);
             settings.has_own_origin() == (self.server == OriginServer::Other)
-                && dialect.read_path(&settings.map_path()) == wanted
+                && dialect.read_path(&mapped) == wanted
         })
     }
 
@@ -88,6 +92,9 @@ impl OriginCall<'_> {
         let Some(index) = self.find_page() else { return WireResponse::new(404, "no such page\n") };
         let method = self.read_header("x-http-method-override");
         let method = method.as_ref().unwrap_or(&self.request.method);
+        if method == "PURGE" {
+            return WireResponse::new(405, "the origin has no cache\n");
+        }
         if method != "GET" && method != "HEAD" {
             let response = WireResponse::new(200, format!("{method} is accepted\n"));
             return response.with("cache-control", PUBLIC);
@@ -254,7 +261,8 @@ impl OriginCall<'_> {
             format => {
                 let body = write_image_part(format, stage.run);
                 let digest = format!("sha256:{}", sha256_hex(body.as_bytes()));
-                let is_manifest = format == PageFormat::ImageManifest;
+                let is_manifest =
+                    matches!(format, PageFormat::ImageManifest | PageFormat::ManifestByDigest);
                 let kind = if is_manifest { MANIFEST_TYPE } else { "application/octet-stream" };
                 let response = WireResponse::new(200, body).with("content-type", kind);
                 return response.with("docker-content-digest", digest);
@@ -277,7 +285,12 @@ impl OriginCall<'_> {
             ("forwarded-host", dialect.read_forwarded_host(headers)),
             ("forwarded-scheme", scheme.or_else(|| read_forwarded(headers, "proto"))),
         ];
-        let added = ADDED_HEADERS.map(|name| (name, self.read_header(name)));
+        // Where the site sets no such header, the page must not depend on a client's.
+        let settings = PageSettings { site: self.site(), path: &self.stage.paths[index] };
+        let added = ADDED_HEADERS.map(|name| {
+            let is_set = settings.find_added_header("request_headers", name).is_some();
+            (name, self.read_header(name).filter(|value| is_set || !value.contains("forged")))
+        });
         for (name, value) in facts.into_iter().chain(added) {
             text.extend(value.map(|value| format!("{name}: {value}\n")));
         }
@@ -298,7 +311,7 @@ pub(super) fn write_image_part(format: PageFormat, run: u32) -> String {
         json!({ "digest": format!("sha256:{}", sha256_hex(bytes.as_bytes())), "size": bytes.len() })
     };
     match format {
-        PageFormat::ImageManifest => json!({
+        PageFormat::ImageManifest | PageFormat::ManifestByDigest => json!({
             "schemaVersion": 2, "mediaType": MANIFEST_TYPE,
             "config": describe(PageFormat::ImageConfig),
             "layers": [describe(PageFormat::ImageLayer)],

@@ -344,8 +344,9 @@ impl PlanWriter {
     }
 
     fn add_network(&mut self) {
-        use PageFormat::{ImageConfig, ImageLayer, ImageManifest, Text};
-        let [manifest, _, layer, text] = [ImageManifest, ImageConfig, ImageLayer, Text].map(|it| {
+        use PageFormat::{ImageConfig, ImageLayer, ImageManifest, ManifestByDigest, Text};
+        let formats = [ImageManifest, ManifestByDigest, ImageConfig, ImageLayer, Text];
+        let [manifest, by_digest, _, layer, text] = formats.map(|it| {
             let index = self.add_page(Network);
             let page = &mut self.plan.pages[index];
             (page.format, page.validator, page.denial) = (it, PageValidator::Strong, 403);
@@ -361,7 +362,8 @@ impl PlanWriter {
             };
             self.add_step(0, step);
         }
-        for page in [manifest, layer, text] {
+        let first = self.rng.pick(&[manifest, by_digest, layer]);
+        for page in [first, layer, text] {
             let mut first = self.draw_visit(Guest, page);
             self.add_followers(0, &first, &[Guest, Alice, Passerby]);
             self.add_followers(1, &first, &[Guest]);

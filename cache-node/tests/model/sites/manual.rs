@@ -15,13 +15,22 @@ pub(super) struct PageSettings<'a> {
 }
 
 impl<'a> PageSettings<'a> {
+    /// The path that selects the rule; empty if none applies. Some origins end a path at an encoded
+    /// `?` or `#`, so a rule for `*.css` must not apply to `/account%23.css`.
+    fn select_path(self) -> &'a str {
+        let ends = ["%3F", "%23", "%EF%BC%9F"].into_iter().filter_map(|it| self.path.find(it));
+        let cut = &self.path[..ends.min().unwrap_or(self.path.len())];
+        let site = SiteRules(self.site);
+        if site.find_rule(cut) == site.find_rule(self.path) { self.path } else { "" }
+    }
+
     fn rule(self) -> &'a Value {
-        SiteRules(self.site).find_rule(self.path).unwrap_or(&Value::Null)
+        SiteRules(self.site).find_rule(self.select_path()).unwrap_or(&Value::Null)
     }
 
     /// The rule's value of a key, or else the site's.
     fn get(self, key: &str) -> &'a Value {
-        SiteRules(self.site).for_path(self.path, key)
+        SiteRules(self.site).for_path(self.select_path(), key)
     }
 
     /// The same for a key that a rule with its own origin does not inherit.
@@ -115,7 +124,7 @@ impl<'a> PageSettings<'a> {
 
     /// A key of `ttl`; 0 if it is not set.
     pub(super) fn read_ttl(self, key: &str) -> u64 {
-        SiteRules(self.site).ttl(self.path)[key].as_u64().unwrap_or(0)
+        SiteRules(self.site).ttl(self.select_path())[key].as_u64().unwrap_or(0)
     }
 
     pub(super) fn needs_signature(self) -> bool {

@@ -75,10 +75,10 @@ impl Moment<'_> {
                 let rule = self.judge_arrival(*server, *page, &request.to_text())?;
                 Some(RuleViolation::certain(rule, format!("{server:?}: {:?}", request.to_text())))
             }
-            SiteEvent::HitSought { page, is_found, origin_requests } => {
+            SiteEvent::HitSought { page, is_found, fetches } => {
                 let rule = if !is_found {
                     "browsers get no hits"
-                } else if *origin_requests > 1 && self.needs_one_fetch(*page) {
+                } else if *fetches > 1 && self.needs_one_fetch(*page) {
                     "harmless cookies cause further requests to the origin"
                 } else {
                     return None;
@@ -221,6 +221,7 @@ impl Moment<'_> {
         }
         let host = choose_host(self.stage, visit);
         let scheme = if is_secure(self.site(), visit) { "https" } else { "http" };
+        let spelled = visit.host.spell(&host, scheme == "https");
         let is_true = |name, own: &str| {
             fact(name).map_or(!sends_forwarding_headers(self.site()), |stated| stated == own)
         };
@@ -233,7 +234,7 @@ impl Moment<'_> {
         if visit.person.is_guest() && fact("inputs") != Some(&self.expect_inputs(exchange)) {
             Some("a page was made for another client's headers, cookies or query")
         } else if fact("host") != settings.map_host(&host)
-            || !is_true("forwarded-host", &host)
+            || !(is_true("forwarded-host", &host) || is_true("forwarded-host", &spelled))
             || !is_true("forwarded-scheme", scheme)
         {
             Some("a page was made for another host or scheme")

@@ -79,6 +79,8 @@ pub(super) enum PageFormat {
     /// Lists all pages.
     Sitemap,
     ImageManifest,
+    /// The same manifest, under its digest.
+    ManifestByDigest,
     ImageConfig,
     ImageLayer,
 }

@@ -120,9 +120,17 @@ impl PlanRunner<'_> {
         }
     }
 
-    fn count_arrivals(&self, wanted: usize) -> usize {
-        let is_for_page = |it: &&SiteEvent| matches!(it, SiteEvent::Arrival { page, .. } if *page == Some(wanted));
-        self.stage.state.lock().events.iter().filter(is_for_page).count()
+    /// The statuses of the origin's responses for a page.
+    fn list_statuses(&self, wanted: usize) -> Vec<u16> {
+        let read_status = |event: &SiteEvent| match event {
+            SiteEvent::Arrival { page, status, .. } if *page == Some(wanted) => Some(*status),
+            _ => None,
+        };
+        self.stage.state.lock().events.iter().filter_map(read_status).collect()
+    }
+
+    fn count_arrivals(&self, page: usize) -> usize {
+        self.list_statuses(page).len()
     }
 
     async fn seek_hit(&self, visit: &PageVisit) {
@@ -143,8 +151,11 @@ impl PlanRunner<'_> {
                 break;
             }
         }
-        let origin_requests = self.count_arrivals(page) - at_first;
-        self.stage.record(SiteEvent::HitSought { page, is_found, origin_requests });
+        // With `parts = "all"`, one fetch may request the first part and then the whole page.
+        let statuses = self.list_statuses(page).split_off(at_first);
+        let parts = statuses.iter().filter(|status| **status == 206).count();
+        let fetches = parts.max(statuses.len() - parts);
+        self.stage.record(SiteEvent::HitSought { page, is_found, fetches });
     }
 
     /// The name by which the control API knows a page's content.

@@ -118,7 +118,7 @@ impl SiteSettings {
             text = text.replace(&format!("{{{server}:ip}}"), &format!("127.0.1.{number}"));
         }
         let is_valid = |site| lint_site(&site).is_empty() && Sites::new(vec![site]).is_ok();
- serde_json::from_str(&text).is_ok_and(is_valid)
+        serde_json::from_str(&text).is_ok_and(is_valid)
     }
 
     /// The site, with its preset and the keys that its settings need.

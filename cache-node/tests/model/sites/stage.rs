@@ -59,11 +59,11 @@ pub(super) enum SiteEvent {
     Updated(usize),
     /// The URL of that visit has been purged.
     Purged(PageVisit),
-    /// The end of a search for a hit, and the requests to the origin that it caused.
+    /// The end of a search for a hit, and the fetches from the origin that it caused.
     HitSought {
         page: usize,
         is_found: bool,
-        origin_requests: usize,
+        fetches: usize,
     },
     /// A prefetch with the operator's login begins, for a URL of that server.
     LoginGiven(OriginServer),
@@ -110,7 +110,9 @@ impl SiteStage {
             PageFormat::ImageManifest => format!("/v2/team{run}/app/manifests/1"),
             format => {
                 let digest = sha256_hex(write_image_part(format, run).as_bytes());
-                format!("/v2/team{run}/app/blobs/sha256:{digest}")
+                let is_blob = format != PageFormat::ManifestByDigest;
+                let folder = if is_blob { "blobs" } else { "manifests" };
+                format!("/v2/team{run}/app/{folder}/sha256:{digest}")
             }
         };
         let paths = plan.pages.iter().enumerate().map(locate).collect();
