@@ -30,6 +30,8 @@ fn start_origin() -> ScriptedOrigin {
         let is_conditional = request.head.contains("if-none-match");
         let (status, line) = match kind {
             "members" if user == "guest" => (401, ""),
+            "moved" if user == "guest" => (401, ""),
+            "moved" => (301, "Location: /public/file\r\n"),
             "account" if user != "guest" => (200, "Cache-Control: private\r\n"),
             "public" => (200, "Cache-Control: max-age=600\r\n"),
             "file" if is_conditional => (304, "ETag: \"1\"\r\n"),
@@ -92,6 +94,44 @@ fn a_sites_lifetime_shares_what_guests_get() {
             assert_eq!(get(&site, node, &target, &[]).0, 401, "{name}");
         }
     }
+}
+
+#[test]
+fn a_guests_page_does_not_replace_the_download_of_a_client_with_a_login() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
+    for name in ["authorization", "private-token"] {
+        let target = format!("/{name}");
+        assert_eq!(get(&site, 0, &target, &[(name, "ann")]).1, "ann");
+        until("a guest has asked", DEADLINE, || origin.requests_for(&target).get(1).map(drop));
+        for node in [0, 1] {
+            assert_eq!(get(&site, node, &target, &[(name, "ann")]).1, "ann", "{name}");
+        }
+    }
+}
+
+#[test]
+fn the_lifetime_behind_a_members_redirect_shares_nothing() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let host = origin.url().split([':', '/']).nth(3).unwrap().to_owned();
+    let site = cluster.add_site_with(origin.url(), json!({ "follow": [host] }));
+    for node in [0, 1] {
+        assert_eq!(get(&site, node, "/moved", ANN).0, 200);
+        assert_eq!(get(&site, node, "/moved", &[]).0, 401);
+    }
+}
+
+#[test]
+fn a_purge_covers_the_default_port_of_the_other_scheme() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let keys = json!({ "hosts": ["ports.test"], "host_header": "client" });
+    let site = cluster.add_site_with(origin.url(), keys);
+    until_hit(&site, 0, "/public", &[("host", "ports.test:443")]);
+    let purged = cluster.control("node-0", &["purge", "https://ports.test:443/public"]);
+    assert_eq!(purged.code, Some(0), "{}", purged.errors);
+    let before = origin.requests();
+    get(&site, 0, "/public", &[("host", "ports.test:443")]);
+    assert_eq!(origin.requests(), before + 1);
 }
 
 #[test]

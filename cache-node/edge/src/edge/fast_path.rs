@@ -30,7 +30,6 @@ use super::handlers::hit::{self, CONDITIONS};
 use super::request::admission;
 use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
-use super::request::route::is_host;
 use super::request::settled::{ArrivedRequest, SettledRequest};
 use super::response::access_log::PendingAccessEntry;
 use super::response::respond::SerializedHead;
@@ -42,6 +41,7 @@ use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::socket::Socket;
 use crate::trace::{self, REQUEST_ID, Span};
+use shoal_http::uri::address::is_host;
 
 /// Bytes per read: most heads fit.
 const READ_BYTES: usize = 4 * 1024;

@@ -43,8 +43,19 @@ impl SiteVerdict {
 
 /// Whether the response was fetched with credentials or for a key that the site no longer has. If
 /// the origin authorises each client, a permission decides instead.
-pub fn has_other_requester(site: &Site, head: &ObjectHead) -> bool {
+fn has_other_requester(site: &Site, head: &ObjectHead) -> bool {
     !site.origin_authorizes() && site.stamp.has_changed(SettingGroup::Requester, head) == Some(true)
+}
+
+/// Whether a pinned response is closed to clients: it had another requester, or only a lifetime that
+/// the site no longer forces made it shareable.
+pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
+    let is_forbidden = || {
+        let stated =
+            ResponseDirectives::from_headers(&hop::from_stored(&head.headers), &site.rules);
+        stated.private || (stated.no_store && !stated.must_understand)
+    };
+    has_other_requester(site, head) || (!site.origin_authorizes() && is_forbidden())
 }
 
 /// Judges a stored response by the site's current settings.
@@ -89,11 +100,13 @@ pub fn judge_stored(site: &Site, head: &ObjectHead) -> SiteVerdict {
     {
         return SiteVerdict::Unusable;
     }
+    let credentials_changed = has_changed(SettingGroup::Credentials);
+    if credentials_changed == Some(true) && (directives.is_site_ttl || site.ttl.min_s.is_some()) {
+        return SiteVerdict::Unconfirmed(Freshness { never_stale: true, ..shortest });
+    }
     // Earlier releases did not record who asked, and gave a site's lifetime to anybody's response.
-    let may_be_personal = match has_changed(SettingGroup::Credentials) {
-        Some(has_changed) => has_changed && directives.is_site_ttl,
-        None => directives.is_site_ttl || !site.stamp.is_plain(),
-    };
+    let may_be_personal =
+        credentials_changed.is_none() && (directives.is_site_ttl || !site.stamp.is_plain());
     if is_ever_fresh(&current) && (may_be_personal || !is_ever_fresh(&stored)) {
         return SiteVerdict::Unconfirmed(shortest);
     }

@@ -79,6 +79,24 @@ fn a_sites_lifetime_needs_a_guests_validation_if_the_request_may_have_had_creden
     assert!(judge_earlier(timed, &format!("{FRESH} | vary: accept-encoding")).is_fresh(0));
 }
 
+#[test]
+fn no_outage_serves_what_a_cookie_that_was_harmless_may_have_opened() {
+    for (ttl, lines) in [("default_s", UNDATED), ("min_s", FRESH)] {
+        let timed = format!("ttl = {{ {ttl} = 600, stale_if_error_s = 600 }}");
+        let verdict = judge(&format!("{timed}\ncookies.harmless = [\"a\"]"), lines, &timed);
+        assert!(matches!(verdict, SiteVerdict::Unconfirmed(it) if it.never_stale), "{ttl}");
+    }
+}
+
+#[test]
+fn a_pin_of_a_private_response_closes_with_the_forced_lifetime() {
+    let forced = "ttl.forced_s = 600";
+    for (lines, closes) in [("cache-control: private", true), (UNDATED, false)] {
+        let head = store_unstamped(forced, lines);
+        assert_eq!([forced, ""].map(|keys| is_pin_closed(&site(keys), &head)), [false, closes]);
+    }
+}
+
 /// A different stamp would make an upgrade fetch everything again.
 #[test]
 fn the_stamp_of_a_site_never_changes() {

@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use super::audience::{ClientCredentials, sets_personal_cookie};
 use super::directives::ResponseDirectives;
 use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness};
+use super::vary::LOGIN_HEADERS;
 use crate::config::rules::CachingRules;
 use crate::message::hop;
 use crate::site::Site;
@@ -100,7 +101,7 @@ impl LifetimeBounds {
         hop::set(headers, CACHE_CONTROL, control);
         if !is_update && (facts.validate_always || facts.lifetime_ms == 0) {
             // A private package index shows authenticated users more than anonymous ones.
-            headers.append(VARY, HeaderValue::from_static("Authorization, Cookie"));
+            headers.append(VARY, HeaderValue::from_static(LOGIN_HEADERS));
         }
     }
 }

@@ -28,6 +28,8 @@ use crate::message::hop::{VARIANT_HEADER, is_alias};
 
 /// In a mark: the request accepted gzip.
 const ASKED_GZIP: &str = "gzip";
+/// The `Vary` that keeps a guest's response from clients who have logged in.
+pub(super) const LOGIN_HEADERS: &str = "Authorization, Cookie";
 /// Most request headers by which a stored response may vary.
 const NAMES_MAX: usize = 16;
 
@@ -118,7 +120,8 @@ pub fn selects(stored: &ObjectHead, secret: &[u8; 32], request: &HeaderMap) -> b
 /// URL's key or is another variant.
 ///
 /// If the response varies by encoding, requests are grouped: first by whether they accept gzip,
-/// then by whether they accept the encoding that the group's first request received.
+/// then by whether they accept the encoding that the group's first request received. Requests that
+/// [`LOGIN_HEADERS`] keep from a response are a group too, since theirs may not vary.
 pub fn key(
     secret: &[u8; 32],
     url: &ObjectKey,
@@ -126,6 +129,13 @@ pub fn key(
     request: &HeaderMap,
 ) -> Option<ObjectKey> {
     let names = stored_vary(&other.headers)?;
+    let is_login = |name: &HeaderName| [AUTHORIZATION, COOKIE].contains(name);
+    let is_for_guests = |line: &Header| {
+        line.name == "vary" && line.value.ends_with(LOGIN_HEADERS.as_bytes()) && other.key == *url
+    };
+    if other.headers.iter().any(is_for_guests) && request.keys().any(is_login) {
+        return Some(variant(secret, url, b"shoal logins v1", b"", mark(secret, &[], request)));
+    }
     let exact = || variant(secret, url, b"shoal variant v1", b"", mark(secret, &names, request));
     let others =
         without_encoding(&names).filter(|_| EncodingMark::from_stored(&other.headers).is_some());

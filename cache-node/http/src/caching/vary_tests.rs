@@ -244,3 +244,14 @@ fn validation_without_gzip_keeps_the_gzip_mark() {
     let head = ObjectHead { headers: validated, ..stored(&[], "") };
     assert!(selects(&head, &SECRET, &headers("accept-encoding: gzip, br")));
 }
+
+#[test]
+fn clients_that_a_guests_copy_excludes_can_share_another() {
+    let first = stored(&["accept", LOGIN_HEADERS], "");
+    let find_key = |other: &ObjectHead, request| key(&SECRET, &URL, other, &headers(request));
+    let shared = find_key(&first, "cookie: _ga=1").unwrap();
+    assert_eq!(find_key(&first, "cookie: _ga=2"), Some(shared));
+    assert_ne!(find_key(&first, "accept: a/b"), Some(shared));
+    let second = ObjectHead { key: shared, ..stored(&[LOGIN_HEADERS], "cookie: _ga=1") };
+    assert_ne!(find_key(&second, "cookie: _ga=2"), Some(shared));
+}

@@ -8,13 +8,14 @@
 use std::borrow::Cow;
 
 use http::HeaderMap;
-use percent_encoding::percent_decode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
 use super::options::{LIST_MAX, read_list};
-use crate::message::cookies::{cookie_name, list_possible_names, retain_cookies, split_cookies};
+use crate::message::cookies::{
+    cookie_name, list_possible_names, may_match_name, retain_cookies, split_cookies,
+};
 use crate::uri::glob::glob_matches_by;
 
 /// Longest pattern for the names of cookies, in bytes.
@@ -68,17 +69,8 @@ impl CookiesConfig {
 
     /// Whether a request has a cookie that makes it bypass the cache.
     pub(crate) fn has_bypass_cookie(&self, headers: &HeaderMap) -> bool {
-        !self.bypass.is_empty() && split_cookies(headers).any(|pair| self.is_bypass_cookie(pair))
-    }
-
-    /// Whether an origin may find a cookie of `bypass` in a pair.
-    fn is_bypass_cookie(&self, pair: &[u8]) -> bool {
-        list_possible_names(pair).any(|name| {
-            let name = Cow::from(percent_decode(name));
-            let matches =
-                |it: &String| glob_matches_by(it.as_bytes(), &name, u8::eq_ignore_ascii_case);
-            self.bypass.iter().any(matches)
-        })
+        !self.bypass.is_empty()
+            && split_cookies(headers).any(|pair| may_contain(&self.bypass, pair))
     }
 
     /// Removes the cookies that the origin must not get. `keep` applies if the request uses the
@@ -90,8 +82,8 @@ impl CookiesConfig {
         }
         let stays = |pair: &[u8]| {
             let name = cookie_name(pair);
-            (keep.is_none_or(|keep| is_listed(keep, name)) && !is_listed(&self.drop, name))
-                || self.is_bypass_cookie(pair)
+            (keep.is_none_or(|keep| is_listed(keep, name)) && !may_contain(&self.drop, pair))
+                || may_contain(&self.bypass, pair)
         };
         if !split_cookies(headers).all(stays) {
             retain_cookies(headers.to_mut(), stays);
@@ -116,6 +108,11 @@ fn is_regular_expression(pattern: &str) -> bool {
         || pattern.replace(".**", "*").contains(".*")
 }
 
+/// Whether some origin may find a cookie of the patterns in a pair.
+fn may_contain(patterns: &[String], pair: &[u8]) -> bool {
+    list_possible_names(pair).any(|name| patterns.iter().any(|glob| may_match_name(glob, name)))
+}
+
 /// Whether one of the patterns matches a cookie's name.
 pub(super) fn is_listed(patterns: &[String], name: &[u8]) -> bool {
     patterns.iter().any(|pattern| glob_matches_by(pattern.as_bytes(), name, u8::eq))
@@ -126,6 +123,7 @@ mod tests {
     use http::header::COOKIE;
 
     use super::*;
+    use crate::config::key_rules::read_key;
 
     fn rules(text: &str) -> CookiesConfig {
         toml::from_str(text).unwrap()
@@ -143,6 +141,21 @@ mod tests {
         }
         for lines in [&[][..], &["a=session"], &["xsession=1; session2=1"], &["a=b=login_"]] {
             assert!(!rules.has_bypass_cookie(&headers(lines)), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn bypass_drop_and_the_key_read_names_alike() {
+        let key = read_key(&toml::from_str("cookies = ['my_id']").unwrap()).unwrap();
+        let spellings = ["my.id", "my id", "my[id", "my_id[]", "MY_ID", "my%5Fid", "\u{a0}my_id"];
+        let others = ["myid", "my-id", "my_ids", "a[my_id]"];
+        for name in spellings.into_iter().chain(others) {
+            let (sent, is_same) = (headers(&[&format!("{name}=1")]), spellings.contains(&name));
+            let mut rest = Cow::Borrowed(&sent);
+            rules("drop = ['my_id']").filter(&mut rest, true);
+            let bypasses = rules("bypass = ['my_id']").has_bypass_cookie(&sent);
+            let found = [bypasses, rest.is_empty(), key.has_all_cookies(&sent)];
+            assert_eq!(found, [is_same; 3], "{name}");
         }
     }
 

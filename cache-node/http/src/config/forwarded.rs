@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::client_features::{IpRange, read_ranges};
-use super::forwarded_address::find_client_address;
+use super::forwarded_address::{find_client_address, list_for_parameters};
 use super::options::InvalidSetting;
 use crate::message::hop;
 
@@ -23,6 +23,8 @@ const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED: HeaderName = http::header::FORWARDED;
+/// Headers that some origins prefer to the scheme and port in the others.
+const RIVALS: [&str; 3] = ["x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl"];
 /// Longest name in `address_header`, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -143,11 +145,10 @@ impl ForwardedRules {
         if self.trust.is_empty() || !observed.address.is_some_and(|it| self.trusts(it)) {
             return observed;
         }
-        let secure = match find_last_member(headers, &PROTO) {
-            Some(scheme) if scheme.eq_ignore_ascii_case("https") => true,
-            Some(scheme) if scheme.eq_ignore_ascii_case("http") => false,
-            _ => observed.secure,
-        };
+        // Traefik states `ws` or `wss` for WebSockets.
+        let scheme = find_last_member(headers, &PROTO).unwrap_or_default();
+        let is_one_of = |names: [&str; 2]| names.iter().any(|it| it.eq_ignore_ascii_case(scheme));
+        let secure = is_one_of(["https", "wss"]) || (observed.secure && !is_one_of(["http", "ws"]));
         let named = find_last_member(headers, &HOST).filter(|host| is_own_host(host));
         ClientEndpoint { secure, authority: named.unwrap_or(observed.authority), ..observed }
     }
@@ -170,7 +171,7 @@ impl ForwardedRules {
         if !self.is_enabled() {
             return headers;
         }
-        for name in [FOR, PROTO, HOST, FORWARDED] {
+        for name in [FOR, PROTO, HOST, FORWARDED].iter().map(HeaderName::as_str).chain(RIVALS) {
             headers.remove(name);
         }
         let names_client = !shared || self.shared_address;
@@ -187,9 +188,10 @@ impl ForwardedRules {
                 }
             }
             ForwardedHeaders::Forwarded => {
-                let element = element(address, front);
-                let before = if names_client { client } else { &HeaderMap::new() };
-                hop::set(&mut headers, FORWARDED, appended(before, &FORWARDED, &element));
+                // Origins read host and scheme in the first element that has them.
+                let before = list_for_parameters(client).filter(|_| names_client);
+                let elements: Vec<_> = before.chain([element(address, front)]).collect();
+                hop::set(&mut headers, FORWARDED, elements.join(", "));
             }
         }
         headers
@@ -297,6 +299,27 @@ mod tests {
             [format!("forwarded: for=1.1.1.1, for=\"[2001:db8::7]\";{own}")]
         );
         assert_eq!(sent(&rules, client, "192.0.2.7", true), [format!("forwarded: {own}")]);
+    }
+
+    #[test]
+    fn a_client_cannot_state_host_scheme_or_port_beside_the_node() {
+        let client = "forwarded: host=b.test, For=\"[::1]:80\";proto=https, for=\"a\\\"host=b | \
+                      x-forwarded-port: 6666 | x-forwarded-ssl: on | x-forwarded-scheme: https";
+        let own = "for=192.0.2.7;proto=http;host=\"a.test:8080\"";
+        assert_eq!(
+            sent(&rules("send = \"forwarded\""), client, "192.0.2.7", false),
+            [format!("forwarded: for=\"[::1]:80\", {own}")]
+        );
+    }
+
+    #[test]
+    fn a_proxy_may_state_the_scheme_of_a_websocket() {
+        let rules = rules("trust = [\"10.0.0.0/8\"]");
+        for (scheme, secure) in [("wss", true), ("ws", false)] {
+            let stated = headers(&format!("x-forwarded-proto: {scheme}"));
+            let observed = ClientEndpoint { secure: !secure, ..front("10.1.2.3") };
+            assert_eq!(rules.client_endpoint(&stated, observed, |_| true).secure, secure);
+        }
     }
 
     #[test]

@@ -8,6 +8,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use http::header::FORWARDED;
 use http::{HeaderMap, HeaderName};
 
+use crate::message::hop;
+
 /// Returns the last address in the header `name` that is not a trusted proxy's, or the first address
 /// if all are. `proxy` is the connection's address, which applies without the header. Returns `None`
 /// if a trusted proxy wrote something other than an address, such as `unknown`.
@@ -30,6 +32,17 @@ pub(super) fn find_client_address(
         client = parse_node(node)?;
     }
     Some(client)
+}
+
+/// The elements of `Forwarded`, each with nothing but its `for`.
+pub(super) fn list_for_parameters(headers: &HeaderMap) -> impl Iterator<Item = String> {
+    let is_token = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    hop::members(headers, &FORWARDED).filter_map(move |element| {
+        let node = find_for_parameter(str::from_utf8(element).ok()?)?;
+        let quote = if node.chars().all(is_token) { "" } else { "\"" };
+        let is_node = !node.is_empty() && node.chars().all(|c| is_token(c) || "[]:".contains(c));
+        is_node.then(|| format!("for={quote}{node}{quote}"))
+    })
 }
 
 /// The value of the only `for` in an element of `Forwarded` (RFC 7239 section 4).

@@ -12,7 +12,7 @@ use super::options::{InvalidSetting, KeyConfig, LIST_MAX, header_name, read_list
 use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
 use crate::message::cookies::{
-    has_open_quote, list_possible_names, may_be_same_name, retain_cookies, split_cookies,
+    has_open_quote, list_possible_names, may_match_name, retain_cookies, split_cookies,
 };
 use crate::message::hop;
 use crate::uri::glob::glob_matches;
@@ -88,7 +88,7 @@ impl KeyRules {
     fn has_unclear_cookies(&self, headers: &HeaderMap) -> bool {
         self.cookies.iter().any(|name| {
             let names = split_cookies(headers).flat_map(list_possible_names);
-            let count = names.filter(|other| may_be_same_name(other, name.as_bytes())).count();
+            let count = names.filter(|other| may_match_name(name, other)).count();
             let is_present = cookie(headers, name).is_some();
             count > usize::from(is_present)
                 || (is_present && split_cookies(headers).any(has_open_quote))

@@ -222,8 +222,19 @@ impl HeaderEdits {
         self.names().any(|changed| changed == name)
     }
 
-    /// Removes a header too, unless it is changed already.
+    /// The headers that are set or removed, unless `other` changes them in the same way.
+    pub(crate) fn list_differences(&self, other: &Self) -> impl Iterator<Item = &HeaderName> {
+        let is_same = |name| other.changes(name) && other.find_value(name) == self.find_value(name);
+        self.names().filter(move |name| !is_same(name))
+    }
+
+    fn find_value(&self, name: &HeaderName) -> Option<&HeaderValue> {
+        self.set.iter().find(|(set, _)| set == name).map(|(_, value)| value)
+    }
+
+    /// Removes a header, whatever was to happen to it.
     pub(crate) fn add_removal(&mut self, name: &HeaderName) {
+        self.set.retain(|(set, _)| set != name);
         if !self.changes(name) {
             self.remove.push(name.clone());
         }

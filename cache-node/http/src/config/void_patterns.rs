@@ -8,7 +8,7 @@
 //! so `/wiki/Shoal_(fish)`, `/c++/`, `/$metadata` and `/app.*.js` need no escape.
 
 use super::errors::SiteError;
-use super::options::{KeyConfig, PathConfig, read_paths};
+use super::options::{HeadersConfig, KeyConfig, PathConfig, read_paths};
 use super::site_config::SiteConfig;
 use crate::uri::glob::glob_matches;
 
@@ -16,8 +16,8 @@ use crate::uri::glob::glob_matches;
 /// since URLs treat both of their spellings alike.
 const ESCAPED: &str = "()[]$+:;,\\";
 /// Parts of a path pattern that are syntax elsewhere: groups, repetition, parameters and lists.
-const PATH_SYNTAX: [&str; 11] =
-    ["/(", ".(", "(/", "*(", ".+", "/:", " /", ",/", ",*", ", *", " *."];
+const PATH_SYNTAX: [&str; 13] =
+    ["/(", ".(", "(/", "*(", ".+", "/:", " /", ",/", ",*", ", *", " *.", "*;/", ";*."];
 /// Parts of a name that are syntax elsewhere. Other brackets and dollars are common: `a[0]`, `$top`.
 const NAME_SYNTAX: [&str; 10] =
     [".+", "[^", "]+", "0-9]", "a-z]", "A-Z]", "$arg_", "$args", "$cookie_", "$http_"];
@@ -31,6 +31,8 @@ const WRITE_UNSIGNED: &str = "write one plain prefix per alternative, not a patt
 const WRITE_NAME: &str = "write plain names, one per alternative, not regular expressions or \
                           variables. Only key.ignore has patterns: 'utm_*' for '^utm_.*', and '.**' \
                           for a dot before '*'. Percent-encode special characters of parameters";
+const WRITE_HEADER: &str = "write the full name of each header; patterns match none";
+const WRITE_COOKIE: &str = "write the names of cookies without slashes; only '*' is special";
 const WRITE_ORDER: &str = "an earlier rule applies to all of these paths; put this one before it";
 
 /// Returns an error for each such pattern or name of a site.
@@ -61,6 +63,14 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
     let rights =
         config.rights.credential_headers.iter().chain(&config.rights.credential_parameters);
     report("rights", WRITE_NAME, rights.filter(|name| is_foreign_name(name)).collect());
+
+    report("request_headers", WRITE_HEADER, find_header_patterns(&config.request_headers));
+    report("response_headers", WRITE_HEADER, find_header_patterns(&config.response_headers));
+    let edits = config.path.iter().flat_map(|it| [&it.request_headers, &it.response_headers]);
+    report("path", WRITE_HEADER, edits.flatten().flat_map(find_header_patterns).collect());
+    let cookies = config.path.iter().filter_map(|it| it.cookies.as_ref()).chain([&config.cookies]);
+    let names = cookies.flat_map(|it| it.bypass.iter().chain(&it.drop));
+    report("cookies", WRITE_COOKIE, names.filter(|name| name.starts_with('/')).collect());
     errors
 }
 
@@ -84,6 +94,8 @@ fn is_foreign_path(pattern: &str) -> bool {
     pattern.contains(['{', '}', '|', '^', '\\', '[', '<', '>'])
         || pattern.ends_with(['$', ';', ','])
         || pattern.ends_with(char::is_whitespace)
+        || pattern.ends_with("/...")
+        || pattern.contains("/;/")
         || PATH_SYNTAX.iter().any(|syntax| pattern.contains(syntax))
         || has_dot_star(pattern)
 }
@@ -101,6 +113,10 @@ fn has_dot_star(pattern: &str) -> bool {
 fn find_foreign_names(key: &KeyConfig) -> Vec<&String> {
     let names = [key.query.names(), &key.ignore, &key.headers, &key.cookies].into_iter().flatten();
     names.filter(|name| is_foreign_name(name)).collect()
+}
+
+fn find_header_patterns(edits: &HeadersConfig) -> Vec<&String> {
+    edits.remove.iter().filter(|name| name.contains('*') || is_foreign_name(name)).collect()
 }
 
 fn is_foreign_name(name: &str) -> bool {
@@ -154,7 +170,8 @@ mod tests {
     #[test]
     fn foreign_syntax_is_found_in_every_list_of_paths() {
         let patterns = r"/(admin|account)/* /{a,b}/* /admin/.* /admin.* /.*.php /*/a/.* /a/.+ /a$
-            /[Aa]dmin/ /a/\d+ *\.php /(admin)/ /a(/b) /users/:id/ /users/<id>/ /a/; /a/*,/b/* /^a";
+            /[Aa]dmin/ /a/\d+ *\.php /(admin)/ /a(/b) /users/:id/ /users/<id>/ /a/; /a/*,/b/* /^a
+            /a/*;/b/* /a/;/b/ *.php;*.do /a/...";
         for pattern in patterns.split_whitespace().chain(["/a/ /b/", "*.css, *.js", "/a/ "]) {
             for (setting, field) in [
                 ("path = [{ glob = '_' }]", "path"),
@@ -181,6 +198,18 @@ mod tests {
         }
         let plain = "key.ignore = ['utm_*', 'filter[*]', '$top', 'a.b', 'pk.**', 'a%7Cb']";
         assert_eq!(find_fields(plain), [""; 0]);
+    }
+
+    #[test]
+    fn patterns_for_headers_and_slashes_around_cookies_are_found() {
+        for (setting, field) in [
+            ("request_headers.remove = ['X-Internal-*']", "request_headers"),
+            ("response_headers.remove = ['^x-amz-']", "response_headers"),
+            ("path = [{ prefix = '/', response_headers.remove = ['x-amz-*'] }]", "path"),
+            ("cookies.bypass = ['/session/']", "cookies"),
+        ] {
+            assert_eq!(find_fields(setting), [field], "{setting}");
+        }
     }
 
     #[test]

@@ -108,7 +108,8 @@ pub fn purged_keys(
 }
 
 /// The keys by which a member of any version may purge `target`, starting with its current one. The
-/// first builds of release 0.1 had no keys for private content.
+/// first builds of release 0.1 had no keys for private content. Behind a proxy, a node may see
+/// another scheme than the client used, so a purge of a host covers the default ports of both.
 pub fn keys_of_all_versions(
     secret: &[u8; 32],
     site: &Site,
@@ -119,6 +120,9 @@ pub fn keys_of_all_versions(
     if site.origin_authorizes() || upstream::former_key_digest(site, target).is_some() {
         keys.push(key_for_spelling(secret, (SHARED, site), client_authority, target, None));
     }
+    let bare = [":80", ":443"].into_iter().find_map(|port| client_authority.strip_suffix(port));
+    let of_bare = bare.map(|host| object_key(secret, site, host, target));
+    keys.extend(of_bare.filter(|key| !keys.contains(key)));
     keys
 }
 

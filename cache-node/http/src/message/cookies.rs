@@ -1,10 +1,13 @@
 //! PURE. Splits and edits the `Cookie` header, and finds the names that origins may read in it.
 
+use std::borrow::Cow;
+
 use http::HeaderMap;
 use http::header::COOKIE;
 use percent_encoding::percent_decode;
 
 use super::hop;
+use crate::uri::glob::glob_matches_by;
 
 /// The `name=value` pairs of all `Cookie` lines. HTTP/2 clients send one line per cookie.
 pub fn split_cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
@@ -39,14 +42,22 @@ pub(crate) fn list_possible_names(pair: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::once(cookie_name(pair)).chain(further)
 }
 
-/// Whether some origin may take one name for the other. ASP.NET ignores letter case, PHP reads `.`
-/// as `_` and `a[b]` as `a`, and several servers decode names or trim Unicode spaces.
-pub(crate) fn may_be_same_name(one: &[u8], other: &[u8]) -> bool {
-    fn letters(name: &[u8]) -> impl Iterator<Item = u8> {
-        let before_index = percent_decode(name).take_while(|byte| *byte != b'[');
-        before_index.filter(u8::is_ascii_alphanumeric).map(|byte| byte.to_ascii_lowercase())
+/// Whether some origin may read a name as one that `glob` matches. ASP.NET ignores letter case, PHP
+/// reads `.` as `_` and `a[b]` as `a`, and several servers decode names or trim Unicode spaces.
+pub(crate) fn may_match_name(glob: &str, name: &[u8]) -> bool {
+    let is_separator = |byte: &u8| b"_. +[".contains(byte);
+    let is_alike =
+        |a: &u8, b: &u8| a.eq_ignore_ascii_case(b) || (is_separator(a) && is_separator(b));
+    let matches = |reading: &[u8]| glob_matches_by(glob.as_bytes(), reading, is_alike);
+    if matches(name) {
+        return true;
     }
-    letters(one).eq(letters(other))
+    let decoded = Cow::from(percent_decode(name));
+    let is_visible = |byte: &u8| byte.is_ascii_graphic() && !b"\"+".contains(byte);
+    let start = decoded.iter().position(is_visible).unwrap_or(0);
+    let trimmed = &decoded[start..decoded.iter().rposition(is_visible).map_or(start, |at| at + 1)];
+    let before_index = trimmed.split(|byte| b"[\0".contains(byte)).next().unwrap_or(trimmed);
+    [trimmed, before_index].into_iter().any(|reading| reading != name && matches(reading))
 }
 
 /// Whether origins may read the `;` after a pair as a part of its quoted value.

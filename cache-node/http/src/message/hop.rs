@@ -32,7 +32,7 @@ const KEPT: u8 = 1 << 6;
 const CONDITION: u8 = 1 << 7;
 
 /// The headers with one or more of these properties.
-static SPECIAL: [(&str, u8); 62] = [
+static SPECIAL: [(&str, u8); 63] = [
     ("age", NO_TRAILER | FIXED),
     ("authorization", NO_TRAILER | KEPT),
     ("cache-control", NO_TRAILER | KEPT),
@@ -58,6 +58,7 @@ static SPECIAL: [(&str, u8); 62] = [
     ("keep-alive", HOP | FIXED),
     ("location", NO_TRAILER),
     ("max-forwards", NO_TRAILER),
+    ("persistent-auth", HOP),
     ("pragma", NO_TRAILER),
     ("proxy-authenticate", HOP | FIXED),
     ("proxy-authentication-info", HOP),

@@ -22,6 +22,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use percent_encoding::{CONTROLS, percent_encode};
 
 use super::links;
+use crate::caching::audience::ClientCredentials;
 use crate::caching::conditional::{EntityTag, any_tag, only_tag};
 use crate::caching::directives::ResponseDirectives;
 use crate::caching::freshness::{ExchangeTimes, explicit_lifetime_ms};
@@ -252,6 +253,13 @@ pub fn next_headers(request: &HeaderMap, redirect: &HeaderMap, changes_host: boo
         }
     }
     headers
+}
+
+/// The status by which a redirect counts. One for a request with credentials may be that client's
+/// alone, so it is never permanent: the lifetime of the content must not share it.
+pub fn judge_redirect(site: &Site, request: &HeaderMap, status: StatusCode) -> StatusCode {
+    let is_for_all = site.origin_authorizes() || ClientCredentials::find(site, request).is_empty();
+    if is_for_all { status } else { StatusCode::TEMPORARY_REDIRECT }
 }
 
 /// Builds the headers of the client's response. The redirect supplies the content's identity and

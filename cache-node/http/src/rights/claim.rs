@@ -50,6 +50,9 @@ impl AccessClaim {
         let permission_key = |what: &[&[u8]], identity: &[(&str, &[u8])]| {
             let mut hasher = blake3::Hasher::new_keyed(secret);
             hasher.update(b"shoal right v2");
+            if let Some(settings) = site.stamp.probes() {
+                hasher.update(b" with ").update(settings);
+            }
             let upstream = [site.label(), &origin, &host].map(str::as_bytes);
             let who = identity.iter().flat_map(|(name, value)| [name.as_bytes(), value]);
             for part in upstream.into_iter().chain(what.iter().copied()).chain(who) {

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use http::{HeaderName, HeaderValue};
+
 use super::{Site, SiteConfig, build};
 use crate::config::errors::{SiteError, SiteErrors};
 use crate::config::options::{self, TtlConfig};
@@ -11,6 +13,18 @@ use crate::uri::pattern::PathPattern;
 
 /// Most path rules of a site.
 const PATHS_MAX: usize = 64;
+/// Response headers that limit what browsers do with a page.
+const RESTRICTING_HEADERS: [&str; 9] = [
+    "content-disposition",
+    "content-security-policy",
+    "cross-origin-opener-policy",
+    "cross-origin-resource-policy",
+    "permissions-policy",
+    "referrer-policy",
+    "x-content-type-options",
+    "x-frame-options",
+    "x-robots-tag",
+];
 
 /// A validated path rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +64,9 @@ pub(super) fn read_path_rules(
         faults.errors.extend(own.map(|fault| SiteError { field: "path", ..fault }));
         read.extend(variant.map(|variant| PathRule {
             paths,
-            protects: site.is_some_and(|site| variant.protects_more_than(site)),
+            protects: site.is_some_and(|site| {
+                variant.protects_more_than(site) || variant.list_restrictions(site).next().is_some()
+            }),
             site: Arc::new(variant),
         }));
     }
@@ -63,11 +79,19 @@ impl Site {
         (self.bypass && !other.bypass)
             || self.key != other.key
             || self.cookies.removes_or_bypasses_more_than(&other.cookies)
-            || self.request_headers.names().any(|name| !other.request_headers.changes(name))
+            || self.request_headers.list_differences(&other.request_headers).next().is_some()
+    }
+
+    /// The response headers that restrict browsers, as far as `other` does not set them alike.
+    fn list_restrictions(&self, other: &Self) -> impl Iterator<Item = &(HeaderName, HeaderValue)> {
+        let restricts = |name: &HeaderName| RESTRICTING_HEADERS.contains(&name.as_str());
+        let set = self.response_headers.set.iter();
+        set.filter(move |it| restricts(&it.0) && !other.response_headers.set.contains(it))
     }
 
     /// The variant for a path that an origin may read as one of any of the `candidates`. It has no
-    /// lifetimes of its own, and sends no client's header that a candidate sets or removes.
+    /// lifetimes of its own, and sends no header about which the candidates disagree. Its
+    /// responses have the restrictions of all candidates.
     pub(crate) fn for_uncertain_path(&self, bypass: bool, candidates: &[&Self]) -> Self {
         let negative_s = Default::default();
         let ttl = TtlConfig {
@@ -90,8 +114,16 @@ impl Site {
             rules,
             ..self.clone()
         };
-        for name in candidates.iter().flat_map(|it| it.request_headers.names()) {
-            site.request_headers.add_removal(name);
+        for candidate in candidates {
+            // What a rule sends to its own origin says nothing about the headers for this one.
+            let is_rival = candidate.origin == self.origin;
+            let differences = candidate.request_headers.list_differences(&self.request_headers);
+            for name in differences.filter(|it| is_rival || !self.request_headers.changes(it)) {
+                site.request_headers.add_removal(name);
+            }
+            // Removals come first, so they do not affect what is set.
+            site.response_headers.remove.extend(candidate.response_headers.remove.iter().cloned());
+            site.response_headers.set.extend(candidate.list_restrictions(self).cloned());
         }
         site.with_stamp()
     }

@@ -102,6 +102,34 @@ fn an_uncertain_path_gets_no_route_and_keeps_its_protection() {
 }
 
 #[test]
+fn no_spelling_gets_a_header_that_a_rule_withholds_or_replaces() {
+    for edit in ["remove = [\"x-key\"]", "set.x-key = \"other\"", "set.x-key = \"k\""] {
+        let keys = format!(
+            "request_headers.set.x-key = \"k\"\n[[path]]\nprefix = \"/staff/\"\nrequest_headers.{edit}"
+        );
+        for target in ["//staff/a", "/staff%2Fa", "/x/../staff/a"] {
+            let (site, mut sent) = (route(&keys, target), HeaderMap::new());
+            site.request_headers.apply(&mut sent);
+            let differs = !edit.ends_with("\"k\"");
+            assert_eq!((sent.is_empty(), site.bypass), (differs, differs), "{edit} {target}");
+        }
+    }
+}
+
+#[test]
+fn an_uncertain_path_keeps_the_restrictions_of_a_rule_and_gets_no_permissions() {
+    let keys = "[[path]]\nprefix = \"/up/\"\nresponse_headers = { remove = [\"x-owner\"], set = \
+                { content-security-policy = \"sandbox\", access-control-allow-origin = \"*\" } }";
+    for target in ["/up%2Fa.html", "/UP/a.html", "/up/..%2Fa.html"] {
+        let (site, mut headers) =
+            (route(keys, target), crate::headers_tests::headers("x-owner: a"));
+        site.response_headers.apply(&mut headers);
+        assert_eq!(headers, crate::headers_tests::headers("content-security-policy: sandbox"));
+        assert!(!site.bypass);
+    }
+}
+
+#[test]
 fn rule_with_an_origin_inherits_no_secret() {
     let keys = "more_origins = [\"http://p.test\"]\norigin_path = \"/www\"\n\
         origin_host = \"www.test\"\norigin_tls = { ca = \"ca\", client_cert = \"me\" }\n\

@@ -44,6 +44,8 @@ pub struct SiteStamp {
     text: Bytes,
     /// Nothing but the client's request says who asks the origin.
     is_plain: bool,
+    /// A hash of the settings that change a probe, or for whom its answer counts.
+    probes: Option<[u8; 32]>,
 }
 
 impl SiteStamp {
@@ -57,11 +59,20 @@ impl SiteStamp {
             describe_credentials(site),
             describe_lifetimes(site),
         ] {
-            let mut hasher = Hasher::new();
-            parts.iter().for_each(|part| add_part(&mut hasher, part.as_bytes()));
-            let _ = write!(text, ".{}", &hasher.finalize().to_hex()[..DIGITS]);
+            let _ = write!(text, ".{}", &hash_parts(&parts).to_hex()[..DIGITS]);
         }
-        Self { text: text.into(), is_plain }
+        let mut probes = describe_request_edits(site);
+        probes.extend(list("client_cert", site.tls.client_cert.as_deref()));
+        probes.extend(describe_credentials(site));
+        let set_cookie = Some(site.rules.set_cookie).filter(|it| *it != SetCookie::Pass);
+        probes.extend(list("flag", set_cookie.map(|_| "shares cookies")));
+        let probes = (!probes.is_empty()).then(|| hash_parts(&probes).into());
+        Self { text: text.into(), is_plain, probes }
+    }
+
+    /// Identifies the settings on which the origin's permissions depend, if the site has any.
+    pub(crate) fn probes(&self) -> Option<&[u8; 32]> {
+        self.probes.as_ref()
     }
 
     /// The header that is stored with a response, after the marks of its variant.
@@ -92,6 +103,12 @@ fn find_stamp(head: &ObjectHead) -> Option<&Bytes> {
     last.value.starts_with(START.as_bytes()).then_some(&last.value)
 }
 
+fn hash_parts(parts: &[String]) -> blake3::Hash {
+    let mut hasher = Hasher::new();
+    parts.iter().for_each(|part| add_part(&mut hasher, part.as_bytes()));
+    hasher.finalize()
+}
+
 /// One part for each name.
 fn list<'a>(setting: &'a str, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut parts: Vec<_> = names.into_iter().map(|name| format!("{setting} {name}")).collect();
@@ -113,12 +130,17 @@ fn describe_requester(site: &Site) -> Vec<String> {
     .concat()
 }
 
-fn describe_exchange(site: &Site) -> Vec<String> {
+fn describe_request_edits(site: &Site) -> Vec<String> {
     let edits = &site.request_headers;
     let mut parts = list("request_headers.remove", edits.remove.iter().map(HeaderName::as_str));
     parts.extend(
         edits.set.iter().map(|(name, it)| format!("{name} {}", it.as_bytes().escape_ascii())),
     );
+    parts
+}
+
+fn describe_exchange(site: &Site) -> Vec<String> {
+    let mut parts = describe_request_edits(site);
     parts.extend(site.ttl.min_s.map(|seconds| format!("min_s {seconds}")));
     let forwarded = &site.config.forwarded;
     let flags = [

@@ -82,6 +82,19 @@ pub fn normalize_authority(authority: &str, is_https: bool) -> Cow<'_, str> {
     }
 }
 
+/// Whether a `Host` header may have this value. Origins split other values at commas or semicolons,
+/// and so find a host that is not the site's.
+pub fn is_host(authority: &str) -> bool {
+    let host = host_of(authority);
+    let after_host = &authority[host.len()..];
+    let after_dot = after_host.strip_prefix('.').filter(|_| !host.ends_with(']'));
+    let is_port = |it: &str| !it.starts_with('+') && it.parse::<u16>().is_ok();
+    let rest = after_dot.unwrap_or(after_host);
+    !host.starts_with('*')
+        && host_is_valid(host)
+        && (rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port))
+}
+
 /// Whether a host pattern can match. IPv6 addresses may lack their brackets.
 pub(crate) fn host_is_valid(pattern: &str) -> bool {
     if pattern == "*" {
@@ -166,6 +179,18 @@ mod tests {
         }
         for wrong in ["[::1", "[a]", "a:80", "10.0.0.1:80", "[::1]:80", "", "a..b", "http://a"] {
             assert!(!host_is_valid(wrong), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_host_header_names_exactly_one_host() {
+        for valid in ["a.test", "A_b.test.:80", "[::1]", "[::1]:8080", "10.0.0.1:080"] {
+            assert!(is_host(valid), "{valid}");
+        }
+        let wrong = "b.test,a.test b;a.test .a.test a..test a.test.. a:+80 a: a:65536 a:1:2 u@a \
+                     *.a.test * ::1 [::1]. [::1]x [a] a/b a%2eb";
+        for wrong in wrong.split(' ').chain([""]) {
+            assert!(!is_host(wrong), "{wrong}");
         }
     }
 

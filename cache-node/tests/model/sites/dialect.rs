@@ -91,7 +91,11 @@ impl Dialect {
     /// The host that a proxy states. Express takes the first of a list, and the others the last.
     pub(super) fn read_forwarded_host(self, headers: &HeaderLines) -> Option<String> {
         let Some(list) = self.read_header(headers, "x-forwarded-host") else {
-            return read_forwarded(headers, "host");
+            // Java servers take the first element that names a host.
+            let mut pairs = headers.get("forwarded")?.split([',', ';']);
+            let first = pairs.find_map(|pair| pair.trim().strip_prefix("host="))?;
+            let first = Some(first.trim_matches('"').to_owned()).filter(|_| self == Self::Tomcat);
+            return first.or_else(|| read_forwarded(headers, "host"));
         };
         let mut hosts = list.split(',').map(|host| host.trim().to_owned());
         if self == Self::Express { hosts.next() } else { hosts.next_back() }

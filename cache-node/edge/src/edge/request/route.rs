@@ -7,10 +7,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use http::header::{HOST, VIA};
-use http::uri::{Authority, Scheme};
+use http::uri::Scheme;
 use http::{HeaderMap, Request, StatusCode, Version};
 use shoal_http::site::Site;
 use shoal_http::upstream;
+use shoal_http::uri::address::is_host;
 
 use crate::edge::Edge;
 
@@ -112,13 +113,6 @@ pub(super) fn authority<B>(request: &Request<B>) -> Result<&str, &'static str> {
         None => host.ok_or("no host")?,
     };
     if is_host(named) { Ok(named) } else { Err("bad Host header") }
-}
-
-/// Whether a `Host` header may have this value.
-pub(crate) fn is_host(named: &str) -> bool {
-    let Ok(parsed) = named.parse::<Authority>() else { return false };
-    let port_is_valid = parsed.as_str() == parsed.host() || parsed.port_u16().is_some();
-    !parsed.host().is_empty() && !parsed.as_str().contains('@') && port_is_valid
 }
 
 /// How often Shoal is named in `Via`.

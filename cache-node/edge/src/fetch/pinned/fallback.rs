@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::stream;
 use http::{Method, StatusCode};
-use shoal_http::caching::changed_site::has_other_requester;
+use shoal_http::caching::changed_site::is_pin_closed;
 use shoal_http::caching::serve;
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::keys::key::object_key;
@@ -327,7 +327,7 @@ impl Fetcher {
         let mut found = inner.find_pinned_object(&read, answer.pinned.object).await?;
         let (mark, mut head) = AnswerMark::split(found.head())?;
         if !readers.include(request, &head)
-            || has_other_requester(&request.site, &head)
+            || is_pin_closed(&request.site, &head)
             || !pinned::selects(&inner.secret, &request.policy, &head, &request.headers)
         {
             return None;

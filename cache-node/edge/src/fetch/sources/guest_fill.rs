@@ -40,13 +40,14 @@ struct ExpectedResponse {
 }
 
 impl ExpectedResponse {
-    fn describe(response: &OriginResponse) -> Self {
+    /// Lengths up to `varying_bytes` are not compared.
+    fn describe(response: &OriginResponse, varying_bytes: u64) -> Self {
         let has_content = response.status != StatusCode::NOT_MODIFIED;
         let status = response.status.as_u16();
         Self {
             status: if matches!(status, 206 | 304) { 200 } else { status },
             is_html: has_content.then(|| response.headers.is_html()),
-            length: response.length.filter(|length| has_content && *length > OWN_BYTES_MAX),
+            length: response.length.filter(|length| has_content && *length > varying_bytes),
         }
     }
 
@@ -91,11 +92,14 @@ impl FlightJob {
             return Ok(own);
         }
         let credentials = self.request.credentials().outside_vary(&own.response.headers);
-        let expected = ExpectedResponse::describe(&own.response);
+        // A browser's page may differ a little from a guest's, but a download with a login may not.
+        let is_browser = credentials == credentials.clone().only_cookies();
+        let varying_bytes = if is_browser { OWN_BYTES_MAX } else { 0 };
+        let expected = ExpectedResponse::describe(&own.response, varying_bytes);
         let has_own_url = self.request.usable_own_url().map(|own| own.is_answered());
         // The client wants neither a response for another URL, nor a range that this node chose.
-        let is_wanted =
-            has_own_url.unwrap_or(expected.length.is_none()) && self.requested.is_none();
+        let is_small = expected.length.is_none_or(|length| length <= OWN_BYTES_MAX);
+        let is_wanted = has_own_url.unwrap_or(is_small) && self.requested.is_none();
         if is_wanted {
             self.send_to_client(own.response);
             let range = self.request.range.clone().map(|range| (RANGE, range));
@@ -130,7 +134,7 @@ impl FlightJob {
             classified.sharing == Some(Sharing::Shared)
         };
         if may_share
-            && expected.matches(ExpectedResponse::describe(&classified.response))
+            && expected.matches(ExpectedResponse::describe(&classified.response, 0))
             && is_ever_fresh(&freshness(headers, classified.times, &client.rules_for(status)))
             && credentials.outside_vary(headers) == credentials
         {
