@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::common::{
-    AfterReply, Cluster, ScriptedOrigin, ScriptedRequest, Site, generate_bytes, share_cluster,
-    until,
+    AfterReply, Client, Cluster, ScriptedOrigin, ScriptedRequest, Site, generate_bytes,
+    share_cluster, until,
 };
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -34,6 +34,7 @@ fn start_origin() -> ScriptedOrigin {
             "moved" => (301, "Location: /public/file\r\n"),
             "account" if user != "guest" => (200, "Cache-Control: private\r\n"),
             "public" => (200, "Cache-Control: max-age=600\r\n"),
+            "targeted" => (200, "ETag: \"1\"\r\nCDN-Cache-Control: private\r\n"),
             "file" if is_conditional => (304, "ETag: \"1\"\r\n"),
             "dated" if is_conditional => (304, "ETag: \"1\"\r\nCache-Control: max-age=600\r\n"),
             "file" | "dated" => (200, "ETag: \"1\"\r\n"),
@@ -111,6 +112,29 @@ fn a_guests_page_does_not_replace_the_download_of_a_client_with_a_login() {
 }
 
 #[test]
+fn a_guests_file_of_the_same_length_does_not_replace_a_members() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let (user, length) = (find_user(request), 2 << 20);
+        write!(out, "HTTP/1.1 200 X\r\nETag: \"{user}\"\r\nContent-Length: {length}\r\n\r\n")?;
+        out.write_all(user[..1].repeat(length).as_bytes())?;
+        Ok(AfterReply::Keep)
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
+    assert_eq!(get(&site, 0, "/a.jar", &[("authorization", "ann")]).1[..3], *"aaa");
+}
+
+#[test]
+fn a_remembered_permission_keeps_what_the_origin_tells_other_caches() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let keys = json!({ "access": "origin", "ttl": { "forced_s": 600 } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    until_hit(&site, 0, "/targeted", ANN);
+    let reply = site.edge(0).request("GET", "/targeted", ANN).unwrap();
+    assert_eq!(reply.head.header("cdn-cache-control"), "private");
+}
+
+#[test]
 fn the_lifetime_behind_a_members_redirect_shares_nothing() {
     let (cluster, origin) = (share_cluster(2), start_origin());
     let host = origin.url().split([':', '/']).nth(3).unwrap().to_owned();
@@ -124,14 +148,15 @@ fn the_lifetime_behind_a_members_redirect_shares_nothing() {
 #[test]
 fn a_purge_covers_the_default_port_of_the_other_scheme() {
     let (cluster, origin) = (share_cluster(2), start_origin());
-    let keys = json!({ "hosts": ["ports.test"], "host_header": "client" });
-    let site = cluster.add_site_with(origin.url(), keys);
-    until_hit(&site, 0, "/public", &[("host", "ports.test:443")]);
-    let purged = cluster.control("node-0", &["purge", "https://ports.test:443/public"]);
+    let site = cluster.add_site_with(origin.url(), json!({ "host_header": "client" }));
+    let host = format!("{}.test:443", site.name());
+    let mut client = Client::for_host(cluster.edge_url(0), &host);
+    let mut is_hit =
+        || client.get("/public").unwrap().head.header("cache-status").contains("; hit");
+    until("the page is a hit", DEADLINE, || is_hit().then_some(()));
+    let purged = cluster.control("node-0", &["purge", &format!("https://{host}/public")]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
-    let before = origin.requests();
-    get(&site, 0, "/public", &[("host", "ports.test:443")]);
-    assert_eq!(origin.requests(), before + 1);
+    assert!(!is_hit());
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! that the site's origin marks `private` or `no-store`, or that sets a cookie. If the origin gave it no
 //! lifetime, it does not answer requests with `Authorization` or cookies.
 
-use http::header::{AGE, CACHE_CONTROL, EXPIRES, PRAGMA, VARY};
+use http::header::{AGE, CACHE_CONTROL, COOKIE, EXPIRES, PRAGMA, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::audience::{ClientCredentials, sets_personal_cookie};
@@ -99,6 +99,12 @@ impl LifetimeBounds {
         }
         remove_caching_headers(site, headers);
         hop::set(headers, CACHE_CONTROL, control);
+        if !is_update && (facts.validate_always || stated_ms.unwrap_or(0) == 0) {
+            // Other caches do not know the site's key, which may be all that keeps users apart.
+            let cookie = Some(&COOKIE).filter(|_| !site.key.cookies.is_empty());
+            let names = site.key.headers.iter().chain(cookie);
+            headers.extend(names.map(|name| (VARY, HeaderValue::from(name.clone()))));
+        }
         if !is_update && (facts.validate_always || facts.lifetime_ms == 0) {
             // A private package index shows authenticated users more than anonymous ones.
             headers.append(VARY, HeaderValue::from_static(LOGIN_HEADERS));
@@ -130,6 +136,13 @@ mod tests {
         let status = StatusCode::from_u16(status).unwrap();
         LifetimeBounds::new(&site, "/", &headers(request)).apply(&site, status, &mut response);
         response
+    }
+
+    #[test]
+    fn other_caches_learn_the_key_of_a_response_that_gets_the_sites_lifetime() {
+        let keys = format!("{INDEX}\nkey.headers = [\"x-token\"]");
+        let expected = "cache-control: max-age=10 | vary: x-token | vary: Authorization, Cookie";
+        assert_eq!(bound(&keys, "x-token: a", 200, ""), headers(expected));
     }
 
     #[test]

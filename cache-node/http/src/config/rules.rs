@@ -16,7 +16,8 @@ const TARGETED_MAX: usize = 8;
 
 /// The default targeted fields in order of precedence (RFC 9213 section 2.2): Shoal's own, the
 /// standard CDN field, and the field of the W3C's Edge Architecture, which many origins still send.
-const TARGETED: [&str; 3] = ["shoal-cache-control", "cdn-cache-control", SURROGATE_CONTROL];
+pub(crate) const TARGETED: [&str; 3] =
+    ["shoal-cache-control", "cdn-cache-control", SURROGATE_CONTROL];
 
 /// The default headers with tags.
 const TAGS: [&str; 2] = ["surrogate-key", "cache-tag"];

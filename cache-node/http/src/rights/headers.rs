@@ -9,6 +9,7 @@
 use http::HeaderMap;
 use shoal_proto::{Header, ObjectHead};
 
+use crate::config::rules::TARGETED;
 use crate::message::hop::{self, PARTS_HEADER, TAGS_HEADER, VARIANT_HEADER};
 use crate::site::Site;
 use crate::upstream::{self, AllowedConditions, RequestPolicy};
@@ -45,7 +46,8 @@ fn audience(name: &str) -> Audience {
     let is_mark = [VARIANT_HEADER, PARTS_HEADER, TAGS_HEADER].contains(&name);
     if is_in(ABOUT_BYTES) || is_mark || name.starts_with("x-amz-checksum-") {
         Audience::Stored
-    } else if is_in(ABOUT_CONTENT) || upstream::describes_content(name) {
+    } else if is_in(ABOUT_CONTENT) || TARGETED.contains(&name) || upstream::describes_content(name)
+    {
         Audience::Readers
     } else if NEEDED_PER_CLIENT.contains(&name) || name.starts_with("access-control-") {
         Audience::Identity

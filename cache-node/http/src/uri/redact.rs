@@ -13,14 +13,16 @@ use super::glob::glob_matches;
 
 /// How many layers of percent-encoding are removed. A value with more layers counts as a secret.
 const DECODINGS_MAX: usize = 4;
+/// Shortest segment that counts as the token of a conda channel.
+const CHANNEL_TOKEN_BYTES_MIN: usize = 20;
 
 /// A name that contains one of these is secret.
 const SECRET_PARTS: &str = "accessid accesskey apikey assertion authoriz bearer cookie credential \
                             csrf hmac jwt passphrase passw privatekey saml secret sessid session \
                             signature token verifier xsrf";
 /// A name with one of these words is secret: `api_key` and `authCode`, but not `keyword`.
-const SECRET_WORDS: &str = "appkey auth authcode authkey code hdnea hdntl hdnts jwe jws key nonce \
-                            otp pass passcode pat pin pw pwd sas sess sid sig sign state ticket totp";
+const SECRET_WORDS: &str = "appkey auth authcode authkey authz code hdnea hdntl hdnts jwe jws key \
+                            nonce otp pass passcode pat pin pw pwd sas sess sid sig sign state ticket totp";
 /// Name prefixes of object stores' signature parameters.
 const SECRET_PREFIXES: &str = "x-amz- x-goog- x-oss-";
 /// Common names that belong to a signature if the query has one: CloudFront's, S3's and Azure's.
@@ -87,11 +89,15 @@ struct SecretNames<'a>(&'a [String]);
 
 impl SecretNames<'_> {
     fn redact_path(self, path: &str) -> String {
-        if is_plain(path) {
+        if is_plain(path) && !path.contains("/t/") {
             return path.to_owned();
         }
         let mut segments: Vec<String> = Vec::new();
         for segment in path.split('/') {
+            if segments.last().is_some_and(|before| before == "t") && is_channel_token(segment) {
+                segments.push("*".to_owned());
+                continue;
+            }
             // The authority of a URL inside the path.
             let is_authority = segments.len() > 1 && segments.last().is_some_and(String::is_empty);
             let segment = if is_authority { redact_authority(segment) } else { segment.into() };
@@ -152,6 +158,11 @@ fn is_plain(text: &str) -> bool {
     !text.bytes().any(|byte| matches!(byte, b'=' | b'"' | b'@' | b'%')) && !text.contains("eyJ")
 }
 
+/// Whether a segment after `/t/` may be the token of a conda channel, rather than a word.
+fn is_channel_token(segment: &str) -> bool {
+    segment.len() >= CHANNEL_TOKEN_BYTES_MIN && segment.contains(|c: char| c.is_ascii_digit())
+}
+
 fn split_pair(pair: &str) -> (&str, Option<&str>) {
     pair.split_once('=').map_or((pair, None), |(name, value)| (name, Some(value)))
 }
@@ -195,7 +206,7 @@ mod tests {
         let names = "jwt refresh_token id_token client_secret password passwd code key api-key \
                      apiKey JSESSIONID PHPSESSID sid session_id user[password] %6Awt %256Awt KEY \
                      X-Amz-Credential AWSAccessKeyId Key-Pair-Id SAMLResponse code_verifier \
-                     client_assertion ticket auth Authorization __token__ hdnts authCode";
+                     client_assertion ticket auth Authorization __token__ hdnts authCode authz";
         for name in names.split(' ') {
             let redacted = redact_target(&format!("/a?v=1&{name}=hunter2;x&w=2"), &[]);
             assert_eq!(redacted, format!("/a?v=1&{name}=*&w=2"));
@@ -215,6 +226,7 @@ mod tests {
             ("/a?eyJhbGc.eyJzdWI.hunter2", "/a?*"),
             ("/a?token%3Dhunter2", "/a?*"),
             ("/a?sv=1&se=2&sig=x%3D&v=3", "/a?sv=*&se=*&sig=*&v=3"),
+            ("/t/ab-01234567-89ab-cdef-hunter2/main/noarch", "/t/*/main/noarch"),
             ("/a;jsessionid=hunter2/b", "/a;jsessionid=*/b"),
             ("/get/https://me:hunter2@h/b", "/get/https://*@h/b"),
             ("/get/https%3A%2F%2Fme%3Ahunter2%40h/b", "/get/*/b"),
@@ -235,6 +247,7 @@ mod tests {
             "",
             "/a?",
             "/token/key/password",
+            "/t/a-topic-with-a-long-title/12",
             "/v2/a/blobs/sha256:00?ns=docker.io",
             "/@scope%2fname/-/a.tgz",
             "/golang.org/x/text/@v/list",

@@ -10,8 +10,8 @@
 //! Invariants: a response that was requested with credentials is never stored here. A client gets
 //! a guest's response only if it would also get that response as a hit.
 
-use http::header::RANGE;
-use http::{Method, StatusCode};
+use http::header::{ETAG, RANGE};
+use http::{HeaderValue, Method, StatusCode};
 use shoal_http::caching::audience::ClientCredentials;
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::is_ever_fresh;
@@ -31,12 +31,14 @@ const OWN_BYTES_MAX: u64 = 1024 * 1024;
 
 /// What a guest's response must have in common with the client's. A refusal or a login page must
 /// not take the place of the content.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct ExpectedResponse {
     /// 200 also stands for 206 and 304.
     status: u16,
     is_html: Option<bool>,
     length: Option<u64>,
+    /// Compared only together with the length.
+    tag: Option<HeaderValue>,
 }
 
 impl ExpectedResponse {
@@ -48,13 +50,20 @@ impl ExpectedResponse {
             status: if matches!(status, 206 | 304) { 200 } else { status },
             is_html: has_content.then(|| response.headers.is_html()),
             length: response.length.filter(|length| has_content && *length > varying_bytes),
+            tag: response
+                .headers
+                .get(ETAG)
+                .filter(|tag| tag.as_bytes().starts_with(b"\""))
+                .cloned(),
         }
     }
 
     fn matches(self, guest: Self) -> bool {
+        let is_same_file = self.length == guest.length
+            && self.tag.zip(guest.tag).is_none_or(|(own, other)| own == other);
         self.status == guest.status
             && self.is_html.zip(guest.is_html).is_none_or(|(own, other)| own == other)
-            && (self.length.is_none() || self.length == guest.length)
+            && (self.length.is_none() || is_same_file)
     }
 }
 
@@ -77,7 +86,7 @@ impl FlightJob {
             return None;
         }
         let status = stale.map_or(StatusCode::OK.as_u16(), |stale| stale.status);
-        let expected = ExpectedResponse { status, is_html: None, length: None };
+        let expected = ExpectedResponse { status, is_html: None, length: None, tag: None };
         Some(Box::pin(self.fetch_as_guest(credentials, expected)).await)
     }
 
