@@ -4665,6 +4665,12 @@ spec:
                       type: string
                     nullable: true
                     type: array
+                  harmless:
+                    description: Cookies that are sent, but neither identify a user nor change the response.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                   keep:
                     description: The only cookies that stay in requests that use the cache; `[]` removes all.
                     items:
@@ -5028,6 +5034,12 @@ spec:
                           type: array
                         drop:
                           description: Cookies to remove from all requests.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        harmless:
+                          description: Cookies that are sent, but neither identify a user nor change the response.
                           items:
                             type: string
                           nullable: true

@@ -20,6 +20,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::message::chain;
+use shoal_http::uri::address::is_host;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
@@ -41,7 +42,6 @@ use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::socket::Socket;
 use crate::trace::{self, REQUEST_ID, Span};
-use shoal_http::uri::address::is_host;
 
 /// Bytes per read: most heads fit.
 const READ_BYTES: usize = 4 * 1024;

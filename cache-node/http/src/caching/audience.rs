@@ -145,8 +145,7 @@ pub fn decide_audience(
         let reason = if allows_login { NotStorable::Personal } else { NotStorable::Authorization };
         return Audience::Client(reason);
     }
-    let forbids_sharing = stated.private || (stated.no_store && !stated.must_understand);
-    let is_for_everybody = !forbids_sharing && is_fresh_by(&origin_rules) && allows_login;
+    let is_for_everybody = !stated.forbids_sharing() && is_fresh_by(&origin_rules) && allows_login;
     let is_variant =
         !credentials.has_authorization() && credentials.outside_vary(response.headers).is_empty();
     if is_for_everybody || is_variant {

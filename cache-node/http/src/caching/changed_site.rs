@@ -51,9 +51,8 @@ fn has_other_requester(site: &Site, head: &ObjectHead) -> bool {
 /// the site no longer forces made it shareable.
 pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
     let is_forbidden = || {
-        let stated =
-            ResponseDirectives::from_headers(&hop::from_stored(&head.headers), &site.rules);
-        stated.private || (stated.no_store && !stated.must_understand)
+        ResponseDirectives::from_headers(&hop::from_stored(&head.headers), &site.rules)
+            .forbids_sharing()
     };
     has_other_requester(site, head) || (!site.origin_authorizes() && is_forbidden())
 }

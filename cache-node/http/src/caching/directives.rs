@@ -49,6 +49,11 @@ pub struct ResponseDirectives {
 }
 
 impl ResponseDirectives {
+    /// Whether a shared cache must not store the response, if it understands the status.
+    pub(crate) fn forbids_sharing(&self) -> bool {
+        self.private || (self.no_store && !self.must_understand)
+    }
+
     /// Reads the directives of a response and applies the site's rules.
     pub fn from_headers(headers: &HeaderMap, rules: &CachingRules) -> Self {
         let mut found = Self::stated(headers, rules);

@@ -16,8 +16,8 @@ use crate::uri::glob::glob_matches;
 /// since URLs treat both of their spellings alike.
 const ESCAPED: &str = "()[]$+:;,\\";
 /// Parts of a path pattern that are syntax elsewhere: groups, repetition, parameters and lists.
-const PATH_SYNTAX: [&str; 13] =
-    ["/(", ".(", "(/", "*(", ".+", "/:", " /", ",/", ",*", ", *", " *.", "*;/", ";*."];
+const PATH_SYNTAX: [&str; 14] =
+    ["/(", ".(", "(/", "*(", ".+", "/:", " /", ",/", ",*", ", *", " *.", "*;/", "/;/", ";*."];
 /// Parts of a name that are syntax elsewhere. Other brackets and dollars are common: `a[0]`, `$top`.
 const NAME_SYNTAX: [&str; 10] =
     [".+", "[^", "]+", "0-9]", "a-z]", "A-Z]", "$arg_", "$args", "$cookie_", "$http_"];
@@ -95,7 +95,6 @@ fn is_foreign_path(pattern: &str) -> bool {
         || pattern.ends_with(['$', ';', ','])
         || pattern.ends_with(char::is_whitespace)
         || pattern.ends_with("/...")
-        || pattern.contains("/;/")
         || PATH_SYNTAX.iter().any(|syntax| pattern.contains(syntax))
         || has_dot_star(pattern)
 }
