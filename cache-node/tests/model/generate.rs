@@ -3,6 +3,7 @@
 
 use shoal_origin::rng::Xoshiro256;
 
+use crate::campaigns::generate_campaign;
 use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
 use crate::compression::add_compression;
 use crate::guards::add_guards;
@@ -19,7 +20,7 @@ const STEPS_MIN: usize = 17;
 const WAITS_MAX: usize = 2;
 /// One in this many seeds produces a scenario with an overloaded origin.
 const OVERLOAD_EVERY: u64 = 10;
-const CAMPAIGN: Extra = Extra::Parameter("utm_source=mail");
+pub(crate) const CAMPAIGN: Extra = Extra::Parameter("utm_source=mail");
 
 pub(crate) struct ScenarioRng(Xoshiro256);
 
@@ -46,6 +47,9 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
     let mut rng = ScenarioRng::new(seed, 0);
     if seed.is_multiple_of(OVERLOAD_EVERY) {
         return generate_overload(&mut rng, seed, seed / OVERLOAD_EVERY);
+    }
+    if let Some(scenario) = generate_campaign(&mut rng, seed) {
+        return scenario;
     }
     let scenario = generate_upstream(&mut rng, seed);
     let mut writer = StepWriter { rng, scenario, node: 0 };

@@ -50,10 +50,13 @@ fn unshared_response_answers_the_clients_own_url() {
     assert!(origin.requests_for("/account").len() <= 2, "each node remembers that it is unshared");
 
     // A link that works only once must reach the origin once.
-    let (link, before) = ("/confirm?token=1&utm_id=mail", origin.requests());
-    assert_eq!(get_text(&site, 0, link, PAGE_LOAD), link);
+    let before = origin.requests();
+    for start in ["/confirm?token=1&", "/reset/7c9e6679742540de/?", "/i/Ab3xK9?"] {
+        let link = format!("{start}utm_id=mail");
+        assert_eq!(get_text(&site, 0, &link, PAGE_LOAD), link);
+    }
     assert_eq!(get_text(&site, 0, "/failing?utm_id=1", &[]), "/failing");
-    assert_eq!(origin.requests(), before + 2);
+    assert_eq!(origin.requests(), before + 4);
 
     let keys = json!({ "key": { "ignore": ["utm_*"] }, "access": "origin" });
     let private = cluster.add_site_with(origin.url(), keys);
@@ -65,9 +68,11 @@ fn unshared_response_answers_the_clients_own_url() {
 fn shared_response_is_never_fetched_with_ignored_parameters() {
     let (cluster, origin) = (share_cluster(2), start_origin());
     let site = cluster.add_site_with(origin.url(), json!({ "key": { "ignore": ["utm_*"] } }));
-    for (path, headers, extra_requests) in
-        [("/public/a.js", &[][..], 0), ("/public/", PAGE_LOAD, 1)]
-    {
+    for (path, headers, extra_requests) in [
+        ("/public/a.js", &[][..], 0),
+        ("/public/", PAGE_LOAD, 0),
+        ("/public/7c9e6679742540de", PAGE_LOAD, 1),
+    ] {
         let target = format!("{path}?utm_id=poison");
         assert_eq!(get_text(&site, 0, &target, headers), path);
         until("the response is stored", DEADLINE, || {
@@ -79,5 +84,5 @@ fn shared_response_is_never_fetched_with_ignored_parameters() {
         assert_eq!(origin.requests_for(&target).len(), extra_requests);
     }
     // Other clients may wait for this fill, so one client's parameters must not make it fail.
-    assert_eq!(get_text(&site, 0, "/public/b?utm_hostile=1", PAGE_LOAD), "/public/b");
+    assert_eq!(get_text(&site, 0, "/public/B?utm_hostile=1", PAGE_LOAD), "/public/B");
 }

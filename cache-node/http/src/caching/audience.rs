@@ -1,8 +1,8 @@
 //! PURE. Decides who may get a response, and what counts as a client's credentials.
 //!
 //! Invariants: only the origin can address everybody with its response to a request with
-//! credentials. A lifetime from a site or a preset says nothing about the audience. A response that
-//! sets a cookie is one client's, unless the site's `set_cookie` says otherwise.
+//! credentials. Neither a site's lifetime nor `set_cookie = "strip"` says anything about the
+//! audience. A response that sets a cookie is one client's, unless `set_cookie` says otherwise.
 
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE, VARY};
 use http::{HeaderMap, HeaderName};
@@ -148,10 +148,14 @@ pub fn decide_audience(
     let is_for_everybody = !stated.forbids_sharing() && is_fresh_by(&origin_rules) && allows_login;
     let is_variant =
         !credentials.has_authorization() && credentials.outside_vary(response.headers).is_empty();
-    if is_for_everybody || is_variant {
+    // The origin may rely on its cookie to keep a member's response out of caches.
+    let needs_strip = site.rules.set_cookie == SetCookie::Strip
+        && response.headers.contains_key(SET_COOKIE)
+        && !stated.allows_authorized;
+    if (is_for_everybody && !needs_strip) || is_variant {
         Audience::Everybody
-    } else if has_site_lifetime(&rules, response.headers) {
-        Audience::Client(NotStorable::SiteLifetime)
+    } else if is_for_everybody || has_site_lifetime(&rules, response.headers) {
+        Audience::Client(NotStorable::GuestsOnly)
     } else {
         Audience::Client(NotStorable::Authorization)
     }

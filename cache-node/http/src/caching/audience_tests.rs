@@ -41,8 +41,17 @@ fn a_sites_lifetime_shares_only_the_response_to_a_guest() {
         assert_eq!(decide(keys, "accept: a/b", status, response), Audience::Everybody, "{keys}");
         for login in LOGINS {
             let audience = decide(keys, login, status, response);
-            assert_eq!(audience, Audience::Client(NotStorable::SiteLifetime), "{keys} {login}");
+            assert_eq!(audience, Audience::Client(NotStorable::GuestsOnly), "{keys} {login}");
         }
+    }
+}
+
+#[test]
+fn strip_shares_only_the_response_to_a_guest() {
+    let (keys, cookie) = ("set_cookie = \"strip\"", "set-cookie: a=1 | cache-control: max-age=9");
+    for login in &LOGINS[1..] {
+        assert_eq!(decide(keys, login, 200, cookie), Audience::Client(NotStorable::GuestsOnly));
+        assert_eq!(decide(keys, login, 200, &format!("{cookie}, public")), Audience::Everybody);
     }
 }
 

@@ -68,10 +68,10 @@ pub enum NotStorable {
     /// probably made for one user.
     #[error("made for one user")]
     Personal,
-    /// The request had credentials, and only the site gives the response a lifetime. The same
-    /// response to a guest would be stored.
-    #[error("the site's lifetime applies only to requests without credentials")]
-    SiteLifetime,
+    /// The request had credentials, and the response needs the site's lifetime or `set_cookie`. The
+    /// same response to a guest would be stored.
+    #[error("the site shares it only for requests without credentials")]
+    GuestsOnly,
     /// The response sets a cookie.
     #[error("set-cookie")]
     SetCookie,

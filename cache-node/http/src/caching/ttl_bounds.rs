@@ -15,6 +15,7 @@ use super::directives::ResponseDirectives;
 use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness};
 use super::vary::LOGIN_HEADERS;
 use crate::config::rules::CachingRules;
+use crate::message::cookies::split_cookies;
 use crate::message::hop;
 use crate::site::Site;
 use crate::uri::reference::RequestDestination;
@@ -27,6 +28,8 @@ const ON_ARRIVAL: ExchangeTimes = ExchangeTimes { request_ms: 0, response_ms: 0 
 pub struct LifetimeBounds {
     min_s: Option<u64>,
     max_s: Option<u64>,
+    /// The request has a cookie of the site's key.
+    has_keyed_cookie: bool,
 }
 
 impl LifetimeBounds {
@@ -42,7 +45,9 @@ impl LifetimeBounds {
                 && !site.identity.is_signed(target)
         };
         let min_s = site.ttl.min_s.filter(|seconds| *seconds > 0).filter(is_public);
-        Self { min_s, max_s: site.ttl.max_s }
+        let has_keyed_cookie =
+            min_s.is_some() && split_cookies(headers).any(|pair| site.key.has_cookie(pair));
+        Self { min_s, max_s: site.ttl.max_s, has_keyed_cookie }
     }
 
     /// Prepares a response from the host that the origin redirected to. Object stores mark every
@@ -101,7 +106,7 @@ impl LifetimeBounds {
         hop::set(headers, CACHE_CONTROL, control);
         if !is_update && (facts.validate_always || stated_ms.unwrap_or(0) == 0) {
             // Other caches do not know the site's key, which may be all that keeps users apart.
-            let cookie = Some(&COOKIE).filter(|_| !site.key.cookies.is_empty());
+            let cookie = Some(&COOKIE).filter(|_| self.has_keyed_cookie);
             let names = site.key.headers.iter().chain(cookie);
             headers.extend(names.map(|name| (VARY, HeaderValue::from(name.clone()))));
         }
@@ -143,6 +148,11 @@ mod tests {
         let keys = format!("{INDEX}\nkey.headers = [\"x-token\"]");
         let expected = "cache-control: max-age=10 | vary: x-token | vary: Authorization, Cookie";
         assert_eq!(bound(&keys, "x-token: a", 200, ""), headers(expected));
+
+        // Without a keyed cookie, `Vary` would only keep the response from browsers.
+        let keys = "ttl = { min_s = 10, default_s = 1 }\nkey.cookies = [\"id\"]";
+        assert_eq!(bound(keys, "", 200, ""), headers(TEN));
+        assert_eq!(bound(keys, "cookie: id=a", 200, ""), headers(&format!("{TEN} | vary: cookie")));
     }
 
     #[test]

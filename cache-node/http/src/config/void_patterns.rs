@@ -19,8 +19,8 @@ const ESCAPED: &str = "()[]$+:;,\\";
 const PATH_SYNTAX: [&str; 14] =
     ["/(", ".(", "(/", "*(", ".+", "/:", " /", ",/", ",*", ", *", " *.", "*;/", "/;/", ";*."];
 /// Parts of a name that are syntax elsewhere. Other brackets and dollars are common: `a[0]`, `$top`.
-const NAME_SYNTAX: [&str; 10] =
-    [".+", "[^", "]+", "0-9]", "a-z]", "A-Z]", "$arg_", "$args", "$cookie_", "$http_"];
+const NAME_SYNTAX: [&str; 11] =
+    [".+", "[^", "]+", "0-9]", "a-z]", "A-Z]", "$arg_", "$args", "$cookie_", "$http_", "req.http."];
 
 const WRITE_PATH: &str = "only '*' in a glob is special, and matches any text: write one entry per \
                           alternative, and '/a/*' for '/a/.*'. For the characters themselves, write \
@@ -186,7 +186,9 @@ mod tests {
 
     #[test]
     fn foreign_syntax_is_found_in_every_list_of_names() {
-        for name in "^utm_ utm_.* a|b (a) a.+ id[0-9] a$ ~a $http_x $arg_v s?id {a}".split(' ') {
+        for name in
+            "^utm_ utm_.* a|b (a) a.+ id[0-9] a$ ~a $http_x $arg_v s?id {a} req.http.a".split(' ')
+        {
             for list in ["query", "ignore", "headers", "cookies"] {
                 let key = format!("key.{list} = ['{name}']");
                 assert_eq!(find_fields(&key), ["key"], "{key}");

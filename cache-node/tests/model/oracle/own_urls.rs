@@ -40,13 +40,6 @@ pub(super) fn check_own_urls(history: &RunHistory) -> Vec<RuleViolation> {
     list_unshared_with_parameters(history).into_iter().filter(is_lost).map(report).collect()
 }
 
-/// Whether a browser loads a page with ignored parameters. Such a link may work only once, so the
-/// origin must get it first. If the response can be shared, the cache key's URL is fetched as well.
-pub(super) fn loads_own_url(client: &ClientExchange) -> bool {
-    client.request.parameter("utm_source").is_some()
-        && client.request.headers.get("accept") == Some("text/html")
-}
-
 /// Whether the response was fetched with ignored parameters, and therefore not stored, because an
 /// earlier response for the resource was not shared.
 pub(super) fn is_passed_for_own_url(history: &RunHistory, client: &ClientExchange) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::RuleViolation;
 use super::lifetime::find_reuse_limits;
-use super::own_urls::{is_passed_for_own_url, loads_own_url};
+use super::own_urls::is_passed_for_own_url;
 use super::reference::{find_requested_resource, forward_request, list_outcomes};
 use super::site::SiteRules;
 use crate::catalogue::PARTS_FROM_BYTES;
@@ -227,11 +227,10 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<RuleViolation> 
             .filter(|it| it.sent <= first.client.done && first.client.sent <= it.done)
             .collect();
         let done = crowd.iter().map(|client| client.done).max().unwrap_or_default();
-        let transfers = 1 + usize::from(crowd.iter().any(|it| loads_own_url(it)));
         if crowd.iter().all(|it| is_alike(it))
             && must_be_shared(history, index, done)
             && count_bytes(first.edition, first.client.sent, done)
-                > transfers * history.world.scenario.resources[index].length
+                > history.world.scenario.resources[index].length
         {
             violations.push(RuleViolation::unless_overloaded(
                 "concurrent requests fetch one version twice",

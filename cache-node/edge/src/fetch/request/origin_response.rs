@@ -150,7 +150,7 @@ impl FetchRequest {
         let (status, headers, length) = response.head();
         let storable = self.may_store(ResponseFacts { status, headers, length, times });
         let whole_storable = match status {
-            _ if storable == Err(NotStorable::SiteLifetime) && !is_transient(status) => storable,
+            _ if storable == Err(NotStorable::GuestsOnly) && !is_transient(status) => storable,
             // An error says nothing about how the next response is shared.
             _ if status.is_client_error() || status.is_server_error() => return (storable, None),
             // Nor does a login page that is returned instead of protected content.
@@ -168,7 +168,7 @@ impl FetchRequest {
             // Another spelling of the URL, or another client, may still get a shareable response.
             Ok(()) | Err(NotStorable::Spelling | NotStorable::Refused) => Sharing::Shared,
             Err(NotStorable::TooLarge) => Sharing::Unshared,
-            Err(NotStorable::SiteLifetime) => Sharing::GuestsOnly,
+            Err(NotStorable::GuestsOnly) => Sharing::GuestsOnly,
             Err(_) => self.user().map_or(Sharing::Unshared, Sharing::Personal),
         };
         (storable, Some(used))

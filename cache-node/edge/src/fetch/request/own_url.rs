@@ -2,9 +2,9 @@
 //! the cache key ignores.
 //!
 //! Only the response shows whether it can be shared, so the first request for a key may use the
-//! wrong URL, and is then repeated with the other one. A page load tries its own URL first, since
-//! it may open a link that works only once. All other requests try the key's URL first, so that a
-//! fill costs the origin one request.
+//! wrong URL, and is then repeated with the other one. Requests try the key's URL first, so that a
+//! fill costs the origin one request. Only the page load of a link that may work only once tries
+//! its own URL first.
 //!
 //! Invariant: a response to the client's own URL is never stored and never grants a permission, so
 //! ignored parameters cannot change what other clients receive.
@@ -26,12 +26,15 @@ use crate::fetch::flights::job::FlightJob;
 use crate::fetch::{Fetched, Fetcher};
 use crate::origin::OriginError;
 
+/// The length of a path segment that can hold a token: 64 bits in base64.
+const TOKEN_CHARS_MIN: usize = 11;
+
 /// A client's path and query, if they differ from those in the cache key.
 #[derive(Debug)]
 pub(crate) struct OwnUrl {
     target: String,
-    /// A browser loads the URL as a page.
-    is_page_load: bool,
+    /// A browser loads the URL as a page, and a request for the key's URL could use up its token.
+    may_work_once: bool,
     /// The client's response has been fetched with this URL.
     is_answered: AtomicBool,
 }
@@ -41,6 +44,12 @@ impl OwnUrl {
     pub(crate) fn is_answered(&self) -> bool {
         self.is_answered.load(Ordering::Relaxed)
     }
+}
+
+/// Whether a path and query have room for a token that nobody can guess.
+fn can_hold_token(target: &str) -> bool {
+    target.contains(|it: char| it == '?' || it.is_ascii_uppercase())
+        || target.split('/').any(|segment| segment.len() >= TOKEN_CHARS_MIN)
 }
 
 impl FetchRequest {
@@ -56,9 +65,10 @@ impl FetchRequest {
             return;
         }
         let accept = self.headers.get(ACCEPT);
+        let is_page_load = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
         self.own_url = Some(Arc::new(OwnUrl {
             target: target.to_owned(),
-            is_page_load: accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html")),
+            may_work_once: is_page_load && can_hold_token(self.own_target()),
             is_answered: AtomicBool::new(false),
         }));
     }
@@ -134,7 +144,7 @@ impl Fetcher {
     pub(crate) fn prefers_own_url(&self, request: &FetchRequest, has_copy: bool) -> bool {
         request
             .usable_own_url()
-            .is_some_and(|own| (own.is_page_load && !has_copy) || self.inner.is_unshared(request))
+            .is_some_and(|own| (own.may_work_once && !has_copy) || self.inner.is_unshared(request))
     }
 }
 
@@ -145,7 +155,7 @@ impl FlightJob {
         let is_first =
             self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
         let own =
-            self.request.usable_own_url().filter(|own| is_first && own.is_page_load).cloned()?;
+            self.request.usable_own_url().filter(|own| is_first && own.may_work_once).cloned()?;
         let sent = self.prioritised_request().with_own_url(&own);
         let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
         let answer = match answer {
