@@ -1,7 +1,10 @@
 //! Tests who gets a response if its lifetime comes from the site, if it sets a cookie, or if the site
 //! changes after it was stored.
 
+use std::collections::HashSet;
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::json;
@@ -122,6 +125,79 @@ fn a_guests_file_of_the_same_length_does_not_replace_a_members() {
     });
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
     assert_eq!(get(&site, 0, "/a.jar", &[("authorization", "ann")]).1[..3], *"aaa");
+}
+
+#[test]
+fn a_guests_response_is_stored_only_if_it_is_known_to_be_the_members() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let user = &find_user(request)[..3];
+        let head = match request.target.as_str() {
+            "/unsized" => "200 X".to_owned(),
+            "/weak" => format!("200 X\r\nETag: W/\"{user}\"\r\nContent-Length: 3"),
+            "/moved" => format!("301 X\r\nLocation: /{user}\r\nContent-Length: 3"),
+            _ if request.head.contains("if-none-match") => "304 X\r\nETag: \"ann\"".to_owned(),
+            _ => format!("200 X\r\nETag: \"{user}\""),
+        };
+        let body = if head.starts_with("304") { "" } else { user };
+        write!(out, "HTTP/1.1 {head}\r\nConnection: close\r\n\r\n{body}")?;
+        Ok(AfterReply::Close)
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
+    let login = ("authorization", "ann");
+    assert_eq!(get(&site, 0, "/known", &[login, ("if-none-match", "\"ann\"")]).0, 304);
+    for target in ["/known", "/tagged", "/unsized", "/weak", "/moved"].repeat(3) {
+        assert_eq!(get(&site, 0, target, &[login]).1, "ann", "{target}");
+    }
+}
+
+#[test]
+fn a_guests_request_uses_up_no_link() {
+    let cluster = share_cluster(2);
+    let used = Mutex::new(HashSet::new());
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let is_new = used.lock().unwrap().insert(request.target.clone());
+        let (status, line, length) = match (is_new, request.target.starts_with("/export")) {
+            (false, _) => (410, "", 0),
+            (true, true) => (200, "", 2 << 20),
+            (true, false) => (302, "Location: /\r\nSet-Cookie: a=1\r\n", 0),
+        };
+        write!(out, "HTTP/1.1 {status} X\r\n{line}Content-Length: {length}\r\n\r\n")?;
+        out.write_all(&vec![b'x'; length]).map(|()| AfterReply::Keep)
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
+    assert_eq!(get(&site, 0, "/export", ANN).1.len(), 2 << 20);
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "forced_s": 600 } }));
+    assert_eq!(get(&site, 0, "/login?key=1", &[ANN[0], ("accept", "text/html")]).0, 302);
+}
+
+#[test]
+fn a_rate_limit_for_guests_does_not_stop_members() {
+    let cluster = share_cluster(2);
+    let is_limited = Arc::new(AtomicBool::new(false));
+    let origin = ScriptedOrigin::start({
+        let is_limited = Arc::clone(&is_limited);
+        move |request, out| {
+            let user = &find_user(request)[..3];
+            let status =
+                if user == "gue" && is_limited.load(Ordering::Relaxed) { 429 } else { 200 };
+            write!(
+                out,
+                "HTTP/1.1 {status} X\r\nRetry-After: 30\r\nContent-Length: 3\r\n\r\n{user}"
+            )?;
+            Ok(AfterReply::Keep)
+        }
+    });
+    let ttl = json!({ "default_s": 1, "stale_if_error_s": 600 });
+    let budget = json!({ "max_pause_s": 30, "wait_ms": 500 });
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": ttl, "budget": budget }));
+    until_hit(&site, 0, "/a", &[]);
+    is_limited.store(true, Ordering::Relaxed);
+    let login = [("private-token", "ann")];
+    until("the member's own request replaces the stale copy", DEADLINE, || {
+        (get(&site, 0, "/a", &login).1 == "ann").then_some(())
+    });
+    assert_eq!(get(&site, 0, "/b", &login), (200, "ann".to_owned()));
 }
 
 #[test]

@@ -103,6 +103,8 @@ pub struct OriginRequest {
     pub confirmed: bool,
     /// The request only checks a permission; its response body is not read.
     pub is_probe: bool,
+    /// A node has removed the client's credentials, so a rate limit on it may not apply to clients.
+    pub is_as_guest: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
     /// Its priority while it waits for the site's budget.

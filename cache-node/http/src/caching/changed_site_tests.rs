@@ -73,6 +73,13 @@ fn a_sites_lifetime_needs_a_guests_validation_if_the_request_may_have_had_creden
         ("ttl.default_s = 600", "ttl.default_s = 600\ncookies.harmless = [\"a\"]");
     assert!(matches!(judge(harmless, UNDATED, timed), SiteVerdict::Unconfirmed(_)));
     assert!(judge(harmless, FRESH, timed).is_fresh(0));
+    for list in ["bypass = [\"a\"]", "drop = [\"a\"]", "keep = []"] {
+        let narrowed = format!("{harmless}\ncookies.{list}");
+        assert!(
+            matches!(judge(harmless, UNDATED, &narrowed), SiteVerdict::Unconfirmed(_)),
+            "{list}"
+        );
+    }
     let judge_earlier = |keys, lines| judge_stored(&site(keys), &store_unstamped(keys, lines));
     assert!(matches!(judge_earlier(timed, UNDATED), SiteVerdict::Unconfirmed(_)));
     assert!(matches!(judge_earlier(OPEN, FRESH), SiteVerdict::Unconfirmed(_)));

@@ -104,7 +104,7 @@ impl LifetimeBounds {
         }
         remove_caching_headers(site, headers);
         hop::set(headers, CACHE_CONTROL, control);
-        if !is_update && (facts.validate_always || stated_ms.unwrap_or(0) == 0) {
+        if !is_update && (facts.validate_always || stated_ms.is_none() || left_s == 0) {
             // Other caches do not know the site's key, which may be all that keeps users apart.
             let cookie = Some(&COOKIE).filter(|_| self.has_keyed_cookie);
             let names = site.key.headers.iter().chain(cookie);
@@ -148,6 +148,8 @@ mod tests {
         let keys = format!("{INDEX}\nkey.headers = [\"x-token\"]");
         let expected = "cache-control: max-age=10 | vary: x-token | vary: Authorization, Cookie";
         assert_eq!(bound(&keys, "x-token: a", 200, ""), headers(expected));
+        let expired = bound(&keys, "x-token: a", 200, "cache-control: max-age=60 | age: 100");
+        assert_eq!(expired["vary"], "x-token");
 
         // Without a keyed cookie, `Vary` would only keep the response from browsers.
         let keys = "ttl = { min_s = 10, default_s = 1 }\nkey.cookies = [\"id\"]";

@@ -69,22 +69,26 @@ impl CookiesConfig {
 
     /// Whether a request has a cookie that makes it bypass the cache.
     pub(crate) fn has_bypass_cookie(&self, headers: &HeaderMap) -> bool {
-        !self.bypass.is_empty()
-            && split_cookies(headers).any(|pair| may_contain(&self.bypass, pair))
+        // Another spelling of a dropped name may be a cookie of its own, such as a login.
+        let resembles_dropped = |pair| may_contain(&self.drop, pair) && self.stays(pair, true);
+        !(self.bypass.is_empty() && self.drop.is_empty())
+            && split_cookies(headers)
+                .any(|pair| may_contain(&self.bypass, pair) || resembles_dropped(pair))
+    }
+
+    fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
+        let (keep, name) = (self.keep.as_deref().filter(|_| uses_cache), cookie_name(pair));
+        (keep.is_none_or(|keep| is_listed(keep, name)) && !is_listed(&self.drop, name))
+            || may_contain(&self.bypass, pair)
     }
 
     /// Removes the cookies that the origin must not get. `keep` applies if the request uses the
     /// cache.
     pub(crate) fn filter(&self, headers: &mut Cow<'_, HeaderMap>, uses_cache: bool) {
-        let keep = self.keep.as_deref().filter(|_| uses_cache);
-        if self.drop.is_empty() && keep.is_none() {
+        if self.drop.is_empty() && (self.keep.is_none() || !uses_cache) {
             return;
         }
-        let stays = |pair: &[u8]| {
-            let name = cookie_name(pair);
-            (keep.is_none_or(|keep| is_listed(keep, name)) && !may_contain(&self.drop, pair))
-                || may_contain(&self.bypass, pair)
-        };
+        let stays = |pair: &[u8]| self.stays(pair, uses_cache);
         if !split_cookies(headers).all(stays) {
             retain_cookies(headers.to_mut(), stays);
         }
@@ -151,11 +155,20 @@ mod tests {
         let others = ["myid", "my-id", "my_ids", "a[my_id]"];
         for name in spellings.into_iter().chain(others) {
             let (sent, is_same) = (headers(&[&format!("{name}=1")]), spellings.contains(&name));
-            let mut rest = Cow::Borrowed(&sent);
-            rules("drop = ['my_id']").filter(&mut rest, true);
-            let bypasses = rules("bypass = ['my_id']").has_bypass_cookie(&sent);
-            let found = [bypasses, rest.is_empty(), key.has_all_cookies(&sent)];
+            let bypasses = |list| rules(&format!("{list} = ['my_id']")).has_bypass_cookie(&sent);
+            let found = [bypasses("bypass"), bypasses("drop"), key.has_all_cookies(&sent)];
             assert_eq!(found, [is_same; 3], "{name}");
+        }
+    }
+
+    #[test]
+    fn drop_keeps_other_spellings_out_of_the_cache_but_in_the_request() {
+        for line in [".AspNetCore.Cookies=1", "consent=a=1,_ga=0", "a=1, _ga"] {
+            let (sent, rules) = (headers(&[line]), rules("drop = ['_*']"));
+            let mut rest = Cow::Borrowed(&sent);
+            rules.filter(&mut rest, false);
+            assert!(*rest == sent && rules.has_bypass_cookie(&sent), "{line}");
+            assert!(!rules.has_bypass_cookie(&headers(&["_ga=1"])));
         }
     }
 

@@ -24,7 +24,7 @@ const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED: HeaderName = http::header::FORWARDED;
 /// Headers that some origins prefer to the scheme and port in the others.
-const RIVALS: [&str; 3] = ["x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl"];
+const RIVALS: [&str; 4] = ["x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl", "x-scheme"];
 /// Longest name in `address_header`, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -304,7 +304,7 @@ mod tests {
     #[test]
     fn a_client_cannot_state_host_scheme_or_port_beside_the_node() {
         let client = "forwarded: host=b.test, For=\"[::1]:80\";proto=https, for=\"a\\\"host=b | \
-                      x-forwarded-port: 6666 | x-forwarded-ssl: on | x-forwarded-scheme: https";
+                      x-forwarded-port: 6666 | x-forwarded-ssl: on | x-forwarded-scheme: https | x-scheme: a";
         let own = "for=192.0.2.7;proto=http;host=\"a.test:8080\"";
         assert_eq!(
             sent(&rules("send = \"forwarded\""), client, "192.0.2.7", false),

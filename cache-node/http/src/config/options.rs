@@ -199,6 +199,8 @@ impl Default for HealthConfig {
 pub struct HeaderEdits {
     pub(crate) set: Vec<(HeaderName, HeaderValue)>,
     pub(crate) remove: Vec<HeaderName>,
+    /// Lines that are added beside those of the same name.
+    pub(crate) append: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl HeaderEdits {
@@ -210,6 +212,14 @@ impl HeaderEdits {
         for (name, value) in &self.set {
             headers.insert(name, value.clone());
         }
+        for (name, value) in &self.append {
+            headers.append(name, value.clone());
+        }
+    }
+
+    /// Whether a header is set that `other` does not set to the same value.
+    pub(crate) fn sets_more_than(&self, other: &Self) -> bool {
+        self.set.iter().any(|line| !other.set.contains(line))
     }
 
     /// The headers that are set or removed.

@@ -78,7 +78,7 @@ impl OriginRouting {
 
     /// Whether the origin could resolve a client's target to a path outside of this route, or
     /// above `origin_path`.
-    pub fn may_escape(&self, target: &str) -> bool {
+    pub(crate) fn may_escape(&self, target: &str) -> bool {
         let sent = || strip_segments(target, &self.stripped).unwrap_or(target);
         (self.is_route() && !self.covers(&PathReadings::new(target)))
             || (self.maps_paths() && PathReadings::new(sent()).may_leave_root())

@@ -34,9 +34,8 @@ pub(crate) fn cookie_name(pair: &[u8]) -> &[u8] {
 /// The name of a pair, and those of the further cookies that some origins find in it: Python's
 /// `SimpleCookie` and older Java servers also split at spaces and commas.
 pub(crate) fn list_possible_names(pair: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let assignments = pair.split_inclusive(|byte| *byte == b'=').filter(|it| it.ends_with(b"="));
-    let further = assignments.filter_map(|text| {
-        let text = cookie_name(text);
+    let further = pair.split(|byte| *byte == b'=').filter_map(|text| {
+        let text = text.trim_ascii_end();
         Some(&text[text.iter().rposition(|byte| b", \t".contains(byte))? + 1..])
     });
     std::iter::once(cookie_name(pair)).chain(further)

@@ -32,7 +32,7 @@ const KEPT: u8 = 1 << 6;
 const CONDITION: u8 = 1 << 7;
 
 /// The headers with one or more of these properties.
-static SPECIAL: [(&str, u8); 63] = [
+static SPECIAL: [(&str, u8); 64] = [
     ("age", NO_TRAILER | FIXED),
     ("authorization", NO_TRAILER | KEPT),
     ("cache-control", NO_TRAILER | KEPT),
@@ -96,6 +96,7 @@ static SPECIAL: [(&str, u8); 63] = [
     ("x-original-url", OVERRIDE),
     ("x-real-ip", CLIENT),
     ("x-rewrite-url", OVERRIDE),
+    ("x-scheme", OVERRIDE),
 ];
 
 /// The stored header of an object in parts, with the length of the whole body. Only sent to peers.

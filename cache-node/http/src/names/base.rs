@@ -87,7 +87,7 @@ impl NameBase {
             && !target.contains(|c: char| c.is_ascii_control() || c == ' ')
             && upstream::refusal(&self.site, &target).is_none();
         let (site, target) = upstream::route(Arc::clone(&self.site), Cow::Owned(target));
-        if !is_valid || site.routing.may_escape(&target) {
+        if !is_valid || site.refuses_path(&target) {
             return Err(name_error(
                 format!("site {:?} refuses the path {target:.200}", site.name()),
                 "leave it out with --exclude, or correct the document that lists it",

@@ -41,7 +41,7 @@ pub use crate::config::origins::{Balance, BufferConfig};
 pub use crate::config::site_config::{HostHeader, SiteConfig};
 pub use crate::config::tls::OriginTls;
 pub use crate::uri::address::{OriginUrl, host_of};
-pub(crate) use path_rules::PathRule;
+pub(crate) use path_rules::{PathRule, RuleProtection};
 pub use sites::Sites;
 pub(crate) use stamp::SettingGroup;
 pub use stamp::SiteStamp;
@@ -63,6 +63,8 @@ pub struct Site {
     pub(crate) immutable: Option<Arc<Self>>,
     /// This variant targets a host other than the site's own origins.
     is_other_host: bool,
+    /// This variant is for a path whose readings select rules that exclude each other.
+    pub(crate) is_ambiguous: bool,
     /// The site for each registry that clients may select.
     by_registry: Vec<MirroredRegistry>,
     /// The registry that this variant of the site targets.
@@ -392,6 +394,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         paths: Vec::new(),
         immutable: None,
         is_other_host: false,
+        is_ambiguous: false,
         by_registry: Vec::new(),
         registry: None,
         identity: identity.with_harmless_cookies(&config.cookies.harmless),

@@ -3,28 +3,42 @@
 
 use std::sync::Arc;
 
+use http::header::{CONTENT_SECURITY_POLICY, X_FRAME_OPTIONS};
 use http::{HeaderName, HeaderValue};
 
 use super::{Site, SiteConfig, build};
 use crate::config::errors::{SiteError, SiteErrors};
-use crate::config::options::{self, TtlConfig};
+use crate::config::options::{self, HeaderEdits, TtlConfig};
 use crate::config::rules::CachingRules;
 use crate::uri::pattern::PathPattern;
 
 /// Most path rules of a site.
 const PATHS_MAX: usize = 64;
-/// Response headers that limit what browsers do with a page.
-const RESTRICTING_HEADERS: [&str; 9] = [
-    "content-disposition",
-    "content-security-policy",
-    "cross-origin-opener-policy",
-    "cross-origin-resource-policy",
-    "permissions-policy",
-    "referrer-policy",
-    "x-content-type-options",
-    "x-frame-options",
-    "x-robots-tag",
+/// Restricting headers of which browsers enforce every line.
+const CUMULATIVE_HEADERS: [HeaderName; 2] = [CONTENT_SECURITY_POLICY, X_FRAME_OPTIONS];
+/// Other response headers that limit what browsers and caches do with a page, each with the words
+/// in its restricting values.
+const RESTRICTING_HEADERS: [(&str, &[&str]); 9] = [
+    ("cache-control", &["private", "no-store"]),
+    ("content-disposition", &["attachment"]),
+    ("content-type", &["text/plain", "application/octet-stream"]),
+    ("cross-origin-opener-policy", &["same-"]),
+    ("cross-origin-resource-policy", &["same-"]),
+    ("permissions-policy", &["()"]),
+    ("referrer-policy", &["no-referrer", "same-origin", "strict-origin"]),
+    ("x-content-type-options", &["nosniff"]),
+    ("x-robots-tag", &["no"]),
 ];
+
+/// Why the site's own settings are not safe for the paths of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RuleProtection {
+    None,
+    /// The rule only restricts what clients do with responses.
+    Responses,
+    /// The rule limits what is shared or sent to the origin.
+    Requests,
+}
 
 /// A validated path rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,8 +46,7 @@ pub(crate) struct PathRule {
     pub(crate) paths: PathPattern,
     /// The complete settings for these paths.
     pub(crate) site: Arc<Site>,
-    /// The site's own settings are not safe for these paths.
-    pub(crate) protects: bool,
+    pub(crate) protection: RuleProtection,
 }
 
 /// Validates the path rules: each results in a complete site of its own. `site` is `None` if the
@@ -64,13 +77,21 @@ pub(super) fn read_path_rules(
         faults.errors.extend(own.map(|fault| SiteError { field: "path", ..fault }));
         read.extend(variant.map(|variant| PathRule {
             paths,
-            protects: site.is_some_and(|site| {
-                variant.protects_more_than(site) || variant.list_restrictions(site).next().is_some()
-            }),
+            protection: match site {
+                Some(site) if variant.protects_more_than(site) => RuleProtection::Requests,
+                Some(site) if variant.list_restrictions(site).count() > 0 => {
+                    RuleProtection::Responses
+                }
+                _ => RuleProtection::None,
+            },
             site: Arc::new(variant),
         }));
     }
     read
+}
+
+fn list_restricting_words(name: &HeaderName) -> &'static [&'static str] {
+    RESTRICTING_HEADERS.iter().find(|(known, _)| name == known).map_or(&[], |(_, words)| words)
 }
 
 impl Site {
@@ -84,9 +105,13 @@ impl Site {
 
     /// The response headers that restrict browsers, as far as `other` does not set them alike.
     fn list_restrictions(&self, other: &Self) -> impl Iterator<Item = &(HeaderName, HeaderValue)> {
-        let restricts = |name: &HeaderName| RESTRICTING_HEADERS.contains(&name.as_str());
+        let restricts = |(name, value): &(HeaderName, HeaderValue)| {
+            let value = value.to_str().unwrap_or_default().to_ascii_lowercase();
+            let words = list_restricting_words(name);
+            CUMULATIVE_HEADERS.contains(name) || words.iter().any(|word| value.contains(word))
+        };
         let set = self.response_headers.set.iter();
-        set.filter(move |it| restricts(&it.0) && !other.response_headers.set.contains(it))
+        set.filter(move |it| restricts(it) && !other.response_headers.set.contains(it))
     }
 
     /// The variant for a path that an origin may read as one of any of the `candidates`. It has no
@@ -122,8 +147,18 @@ impl Site {
                 site.request_headers.add_removal(name);
             }
             // Removals come first, so they do not affect what is set.
-            site.response_headers.remove.extend(candidate.response_headers.remove.iter().cloned());
-            site.response_headers.set.extend(candidate.list_restrictions(self).cloned());
+            let may_restrict = |name: &&HeaderName| {
+                CUMULATIVE_HEADERS.contains(name) || !list_restricting_words(name).is_empty()
+            };
+            let removed = candidate.response_headers.remove.iter().filter(|it| !may_restrict(it));
+            site.response_headers.remove.extend(removed.cloned());
+            for restriction in candidate.list_restrictions(self) {
+                let HeaderEdits { set, append, .. } = &mut site.response_headers;
+                let list = if CUMULATIVE_HEADERS.contains(&restriction.0) { append } else { set };
+                if !list.contains(restriction) {
+                    list.push(restriction.clone());
+                }
+            }
         }
         site.with_stamp()
     }

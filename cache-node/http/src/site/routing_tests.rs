@@ -111,8 +111,64 @@ fn no_spelling_gets_a_header_that_a_rule_withholds_or_replaces() {
             let (site, mut sent) = (route(&keys, target), HeaderMap::new());
             site.request_headers.apply(&mut sent);
             let differs = !edit.ends_with("\"k\"");
-            assert_eq!((sent.is_empty(), site.bypass), (differs, differs), "{edit} {target}");
+            let found = [sent.is_empty(), site.bypass, site.refuses_path(target)];
+            assert_eq!(found, [differs; 3], "{edit} {target}");
         }
+    }
+}
+
+#[test]
+fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
+    let header = "request_headers.set.x-external = \"1\"";
+    let rule = format!("[[path]]\nprefix = \"/staff/\"\n{header}");
+    let suffix = format!("[[path]]\nglob = \"*.jpg\"\n{header}");
+    let secret = "key.query = \"none\"\npath = [{ prefix = \"/img/\", key.query = [\"w\"] }]\n\
+        credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }";
+    for (keys, target, is_refused) in [
+        (&*rule, "//staff/a", true),
+        (&rule, "/staff/a%2F..%2F..%2F", true),
+        (&rule, "/staff/a%23;b", false),
+        (&rule, "/staff", false),
+        (&suffix, "/Photo%20%231.jpg", false),
+        (secret, "/IMG/a?versionId=1", true),
+        (secret, "/IMG/a", false),
+    ] {
+        assert_eq!(route(keys, target).refuses_path(target), is_refused, "{keys} {target}");
+    }
+}
+
+#[test]
+fn a_rule_for_scripts_protects_their_path_info() {
+    let keys = "path = [{ glob = \"*.php\", bypass = true }, { glob = \"/blog\", bypass = true }]";
+    assert!(route(keys, "/v1.2/account.php/a.css").bypass && !route(keys, "/blog/a").bypass);
+}
+
+#[test]
+fn a_rule_applies_to_a_folder_with_several_readings() {
+    let keys = "path = [{ prefix = \"/C%23/\", origin = \"http://b.test\", ttl.default_s = 9 }]";
+    let site = route(keys, "/C%23/a.ts");
+    assert_eq!((&*site.origin(), site.rules.default_ttl_s), ("http://b.test", Some(9)));
+    assert!(!site.refuses_path("/C%23/a.ts"));
+}
+
+#[test]
+fn an_uncertain_path_loses_no_restriction() {
+    let own = "x-frame-options: DENY | content-security-policy: sandbox | content-type: a/b";
+    for (edit, target, expected) in [
+        ("remove = [\"x-frame-options\"]", "/me/..%2Fup%2F", own.to_owned()),
+        ("set.content-type = \"text/html\"", "//up/a", own.to_owned()),
+        ("set.content-type = \"text/plain\"", "//up/a", own.replace("a/b", "text/plain")),
+        ("set.content-disposition = \"attachment\"", "/up", own.to_owned()),
+        (
+            "set.content-security-policy = \"a\"",
+            "//up/a",
+            format!("{own} | content-security-policy: a"),
+        ),
+    ] {
+        let keys = format!("[[path]]\nprefix = \"/up/\"\nresponse_headers.{edit}");
+        let mut headers = crate::headers_tests::headers(own);
+        route(&keys, target).response_headers.apply(&mut headers);
+        assert_eq!(headers, crate::headers_tests::headers(&expected), "{edit}");
     }
 }
 

@@ -155,7 +155,13 @@ fn describe_exchange(site: &Site) -> Vec<String> {
 }
 
 fn describe_credentials(site: &Site) -> Vec<String> {
+    let cookies = Some(&site.cookies).filter(|it| !it.harmless.is_empty());
+    // These lists make exceptions from the harmless cookies.
+    let exceptions = cookies.into_iter().flat_map(|it| it.bypass.iter().chain(&it.drop));
+    let kept = cookies.and_then(|it| it.keep.as_ref()).map(|names| names.join(" "));
     [
+        list("cookies.except", exceptions.map(String::as_str)),
+        list("cookies.keep", kept.as_deref()),
         list("harmless_headers", site.rights.harmless_headers.iter().map(String::as_str)),
         list("credential_headers", site.rights.credential_headers.iter().map(String::as_str)),
         list("cookies.harmless", site.cookies.harmless.iter().map(String::as_str)),

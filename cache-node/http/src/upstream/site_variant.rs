@@ -3,12 +3,12 @@
 //!
 //! Invariant: a path rule applies only if every reading of the path selects it. Otherwise no
 //! lifetime of the site applies, and the request bypasses the cache if one of the selected rules
-//! protects its paths.
+//! protects its paths. It is refused if no request to the origin is safe for all of these rules.
 
 use std::sync::Arc;
 
 use super::named_digest;
-use crate::site::{PathRule, Site};
+use crate::site::{PathRule, RuleProtection, Site};
 use crate::uri::readings::PathReadings;
 
 impl Site {
@@ -35,7 +35,30 @@ impl Site {
         let mut candidates: Vec<&Self> = rivals.into_iter().map(|it| &**variant(it)).collect();
         candidates.push(variant(literal));
         let bypass = chosen.bypass || candidates.iter().any(|it| it.protects_more_than(chosen));
-        Arc::new(select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates))
+        // An origin may rely on a header that it always gets. Only a rule for a suffix may lose an
+        // ordinary name, and only a plain path's neighbours differ in letter case or a final slash.
+        let is_own_rule =
+            |it: &Self| std::ptr::eq(it, &**variant(literal)) && !readings.may_go_up();
+        let loses_header = |it: &&Self| {
+            it.origin == chosen.origin
+                && (chosen.request_headers.sets_more_than(&it.request_headers)
+                    || (it.request_headers.sets_more_than(&chosen.request_headers)
+                        && !is_own_rule(it)))
+        };
+        let is_plain = readings.others().is_some_and(<[_]>::is_empty);
+        // The site's secret must not be used with parameters that its key removes.
+        let frees_query = bypass
+            && !chosen.bypass
+            && chosen.credentials.is_open_to_all()
+            && chosen.key.target(target).len() < target.len();
+        let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
+        site.is_ambiguous = frees_query || (!is_plain && candidates.iter().any(loses_header));
+        Arc::new(site)
+    }
+
+    /// Whether a request for the target, for which this is the variant, must be refused.
+    pub fn refuses_path(&self, target: &str) -> bool {
+        self.is_ambiguous || self.routing.may_escape(target)
     }
 
     /// The rules other than `literal` that a reading selects; `None` is the site itself.
@@ -47,12 +70,16 @@ impl Site {
         let Some(others) = readings.others() else {
             return (0..self.paths.len()).map(Some).chain([None]).collect();
         };
-        let select = |path: &[u8]| self.paths.iter().position(|it| it.paths.matches_reading(path));
-        let mut rivals: Vec<_> = others.iter().map(|path| select(path)).collect();
-        if self.paths.iter().any(|rule| rule.protects) {
+        let stays = literal.filter(|at| readings.stays_in_folder(&self.paths[*at].paths));
+        let select_by = |applies: &dyn Fn(&PathRule) -> bool| {
+            self.paths[..stays.unwrap_or(self.paths.len())].iter().position(applies).or(stays)
+        };
+        let select = |path: &Vec<u8>| select_by(&|it| it.paths.matches_reading(path));
+        let mut rivals: Vec<_> = others.iter().map(select).collect();
+        if self.paths.iter().any(PathRule::protects) {
             let paths = others.iter().map(Vec::as_slice).chain([readings.literal().as_bytes()]);
-            let select_loosely = |path| self.paths.iter().position(|it| it.applies_loosely(path));
-            let protects = |at: &usize| self.paths[*at].protects;
+            let select_loosely = |path| select_by(&|it| it.applies_loosely(path));
+            let protects = |at: &usize| self.paths[*at].protects();
             rivals.extend(paths.filter_map(select_loosely).filter(protects).map(Some));
         }
         rivals.retain(|rule| *rule != literal);
@@ -70,10 +97,16 @@ impl Site {
 impl PathRule {
     /// Whether the rule applies, if rules that protect their paths are matched loosely.
     fn applies_loosely(&self, path: &[u8]) -> bool {
-        if self.protects {
-            self.paths.matches_loosely(path)
-        } else {
-            self.paths.matches_reading(path)
+        match self.protection {
+            RuleProtection::None => self.paths.matches_reading(path),
+            RuleProtection::Responses => self.paths.matches_loosely(path),
+            RuleProtection::Requests => {
+                self.paths.matches_loosely(path) || self.paths.matches_without_slash(path)
+            }
         }
+    }
+
+    fn protects(&self) -> bool {
+        self.protection != RuleProtection::None
     }
 }

@@ -3,6 +3,9 @@
 use super::glob::{glob_matches, glob_matches_by};
 use super::readings::decode;
 
+/// Most folders of a path that are also read as files, which bounds the time to match it.
+const FILES_MAX: usize = 8;
+
 /// The paths to which a setting applies. Its text is normalised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PathPattern {
@@ -24,17 +27,26 @@ impl PathPattern {
         self.any_decoding(|pattern| self.compare(pattern, path, u8::eq))
     }
 
-    /// Whether an origin that ignores letter case and a final slash, as Express and IIS do, may
-    /// take the path for an included one.
+    /// Whether an origin that ignores letter case, as Express and IIS do, may take the path for an
+    /// included one. PHP and others run the file `/a.php` for `/a.php/b`.
     pub(crate) fn matches_loosely(&self, path: &[u8]) -> bool {
-        let trimmed = path.strip_suffix(b"/");
+        let slashes = (0..path.len()).filter(|at| path[*at] == b'/');
+        let files =
+            slashes.map(|at| &path[..at]).filter(|start| has_extension(start)).take(FILES_MAX);
         self.any_decoding(|pattern| {
             let matches = |path| self.compare(pattern, path, u8::eq_ignore_ascii_case);
-            let folder = pattern.strip_suffix(b"/*").or(pattern.strip_suffix(b"/"));
-            matches(path)
-                || trimmed.is_some_and(matches)
-                || folder.is_some_and(|folder| folder.eq_ignore_ascii_case(path))
+            matches(path) || (self.find_start().is_none() && files.clone().any(matches))
         })
+    }
+
+    /// Whether the path differs from an included one only in its final slash, which these origins
+    /// ignore too.
+    pub(crate) fn matches_without_slash(&self, path: &[u8]) -> bool {
+        path.strip_suffix(b"/").is_some_and(|trimmed| self.matches_loosely(trimmed))
+            || self.any_decoding(|pattern| {
+                let folder = pattern.strip_suffix(b"/*").or(pattern.strip_suffix(b"/"));
+                folder.is_some_and(|folder| folder.eq_ignore_ascii_case(path))
+            })
     }
 
     fn any_decoding(&self, is_match: impl Fn(&[u8]) -> bool) -> bool {
@@ -59,12 +71,20 @@ impl PathPattern {
         }
     }
 
+    /// The text that paths must begin with, if that is all that the pattern requires.
+    pub(crate) fn find_start(&self) -> Option<&str> {
+        match self {
+            Self::Prefix(prefix) => Some(prefix),
+            Self::Glob(glob) => glob.strip_suffix('*').filter(|start| !start.contains('*')),
+        }
+    }
+
     /// Whether all paths of `other` are included, judging only by the prefixes of both patterns.
     pub(crate) fn covers(&self, other: &Self) -> bool {
-        let start = match self {
-            Self::Prefix(prefix) => Some(prefix.as_str()),
-            Self::Glob(glob) => glob.strip_suffix('*').filter(|start| !start.contains('*')),
-        };
-        self == other || start.is_some_and(|start| other.pattern().starts_with(start))
+        self == other || self.find_start().is_some_and(|start| other.pattern().starts_with(start))
     }
+}
+
+fn has_extension(path: &[u8]) -> bool {
+    path.iter().rev().take_while(|byte| **byte != b'/').any(|byte| *byte == b'.')
 }

@@ -79,8 +79,16 @@ impl<'a> PathReadings<'a> {
     /// Whether each reading matches one of the patterns.
     pub(crate) fn all(&self, patterns: &[PathPattern]) -> bool {
         let is_listed = |path: &Vec<u8>| patterns.iter().any(|it| it.matches_reading(path));
-        patterns.iter().any(|pattern| pattern.matches(&self.literal))
-            && self.others().is_some_and(|others| others.iter().all(is_listed))
+        patterns.iter().any(|pattern| self.stays_in_folder(pattern))
+            || (patterns.iter().any(|pattern| pattern.matches(&self.literal))
+                && self.others().is_some_and(|others| others.iter().all(is_listed)))
+    }
+
+    /// Whether the pattern is a whole folder that no reading leaves. The folder's own name may have
+    /// several readings, since an origin reads it alike in all paths.
+    pub(crate) fn stays_in_folder(&self, pattern: &PathPattern) -> bool {
+        let folder = pattern.find_start().filter(|start| start.ends_with('/'));
+        !self.may_go_up() && folder.is_some_and(|folder| self.literal.starts_with(folder))
     }
 
     /// Whether each reading begins with one of the prefixes, and stays below the origin's root.

@@ -73,6 +73,14 @@ fn an_encoded_prefix_covers_its_decoded_readings() {
 }
 
 #[test]
+fn a_folder_with_several_readings_covers_its_files() {
+    for folder in ["/動画（1）/", "/R.E.M./", "/C%23/", "/proxy/https://example.com/"] {
+        let is_inside = |name| PathReadings::new(&format!("{folder}{name}")).is_under([folder]);
+        assert!(is_inside("a.ts") && !is_inside("..%2FCa.ts"), "{folder}");
+    }
+}
+
+#[test]
 fn a_path_with_too_many_readings_satisfies_no_rule() {
     let target = format!("/pub/{}", "a%3F".repeat(2_000));
     assert!(!is_public(&target) && PathReadings::new(&target).may_leave_root());

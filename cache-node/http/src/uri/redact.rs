@@ -160,7 +160,8 @@ fn is_plain(text: &str) -> bool {
 
 /// Whether a segment after `/t/` may be the token of a conda channel, rather than a word.
 fn is_channel_token(segment: &str) -> bool {
-    segment.len() >= CHANNEL_TOKEN_BYTES_MIN && segment.contains(|c: char| c.is_ascii_digit())
+    let is_random = |word: &str| word.len() >= 8 && word.contains(|c: char| c.is_ascii_digit());
+    segment.len() >= CHANNEL_TOKEN_BYTES_MIN && segment.split('-').any(is_random)
 }
 
 fn split_pair(pair: &str) -> (&str, Option<&str>) {
@@ -247,7 +248,7 @@ mod tests {
             "",
             "/a?",
             "/token/key/password",
-            "/t/a-topic-with-a-long-title/12",
+            "/t/release-notes-for-version-2/12",
             "/v2/a/blobs/sha256:00?ns=docker.io",
             "/@scope%2fname/-/a.tgz",
             "/golang.org/x/text/@v/list",

@@ -49,7 +49,7 @@ pub(super) fn route<'a, R>(
     if edge.chain_id.is_some_and(|id| id.is_loop(site.chain_route(), headers)) {
         return Err((StatusCode::LOOP_DETECTED, "loop"));
     }
-    if site.routing.may_escape(&target) {
+    if site.refuses_path(&target) {
         return Err((StatusCode::BAD_REQUEST, "ambiguous path"));
     }
     Ok((site, target))

@@ -66,6 +66,7 @@ impl FetchRequest {
     /// The same request without these credentials.
     pub(crate) fn without(&self, credentials: &ClientCredentials) -> Self {
         let mut request = self.clone();
+        request.is_as_guest |= !credentials.is_empty();
         credentials.remove(&self.site, &mut request.headers);
         request
     }

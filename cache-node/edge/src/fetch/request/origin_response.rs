@@ -197,6 +197,7 @@ impl FetcherState {
             interims: request.interims.clone(),
             confirmed: as_site,
             is_probe: request.is_probe,
+            is_as_guest: request.is_as_guest,
             policy: Arc::clone(&request.policy),
             priority: request.priority.clone(),
         };

@@ -33,7 +33,7 @@ const TOKEN_CHARS_MIN: usize = 11;
 #[derive(Debug)]
 pub(crate) struct OwnUrl {
     target: String,
-    /// A browser loads the URL as a page, and a request for the key's URL could use up its token.
+    /// A request for the key's URL could use up the link.
     may_work_once: bool,
     /// The client's response has been fetched with this URL.
     is_answered: AtomicBool,
@@ -46,13 +46,16 @@ impl OwnUrl {
     }
 }
 
-/// Whether a path and query have room for a token that nobody can guess.
-fn can_hold_token(target: &str) -> bool {
-    target.contains(|it: char| it == '?' || it.is_ascii_uppercase())
-        || target.split('/').any(|segment| segment.len() >= TOKEN_CHARS_MIN)
-}
-
 impl FetchRequest {
+    /// Whether a browser loads a page whose URL has room for a token that nobody can guess. The first
+    /// request for such a link must be the client's own.
+    pub(crate) fn may_work_once(&self) -> bool {
+        let (accept, target) = (self.headers.get(ACCEPT), self.own_target());
+        accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
+            && (target.contains(|it: char| it == '?' || it.is_ascii_uppercase())
+                || target.split('/').any(|segment| segment.len() >= TOKEN_CHARS_MIN))
+    }
+
     /// Records the client's path and query, if the site's `key` has changed them.
     pub(crate) fn set_own_url(&mut self, target: &str) {
         // A signed request is always sent as it is. The site's secret must not be used with
@@ -64,11 +67,9 @@ impl FetchRequest {
         {
             return;
         }
-        let accept = self.headers.get(ACCEPT);
-        let is_page_load = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
         self.own_url = Some(Arc::new(OwnUrl {
             target: target.to_owned(),
-            may_work_once: is_page_load && can_hold_token(self.own_target()),
+            may_work_once: self.may_work_once(),
             is_answered: AtomicBool::new(false),
         }));
     }

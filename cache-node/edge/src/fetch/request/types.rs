@@ -70,6 +70,8 @@ pub struct FetchRequest {
     pub(crate) is_from_node: bool,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
+    /// This node has removed the client's credentials, to get what a guest gets.
+    pub(crate) is_as_guest: bool,
     /// The client's range and conditions, if the origin accepts no others. In that case, bytes that
     /// the cluster lacks cannot be filled.
     pub(crate) signed_range: Option<Arc<HeaderMap>>,
@@ -124,6 +126,7 @@ impl FetchRequest {
             locator: None,
             is_from_node: false,
             is_probe: false,
+            is_as_guest: false,
             signed_range: None,
             priority: PrioritySource::default(),
             miss_gate: None,

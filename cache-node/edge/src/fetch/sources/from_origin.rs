@@ -22,7 +22,7 @@ use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
-use crate::fetch::request::types::{BodyStream, OriginResponse};
+use crate::fetch::request::types::{BodyStream, FetchError, OriginResponse};
 use crate::metrics::ResponseSource;
 use crate::store::PartialObject;
 
@@ -90,14 +90,15 @@ impl FlightJob {
         if let Some(of_guest) = self.fetch_as_guest_first().await {
             return of_guest;
         }
-        let own = self.request_first_response().await?;
+        let own = self.request_first_response().await;
+        let own = own.map_err(|error| self.end_with_origin_error(error))?;
         self.replace_by_guests(own).await
     }
 
     /// Sends the flight's request to the origin.
     pub(super) async fn request_first_response(
         &mut self,
-    ) -> Result<ClassifiedResponse, FlightStep> {
+    ) -> Result<ClassifiedResponse, FetchError> {
         let mut extra = self.choose_headers();
         // A passed-through response must satisfy the client's preconditions.
         for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
@@ -105,8 +106,7 @@ impl FlightJob {
                 extra.insert(name, condition.clone());
             }
         }
-        let answer = self.fetch_for_fill(extra).await;
-        let answer = answer.map_err(|error| self.end_with_origin_error(error))?;
+        let answer = self.fetch_for_fill(extra).await?;
         // Only later fences cover the response: every fence known to this node or to the lease's
         // grantor predates the origin request.
         let lease_position = self.lease.map_or(0, |lease| lease.fence_position);

@@ -10,7 +10,7 @@
 //! Invariants: a response that was requested with credentials is never stored here. A client gets
 //! a guest's response only if it would also get that response as a hit.
 
-use http::header::{ETAG, RANGE};
+use http::header::{ETAG, LOCATION, RANGE};
 use http::{HeaderValue, Method, StatusCode};
 use shoal_http::caching::audience::ClientCredentials;
 use shoal_http::caching::freshness::freshness;
@@ -25,45 +25,51 @@ use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::OriginResponse;
 
-/// A client's own response of more bytes is dropped for the guest's, so that the origin sends it
-/// only once.
+/// A client's own response of more bytes waits for the guest's, and is dropped if that is the same, so
+/// that the origin sends the body only once.
 const OWN_BYTES_MAX: u64 = 1024 * 1024;
 
 /// What a guest's response must have in common with the client's. A refusal or a login page must
 /// not take the place of the content.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct ExpectedResponse {
     /// 200 also stands for 206 and 304.
     status: u16,
     is_html: Option<bool>,
+    location: Option<HeaderValue>,
     length: Option<u64>,
-    /// Compared only together with the length.
     tag: Option<HeaderValue>,
+    /// Lengths and entity-tags must not differ.
+    is_exact: bool,
 }
 
 impl ExpectedResponse {
-    /// Lengths up to `varying_bytes` are not compared.
-    fn describe(response: &OriginResponse, varying_bytes: u64) -> Self {
+    fn describe(response: &OriginResponse, is_exact: bool) -> Self {
         let has_content = response.status != StatusCode::NOT_MODIFIED;
         let status = response.status.as_u16();
         Self {
             status: if matches!(status, 206 | 304) { 200 } else { status },
             is_html: has_content.then(|| response.headers.is_html()),
-            length: response.length.filter(|length| has_content && *length > varying_bytes),
-            tag: response
-                .headers
-                .get(ETAG)
-                .filter(|tag| tag.as_bytes().starts_with(b"\""))
-                .cloned(),
+            location: response.headers.get(LOCATION).cloned(),
+            length: response.length.filter(|_| has_content),
+            tag: response.headers.get(ETAG).cloned(),
+            is_exact,
         }
     }
 
-    fn matches(self, guest: Self) -> bool {
-        let is_same_file = self.length == guest.length
-            && self.tag.zip(guest.tag).is_none_or(|(own, other)| own == other);
+    /// Whether any response can match.
+    fn is_comparable(&self) -> bool {
+        !self.is_exact || self.length.is_some() || self.tag.is_some()
+    }
+
+    fn matches(&self, response: &OriginResponse) -> bool {
+        let guest = Self::describe(response, true);
+        let is_same_file = self.length.is_none_or(|length| guest.length == Some(length))
+            && (self.tag.is_none() || self.tag == guest.tag);
         self.status == guest.status
             && self.is_html.zip(guest.is_html).is_none_or(|(own, other)| own == other)
-            && (self.length.is_none() || is_same_file)
+            && (self.location.is_none() || self.location == guest.location)
+            && (!self.is_exact || is_same_file)
     }
 }
 
@@ -76,6 +82,7 @@ impl FlightJob {
         let credentials = match stale {
             Some(stale) => request.list_unwanted_credentials(stale),
             None if request.site.rules.forced_ttl_s.is_some()
+                && !request.may_work_once()
                 && !request.site.origin_authorizes() =>
             {
                 Some(request.credentials()).filter(|it| !it.has_authorization())?
@@ -86,8 +93,8 @@ impl FlightJob {
             return None;
         }
         let status = stale.map_or(StatusCode::OK.as_u16(), |stale| stale.status);
-        let expected = ExpectedResponse { status, is_html: None, length: None, tag: None };
-        Some(Box::pin(self.fetch_as_guest(credentials, expected)).await)
+        let expected = ExpectedResponse { status, ..ExpectedResponse::default() };
+        Some(Box::pin(self.fetch_as_guest(credentials, expected, None)).await)
     }
 
     /// Replaces the client's own response by a guest's, if only that one could be shared.
@@ -103,38 +110,54 @@ impl FlightJob {
         let credentials = self.request.credentials().outside_vary(&own.response.headers);
         // A browser's page may differ a little from a guest's, but a download with a login may not.
         let is_browser = credentials == credentials.clone().only_cookies();
-        let varying_bytes = if is_browser { OWN_BYTES_MAX } else { 0 };
-        let expected = ExpectedResponse::describe(&own.response, varying_bytes);
+        let is_small = own.response.length.is_none_or(|length| length <= OWN_BYTES_MAX);
+        let expected = ExpectedResponse::describe(&own.response, !is_browser || !is_small);
+        if !expected.is_comparable() {
+            return Ok(ClassifiedResponse {
+                sharing: self.request.user().map(Sharing::Personal),
+                ..own
+            });
+        }
         let has_own_url = self.request.usable_own_url().map(|own| own.is_answered());
         // The client wants neither a response for another URL, nor a range that this node chose.
-        let is_small = expected.length.is_none_or(|length| length <= OWN_BYTES_MAX);
-        let is_wanted = has_own_url.unwrap_or(is_small) && self.requested.is_none();
-        if is_wanted {
+        let is_usable = has_own_url.unwrap_or(true) && self.requested.is_none();
+        let mut waiting = None;
+        if is_usable && (is_small || has_own_url.is_some()) {
             self.send_to_client(own.response);
             let range = self.request.range.clone().map(|range| (RANGE, range));
             self.request = self.request.clone().without_client();
             self.request.conditions.extend(range);
             self.request.method = Method::GET;
         } else {
-            drop(own);
+            // A waiting response could hold the permit that the guest's request needs.
+            let may_wait = is_usable && self.request.site.budget.concurrent_requests.is_none();
+            waiting = Some(own.response).filter(|_| may_wait);
         }
-        Box::pin(self.fetch_as_guest(credentials, expected)).await
+        Box::pin(self.fetch_as_guest(credentials, expected, waiting)).await
     }
 
-    /// Continues the flight as a guest. Ends it if the guest's response cannot answer the client.
+    /// Continues the flight as a guest. Ends it if the guest's response cannot answer the client,
+    /// which then gets its `own` response, or sends its own request.
     async fn fetch_as_guest(
         &mut self,
         credentials: ClientCredentials,
         expected: ExpectedResponse,
+        own: Option<OriginResponse>,
     ) -> Result<ClassifiedResponse, FlightStep> {
         let guest = self.request.without(&credentials);
         let client = std::mem::replace(&mut self.request, guest);
-        let classified = self.request_first_response().await?;
+        let classified = match (self.request_first_response().await, own.is_some()) {
+            (Ok(classified), _) => classified,
+            (Err(error), false) => return Err(self.end_with_origin_error(error)),
+            (Err(_), true) => return Err(self.leave_to_client(own)),
+        };
         let (status, headers, _) = classified.response.head();
         if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
             return Ok(classified);
         }
-        if self.serves_stale_for(status) {
+        // A rate limit for guests may not apply to the client.
+        if own.is_none() && status != StatusCode::TOO_MANY_REQUESTS && self.serves_stale_for(status)
+        {
             return Err(FlightStep::Landed);
         }
         let may_share = if status.is_client_error() || status.is_server_error() {
@@ -143,7 +166,7 @@ impl FlightJob {
             classified.sharing == Some(Sharing::Shared)
         };
         if may_share
-            && expected.matches(ExpectedResponse::describe(&classified.response, 0))
+            && expected.matches(&classified.response)
             && is_ever_fresh(&freshness(headers, classified.times, &client.rules_for(status)))
             && credentials.outside_vary(headers) == credentials
         {
@@ -157,10 +180,18 @@ impl FlightJob {
         // The client's next attempt sends its own request. A failure says nothing about the next one.
         let personal = client.user().filter(|_| !is_transient(status)).map(Sharing::Personal);
         self.inner.record_sharing(&client, status, personal);
+        Err(self.leave_to_client(own))
+    }
+
+    /// Ends the flight without a shared response.
+    fn leave_to_client(&mut self, own: Option<OriginResponse>) -> FlightStep {
+        if let Some(own) = own {
+            self.send_to_client(own);
+        }
         self.entry.ended(Reason::NotStorable, "guests do not get this response");
         self.flight.land_unfilled();
         self.flight.set(FlightOutcome::Personal);
         self.validation_lock = None;
-        Err(FlightStep::Landed)
+        FlightStep::Landed
     }
 }

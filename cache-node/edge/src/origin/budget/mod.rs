@@ -280,7 +280,7 @@ impl OriginClient {
         let waited = entry.wait(site, priority, &upstreams).await;
         self.metrics.budget_wait_seconds.observe(clock::since(started).as_secs_f64());
         waited.map_err(|(limit, retry_ms)| self.refuse(limit, retry_ms))?;
-        let may_pause = is_anonymous_read(site, method, target, headers);
+        let may_pause = !request.is_as_guest && is_anonymous_read(site, method, target, headers);
         let has_body = *method != http::Method::HEAD;
         Ok(BudgetPermit { entry: Some(entry), obeys_pauses, may_pause, has_body })
     }

@@ -42,6 +42,7 @@ impl OriginRequest {
             interims: self.interims.clone(),
             confirmed: self.confirmed,
             is_probe: self.is_probe,
+            is_as_guest: self.is_as_guest,
             policy: Arc::clone(&self.policy),
             priority: self.priority.clone(),
         }

@@ -25,7 +25,9 @@ impl AllowedPaths {
         let read = |glob: &String| {
             let rule = PathConfig { glob: Some(glob.clone()), ..PathConfig::default() };
             let paths = options::read_paths(&rule).map_err(|(value, _)| (value, FORM))?;
-            let can_match = PathReadings::new(paths.pattern()).all(std::slice::from_ref(&paths));
+            let text = paths.pattern();
+            let can_match = !["//", "/./", ";", "\\"].iter().any(|part| text.contains(part))
+                && PathReadings::new(text).all(std::slice::from_ref(&paths));
             can_match.then_some(paths).ok_or_else(|| (glob.clone(), NEVER))
         };
         globs.iter().map(read).collect::<Result<_, _>>().map(Self)
