@@ -122,6 +122,10 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
     let header = "request_headers.set.x-external = \"1\"";
     let rule = format!("[[path]]\nprefix = \"/staff/\"\n{header}");
     let suffix = format!("[[path]]\nglob = \"*.jpg\"\n{header}");
+    let both = format!("request_headers.set.x-external = \"2\"\n{suffix}");
+    let mut sent = HeaderMap::new();
+    route(&both, "/Photo%20%231.jpg").request_headers.apply(&mut sent);
+    assert_eq!(sent["x-external"], "2");
     let secret = "key.query = \"none\"\npath = [{ prefix = \"/img/\", key.query = [\"w\"] }]\n\
         credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }";
     for (keys, target, is_refused) in [
@@ -130,6 +134,9 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
         (&rule, "/staff/a%23;b", false),
         (&rule, "/staff", false),
         (&suffix, "/Photo%20%231.jpg", false),
+        (&both, "/Photo%20%231.jpg", false),
+        (&both, "/a;b/c.jpg", true),
+        (&both, "/a.jpg/b%23.jpg", true),
         (secret, "/IMG/a?versionId=1", true),
         (secret, "/IMG/a", false),
     ] {

@@ -35,15 +35,17 @@ impl Site {
         let mut candidates: Vec<&Self> = rivals.into_iter().map(|it| &**variant(it)).collect();
         candidates.push(variant(literal));
         let bypass = chosen.bypass || candidates.iter().any(|it| it.protects_more_than(chosen));
-        // An origin may rely on a header that it always gets. Only a rule for a suffix may lose an
-        // ordinary name, and only a plain path's neighbours differ in letter case or a final slash.
-        let is_own_rule =
-            |it: &Self| std::ptr::eq(it, &**variant(literal)) && !readings.may_go_up();
+        // An origin may rely on a header that it always gets. A cut name gets the site's headers,
+        // and a plain path differs from a rule's only in letter case or a final slash.
+        let is_cut_name = candidates
+            .iter()
+            .all(|it| std::ptr::eq(*it, &**chosen) || std::ptr::eq(*it, &**variant(literal)))
+            && literal.is_some_and(|at| readings.is_cut_name(&self.paths[at].paths));
         let loses_header = |it: &&Self| {
+            let (own, other) = (&chosen.request_headers, &it.request_headers);
             it.origin == chosen.origin
-                && (chosen.request_headers.sets_more_than(&it.request_headers)
-                    || (it.request_headers.sets_more_than(&chosen.request_headers)
-                        && !is_own_rule(it)))
+                && !is_cut_name
+                && (own.sets_more_than(other) || other.sets_more_than(own))
         };
         let is_plain = readings.others().is_some_and(<[_]>::is_empty);
         // The site's secret must not be used with parameters that its key removes.
@@ -52,6 +54,9 @@ impl Site {
             && chosen.credentials.is_open_to_all()
             && chosen.key.target(target).len() < target.len();
         let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
+        if is_cut_name {
+            site.request_headers.set.clone_from(&chosen.request_headers.set);
+        }
         site.is_ambiguous = frees_query || (!is_plain && candidates.iter().any(loses_header));
         Arc::new(site)
     }

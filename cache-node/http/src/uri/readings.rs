@@ -91,6 +91,18 @@ impl<'a> PathReadings<'a> {
         !self.may_go_up() && folder.is_some_and(|folder| self.literal.starts_with(folder))
     }
 
+    /// Whether a path leaves the pattern only where an origin cuts its last name, as at the `#` of
+    /// `/Photo%231.jpg`. No reading then leads to another file that the pattern covers.
+    pub(crate) fn is_cut_name(&self, pattern: &PathPattern) -> bool {
+        let is_plain_cut = |path: &[u8]| {
+            let has_folder_parameter =
+                split_segments(path).rev().skip(1).any(|it| it.contains(&b';'));
+            !has_folder_parameter && pattern.matches_loosely(path) == pattern.matches_reading(path)
+        };
+        let mut all = self.others.iter().map(Vec::as_slice).chain([self.literal.as_bytes()]);
+        pattern.find_start().is_none() && !self.may_go_up() && all.all(is_plain_cut)
+    }
+
     /// Whether each reading begins with one of the prefixes, and stays below the origin's root.
     pub fn is_under<'p>(&self, prefixes: impl IntoIterator<Item = &'p str>) -> bool {
         let parse = |prefix| PathPattern::Prefix(target::normalize(prefix).into_owned());

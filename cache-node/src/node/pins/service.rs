@@ -38,7 +38,12 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
         if request.pins_fingerprint != directory.pins_fingerprint() {
             directory.update_pins().await?;
         }
-        let answers = self.0.answer_query(&decode_page(&request.objects)?, request.purpose()).await;
+        let objects = decode_page(&request.objects)?;
+        let answers = self.0.answer_query(&objects, request.purpose()).await;
+        // A node with outdated pins may want more copies than the current pins do.
+        if request.pins_fingerprint != directory.pins_fingerprint() {
+            self.0.unplaced.lock().extend(objects.iter().map(|it| (it.key, it.object)));
+        }
         Ok(Response::new(v1::KeepReply { answers: answers.into_iter().map(i32::from).collect() }))
     }
 
