@@ -229,6 +229,21 @@ impl PlanWriter {
         for visit in [odd, usual, bare, other] {
             self.add_visit(0, visit);
         }
+        if self.plan.episodes[0] == Episode::Poison {
+            (0..3).for_each(|_| self.add_restated_input());
+        }
+    }
+
+    /// The first request for a cacheable page has a second value for a header or a cookie.
+    fn add_restated_input(&mut self) {
+        let page = self.add_static_page("public, max-age=600");
+        let mut usual = self.draw_visit(Guest, page);
+        usual.headers.extend(self.rng.chance(60).then_some("cookie: lang=de"));
+        usual.headers.extend(self.rng.chance(30).then_some("x-tenant: blue"));
+        let mut odd = PageVisit { person: Passerby, ..usual.clone() };
+        odd.oddities.push(Oddity::draw_restatement(&mut self.rng));
+        let bare = PageVisit { headers: Vec::new(), ..usual.clone() };
+        [odd, usual, bare].into_iter().for_each(|visit| self.add_visit(0, visit));
     }
 
     fn add_hit_search(&mut self, round: usize, page: usize) {

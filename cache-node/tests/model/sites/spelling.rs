@@ -208,6 +208,15 @@ impl Oddity {
         }
     }
 
+    /// Draws another value or spelling of a header or cookie that may be in the cache key.
+    pub(super) fn draw_restatement(rng: &mut ScenarioRng) -> Self {
+        if rng.chance(60) {
+            Self::Line(rng.pick(&REPETITIONS))
+        } else {
+            Self::Cookie { name: "lang", template: rng.pick(&COOKIE_TEMPLATES) }
+        }
+    }
+
     /// Draws an oddity that could change a public page.
     pub(super) fn draw_poison(rng: &mut ScenarioRng) -> Self {
         match rng.below(12) {
