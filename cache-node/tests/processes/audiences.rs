@@ -149,6 +149,9 @@ fn a_guests_response_is_stored_only_if_it_is_known_to_be_the_members() {
     for target in ["/known", "/tagged", "/unsized", "/weak", "/moved"].repeat(3) {
         assert_eq!(get(&site, 0, target, &[login]).1, "ann", "{target}");
     }
+    for _ in 0..3 {
+        assert_eq!(get(&site, 0, "/with-cookie", ANN).1, "ses");
+    }
 }
 
 #[test]

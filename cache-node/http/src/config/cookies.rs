@@ -76,6 +76,11 @@ impl CookiesConfig {
                 .any(|pair| may_contain(&self.bypass, pair) || resembles_dropped(pair))
     }
 
+    /// Whether a request has a cookie of `bypass`.
+    pub(crate) fn has_listed_bypass_cookie(&self, headers: &HeaderMap) -> bool {
+        split_cookies(headers).any(|pair| may_contain(&self.bypass, pair))
+    }
+
     fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
         let (keep, name) = (self.keep.as_deref().filter(|_| uses_cache), cookie_name(pair));
         (keep.is_none_or(|keep| is_listed(keep, name)) && !is_listed(&self.drop, name))

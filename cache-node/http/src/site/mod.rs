@@ -65,6 +65,8 @@ pub struct Site {
     is_other_host: bool,
     /// This variant is for a path whose readings select rules that exclude each other.
     pub(crate) is_ambiguous: bool,
+    /// This variant bypasses the cache only because of a path's spelling.
+    is_bypass_implied: bool,
     /// The site for each registry that clients may select.
     by_registry: Vec<MirroredRegistry>,
     /// The registry that this variant of the site targets.
@@ -211,6 +213,15 @@ impl Site {
     /// Whether a request with these headers bypasses the cache.
     pub fn bypasses(&self, headers: &HeaderMap) -> bool {
         self.bypass || self.cookies.has_bypass_cookie(headers)
+    }
+
+    /// Whether a request that bypasses the cache loses the parameters that the key ignores. A client
+    /// must not free the site's secret from the key by the spelling of a path or a cookie.
+    pub fn keys_bypassing_query(&self, headers: &HeaderMap) -> bool {
+        self.credentials.is_open_to_all()
+            && self.bypasses(headers)
+            && (self.is_bypass_implied || !self.bypass)
+            && !self.cookies.has_listed_bypass_cookie(headers)
     }
 
     /// The host in `Host` headers for the origin.
@@ -395,6 +406,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         immutable: None,
         is_other_host: false,
         is_ambiguous: false,
+        is_bypass_implied: false,
         by_registry: Vec::new(),
         registry: None,
         identity: identity.with_harmless_cookies(&config.cookies.harmless),

@@ -136,6 +136,7 @@ impl Site {
             config: Arc::new(SiteConfig { bypass, ttl, ..SiteConfig::clone(&self.config) }),
             paths: Vec::new(),
             immutable: None,
+            is_bypass_implied: bypass && !self.bypass,
             rules,
             ..self.clone()
         };

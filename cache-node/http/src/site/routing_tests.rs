@@ -123,11 +123,20 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
     let rule = format!("[[path]]\nprefix = \"/staff/\"\n{header}");
     let suffix = format!("[[path]]\nglob = \"*.jpg\"\n{header}");
     let both = format!("request_headers.set.x-external = \"2\"\n{suffix}");
-    let mut sent = HeaderMap::new();
-    route(&both, "/Photo%20%231.jpg").request_headers.apply(&mut sent);
-    assert_eq!(sent["x-external"], "2");
+    for target in ["/Photo%20%231.jpg", "/a.php/b.JPG", "/a.jpg/"] {
+        let mut sent = HeaderMap::new();
+        route(&both, target).request_headers.apply(&mut sent);
+        assert_eq!(sent["x-external"], "2", "{target}");
+    }
     let secret = "key.query = \"none\"\npath = [{ prefix = \"/img/\", key.query = [\"w\"] }]\n\
         credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }";
+    let secret = format!("cookies = {{ drop = [\"_ga\"], bypass = [\"id\"] }}\n{secret}");
+    for (target, cookie, is_keyed) in
+        [("/IMG/a", "a=1", true), ("/a", "_GA=1", true), ("/a", "id=1", false)]
+    {
+        let sent = crate::headers_tests::headers(&format!("cookie: {cookie}"));
+        assert_eq!(route(&secret, target).keys_bypassing_query(&sent), is_keyed, "{cookie}");
+    }
     for (keys, target, is_refused) in [
         (&*rule, "//staff/a", true),
         (&rule, "/staff/a%2F..%2F..%2F", true),
@@ -136,9 +145,7 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
         (&suffix, "/Photo%20%231.jpg", false),
         (&both, "/Photo%20%231.jpg", false),
         (&both, "/a;b/c.jpg", true),
-        (&both, "/a.jpg/b%23.jpg", true),
-        (secret, "/IMG/a?versionId=1", true),
-        (secret, "/IMG/a", false),
+        (&both.replace("jpg", "php"), "/a.php/b%23.php", true),
     ] {
         assert_eq!(route(keys, target).refuses_path(target), is_refused, "{keys} {target}");
     }
@@ -146,8 +153,9 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
 
 #[test]
 fn a_rule_for_scripts_protects_their_path_info() {
-    let keys = "path = [{ glob = \"*.php\", bypass = true }, { glob = \"/blog\", bypass = true }]";
-    assert!(route(keys, "/v1.2/account.php/a.css").bypass && !route(keys, "/blog/a").bypass);
+    let keys = "path = [{ glob = \"*.css\" }, { glob = \"*.php\", bypass = true }, \
+                { glob = \"*.js\", bypass = true }]";
+    assert!(route(keys, "/v1.2/account.php/a.css").bypass && !route(keys, "/next.js/a").bypass);
 }
 
 #[test]

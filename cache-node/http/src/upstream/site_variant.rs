@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::named_digest;
 use crate::site::{PathRule, RuleProtection, Site};
-use crate::uri::readings::PathReadings;
+use crate::uri::readings::{PathReadings, find_script};
 
 impl Site {
     /// The site with the settings for this path and query: the first matching path rule applies, and the
@@ -32,32 +32,31 @@ impl Site {
             routing.is_route() && (readings.may_go_up() || routing.covers(&readings))
         });
         let chosen = variant(route);
+        let is_plain = readings.others().is_some_and(<[_]>::is_empty);
+        let is_by_suffix =
+            |it: &Option<usize>| it.is_some_and(|at| self.paths[at].paths.find_start().is_none());
+        // A client can give any path a suffix, so a suffix never removes the site's headers.
+        let keeps_headers = match literal {
+            _ if is_plain => rivals.iter().all(is_by_suffix),
+            Some(at) => {
+                rivals.iter().all(Option::is_none) && readings.is_cut_name(&self.paths[at].paths)
+            }
+            None => false,
+        };
         let mut candidates: Vec<&Self> = rivals.into_iter().map(|it| &**variant(it)).collect();
         candidates.push(variant(literal));
         let bypass = chosen.bypass || candidates.iter().any(|it| it.protects_more_than(chosen));
-        // An origin may rely on a header that it always gets. A cut name gets the site's headers,
-        // and a plain path differs from a rule's only in letter case or a final slash.
-        let is_cut_name = candidates
-            .iter()
-            .all(|it| std::ptr::eq(*it, &**chosen) || std::ptr::eq(*it, &**variant(literal)))
-            && literal.is_some_and(|at| readings.is_cut_name(&self.paths[at].paths));
+        let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
+        // An origin may rely on a header that it always gets.
         let loses_header = |it: &&Self| {
             let (own, other) = (&chosen.request_headers, &it.request_headers);
-            it.origin == chosen.origin
-                && !is_cut_name
-                && (own.sets_more_than(other) || other.sets_more_than(own))
+            it.origin == chosen.origin && (own.sets_more_than(other) || other.sets_more_than(own))
         };
-        let is_plain = readings.others().is_some_and(<[_]>::is_empty);
-        // The site's secret must not be used with parameters that its key removes.
-        let frees_query = bypass
-            && !chosen.bypass
-            && chosen.credentials.is_open_to_all()
-            && chosen.key.target(target).len() < target.len();
-        let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
-        if is_cut_name {
+        if keeps_headers {
             site.request_headers.set.clone_from(&chosen.request_headers.set);
+        } else {
+            site.is_ambiguous = !is_plain && candidates.iter().any(loses_header);
         }
-        site.is_ambiguous = frees_query || (!is_plain && candidates.iter().any(loses_header));
         Arc::new(site)
     }
 
@@ -83,6 +82,7 @@ impl Site {
         let mut rivals: Vec<_> = others.iter().map(select).collect();
         if self.paths.iter().any(PathRule::protects) {
             let paths = others.iter().map(Vec::as_slice).chain([readings.literal().as_bytes()]);
+            let paths = paths.flat_map(|path| find_script(path).into_iter().chain([path]));
             let select_loosely = |path| select_by(&|it| it.applies_loosely(path));
             let protects = |at: &usize| self.paths[*at].protects();
             rivals.extend(paths.filter_map(select_loosely).filter(protects).map(Some));

@@ -3,9 +3,6 @@
 use super::glob::{glob_matches, glob_matches_by};
 use super::readings::decode;
 
-/// Most folders of a path that are also read as files, which bounds the time to match it.
-const FILES_MAX: usize = 8;
-
 /// The paths to which a setting applies. Its text is normalised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PathPattern {
@@ -28,15 +25,9 @@ impl PathPattern {
     }
 
     /// Whether an origin that ignores letter case, as Express and IIS do, may take the path for an
-    /// included one. PHP and others run the file `/a.php` for `/a.php/b`.
+    /// included one.
     pub(crate) fn matches_loosely(&self, path: &[u8]) -> bool {
-        let slashes = (0..path.len()).filter(|at| path[*at] == b'/');
-        let files =
-            slashes.map(|at| &path[..at]).filter(|start| has_extension(start)).take(FILES_MAX);
-        self.any_decoding(|pattern| {
-            let matches = |path| self.compare(pattern, path, u8::eq_ignore_ascii_case);
-            matches(path) || (self.find_start().is_none() && files.clone().any(matches))
-        })
+        self.any_decoding(|pattern| self.compare(pattern, path, u8::eq_ignore_ascii_case))
     }
 
     /// Whether the path differs from an included one only in its final slash, which these origins
@@ -83,8 +74,4 @@ impl PathPattern {
     pub(crate) fn covers(&self, other: &Self) -> bool {
         self == other || self.find_start().is_some_and(|start| other.pattern().starts_with(start))
     }
-}
-
-fn has_extension(path: &[u8]) -> bool {
-    path.iter().rev().take_while(|byte| **byte != b'/').any(|byte| *byte == b'.')
 }

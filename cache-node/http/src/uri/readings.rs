@@ -20,6 +20,10 @@ const READINGS_MAX: usize = 32;
 /// Most bytes in all readings of a path, which bounds the time to match them.
 const READINGS_BYTES_MAX: usize = 32 * 1024;
 
+/// Scripts that get the rest of a path as their `PATH_INFO`.
+const SCRIPT_EXTENSIONS: [&str; 8] =
+    [".php", ".asp", ".aspx", ".ashx", ".cgi", ".pl", ".jsp", ".cfm"];
+
 /// One thing that some server does to a path; `None` if it changes nothing.
 type Transformation = fn(&[u8]) -> Option<Vec<u8>>;
 
@@ -97,7 +101,8 @@ impl<'a> PathReadings<'a> {
         let is_plain_cut = |path: &[u8]| {
             let has_folder_parameter =
                 split_segments(path).rev().skip(1).any(|it| it.contains(&b';'));
-            !has_folder_parameter && pattern.matches_loosely(path) == pattern.matches_reading(path)
+            !has_folder_parameter
+                && !find_script(path).is_some_and(|script| pattern.matches_loosely(script))
         };
         let mut all = self.others.iter().map(Vec::as_slice).chain([self.literal.as_bytes()]);
         pattern.find_start().is_none() && !self.may_go_up() && all.all(is_plain_cut)
@@ -157,6 +162,17 @@ impl<'a> PathReadings<'a> {
         kept.extend(split_segments(path).next_back().filter(|it| is_dots(it)).map(|_| &b""[..]));
         Some(kept.join(&b'/'))
     }
+}
+
+/// The script that an origin may run for a longer path, such as `/a.php` for `/a.php/b`.
+pub(crate) fn find_script(path: &[u8]) -> Option<&[u8]> {
+    let is_script = |start: &&[u8]| {
+        let has = |end: &&str| {
+            start[start.len().saturating_sub(end.len())..].eq_ignore_ascii_case(end.as_bytes())
+        };
+        SCRIPT_EXTENSIONS.iter().any(has)
+    };
+    (0..path.len()).filter(|at| path[*at] == b'/').map(|at| &path[..at]).find(is_script)
 }
 
 /// Whether every server reads the normalised path as it is.

@@ -123,6 +123,9 @@ impl<'a> SettledRequest<'a> {
             let bare = RequestedUrl::new(front, &target).bare_target();
             signed.target = bare.map(|bare| std::mem::replace(&mut target, Cow::Owned(bare)));
         }
+        if matches!(*method, Method::GET | Method::HEAD) && site.keys_bypassing_query(&headers) {
+            target = Cow::Owned(site.key.target(&target).into_owned());
+        }
         let routed = RoutedRequest { site: &site, method, target: &target, has_body, is_own_host };
         let parts = RequestParts {
             uses_cache: routed.settle_headers(&mut headers),

@@ -10,7 +10,9 @@
 //! Invariants: a response that was requested with credentials is never stored here. A client gets
 //! a guest's response only if it would also get that response as a hit.
 
-use http::header::{ETAG, LOCATION, RANGE};
+use std::time::Duration;
+
+use http::header::{ETAG, LAST_MODIFIED, LOCATION, RANGE};
 use http::{HeaderValue, Method, StatusCode};
 use shoal_http::caching::audience::ClientCredentials;
 use shoal_http::caching::freshness::freshness;
@@ -28,6 +30,8 @@ use crate::fetch::request::types::OriginResponse;
 /// A client's own response of more bytes waits for the guest's, and is dropped if that is the same, so
 /// that the origin sends the body only once.
 const OWN_BYTES_MAX: u64 = 1024 * 1024;
+/// How long it waits. Its unread body may block the origin's only worker.
+const OWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What a guest's response must have in common with the client's. A refusal or a login page must
 /// not take the place of the content.
@@ -38,8 +42,10 @@ struct ExpectedResponse {
     is_html: Option<bool>,
     location: Option<HeaderValue>,
     length: Option<u64>,
+    /// Compared unless both are pages, which may differ a little.
     tag: Option<HeaderValue>,
-    /// Lengths and entity-tags must not differ.
+    modified: Option<HeaderValue>,
+    /// Nothing may differ.
     is_exact: bool,
 }
 
@@ -53,22 +59,25 @@ impl ExpectedResponse {
             location: response.headers.get(LOCATION).cloned(),
             length: response.length.filter(|_| has_content),
             tag: response.headers.get(ETAG).cloned(),
+            modified: response.headers.get(LAST_MODIFIED).cloned(),
             is_exact,
         }
     }
 
     /// Whether any response can match.
     fn is_comparable(&self) -> bool {
-        !self.is_exact || self.length.is_some() || self.tag.is_some()
+        !self.is_exact || self.length.is_some() || self.tag.is_some() || self.modified.is_some()
     }
 
     fn matches(&self, response: &OriginResponse) -> bool {
         let guest = Self::describe(response, true);
         let is_same_file = self.length.is_none_or(|length| guest.length == Some(length))
-            && (self.tag.is_none() || self.tag == guest.tag);
+            && (self.tag.is_some() || self.modified.is_none() || self.modified == guest.modified);
+        let may_differ = !self.is_exact && self.is_html == Some(true);
         self.status == guest.status
             && self.is_html.zip(guest.is_html).is_none_or(|(own, other)| own == other)
             && (self.location.is_none() || self.location == guest.location)
+            && (may_differ || self.tag.is_none() || self.tag == guest.tag)
             && (!self.is_exact || is_same_file)
     }
 }
@@ -146,10 +155,14 @@ impl FlightJob {
     ) -> Result<ClassifiedResponse, FlightStep> {
         let guest = self.request.without(&credentials);
         let client = std::mem::replace(&mut self.request, guest);
-        let classified = match (self.request_first_response().await, own.is_some()) {
-            (Ok(classified), _) => classified,
-            (Err(error), false) => return Err(self.end_with_origin_error(error)),
-            (Err(_), true) => return Err(self.leave_to_client(own)),
+        let classified = if own.is_some() {
+            match tokio::time::timeout(OWN_WAIT_MAX, self.request_first_response()).await {
+                Ok(Ok(classified)) => classified,
+                Ok(Err(_)) | Err(_) => return Err(self.leave_to_client(own)),
+            }
+        } else {
+            let answer = self.request_first_response().await;
+            answer.map_err(|error| self.end_with_origin_error(error))?
         };
         let (status, headers, _) = classified.response.head();
         if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
