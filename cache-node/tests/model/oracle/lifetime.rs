@@ -96,7 +96,8 @@ pub(super) fn find_reuse_limits(
         200 => read_seconds(&ttl["default_s"]),
         status => read_seconds(&ttl["negative_s"][status.to_string()]),
     };
-    let by_default = by_default.filter(|_| may_get_lifetime);
+    // A `private` response gets no default lifetime, also where the origin authorises each client.
+    let by_default = by_default.filter(|_| may_get_lifetime && !states(&["private"]));
     let stated = chain().filter_map(remaining_lifetime).min();
     let answers_waiting = chain().filter_map(stated_lifetime).min().is_some_and(|it| !it.is_zero());
     let mut fresh = forced.or(stated).or(by_default).unwrap_or_default();
