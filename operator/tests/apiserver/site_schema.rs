@@ -14,6 +14,9 @@ use shoal_operator::crd::site::{CacheSiteSpec, camel_case};
 use crate::examples::kubectl;
 use crate::plane::{ControlPlane, eventually, install_crds, namespace};
 
+/// The number of releases whose CRD accepts any value inside a table.
+const UNTYPED_RELEASES: usize = 2;
+
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -133,14 +136,25 @@ impl RenamedKind {
         Self { client: client.clone(), resource, api }
     }
 
-    async fn install(&self, mut crd: Value) {
+    /// Installs a CRD, and waits until the API server checks its additional field `marker`.
+    async fn install(&self, mut crd: Value, marker: &str) {
         let ApiResource { group, kind, plural, .. } = &self.resource;
         let name = format!("{plural}.{group}");
         crd["metadata"] = json!({ "name": name });
         crd["spec"]["group"] = json!(group);
         crd["spec"]["names"] = json!({ "kind": kind, "plural": plural });
+        let schema = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+        schema["properties"]["spec"]["properties"][marker] = json!({ "type": "boolean" });
         let api: Api<CustomResourceDefinition> = Api::all(self.client.clone());
         api.patch(&name, &PatchParams::apply("tests").force(), &Patch::Apply(&crd)).await.unwrap();
+
+        let object = self.object("probe", &spec_with(json!({ marker: "text" })));
+        let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+        eventually("the CRD's schema", || async {
+            let error = self.api.create(&dry_run, &object).await.err()?;
+            error.to_string().contains(&format!("spec.{marker}")).then_some(())
+        })
+        .await;
     }
 
     fn object(&self, name: &str, spec: &Value) -> DynamicObject {
@@ -163,17 +177,6 @@ impl RenamedKind {
             self.api.patch("probe", &apply, &Patch::Apply(&object)).await.is_ok(),
         ]
     }
-
-    /// Waits until the API server keeps a misspelt key, as the released CRDs do, or drops it.
-    async fn wait_for_schema(&self, keeps_unknown_keys: bool) {
-        let object = self.object("probe", &spec_with(json!({ "ttl": { "defualt_s": 60 } })));
-        let dry_run = PostParams { dry_run: true, ..PostParams::default() };
-        eventually("the CRD's schema", || async {
-            let created = self.api.create(&dry_run, &object).await.ok()?;
-            (created.data["spec"]["ttl"]["defualt_s"].is_null() != keeps_unknown_keys).then_some(())
-        })
-        .await;
-    }
 }
 
 /// The API server writes whole numbers without a decimal point.
@@ -191,8 +194,7 @@ async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
     assert!(releases.len() >= 2);
     for (release, crd) in releases.iter().enumerate() {
         let kind = RenamedKind::new(&client, &format!("Release{release}Site"));
-        kind.install(serde_saphyr::from_str(crd).unwrap()).await;
-        kind.wait_for_schema(true).await;
+        kind.install(serde_saphyr::from_str(crd).unwrap(), "released").await;
         let mut stored = Vec::new();
         for (number, spec) in specs.iter().enumerate() {
             let name = format!("stored-{number}");
@@ -204,10 +206,11 @@ async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
         }
         // Nodes refuse this site, but the operator must still be able to write its status.
         let mistyped = spec_with(json!({ "key": { "ignore": "utm_*" } }));
-        stored.push(("mistyped".to_owned(), kind.create("mistyped", &mistyped).await.unwrap()));
+        let created = kind.create("mistyped", &mistyped).await;
+        assert_eq!(created.is_ok(), release < UNTYPED_RELEASES, "release {release}");
+        stored.extend(created.map(|spec| ("mistyped".to_owned(), spec)));
 
-        kind.install(json!(CacheSite::crd())).await;
-        kind.wait_for_schema(false).await;
+        kind.install(json!(CacheSite::crd()), "current").await;
         for (name, spec) in &stored {
             let (params, status) =
                 (PatchParams::default(), json!({ "status": { "appliedOn": 1 } }));
@@ -227,19 +230,23 @@ async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
 
 /// Templates write null for values that are not set.
 #[tokio::test]
-async fn nulls_that_the_last_release_accepted_are_still_accepted() {
+async fn nulls_that_a_release_accepted_are_still_accepted() {
     let plane = ControlPlane::shared();
-    let kind = RenamedKind::new(&plane.client().await, "NullSite");
-    let released = read_in_each("ci/compat", "surface/crds/cachesites.yaml").pop().unwrap();
-    kind.install(serde_saphyr::from_str(&released).unwrap()).await;
-    kind.wait_for_schema(true).await;
+    let releases = read_in_each("ci/compat", "surface/crds/cachesites.yaml");
+    for (release, crd) in releases.iter().enumerate().skip(UNTYPED_RELEASES - 1) {
+        let kind = RenamedKind::new(&plane.client().await, &format!("Null{release}Site"));
+        assert_nulls_stay_accepted(&kind, crd).await;
+    }
+}
+
+async fn assert_nulls_stay_accepted(kind: &RenamedKind, released: &str) {
+    kind.install(serde_saphyr::from_str(released).unwrap(), "released").await;
     let mut results = Vec::new();
     for spec in null_specs() {
         results.push((kind.accepts(&spec).await, spec));
     }
     assert!(results.iter().filter(|(accepted, _)| *accepted == [true; 2]).count() > 50);
-    kind.install(json!(CacheSite::crd())).await;
-    kind.wait_for_schema(false).await;
+    kind.install(json!(CacheSite::crd()), "current").await;
     let mut refused = Vec::new();
     for (before, spec) in results {
         let now = kind.accepts(&spec).await;
