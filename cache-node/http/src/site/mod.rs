@@ -360,12 +360,7 @@ fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
 fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors) -> Option<Site> {
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
-    faults.unwrap_or_record("health", options::check_health(&config.health));
-    faults.unwrap_or_record("budget", config.budget.check());
-    faults.unwrap_or_record_key(config.cookies.check());
-    config.buffer.check(faults);
-    config.origin_tls.check(faults);
-    config.https.check(faults);
+    check_tables(config, faults);
     let edits = options::read_edits;
     let request_headers =
         faults.unwrap_or_record("request_headers", edits(&config.request_headers));
@@ -429,6 +424,16 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         stamp: SiteStamp::default(),
     };
     Some(site.with_stamp().with_registries(registries).with_digests())
+}
+
+/// Checks the tables that a site uses as they are written.
+fn check_tables(config: &SiteConfig, faults: &mut SiteErrors) {
+    faults.unwrap_or_record("health", options::check_health(&config.health));
+    faults.unwrap_or_record("budget", config.budget.check());
+    faults.unwrap_or_record_key(config.cookies.check());
+    config.buffer.check(faults);
+    config.origin_tls.check(faults);
+    config.https.check(faults);
 }
 
 #[cfg(test)]
