@@ -215,8 +215,9 @@ fn authority(bytes: &[u8]) {
         assert!(url.target.starts_with('/') && !url.authority.contains('@'), "{url:?}");
         let location = lines(&http::header::LOCATION, bytes);
         let status = StatusCode::CREATED;
-        let targets =
-            invalidate::targets(&url.site, &url.authority, &url.target, status, &location);
+        let (client_authority, target) = (&*url.authority, &*url.target);
+        let write = invalidate::ClientWrite { method: &Method::PUT, client_authority, target };
+        let targets = invalidate::targets(&url.site, write, status, &location);
         assert!(targets.iter().all(|target| target.starts_with('/')), "{targets:?}");
     }
 }

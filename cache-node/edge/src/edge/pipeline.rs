@@ -17,7 +17,7 @@ use http_body::Body;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use shoal_http::caching::serve;
-use shoal_http::keys::invalidate;
+use shoal_http::keys::invalidate::{self, ClientWrite};
 use shoal_http::message::{chain, hop};
 
 use super::handlers::fallback_timeouts::FallbackDeadline;
@@ -376,8 +376,9 @@ async fn invalidate<R: ReadPath>(
     status: StatusCode,
     headers: &HeaderMap,
 ) {
-    let RequestParts { site, authority, target, .. } = &**request;
-    for target in invalidate::targets(site, authority, target, status, headers) {
+    let RequestParts { site, method, authority, target, .. } = &**request;
+    let write = ClientWrite { method, client_authority: authority, target };
+    for target in invalidate::targets(site, write, status, headers) {
         let keys = request.purged_keys(edge, &target).into_iter();
         join_all(keys.map(|key| edge.read_path.invalidate(site, key))).await;
     }

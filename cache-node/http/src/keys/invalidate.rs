@@ -1,11 +1,15 @@
 //! Finds the targets that a successful unsafe request invalidates (RFC 9111 section 4.4): its own,
 //! and those in `Location` and `Content-Location` if they have the same origin.
+//!
+//! Content that repositories share by its digest cannot change, so only a `DELETE` invalidates it.
+//! A registry names the digest after each upload, and other repositories would lose their copy.
 
 use http::header::{CONTENT_LOCATION, LOCATION};
 use http::uri::Scheme;
 use http::{HeaderMap, Method, StatusCode};
 
 use crate::site::Site;
+use crate::upstream;
 use crate::uri::reference::{relative, split_reference, without_default_port};
 use crate::uri::target;
 
@@ -14,18 +18,28 @@ pub fn is_unsafe(method: &Method) -> bool {
     ![Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE].contains(method)
 }
 
-/// The targets (path and query) to invalidate after an unsafe request for `target`.
-/// `client_authority` is the host that the client requested.
+/// An unsafe request.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientWrite<'a> {
+    /// Its method.
+    pub method: &'a Method,
+    /// The host that the client requested.
+    pub client_authority: &'a str,
+    /// Its path and query.
+    pub target: &'a str,
+}
+
+/// The targets (path and query) to invalidate after an unsafe request.
 pub fn targets(
     site: &Site,
-    client_authority: &str,
-    target: &str,
+    write: ClientWrite<'_>,
     status: StatusCode,
     headers: &HeaderMap,
 ) -> Vec<String> {
     if !status.is_success() && !status.is_redirection() {
         return Vec::new();
     }
+    let ClientWrite { method, client_authority, target } = write;
     let mut targets = vec![target.to_owned()];
     for name in [LOCATION, CONTENT_LOCATION] {
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
@@ -34,6 +48,7 @@ pub fn targets(
         targets.extend(found.filter(|found| found != target));
     }
     targets.dedup();
+    targets.retain(|it| method == Method::DELETE || upstream::shared_digest(site, it).is_none());
     targets
 }
 
@@ -61,16 +76,20 @@ mod tests {
     use super::*;
     use crate::site::Sites;
 
-    fn site() -> Arc<Site> {
-        let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://origin.test:81\"";
-        Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap()
+    fn site(keys: &str) -> Arc<Site> {
+        let text = format!("name = 'a'\nhosts = ['*']\norigin = 'http://origin.test:81'\n{keys}");
+        Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
+    }
+
+    fn post(target: &str) -> ClientWrite<'_> {
+        ClientWrite { method: &Method::POST, client_authority: "Edge.test:8080", target }
     }
 
     fn after(status: u16, location: &str) -> Vec<String> {
         let mut headers = HeaderMap::new();
         headers.insert(LOCATION, HeaderValue::from_str(location).unwrap());
         let status = StatusCode::from_u16(status).unwrap();
-        targets(&site(), "Edge.test:8080", "/a/b?q=1", status, &headers)
+        targets(&site(""), post("/a/b?q=1"), status, &headers)
     }
 
     #[test]
@@ -130,7 +149,21 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(LOCATION, HeaderValue::from_static("/c"));
         headers.insert(CONTENT_LOCATION, HeaderValue::from_static("/d"));
-        let found = targets(&site(), "edge.test", "/a", StatusCode::CREATED, &headers);
+        let found = targets(&site(""), post("/a"), StatusCode::CREATED, &headers);
         assert_eq!(found, ["/a", "/c", "/d"]);
+    }
+
+    #[test]
+    fn only_a_deletion_invalidates_content_that_repositories_share() {
+        let (upload, layer) = ("/v2/a/blobs/uploads/1", format!("/v2/a/blobs/sha256:{:064}", 0));
+        let headers = [(LOCATION, layer.parse().unwrap())].into_iter().collect();
+        let list = |keys, write| targets(&site(keys), write, StatusCode::ACCEPTED, &headers);
+        let shared = "digests = true\naccess = 'origin'";
+        assert_eq!(list(shared, post(upload)), [upload]);
+        assert_eq!(list("digests = true", post(upload)), [upload, &layer]);
+        assert_eq!(
+            list(shared, ClientWrite { method: &Method::DELETE, ..post(&layer) }),
+            [&*layer]
+        );
     }
 }
