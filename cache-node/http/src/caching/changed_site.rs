@@ -7,7 +7,7 @@
 use http::{Method, StatusCode};
 use shoal_proto::{Freshness, ObjectHead};
 
-use super::audience::ClientCredentials;
+use super::audience::{ClientCredentials, sets_personal_cookie};
 use super::directives::ResponseDirectives;
 use super::freshness::{ExchangeTimes, freshness, is_confirmed_per_use, is_immutable};
 use super::serve::is_ever_fresh;
@@ -47,12 +47,13 @@ fn has_other_requester(site: &Site, head: &ObjectHead) -> bool {
     !site.origin_authorizes() && site.stamp.has_changed(SettingGroup::Requester, head) == Some(true)
 }
 
-/// Whether a pinned response is closed to clients: it had another requester, or only a lifetime that
-/// the site no longer forces made it shareable.
+/// Whether a pinned response is closed to clients: it had another requester, or only a setting that
+/// the site no longer has made it shareable.
 pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
     let is_forbidden = || {
-        ResponseDirectives::from_headers(&hop::from_stored(&head.headers), &site.rules)
-            .forbids_sharing()
+        let headers = hop::from_stored(&head.headers);
+        ResponseDirectives::from_headers(&headers, &site.rules).forbids_sharing()
+            || sets_personal_cookie(site, &headers)
     };
     has_other_requester(site, head) || (!site.origin_authorizes() && is_forbidden())
 }

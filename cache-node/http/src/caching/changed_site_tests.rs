@@ -104,6 +104,13 @@ fn a_pin_of_a_private_response_closes_with_the_forced_lifetime() {
     }
 }
 
+#[test]
+fn a_pin_with_a_cookie_closes_when_the_site_stops_storing_cookies() {
+    let stores = "set_cookie = \"store\"";
+    let head = store_unstamped(stores, &format!("{FRESH} | set-cookie: id=1"));
+    assert_eq!([stores, ""].map(|keys| is_pin_closed(&site(keys), &head)), [false, true]);
+}
+
 /// A different stamp would make an upgrade fetch everything again.
 #[test]
 fn the_stamp_of_a_site_never_changes() {
