@@ -252,6 +252,9 @@ impl OriginCall<'_> {
     fn write_content(&self, index: usize, marker: &str) -> WireResponse {
         let stage = self.stage;
         let (kind, body) = match stage.plan.pages[index].format {
+            PageFormat::Text if stage.paths[index].ends_with(".json") => {
+                ("application/json", self.write_text(index, marker))
+            }
             PageFormat::Text => ("text/plain", self.write_text(index, marker)),
             PageFormat::Sitemap => {
                 let list = |path| format!("<url><loc>http://{}{path}</loc></url>", stage.host());

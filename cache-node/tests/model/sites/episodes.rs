@@ -230,18 +230,17 @@ impl PlanWriter {
             self.add_visit(0, visit);
         }
         if self.plan.episodes[0] == Episode::Poison {
-            (0..3).for_each(|_| self.add_restated_input());
+            Oddity::list_restatements().for_each(|oddity| self.add_restated_input(oddity));
         }
     }
 
     /// The first request for a cacheable page has a second value for a header or a cookie.
-    fn add_restated_input(&mut self) {
+    fn add_restated_input(&mut self, oddity: Oddity) {
         let page = self.add_static_page("public, max-age=600");
         let mut usual = self.draw_visit(Guest, page);
-        usual.headers.extend(self.rng.chance(60).then_some("cookie: lang=de"));
+        usual.headers.extend(self.rng.chance(80).then_some("cookie: lang=de"));
         usual.headers.extend(self.rng.chance(30).then_some("x-tenant: blue"));
-        let mut odd = PageVisit { person: Passerby, ..usual.clone() };
-        odd.oddities.push(Oddity::draw_restatement(&mut self.rng));
+        let odd = PageVisit { person: Passerby, oddities: vec![oddity], ..usual.clone() };
         let bare = PageVisit { headers: Vec::new(), ..usual.clone() };
         [odd, usual, bare].into_iter().for_each(|visit| self.add_visit(0, visit));
     }
@@ -403,6 +402,13 @@ impl PlanWriter {
             self.add_visit(1, PageVisit { person: Passerby, headers: vec![line], ..read.clone() });
         }
 
+        // A lasting page must not keep the headers or the cookie of the former settings.
+        let page = self.add_static_page("public, max-age=600");
+        self.plan.pages[page].sets_cookie = self.rng.chance(40);
+        let read = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };
+        self.add_visit(0, read.clone());
+        self.add_visit(1, PageVisit { person: Passerby, ..read });
+
         let caching = self.rng.pick(&["", "", "max-age=1"]);
         let page = self.add_static_page(caching);
         let read = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };
@@ -444,6 +450,10 @@ impl PlanWriter {
         self.add_step(0, SiteStep::Pin { page, parameter });
         let readership = self.rng.pick(&[EachGuest, EachGuest, Members]);
         let page = self.add_page(readership);
+        // A pin keeps JSON documents that the cache would not store.
+        if self.rng.chance(50) {
+            self.plan.pages[page].name = "a.json";
+        }
         self.add_step(0, SiteStep::Pin { page, parameter: "" });
         let first = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };
         self.add_followers(0, &first, &[Guest, Passerby]);

@@ -208,13 +208,10 @@ impl Oddity {
         }
     }
 
-    /// Draws another value or spelling of a header or cookie that may be in the cache key.
-    pub(super) fn draw_restatement(rng: &mut ScenarioRng) -> Self {
-        if rng.chance(60) {
-            Self::Line(rng.pick(&REPETITIONS))
-        } else {
-            Self::Cookie { name: "lang", template: rng.pick(&COOKIE_TEMPLATES) }
-        }
+    /// All other values and spellings of the headers and cookies that may be in the cache key.
+    pub(super) fn list_restatements() -> impl Iterator<Item = Self> {
+        let cookies = COOKIE_TEMPLATES.map(|template| Self::Cookie { name: "lang", template });
+        REPETITIONS.map(Self::Line).into_iter().chain(cookies)
     }
 
     /// Draws an oddity that could change a public page.
