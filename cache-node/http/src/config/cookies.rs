@@ -68,17 +68,20 @@ impl CookiesConfig {
     }
 
     /// Whether a request has a cookie that makes it bypass the cache.
-    pub(crate) fn has_bypass_cookie(&self, headers: &HeaderMap) -> bool {
-        // Another spelling of a dropped name may be a cookie of its own, such as a login.
-        let resembles_dropped = |pair| may_contain(&self.drop, pair) && self.stays(pair, true);
-        !(self.bypass.is_empty() && self.drop.is_empty())
-            && split_cookies(headers)
-                .any(|pair| may_contain(&self.bypass, pair) || resembles_dropped(pair))
+    pub(crate) fn bypasses(&self, headers: &HeaderMap) -> bool {
+        self.has_bypass_cookie(headers) || self.resembles_dropped_cookie(headers)
     }
 
     /// Whether a request has a cookie of `bypass`.
-    pub(crate) fn has_listed_bypass_cookie(&self, headers: &HeaderMap) -> bool {
-        split_cookies(headers).any(|pair| may_contain(&self.bypass, pair))
+    pub(crate) fn has_bypass_cookie(&self, headers: &HeaderMap) -> bool {
+        !self.bypass.is_empty() && split_cookies(headers).any(|it| may_contain(&self.bypass, it))
+    }
+
+    /// Whether a request has another spelling of a dropped name. That may be a cookie of its own,
+    /// such as a login.
+    pub(crate) fn resembles_dropped_cookie(&self, headers: &HeaderMap) -> bool {
+        let resembles = |pair| may_contain(&self.drop, pair) && self.stays(pair, true);
+        !self.drop.is_empty() && split_cookies(headers).any(resembles)
     }
 
     fn stays(&self, pair: &[u8], uses_cache: bool) -> bool {
@@ -146,10 +149,10 @@ mod tests {
     fn bypass_matches_whole_names_in_any_line() {
         let rules = rules("bypass = [\"session\", \"login_*\"]");
         for lines in [&["session=1"][..], &["a=1;session ="], &["a=1", "login_7=x"], &["session"]] {
-            assert!(rules.has_bypass_cookie(&headers(lines)), "{lines:?}");
+            assert!(rules.bypasses(&headers(lines)), "{lines:?}");
         }
         for lines in [&[][..], &["a=session"], &["xsession=1; session2=1"], &["a=b=login_"]] {
-            assert!(!rules.has_bypass_cookie(&headers(lines)), "{lines:?}");
+            assert!(!rules.bypasses(&headers(lines)), "{lines:?}");
         }
     }
 
@@ -160,7 +163,7 @@ mod tests {
         let others = ["myid", "my-id", "my_ids", "a[my_id]"];
         for name in spellings.into_iter().chain(others) {
             let (sent, is_same) = (headers(&[&format!("{name}=1")]), spellings.contains(&name));
-            let bypasses = |list| rules(&format!("{list} = ['my_id']")).has_bypass_cookie(&sent);
+            let bypasses = |list| rules(&format!("{list} = ['my_id']")).bypasses(&sent);
             let found = [bypasses("bypass"), bypasses("drop"), key.has_all_cookies(&sent)];
             assert_eq!(found, [is_same; 3], "{name}");
         }
@@ -172,8 +175,8 @@ mod tests {
             let (sent, rules) = (headers(&[line]), rules("drop = ['_*']"));
             let mut rest = Cow::Borrowed(&sent);
             rules.filter(&mut rest, false);
-            assert!(*rest == sent && rules.has_bypass_cookie(&sent), "{line}");
-            assert!(!rules.has_bypass_cookie(&headers(&["_ga=1"])));
+            assert!(*rest == sent && rules.bypasses(&sent), "{line}");
+            assert!(!rules.bypasses(&headers(&["_ga=1"])));
         }
     }
 
@@ -223,7 +226,7 @@ mod tests {
     fn two_asterisks_can_follow_a_real_dot() {
         let rules = rules("bypass = ['.AspNetCore.**', '*.sid']");
         assert!(rules.check().is_ok());
-        assert!(rules.has_bypass_cookie(&headers(&[".AspNetCore.Cookies=1"])));
-        assert!(!rules.has_bypass_cookie(&headers(&[".AspNetCoreX=1"])));
+        assert!(rules.bypasses(&headers(&[".AspNetCore.Cookies=1"])));
+        assert!(!rules.bypasses(&headers(&[".AspNetCoreX=1"])));
     }
 }

@@ -212,16 +212,17 @@ impl Site {
 
     /// Whether a request with these headers bypasses the cache.
     pub fn bypasses(&self, headers: &HeaderMap) -> bool {
-        self.bypass || self.cookies.has_bypass_cookie(headers)
+        self.bypass || self.cookies.bypasses(headers)
     }
 
-    /// Whether a request that bypasses the cache loses the parameters that the key ignores. A client
-    /// must not free the site's secret from the key by the spelling of a path or a cookie.
-    pub fn keys_bypassing_query(&self, headers: &HeaderMap) -> bool {
-        self.credentials.is_open_to_all()
-            && self.bypasses(headers)
-            && (self.is_bypass_implied || !self.bypass)
-            && !self.cookies.has_listed_bypass_cookie(headers)
+    /// Whether a request bypasses the cache only because of how it spells its path or a cookie.
+    pub fn bypasses_only_by_spelling(&self, headers: &HeaderMap) -> bool {
+        let is_by_spelling = if self.bypass {
+            self.is_bypass_implied
+        } else {
+            self.cookies.resembles_dropped_cookie(headers)
+        };
+        is_by_spelling && !self.cookies.has_bypass_cookie(headers)
     }
 
     /// The host in `Host` headers for the origin.

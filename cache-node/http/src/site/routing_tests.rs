@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use http::header::LOCATION;
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 
 use super::{Site, SiteConfig, Sites};
 use crate::config::credentials::Scheme;
 use crate::config::forwarded::ClientEndpoint;
-use crate::keys::invalidate;
+use crate::keys::invalidate::{self, ClientWrite};
 use crate::keys::key::object_key;
 use crate::rewrite::follow::{RedirectOutcome, resolve_redirect};
 use crate::rewrite::redirect;
@@ -123,10 +123,15 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
     let rule = format!("[[path]]\nprefix = \"/staff/\"\n{header}");
     let suffix = format!("[[path]]\nglob = \"*.jpg\"\n{header}");
     let both = format!("request_headers.set.x-external = \"2\"\n{suffix}");
-    for target in ["/Photo%20%231.jpg", "/a.php/b.JPG", "/a.jpg/"] {
-        let mut sent = HeaderMap::new();
-        route(&both, target).request_headers.apply(&mut sent);
-        assert_eq!(sent["x-external"], "2", "{target}");
+    let withheld = both.replace("set.x-external = \"1\"", "remove = [\"x-external\"]");
+    let unrelated = format!("request_headers.set.x-site = \"2\"\n{suffix}");
+    for target in ["/Photo%20%231.jpg", "/a.php/b.JPG", "/a.php/b.jpg", "/a.jpg/", "/a;.jpg"] {
+        assert!(route(&both, target).refuses_path(target), "{target}");
+        assert!(route(&withheld, target).refuses_path(target), "{target}");
+        let (site, mut sent) = (route(&unrelated, target), HeaderMap::new());
+        site.request_headers.apply(&mut sent);
+        assert!(!site.refuses_path(target), "{target}");
+        assert_eq!(sent, crate::headers_tests::headers("x-site: 2"), "{target}");
     }
     let secret = "key.query = \"none\"\npath = [{ prefix = \"/img/\", key.query = [\"w\"] }]\n\
         credentials = { scheme = \"bearer\", secret = \"s\", everyone_may_read = true }";
@@ -135,7 +140,7 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
         [("/IMG/a", "a=1", true), ("/a", "_GA=1", true), ("/a", "id=1", false)]
     {
         let sent = crate::headers_tests::headers(&format!("cookie: {cookie}"));
-        assert_eq!(route(&secret, target).keys_bypassing_query(&sent), is_keyed, "{cookie}");
+        assert_eq!(route(&secret, target).bypasses_only_by_spelling(&sent), is_keyed, "{cookie}");
     }
     for (keys, target, is_refused) in [
         (&*rule, "//staff/a", true),
@@ -143,9 +148,9 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
         (&rule, "/staff/a%23;b", false),
         (&rule, "/staff", false),
         (&suffix, "/Photo%20%231.jpg", false),
-        (&both, "/Photo%20%231.jpg", false),
-        (&both, "/a;b/c.jpg", true),
-        (&both.replace("jpg", "php"), "/a.php/b%23.php", true),
+        (&suffix, "/a;b/c.jpg", true),
+        (&suffix.replace("jpg", "php"), "/a.php/b%23.php", true),
+        (&format!("{suffix}\n{rule}"), "/staff/a.php/b.jpg", true),
     ] {
         assert_eq!(route(keys, target).refuses_path(target), is_refused, "{keys} {target}");
     }
@@ -156,6 +161,15 @@ fn a_rule_for_scripts_protects_their_path_info() {
     let keys = "path = [{ glob = \"*.css\" }, { glob = \"*.php\", bypass = true }, \
                 { glob = \"*.js\", bypass = true }]";
     assert!(route(keys, "/v1.2/account.php/a.css").bypass && !route(keys, "/next.js/a").bypass);
+}
+
+#[test]
+fn a_suffix_opens_no_script_unless_the_rule_names_it() {
+    let keys = "bypass = true\npath = [{ glob = \"*.css\", bypass = false }, \
+                { glob = \"/file.php/*.jpg\", bypass = false }]";
+    let targets =
+        ["/account.php/a.css", "/account.php%2Fa.css", "/v1.2/a.css", "/file.php/1/a.jpg"];
+    assert_eq!(targets.map(|target| route(keys, target).bypass), [true, true, false, false]);
 }
 
 #[test]
@@ -259,7 +273,8 @@ fn references_to_the_origin_get_the_paths_of_clients() {
 fn writes_invalidate_the_paths_of_clients() {
     let site = route(API, "/api/x");
     let invalidated = |location| {
-        invalidate::targets(&site, "e", "/api/x", StatusCode::CREATED, &redirect_to(location))
+        let write = ClientWrite { method: &Method::PUT, client_authority: "e", target: "/api/x" };
+        invalidate::targets(&site, write, StatusCode::CREATED, &redirect_to(location))
     };
     assert_eq!(invalidated("http://o.test/v2/new"), ["/api/x", "/api/new"]);
     assert_eq!(invalidated("/elsewhere"), ["/api/x"]);

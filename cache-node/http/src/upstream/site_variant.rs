@@ -32,31 +32,26 @@ impl Site {
             routing.is_route() && (readings.may_go_up() || routing.covers(&readings))
         });
         let chosen = variant(route);
-        let is_plain = readings.others().is_some_and(<[_]>::is_empty);
-        let is_by_suffix =
-            |it: &Option<usize>| it.is_some_and(|at| self.paths[at].paths.find_start().is_none());
-        // A client can give any path a suffix, so a suffix never removes the site's headers.
-        let keeps_headers = match literal {
-            _ if is_plain => rivals.iter().all(is_by_suffix),
-            Some(at) => {
-                rivals.iter().all(Option::is_none) && readings.is_cut_name(&self.paths[at].paths)
-            }
-            None => false,
-        };
-        let mut candidates: Vec<&Self> = rivals.into_iter().map(|it| &**variant(it)).collect();
-        candidates.push(variant(literal));
+        let pattern = literal.map(|at| &self.paths[at].paths);
+        let has_one_reading = readings.others().is_some_and(<[_]>::is_empty)
+            && pattern.is_none_or(|it| readings.find_script_outside(it).is_none());
+        let is_ordinary = has_one_reading
+            || (rivals.iter().all(Option::is_none)
+                && pattern.is_some_and(|it| readings.is_cut_name(it)));
+        let rules: Vec<_> = rivals.into_iter().chain([literal]).collect();
+        let candidates: Vec<&Self> = rules.iter().map(|it| &**variant(*it)).collect();
         let bypass = chosen.bypass || candidates.iter().any(|it| it.protects_more_than(chosen));
         let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
-        // An origin may rely on a header that it always gets.
-        let loses_header = |it: &&Self| {
-            let (own, other) = (&chosen.request_headers, &it.request_headers);
-            it.origin == chosen.origin && (own.sets_more_than(other) || other.sets_more_than(own))
+        // An origin may rely on a header that it always gets. An ordinary name is served without
+        // it, but a suffix never removes one of the site's, since a client can add it to any path.
+        let loses_header = |rule: Option<usize>| {
+            let (own, other) = (&chosen.request_headers, &variant(rule).request_headers);
+            let is_by_suffix = rule.is_some_and(|at| self.paths[at].paths.find_start().is_none());
+            (own.sets_more_than(other) && (is_by_suffix || !is_ordinary))
+                || (other.sets_more_than(own) && !is_ordinary)
         };
-        if keeps_headers {
-            site.request_headers.set.clone_from(&chosen.request_headers.set);
-        } else {
-            site.is_ambiguous = !is_plain && candidates.iter().any(loses_header);
-        }
+        site.is_ambiguous =
+            rules.into_iter().any(|it| variant(it).origin == chosen.origin && loses_header(it));
         Arc::new(site)
     }
 
@@ -78,11 +73,12 @@ impl Site {
         let select_by = |applies: &dyn Fn(&PathRule) -> bool| {
             self.paths[..stays.unwrap_or(self.paths.len())].iter().position(applies).or(stays)
         };
-        let select = |path: &Vec<u8>| select_by(&|it| it.paths.matches_reading(path));
-        let mut rivals: Vec<_> = others.iter().map(select).collect();
+        let select = |path: &[u8]| select_by(&|it| it.paths.matches_reading(path));
+        let mut rivals: Vec<_> = others.iter().map(|path| select(path)).collect();
+        let script = literal.and_then(|at| readings.find_script_outside(&self.paths[at].paths));
+        rivals.extend(script.map(select));
         if self.paths.iter().any(PathRule::protects) {
-            let paths = others.iter().map(Vec::as_slice).chain([readings.literal().as_bytes()]);
-            let paths = paths.flat_map(|path| find_script(path).into_iter().chain([path]));
+            let paths = readings.list_all().flat_map(|it| find_script(it).into_iter().chain([it]));
             let select_loosely = |path| select_by(&|it| it.applies_loosely(path));
             let protects = |at: &usize| self.paths[*at].protects();
             rivals.extend(paths.filter_map(select_loosely).filter(protects).map(Some));

@@ -80,11 +80,18 @@ impl<'a> PathReadings<'a> {
         (!self.is_incomplete).then_some(&self.others)
     }
 
+    /// The normalised path, and the other readings that were found.
+    pub(crate) fn list_all(&self) -> impl Iterator<Item = &[u8]> {
+        self.others.iter().map(Vec::as_slice).chain([self.literal.as_bytes()])
+    }
+
     /// Whether each reading matches one of the patterns.
     pub(crate) fn all(&self, patterns: &[PathPattern]) -> bool {
         let is_listed = |path: &Vec<u8>| patterns.iter().any(|it| it.matches_reading(path));
+        let is_match =
+            |it: &PathPattern| it.matches(&self.literal) && self.find_script_outside(it).is_none();
         patterns.iter().any(|pattern| self.stays_in_folder(pattern))
-            || (patterns.iter().any(|pattern| pattern.matches(&self.literal))
+            || (patterns.iter().any(is_match)
                 && self.others().is_some_and(|others| others.iter().all(is_listed)))
     }
 
@@ -104,8 +111,16 @@ impl<'a> PathReadings<'a> {
             !has_folder_parameter
                 && !find_script(path).is_some_and(|script| pattern.matches_loosely(script))
         };
-        let mut all = self.others.iter().map(Vec::as_slice).chain([self.literal.as_bytes()]);
-        pattern.find_start().is_none() && !self.may_go_up() && all.all(is_plain_cut)
+        pattern.find_start().is_none() && !self.may_go_up() && self.list_all().all(is_plain_cut)
+    }
+
+    /// The script that an origin may run, if a suffix matches only the script's argument, as `*.css`
+    /// does in `/a.php/b.css`. A pattern that names a script is meant for its arguments.
+    pub(crate) fn find_script_outside(&self, pattern: &PathPattern) -> Option<&[u8]> {
+        if pattern.find_start().is_some() || find_script(pattern.pattern().as_bytes()).is_some() {
+            return None;
+        }
+        self.list_all().filter_map(find_script).find(|script| !pattern.matches_reading(script))
     }
 
     /// Whether each reading begins with one of the prefixes, and stays below the origin's root.

@@ -123,7 +123,11 @@ impl<'a> SettledRequest<'a> {
             let bare = RequestedUrl::new(front, &target).bare_target();
             signed.target = bare.map(|bare| std::mem::replace(&mut target, Cow::Owned(bare)));
         }
-        if matches!(*method, Method::GET | Method::HEAD) && site.keys_bypassing_query(&headers) {
+        // No spelling may let a client use the site's secret with parameters outside the key.
+        if matches!(*method, Method::GET | Method::HEAD)
+            && site.credentials.is_open_to_all()
+            && site.bypasses_only_by_spelling(&headers)
+        {
             target = Cow::Owned(site.key.target(&target).into_owned());
         }
         let routed = RoutedRequest { site: &site, method, target: &target, has_body, is_own_host };

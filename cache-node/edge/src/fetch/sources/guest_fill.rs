@@ -4,8 +4,9 @@
 //!
 //! The guest's request comes first if the site's lifetime is certain to apply: it is forced, or the
 //! stale copy has it. Otherwise the client's own request comes first, since the origin may mark its
-//! response as private or as public. If only the credentials keep that response from being shared,
-//! the guest's request follows under the same lease.
+//! response as private or as public. It also comes first for a link that may work only once. If only
+//! the credentials keep that response from being shared, the guest's request follows under the same
+//! lease.
 //!
 //! Invariants: a response that was requested with credentials is never stored here. A client gets
 //! a guest's response only if it would also get that response as a hit.
