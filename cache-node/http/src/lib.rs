@@ -21,11 +21,13 @@
 //! | `message` | headers, dates, ranges and digests |
 //! | `uri` | origin addresses, request targets and references |
 //! | `hash` | keyed hashes of several parts |
+//! | `byte_set` | sets of bytes as tables |
 //!
 //! Where the RFCs leave a choice, Shoal uses no heuristic freshness, does not store `Set-Cookie`
 //! unless the site allows it, and honours only the client directives that cost the origin nothing,
 //! unless the site allows more.
 
+pub mod byte_set;
 pub mod caching;
 pub mod config;
 mod hash;

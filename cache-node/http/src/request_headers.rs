@@ -6,8 +6,10 @@
 
 use std::borrow::Cow;
 
+use http::header::CONNECTION;
 use http::{HeaderMap, HeaderName, Method};
 
+use crate::byte_set::ByteSet;
 use crate::caching::compression;
 use crate::keys::invalidate::is_unsafe;
 use crate::message::hop;
@@ -44,13 +46,7 @@ impl RoutedRequest<'_> {
     /// Brings the headers into their final form. Returns whether the request uses the cache.
     pub fn settle_headers(&self, headers: &mut Cow<'_, HeaderMap>) -> bool {
         let Self { site, method, target, .. } = *self;
-        let aliases = headers.keys().filter(|name| is_alias_of_known(site, name)).cloned();
-        // A client must not hide its address, which a proxy in front has added to these headers.
-        let named = hop::list_connection_options(headers).filter(|it| !site.forwarded.replaces(it));
-        let withheld: Vec<_> = named.chain(aliases).collect();
-        for name in withheld {
-            headers.to_mut().remove(name);
-        }
+        remove_withheld(site, headers);
         if links::is_for_linked_host(site, target) || upstream::has_foreign_credentials(site) {
             site.identity.remove_headers(headers.to_mut());
         }
@@ -93,14 +89,39 @@ fn remove_unless(
     }
 }
 
+/// Whether a header may be the alias of another. One of the two then has unusual punctuation.
+fn has_unusual_names(site: &Site, headers: &HeaderMap) -> bool {
+    let configured = site.key.headers.iter().chain(site.request_headers.names());
+    headers.keys().chain(configured).any(is_unusual_name)
+}
+
+fn is_unusual_name(name: &HeaderName) -> bool {
+    static UNUSUAL: ByteSet = ByteSet::new(b"!#$%&'*+.^_`|~\"");
+    UNUSUAL.has_any(name.as_str().as_bytes())
+}
+
+/// Removes the headers that `Connection` names, and the aliases of known ones.
+fn remove_withheld(site: &Site, headers: &mut Cow<'_, HeaderMap>) {
+    let mut withheld = Vec::new();
+    if headers.contains_key(CONNECTION) {
+        // A client must not hide its address, which a proxy in front has added to these headers.
+        let named = hop::list_connection_options(headers);
+        withheld.extend(named.filter(|name| !site.forwarded.replaces(name)));
+    }
+    if has_unusual_names(site, headers) {
+        withheld.extend(headers.keys().filter(|name| is_alias_of_known(site, name)).cloned());
+    }
+    for name in withheld {
+        headers.to_mut().remove(name);
+    }
+}
+
 /// Whether an origin may take a header for another one that the site or Shoal controls.
 fn is_alias_of_known(site: &Site, name: &HeaderName) -> bool {
     let is_alias = |known: &str| hop::is_alias(name.as_str(), known);
-    let has_unusual_name =
-        || name.as_str().bytes().any(|it| !it.is_ascii_alphanumeric() && it != b'-');
     let mut configured = site.key.headers.iter().chain(site.request_headers.names());
     (configured.any(|known| is_alias(known.as_str()))
-        || (has_unusual_name() && hop::special_names().any(is_alias)))
+        || (is_unusual_name(name) && hop::special_names().any(is_alias)))
         && !site.key.headers.contains(name)
 }
 

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use shoal_http::byte_set::ByteSet;
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::message::chain;
 use shoal_http::uri::address::is_host;
@@ -368,18 +369,15 @@ fn trimmed(mut value: &[u8]) -> &[u8] {
 fn find_target(read: &[u8]) -> Option<(&str, usize)> {
     let (method, version) = (b"GET ", b" HTTP/1.1\r\n");
     let rest = read.strip_prefix(method)?;
-    let length = rest.iter().position(|byte| !is_usual(*byte))?;
+    let length = rest.iter().position(|byte| UNUSUAL.has(*byte))?;
     let (target, rest) = rest.split_at(length);
     let is_whole = target.starts_with(b"/") && rest.starts_with(version);
     let target = std::str::from_utf8(target).ok().filter(|_| is_whole)?;
     Some((target, method.len() + length + version.len()))
 }
 
-/// Whether the URI parser accepts the character unchanged in paths and queries.
-fn is_usual(byte: u8) -> bool {
-    let special = b"\"#<>\\^`{|}";
-    byte.is_ascii_graphic() && !special.contains(&byte)
-}
+/// The characters that the URI parser does not accept unchanged in paths and queries.
+static UNUSUAL: ByteSet = ByteSet::new(b"\"#<>\\^`{|}").with_non_graphic();
 
 #[cfg(test)]
 mod tests {

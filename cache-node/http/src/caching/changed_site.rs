@@ -59,11 +59,17 @@ pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
 }
 
 /// Judges a stored response by the site's current settings.
+#[inline]
 pub fn judge_stored(site: &Site, head: &ObjectHead) -> SiteVerdict {
-    let stored = head.freshness;
-    if site.stamp.is_on(head) || (site.origin_authorizes() && is_immutable(&stored)) {
-        return SiteVerdict::Usable(stored);
+    if site.stamp.is_on(head) || (site.origin_authorizes() && is_immutable(&head.freshness)) {
+        return SiteVerdict::Usable(head.freshness);
     }
+    judge_changed(site, head)
+}
+
+#[cold]
+fn judge_changed(site: &Site, head: &ObjectHead) -> SiteVerdict {
+    let stored = head.freshness;
     let has_changed = |group| site.stamp.has_changed(group, head);
     let (status, headers) =
         (StatusCode::from_u16(head.status).unwrap_or_default(), &hop::from_stored(&head.headers));

@@ -54,7 +54,7 @@ pub(crate) fn canonical(authority: &str) -> Cow<'_, str> {
         None => (authority, ""),
     };
     // Names never contain two colons.
-    if address.contains(':')
+    if address.bytes().filter(|byte| *byte == b':').count() > 1
         && let Ok(address) = address.parse::<Ipv6Addr>()
     {
         return Cow::Owned(format!("[{address}]{port}"));
@@ -148,10 +148,10 @@ pub(crate) fn parse_origin(text: &str) -> Result<OriginUrl, &'static str> {
 
 /// The host in an authority, without the port and a trailing dot.
 pub fn host_of(authority: &str) -> &str {
-    let host = match authority.find(']') {
-        Some(end) if authority.starts_with('[') => &authority[..=end],
-        _ => authority.split(':').next().unwrap_or(authority),
-    };
+    let find = |wanted| authority.bytes().position(|byte| byte == wanted);
+    let bracket = authority.starts_with('[').then(|| find(b']')).flatten();
+    let end = bracket.map(|at| at + 1).or_else(|| find(b':'));
+    let host = &authority[..end.unwrap_or(authority.len())];
     host.strip_suffix('.').unwrap_or(host)
 }
 

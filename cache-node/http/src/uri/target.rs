@@ -14,9 +14,13 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_encode_byte;
 
+use crate::byte_set::ByteSet;
+
 /// Characters that URLs may only contain encoded, but that some clients send unencoded. The
 /// backslash is excluded, since some servers treat it as a slash.
 const NEVER_PLAIN: &[u8] = b"\"<>^`{|}";
+/// A target without these bytes is normalised.
+static MAY_CHANGE: ByteSet = ByteSet::new(b"%\"<>^`{|}").with_non_graphic();
 
 /// Normalises a target or a part of one. Does not allocate if it is normalised already.
 pub fn normalize(target: &str) -> Cow<'_, str> {
@@ -26,7 +30,7 @@ pub fn normalize(target: &str) -> Cow<'_, str> {
             !is_unreserved(byte) && !digits.iter().any(u8::is_ascii_lowercase)
         }
     };
-    if pieces(target).all(is_normal) {
+    if !MAY_CHANGE.has_any(target.as_bytes()) || pieces(target).all(is_normal) {
         return Cow::Borrowed(target);
     }
     let mut normal = String::with_capacity(target.len() + 16);
@@ -77,7 +81,7 @@ pub fn is_unusual(target: &str) -> bool {
 /// The target's path, if it encodes a letter, a digit, `-`, `.` or `_`. Origins that match routes
 /// before they decode, such as Express, have other content there than at the usual spelling.
 pub(crate) fn find_needlessly_encoded_path(target: &str) -> Option<&str> {
-    let path = target.split('?').next().filter(|path| path.contains('%'))?;
+    let path = target.as_bytes().contains(&b'%').then(|| target.split('?').next())??;
     let is_needless = |piece| matches!(piece, TargetByte::Encoded(byte, _) if is_unreserved(byte) && byte != b'~');
     pieces(path).any(is_needless).then_some(path)
 }
