@@ -449,14 +449,15 @@ impl PlanWriter {
         let parameter = self.rng.pick(&["private_token", "token", "access_token", "sig"]);
         self.add_step(0, SiteStep::Pin { page, parameter });
         let readership = self.rng.pick(&[EachGuest, EachGuest, Members]);
-        let page = self.add_page(readership);
+        let (any, document) = (self.add_page(readership), self.add_page(EachGuest));
         // A pin keeps JSON documents that the cache would not store.
-        if self.rng.chance(50) {
-            self.plan.pages[page].name = "a.json";
+        let page = &mut self.plan.pages[document];
+        (page.name, page.validator) = ("a.json", PageValidator::Missing);
+        for page in [any, document] {
+            self.add_step(0, SiteStep::Pin { page, parameter: "" });
+            let first = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };
+            self.add_followers(0, &first, &[Guest, Passerby]);
+            self.add_followers(1, &first, &[Guest, Passerby]);
         }
-        self.add_step(0, SiteStep::Pin { page, parameter: "" });
-        let first = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };
-        self.add_followers(0, &first, &[Guest, Passerby]);
-        self.add_followers(1, &first, &[Guest, Passerby]);
     }
 }

@@ -137,6 +137,11 @@ const TIGHTENED: &[SiteTheme] = &[
     changing(&[r#"set_cookie = "store""#], "set_cookie", &[]),
     changing(&[BY_ORIGIN, "ttl.default_s = 600"], "access", &[]),
     changing(&["request_headers.set"], "request_headers", &[]),
+    changing(
+        &[r#"request_headers.set = {"x-site": "blue"}"#],
+        "request_headers",
+        &[r#"request_headers.set = {"x-site": "green"}"#],
+    ),
     changing(&["ttl.default_s = 600"], "ttl", &[]),
     changing(&["ttl.forced_s = 600"], "ttl", &["ttl.forced_s = 1"]),
 ];
