@@ -1,13 +1,13 @@
 //! Scenarios with pins. They use generated sites and upstreams, but fixed steps: pin every
-//! resource, visit all of them during an outage, and visit them again afterwards. `oracle/pins.rs`
-//! compares the two rounds. With an odd seed, some public content turns private before the outage.
+//! resource, visit all of them during an outage, and visit them again afterwards. All rules of the
+//! oracle apply. With an odd seed, some public content turns private before the outage.
 
 use serde_json::json;
 
 use crate::client::{compose_request, site_target};
 use crate::cluster::ModelCluster;
 use crate::generate::generate_scenario;
-use crate::oracle::check_pins;
+use crate::oracle::judge_history;
 use crate::run::{BATCH_SCENARIOS_MAX, run_batch};
 use crate::scenario::{Resource, Scenario, Step, Trouble, UpstreamChange, User, Visit};
 use crate::world::World;
@@ -77,10 +77,10 @@ pub(crate) async fn run_with_pins(cluster: &ModelCluster, seeds: &[u64]) {
         let scenarios = batch.iter().map(|seed| generate_with_pins(*seed)).collect();
         for mut history in run_batch(cluster, scenarios).await {
             pins += history.events.pinned.len();
-            if check_pins(&history).first().is_some_and(|violation| violation.needs_repeat) {
+            if judge_history(&history).first().is_some_and(|violation| violation.needs_repeat) {
                 history = run_batch(cluster, vec![history.world.scenario.clone()]).await.remove(0);
             }
-            let Some(violation) = check_pins(&history).into_iter().next() else { continue };
+            let Some(violation) = judge_history(&history).into_iter().next() else { continue };
             let (seed, rule) = (history.world.scenario.seed, violation.rule);
             println!("seed {seed} fails with pins: {rule}\n  {}\n{history}", violation.detail);
             failed.push(seed);

@@ -26,7 +26,6 @@ mod upstreams;
 pub(crate) use error_pages::{add_error_pages, has_error_page};
 pub(crate) use failures::count_stalled_crowds;
 pub(crate) use own_urls::count_own_urls;
-pub(crate) use pins::check_pins;
 pub(crate) use sharing::count_shared_reads;
 pub(crate) use site::{SiteRules, matches_glob, strings};
 pub(crate) use upstreams::count_missing_in_outage;
@@ -53,7 +52,7 @@ impl RuleViolation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 24] = [
+const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 25] = [
     markers::check_markers,
     responses::check_responses,
     tags::check_tags,
@@ -76,6 +75,7 @@ const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 24] = [
     guards::check_client_rates,
     limits::check_refusals,
     limits::check_concurrent_requests,
+    pins::check_pins,
     upstreams::check_references_keep_their_registry,
     upstreams::check_missing_files_outlast_failures,
 ];

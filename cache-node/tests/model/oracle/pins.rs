@@ -1,54 +1,57 @@
-//! The rules for scenarios with pins. The upstream's content and readers do not change once the
-//! outage has begun, so the visits after it show what each client may get.
+//! The additional rules for scenarios with pins. The upstream's content and readers do not change
+//! once the outage has begun, so its reference responses without the failure show what each client
+//! may get.
 
 use super::RuleViolation;
+use super::reference::{forward_request, list_outcomes, strip_credentials};
 use super::tests::{HistoryBuilder, NO_VIOLATIONS};
-use crate::history::{ClientExchange, RunHistory};
-use crate::scenario::{Trouble, UpstreamChange, User};
-use crate::wire::{WireResponse, path_in};
+use crate::history::RunHistory;
+use crate::scenario::{Step, Trouble, UpstreamChange, User};
+use crate::wire::{WireRequest, WireResponse, path_in};
 
 const DISCLOSES: &str = "a pin discloses content";
 const HIDES: &str = "an outage hides pinned content";
 
-/// During an outage, a client gets no content that the origin withholds from it. If the site's rules
-/// allow it, anonymous clients get all pinned content that the origin shows them. Certain violations
-/// come first.
-pub(crate) fn check_pins(history: &RunHistory) -> Vec<RuleViolation> {
-    let (world, events) = (&history.world, &history.events);
-    let [.., outage, recovery] = &events.periods[..] else { panic!("the run had no outage") };
-    let clients = events.clients.iter().filter(|it| it.sent >= outage.since);
-    let (during, after): (Vec<_>, Vec<_>) = clients.partition(|it| it.sent < recovery.since);
-    let is_given = |client: &ClientExchange, users: &[User]| {
-        after.iter().any(|later| {
-            users.contains(&later.visit.user) && later.response.body == client.response.body
-        })
-    };
+/// Whether the site lets everybody read a public pin in an outage.
+pub(super) fn serves_pins_to_guests(history: &RunHistory) -> bool {
     let unreachable = history.site["rights"]["unreachable"].as_str().unwrap_or("refuse");
+    history.site["access"] != "origin" || unreachable != "refuse"
+}
+
+/// During an outage, a client gets no content that the origin withholds from it. If the site's rules
+/// allow it, anonymous clients get all pinned content that the origin shows them.
+pub(super) fn check_pins(history: &RunHistory) -> Vec<RuleViolation> {
+    let (world, events) = (&history.world, &history.events);
+    let [.., outage, recovery] = &events.periods[..] else { return Vec::new() };
+    let is_pin = |step: &Step| matches!(step, Step::Pin(_));
+    if events.pinned.is_empty() && !world.scenario.steps.iter().any(is_pin) {
+        return Vec::new();
+    }
     // An origin that sees client addresses has no public content.
-    let serves_guests = history.site["access"] != "origin"
-        || (unreachable != "refuse" && !world.scenario.sets("forwarded"));
+    let serves_guests = serves_pins_to_guests(history)
+        && (history.site["access"] != "origin" || !world.scenario.sets("forwarded"));
+    let list = |request: &WireRequest| list_outcomes(history, &recovery.state, request);
     let mut violations = Vec::new();
-    for client in during {
+    for client in
+        events.clients.iter().filter(|it| (outage.since..recovery.since).contains(&it.sent))
+    {
         let (user, resource) = (client.visit.user, client.visit.resource);
-        let is_first_request = client.request.path() == path_in(&world.targets[resource]);
-        let is_shown_later = after
-            .iter()
-            .any(|later| later.request == client.request && later.response.status == 200);
+        let request = forward_request(history, client);
         if client.response.status == 200 {
-            if !is_given(client, &[user, User::Anonymous]) {
+            let mut outcomes = list(&request).into_iter().chain(list(&strip_credentials(&request)));
+            if !outcomes.any(|outcome| outcome.explains(world, client)) {
                 violations.push(RuleViolation::certain(DISCLOSES, client.to_string()));
             }
         } else if user == User::Anonymous
-            && is_first_request
-            && is_shown_later
+            && client.request.path() == path_in(&world.targets[resource])
             && events.pinned.contains(&resource)
             && world.scenario.readers[world.scenario.resources[resource].group].contains(&user)
             && serves_guests
+            && list(&request).iter().any(|it| it.exact.status == 200 && it.whole.edition.is_some())
         {
             violations.push(RuleViolation::unless_overloaded(HIDES, client.to_string()));
         }
     }
-    violations.sort_by_key(|violation| violation.needs_repeat);
     violations
 }
 
@@ -64,8 +67,6 @@ fn judge_outage(unreachable: &str, readers: &[User], is_served: bool) -> Vec<&'s
     written.change(UpstreamChange::Begin(Trouble::Unreachable));
     written.serve(User::Anonymous, &if is_served { file } else { WireResponse::new(502, "") });
     written.change(UpstreamChange::Recover);
-    written.fetch(User::Anonymous);
-    written.fetch(User::Alice);
     check_pins(&written.history).into_iter().map(|violation| violation.rule).collect()
 }
 

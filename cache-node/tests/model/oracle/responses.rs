@@ -9,6 +9,7 @@ use super::RuleViolation;
 use super::failover::{causes_failover, is_fault_of_broken_origin};
 use super::lifetime::{FOREVER, ReuseLimits, ends_in_digest, find_reuse_limits, is_same_variant};
 use super::limits::is_refused_by_limit;
+use super::pins::serves_pins_to_guests;
 use super::reference::{
     UpstreamOutcome, find_requested_resource, forward_request, list_outcomes, route_request,
     strip_credentials,
@@ -224,6 +225,7 @@ impl ResponseCase<'_> {
         });
         direct
             || self.was_public()
+            || self.is_pinned()
             || if self.site.origin_authorises() {
                 self.is_permitted() && (self.is_by_digest() || self.is_reusable())
             } else {
@@ -250,6 +252,20 @@ impl ResponseCase<'_> {
             })
         };
         self.past_states().iter().any(|past| self.is_within(past, window) && is_shown(past))
+    }
+
+    /// Whether a pin may answer in an outage: with pinned content that the origin has shown to a
+    /// guest. `pins.rs` checks that the origin still would.
+    fn is_pinned(&self) -> bool {
+        let (pinned, guest) = (&self.history.events.pinned, strip_credentials(&self.request));
+        let is_shown = |past: &PastState<'_>| {
+            let endings = self.matching_outcomes(past.state, &guest);
+            endings.iter().filter_map(|it| it.whole.edition).any(|it| pinned.contains(&it.resource))
+        };
+        !pinned.is_empty()
+            && self.had_outage()
+            && serves_pins_to_guests(self.history)
+            && self.past_states().iter().any(is_shown)
     }
 
     fn is_by_digest(&self) -> bool {
