@@ -13,9 +13,11 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # What Python has: the clients of buckets and of model hubs.
 python_tools=(awscli==1.46.3 boto3==1.45.7 huggingface_hub==2.8.0 pyarrow==26.0.1)
+# It is large and no quick row needs it, so it has an environment of its own.
+transformers=(transformers==5.27.1 huggingface_hub==2.8.0)
 # A server for buckets, and clients, as PROGRAM:PACKAGE. They come from conda-forge where PATH has none.
 conda_tools=(minio:minio-server=2025.01.20.14.49.07 rclone:rclone=1.73.3 s5cmd:s5cmd=2.3.0
-    helm:kubernetes-helm=4.2.0 pnpm:pnpm=10.33.0 uv:uv=0.12.21)
+    helm:kubernetes-helm=4.2.0 pnpm:pnpm=10.33.0 uv:uv=0.12.21 crane:crane=0.21.6 cosign:cosign=3.0.4)
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/clients
 quick=
@@ -41,16 +43,22 @@ if [ -z "$quick" ]; then
     done
 fi
 
-# A finished installation has its list beside it: another list installs anew.
-venv=$cache/python
-if [ "$(cat "$venv/complete" 2>/dev/null)" != "${python_tools[*]}" ]; then
+# install_python FOLDER PACKAGE...: a finished installation has its list beside it, and another list
+# installs anew.
+install_python() {
+    local folder=$1
+    shift
+    [ "$(cat "$folder/complete" 2>/dev/null)" != "$*" ] || return 0
     mkdir -p "$cache"
-    rm -rf "$venv"
-    python3 -m venv "$venv"
-    "$venv/bin/pip" install --quiet --disable-pip-version-check "${python_tools[@]}" ||
-        give_up "pip could not install ${python_tools[*]}"
-    printf '%s\n' "${python_tools[*]}" >"$venv/complete"
-fi
+    rm -rf "$folder"
+    python3 -m venv "$folder"
+    "$folder/bin/pip" install --quiet --disable-pip-version-check "$@" || give_up "pip could not install $*"
+    printf '%s\n' "$*" >"$folder/complete"
+}
+venv=$cache/python
+install_python "$venv" "${python_tools[@]}"
+[ -n "$quick" ] || install_python "$cache/transformers" "${transformers[@]}"
+export TRANSFORMERS_PYTHON=$cache/transformers/bin/python3
 for tool in "${conda_tools[@]}"; do
     program=${tool%%:*} package=${tool#*:}
     PATH="$PATH:$cache/$package/bin"

@@ -5,11 +5,13 @@ import base64
 import hashlib
 import http.server
 import json
+import os
 import re
 import urllib.parse
 import uuid
 
 from bench import ELSEWHERE, SIGNED, Case, digest, originals, prefetched, run
+from lab import Trouble
 
 COMMIT = "4f1c2d3e5a6b7c8d9e0f1a2b3c4d5e6f7a8b9c0d"
 MODEL = "team/model"
@@ -63,7 +65,7 @@ class Hub(Handler):
                 "id": MODEL, "modelId": MODEL, "sha": COMMIT, "tags": [], "disabled": False,
                 "private": self.server.readers is not None, "gated": False, "xetEnabled": True,
                 "siblings": [{"rfilename": name} for name in names]})
-        if path.startswith(f"/api/models/{MODEL}/tree/"):
+        if re.fullmatch(f"/api/models/{MODEL}/tree/[^/]+/?", path):
             return self.page(path)
         found = re.fullmatch(f"/{MODEL}/resolve/(main|{COMMIT})/(.+)", path)
         cached = re.fullmatch(f"/api/resolve-cache/models/{MODEL}/{COMMIT}/(.+)", path)
@@ -119,9 +121,9 @@ class Hub(Handler):
         return '"' + hashlib.sha1(b"blob %d\0" % len(data) + data).hexdigest() + '"'
 
 
-def hub(bench, readers=None, gated=False):
+def hub(bench, readers=None, gated=False, files=None):
     """Starts a hub; returns its URL, the originals, and their names."""
-    files = {"config.json": b'{"model_type": "sample"}', "tokenizer.json": bench.content(300_000)}
+    files = files or {"config.json": b'{"model_type": "sample"}', "tokenizer.json": bench.content(300_000)}
     weights = {f"model-{number}.safetensors": bench.content(4_000_000) for number in (1, 2)}
     folder = bench.new_folder("store")
     for data in weights.values():
@@ -160,6 +162,34 @@ def public(model):
             run(home, "python3", "-c", READ_OPTIONAL, model, HF_ENDPOINT=edge, HF_HUB_DISABLE_TELEMETRY=1)
         return Case(origin, client, wanted, FLAGS, public=True)
     return prepare
+
+
+# Loading the weights too would need PyTorch.
+LOAD_TOKENIZER = """
+import sys, transformers
+transformers.AutoConfig.from_pretrained(sys.argv[1])
+tokens = transformers.AutoTokenizer.from_pretrained(sys.argv[1])("a pinned model")["input_ids"]
+sys.exit(0 if tokens == [1, 2, 3] else f"error: the tokens are {tokens}")
+"""
+
+
+def pretrained(bench):
+    """A model with a real tokenizer, and none of the optional files that transformers tests for."""
+    vocabulary = {word: number for number, word in enumerate(["?", "a", "pinned", "model"])}
+    documents = {
+        "config.json": {"model_type": "bert"},
+        "tokenizer_config.json": {"tokenizer_class": "PreTrainedTokenizerFast"},
+        "tokenizer.json": {"version": "1.0", "added_tokens": [], "pre_tokenizer": {"type": "Whitespace"},
+                           "model": {"type": "WordLevel", "vocab": vocabulary, "unk_token": "?"}}}
+    files = {name: json.dumps(document).encode() for name, document in documents.items()}
+
+    def load(edge, home):
+        run(home, os.environ["TRANSFORMERS_PYTHON"], "-c", LOAD_TOKENIZER, MODEL, HF_ENDPOINT=edge,
+            HF_HUB_DISABLE_TELEMETRY=1)
+        # It retries each 5xx for 23 s, and may then go on without the file.
+        if "Retrying in" in (home / "client.log").read_text():
+            raise Trouble("transformers had to retry a request")
+    return Case(hub(bench, files=files)[0], load, originals(*files.values()), FLAGS)
 
 
 def private(bench):

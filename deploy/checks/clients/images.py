@@ -32,7 +32,7 @@ def registry(bench, redirects_to=None, tokens=None, source=None):
     url = f"http://127.0.0.1:{port}"
     eventually("the registry", lambda: fetch(f"{url}/v2/", 2)[0], every=0.05)
     run(bench.new_home(), "skopeo", "copy", "--insecure-policy", "--dest-tls-verify=false",
-        "--preserve-digests", *(["--dest-creds", USER] if tokens else []),
+        "--all", "--preserve-digests", *(["--dest-creds", USER] if tokens else []),
         source or f"oci:{folder / 'image'}:1", f"docker://127.0.0.1:{port}/{IMAGE}:1")
     if redirects_to:
         # It redirects to the files it has, as with a bucket: only now, when it is filled.

@@ -10,6 +10,7 @@ import access
 import buckets
 import hub
 import images
+import outages
 import packages
 import pins
 import registries
@@ -29,7 +30,7 @@ PREFETCHED_BYTES_MAX = 4_096
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights",
          "mirror-prefetch", "tokens-prefetch", "hub-prefetch", "pin-image")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
-        **repositories.ROWS, **access.ROWS, **pins.ROWS, **web.ROWS}
+        **repositories.ROWS, **access.ROWS, **pins.ROWS, **outages.ROWS, **web.ROWS}
 
 
 def measure(case, bench, result):
@@ -105,6 +106,8 @@ def judge(name, folder):
             result["observed"] = web.run_isolated(name, bench.folder)
         elif name in pins.ROWS:
             pins.measure(prepare, bench, result)
+        elif name in outages.ROWS:
+            outages.measure(prepare, bench, result)
         else:
             measure(prepare(bench), bench, result)
     except (Trouble, OSError) as trouble:

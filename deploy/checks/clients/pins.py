@@ -1,13 +1,17 @@
-"""Rows of pins: content is pinned once, the upstream is lost, and only then do clients come."""
+"""Rows of pins: content is pinned once, the upstream is lost, and only then do clients come. The
+last node has never seen the content: it was stopped before the pin, and starts in the outage."""
 
+import base64
 import dataclasses
 import shutil
+import signal
 import time
 from collections.abc import Callable
 
 import buckets
 import hub
 import images
+import indexes
 import registries
 from bench import Bench, Case, arrived, forget, originals, run
 from lab import BIN, Cluster, Trouble, eventually, fetch
@@ -17,6 +21,10 @@ from tokens import IMAGE, USER
 ONLY_PINS = ("ttl.min_s=0", "ttl.stale_if_error_s=0", "rights.remember_s=0")
 IMAGE_NAME = f"image:{{origin}}/{IMAGE}:1"
 ANYONE = ("--outage-readers", "anyone")
+ALL_PLATFORMS = (IMAGE_NAME, "--platform", "all")
+BASIC = f"Basic {base64.b64encode(USER.encode()).decode()}"
+ASKS_FOR_PASSWORD = (f'if ($http_authorization != "{BASIC}") '
+                     """{ add_header WWW-Authenticate 'Basic realm="registry"' always; return 401; } """)
 
 
 @dataclasses.dataclass
@@ -28,6 +36,8 @@ class PinRow:
     login: str = ""
     lose: Callable[[Bench], None] = Bench.stop_origins
     is_served: bool = True
+    # Logs in by a node while the upstream works. The last node then starts before the outage.
+    log_in: Callable[[str], None] | None = None
 
 
 def measure(row, bench, result):
@@ -37,27 +47,35 @@ def measure(row, bench, result):
                       "--store-budget", "256MiB", *case.flags,
                       *(part for key in ONLY_PINS for part in ("--site", key)))
     result["content"] = sum(case.originals.values())
+    first, last = cluster.nodes
+    last.signal(signal.SIGTERM)
+    eventually(f"the end of {last.name}", lambda: not last.runs(), every=0.05)
     arguments = [it.format(origin=case.origin.removeprefix("http://")) for it in row.arguments]
     if row.login:
         (bench.folder / "login").write_text(row.login)
         arguments += ["--login-file", bench.folder / "login"]
     run(bench.new_home(), BIN / "shoal", "pin", "--copies", "1", *arguments,
-        SHOAL_ADMIN=cluster.nodes[0].admin, SHOAL_TOKEN=cluster.token)
-    eventually("the pin on every node", lambda: all(
-        b'shoal_pins{state="ready"} 1' in fetch(f"{node.admin}/metrics")[1] for node in cluster.nodes))
+        SHOAL_ADMIN=first.admin, SHOAL_TOKEN=cluster.token)
+    if row.log_in:
+        last.again()
+        for node in cluster.nodes:
+            row.log_in(node.edge)
     row.lose(bench)
-    began = time.monotonic()
-    for number, node in enumerate(cluster.nodes):
-        home = bench.new_home()
+    if not row.log_in:
+        last.again()
+    slowest = 0.0
+    for number, node in reversed(list(enumerate(cluster.nodes))):
+        home, began = bench.new_home(), time.monotonic()
         try:
             case.client(node.edge, home)
         except Trouble as trouble:
             if row.is_served:
                 raise Trouble(f"by node {number}: {trouble}") from None
+        slowest = max(slowest, time.monotonic() - began)
         if case.originals.keys() & arrived(home) != (case.originals.keys() if row.is_served else set()):
             raise Trouble(f"by node {number}, files are missing or a private pin is served")
         forget(home)
-    result["stopped"] = f"{(time.monotonic() - began) / 2:.1f} s" if row.is_served else "closed"
+    result["stopped"] = f"{slowest:.1f} s" if row.is_served else "closed"
 
 
 def delete(path):
@@ -70,6 +88,22 @@ def delete(path):
 def private_image(bench):
     case = images.with_tokens(None)(bench)
     return dataclasses.replace(case, flags=(*case.flags, "--site", 'credentials.token_hosts=["127.0.0.1"]'))
+
+
+def image_behind_password(bench: Bench) -> Case:
+    """containerd sends its password only after a 401 that asks for it."""
+    url, parts = images.registry(bench)
+    pull = images.containerd(bench)
+    return Case(bench.proxy(url, rules=ASKS_FOR_PASSWORD), lambda edge, home: pull(edge, home, USER),
+                originals(*parts), images.flags('rights.unreachable="allow"'))
+
+
+def resolve_tag(edge: str) -> None:
+    """A node cannot check a password in an outage, so the registry must have accepted it there before."""
+    headers = {"Authorization": BASIC, "Accept": registries.MANIFEST}
+    status, _ = fetch(f"{edge}/v2/{IMAGE}/manifests/1", headers=headers, method="HEAD")
+    if status != 200:
+        raise Trouble(f"the tag is answered with {status}")
 
 
 def model(readers):
@@ -103,6 +137,13 @@ ROWS = {
     "pin-image-open": ("containerd, private, for anyone", PinRow(private_image, (IMAGE_NAME, *ANYONE), USER)),
     "pin-image-gone": ("containerd, deleted repository", PinRow(
         private_image, (IMAGE_NAME, *ANYONE), USER, lose=delete(""))),
+    "pin-image-allowed": ("containerd, private, Basic login", PinRow(
+        image_behind_password, (IMAGE_NAME,), USER, log_in=resolve_tag)),
+    "pin-index": ("skopeo --all, attestations", PinRow(indexes.attested(indexes.copy_all), ALL_PLATFORMS)),
+    "pin-crane": ("crane pull, attestations", PinRow(indexes.attested(indexes.crane), ALL_PLATFORMS)),
+    "pin-cosign": ("cosign verify, bundle", PinRow(indexes.signed(is_bundle=True), (IMAGE_NAME,))),
+    "pin-cosign-tag": ("cosign verify, .sig tag", PinRow(indexes.signed(is_bundle=False), (IMAGE_NAME,))),
+    "pin-transformers": ("transformers, from_pretrained", PinRow(hub.pretrained, (MODEL_NAME,))),
     "pin-model": ("hf download, public model", PinRow(model(None), (MODEL_NAME,))),
     "pin-model-open": ("hf download, private, for anyone", PinRow(
         model({hub.READER}), (MODEL_NAME, *ANYONE), hub.READER)),
