@@ -20,7 +20,7 @@ use shoal_proto::limits::LABELS_MAX;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
-use super::fallback::REPO_COMMIT;
+use super::answers::REPO_COMMIT;
 use super::guests::{GuestProof, collect_body};
 use crate::clock;
 use crate::directory::PinnedObject;

@@ -5,12 +5,16 @@
 //! |---|---|
 //! | `capture` | turns the response to a URL into an answer |
 //! | `fallback` | serves answers when the origin fails or has deleted the content |
+//! | `answers` | finds and reads the answer to a request |
+//! | `readers` | decides who may read an answer |
 //! | `guests` | finds out whether the origin shows pinned content to clients without credentials |
 //! | `transfer` | gets pinned objects from other nodes |
 
+mod answers;
 mod capture;
 mod fallback;
 mod guests;
+mod readers;
 mod transfer;
 
 pub use capture::CapturedRequest;

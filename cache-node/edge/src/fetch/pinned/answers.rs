@@ -1,0 +1,197 @@
+//! Finds and reads the answer that pins have for a request.
+//!
+//! Invariant: a node without a session lease may have missed a purge, so it uses answers only while
+//! the origin fails.
+
+use std::sync::Arc;
+
+use futures::stream;
+use http::Method;
+use shoal_http::caching::changed_site::is_pin_closed;
+use shoal_http::keys::key::object_key;
+use shoal_http::message::resume::strong_tag;
+use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
+use shoal_http::upstream;
+use shoal_proto::ObjectKey;
+
+use super::readers::AnswerReaders;
+use crate::clock;
+use crate::directory::{GuestAccess, PinnedMatch};
+use crate::fetch::private::outage::ping_response;
+use crate::fetch::request::types::{BodyStream, FetchRequest, Lookup, Result, StaleReason};
+use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
+use crate::fetch::{Fetcher, FetcherState};
+
+/// The header in which a model hub names the commit of a response.
+pub(super) const REPO_COMMIT: &str = "x-repo-commit";
+
+/// How pins concern a request.
+pub(crate) enum PinnedRoute {
+    /// Its URL is pinned, or belongs to the repository of a public pin.
+    Direct,
+    /// The file of a model hub's branch: the branch's pinned document, and the file's target before
+    /// and after the commit.
+    Branch(PinnedMatch, [String; 2]),
+    /// A client's test of its connection, on a site with pins.
+    Ping,
+}
+
+impl PinnedRoute {
+    /// Whether a pin may replace a response by which the origin refuses the client, or lacks the
+    /// content.
+    pub(crate) fn may_replace(&self, lapse: OriginLapse, response: &Fetched) -> bool {
+        let names_commit = match response {
+            Fetched::Object(object) => object.head.header(REPO_COMMIT).is_some(),
+            Fetched::Pass(response) => response.headers.contains_key(REPO_COMMIT),
+        };
+        match self {
+            Self::Direct => true,
+            // The branch has moved on, and its new commit must not get files of the pinned one.
+            Self::Branch(..) => lapse != OriginLapse::Missing || !names_commit,
+            Self::Ping => false,
+        }
+    }
+}
+
+impl FetcherState {
+    /// The key by which pins list the answer to a request.
+    pub(crate) fn lookup_key(&self, request: &FetchRequest) -> ObjectKey {
+        let FetchRequest { site, policy, key, client_authority, target, .. } = request;
+        pinned::lookup_key(&self.secret, (site, policy), (key, client_authority, target))
+    }
+
+    /// The same client's request for another target of its site.
+    pub(crate) fn retarget(&self, request: &FetchRequest, target: String) -> FetchRequest {
+        let key = object_key(&self.secret, &request.site, &request.client_authority, &target);
+        let policy = upstream::classify(&request.site, &target, &request.headers).into();
+        FetchRequest { key, policy, target, ..request.clone() }
+    }
+
+    pub(crate) fn find_answer(&self, request: &FetchRequest) -> Option<PinnedMatch> {
+        self.directory.find_pinned(&self.lookup_key(request))
+    }
+
+    pub(crate) fn route_to_pin(&self, request: &FetchRequest) -> Option<PinnedRoute> {
+        let is_in_public_repository = || {
+            request.policy.scope.is_some() && self.find_guest_access(request) != GuestAccess::Never
+        };
+        if self.find_answer(request).is_some() || is_in_public_repository() {
+            return Some(PinnedRoute::Direct);
+        }
+        if upstream::ping_headers(&request.site, &request.target).is_some() {
+            return self.directory.has_site_pins(request.site.name()).then_some(PinnedRoute::Ping);
+        }
+        let (document, around) = pinned::split_branch_file(&request.site, &request.target)?;
+        Some(PinnedRoute::Branch(self.find_answer(&self.retarget(request, document))?, around))
+    }
+
+    /// The request under which pins know the content: a branch's file is pinned by its commit.
+    pub(crate) async fn follow_route(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        route: &PinnedRoute,
+    ) -> Option<FetchRequest> {
+        let PinnedRoute::Branch(document, [before, after]) = route else {
+            return Some(request.clone());
+        };
+        let read = FetchRequest { key: document.pinned.key, range: None, ..request.clone() };
+        let found = self.find_pinned_object(&read, document.pinned.object).await?;
+        let commit = str::from_utf8(found.head().header(REPO_COMMIT)?).ok()?;
+        Some(self.retarget(request, format!("{before}{commit}{after}")))
+    }
+}
+
+impl Fetcher {
+    /// Reads the pinned answer to a request. No permission is checked, so it may only be used to
+    /// find what a purge covers.
+    pub(crate) async fn read_pinned_unchecked(
+        &self,
+        request: &FetchRequest,
+    ) -> Option<FetchedObject> {
+        self.read_answer(request, self.inner.find_answer(request)?, AnswerReaders::Everybody).await
+    }
+
+    /// Takes the body of a response in parts from the pin, if that has the same version. Some parts
+    /// may have been evicted, and the origin may fail when they are needed.
+    pub(crate) async fn complete_from_pin(
+        &self,
+        request: &FetchRequest,
+        fetched: Result<Fetched>,
+    ) -> Result<Fetched> {
+        let Ok(Fetched::Object(mut object)) = fetched else { return fetched };
+        let may_lack_bytes = matches!(object.body, BodySource::Streams(_))
+            || self.inner.store.holding(&object.head.key).is_some_and(|(_, held)| held.is_some());
+        if may_lack_bytes
+            && object.lookup == Lookup::Hit
+            && request.method == Method::GET
+            && !request.site.origin_authorizes()
+            && object.head.header("content-encoding").is_none()
+            && let Some(tag) = strong_tag(&object.head)
+            && let Some(answer) = self.inner.find_answer(request)
+            && let Some(pinned) = self.read_answer(request, answer, AnswerReaders::Everybody).await
+            && (strong_tag(&pinned.head), pinned.head.length) == (Some(tag), object.head.length)
+        {
+            object.body = pinned.body;
+        }
+        Ok(Fetched::Object(object))
+    }
+
+    /// Reads the answer that replaces the origin's response, if the client may get one.
+    pub(crate) async fn read_pinned(
+        &self,
+        request: &FetchRequest,
+        route: &PinnedRoute,
+        lapse: OriginLapse,
+    ) -> Option<Fetched> {
+        let inner = &self.inner;
+        if lapse != OriginLapse::Outage && !inner.directory.has_session_lease() {
+            return None;
+        }
+        if matches!(route, PinnedRoute::Ping) {
+            return ping_response(request, clock::unix_ms());
+        }
+        let request = inner.follow_route(request, route).await?;
+        let answer = inner.find_answer(&request)?;
+        let readers = inner.find_readers(&request, answer, lapse)?;
+        let mut object = self.read_answer(&request, answer, readers).await?;
+        object.lookup = Lookup::Stale(StaleReason::OriginError);
+        if lapse == OriginLapse::Slow {
+            object.lookup = Lookup::Stale(StaleReason::OriginSlow);
+        }
+        Some(Fetched::Object(object))
+    }
+
+    /// Reads an answer, if the client is one of its readers.
+    async fn read_answer(
+        &self,
+        request: &FetchRequest,
+        answer: PinnedMatch,
+        readers: AnswerReaders,
+    ) -> Option<FetchedObject> {
+        let inner = &self.inner;
+        // Without the tier, the holders of single chunks are unknown.
+        let range = request.range.clone().filter(|_| inner.directory.has_session_lease());
+        let mut read = FetchRequest { key: answer.pinned.key, range, ..request.clone() };
+        let mut found = inner.find_pinned_object(&read, answer.pinned.object).await?;
+        let (mark, mut head) = AnswerMark::split(found.head())?;
+        if !readers.include(request, &head)
+            || is_pin_closed(&request.site, &head)
+            || !pinned::selects(&inner.secret, &request.policy, &head, &request.headers)
+        {
+            return None;
+        }
+        if let Some((key, object, _)) = mark.body {
+            (read.key, head.key) = (key, key);
+            if request.method == Method::HEAD && self.is_known(&request.site, key).await {
+                let empty = |_| Box::pin(stream::empty()) as BodyStream;
+                return Some(FetchedObject::new(head.into(), found.tier, found.lookup, empty));
+            }
+            found = inner.find_pinned_object(&read, object).await?;
+            if found.head().length.is_some_and(|length| Some(length) != head.length) {
+                return None;
+            }
+        }
+        // Repairing damage would fill the answer's key from the origin.
+        Some(FetchedObject { head: Arc::new(head), ..found.with_body(inner, read, false) })
+    }
+}
