@@ -13,7 +13,8 @@
 //! | `compressed` | compressed copies of stored responses |
 //! | `private` | sites whose origin authorises each client |
 //! | `ranges` | large objects that are fetched and stored in parts |
-//! | `read` | the states of a request, and the steps of the flight that it waits for |
+//! | `read` | the states of a request |
+//! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
 //! | `flights` | one flight per key and node, and its state |
 //! | `response` | the result of a read, and its body |
@@ -23,6 +24,7 @@
 //! home.
 
 mod compressed;
+mod flight_steps;
 mod flights;
 mod named;
 mod pinned;

@@ -1,32 +1,22 @@
 //! The read path from top to bottom. [`Fetcher::get`] moves a request through its states until it
-//! has a response. [`FlightJob::run`] moves a flight, which many requests may wait for, from source
-//! to source.
+//! has a response.
 //!
 //! A request looks in the store, joins its key's flight, and checks that the result is the right
 //! variant and fresh enough for its client. Responses that cannot be shared are validated or
 //! fetched for that request only.
-//!
-//! A flight finds out which node holds or is filling the object, and then copies, pulls, follows or
-//! fills. If a source is lost, the next one continues from the received data if it has the same
-//! version; otherwise the object fails. Versions are never mixed.
-//!
-//! Sources return the next [`FlightStep`] and never call into this file. Parts of large objects and
-//! lost chunks are read by separate requests.
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::OptionFuture;
 use http::{Method, StatusCode};
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::serve;
-use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::Fetcher;
 use super::flights::flight::{FlightOutcome, wait_for_outcome};
-use super::flights::holders::{ObjectHolders, RemoteFill};
-use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use super::flights::job::FlightJob;
+use super::flights::state::StaleCopy;
 use super::request::types::{
     ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Lookup, OriginResponse, Result,
 };
@@ -35,15 +25,8 @@ use super::response::found::{FoundObject, LookupResult};
 use super::sources::from_store::LocalLookup;
 use super::sources::verify;
 use crate::clock;
-use crate::directory::AcquireOutcome;
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
-/// Maximum sources that a flight tries before this node fetches from the origin without a lease.
-const SOURCES_MAX: u32 = 12;
-/// Pause before a flight's second source; doubled before each further one.
-const PAUSE_MS: u64 = 20;
-/// Longest pause between two sources.
-const PAUSE_MS_MAX: u64 = 1_000;
 
 /// The state of a request.
 enum ReadState {
@@ -262,7 +245,9 @@ impl Fetcher {
         let mut own_response = flight.map(|flight| {
             let mut job = FlightJob::new(&self.inner, request.clone(), flight);
             *job.pending_response() = request.take_probe_response();
-            job.seeks_stale = seeks_stale && job.pending_response().is_none();
+            if seeks_stale && job.pending_response().is_none() {
+                job.peers.stale_copy = StaleCopy::Wanted;
+            }
             let response = job.begin_serving();
             job.spawn("flight");
             response
@@ -327,137 +312,5 @@ impl Fetcher {
         !matches!(found.tier, ResponseSource::Origin)
             && request.origin_confirmed_other_version(found.head())
             && self.inner.selects(found.head(), request)
-    }
-}
-
-impl FlightJob {
-    /// Runs the flight to its end.
-    pub(crate) async fn run(mut self) {
-        if self.request.signed_range.is_some() && self.pending_response().is_none() {
-            self.flight.mark_lookup_only();
-        }
-        self.reads_response = true;
-        self.try_sources().await;
-        if let Some(live) = &self.live {
-            // Does nothing if the object is complete. Otherwise its readers would wait forever.
-            live.fail("the object was not completed");
-        }
-    }
-
-    /// Tries one source after the other until the flight has an outcome.
-    async fn try_sources(&mut self) {
-        if self.has_arrived_meanwhile().await {
-            return;
-        }
-        if self.seeks_stale && Box::pin(self.take_stale_copy()).await {
-            return;
-        }
-        for attempt in 0..SOURCES_MAX {
-            if attempt > 0 {
-                let pause = (PAUSE_MS << (attempt - 1).min(10)).min(PAUSE_MS_MAX);
-                tokio::time::sleep(Duration::from_millis(pause)).await;
-            }
-            if self.inner.tasks.is_stopped() {
-                self.fail(FetchError::Closed);
-                return;
-            }
-            let first = match &self.purpose {
-                FlightPurpose::Copy(copy) if attempt == 0 => FlightStep::Copy(copy.clone()),
-                _ => FlightStep::Locate,
-            };
-            if self.run_steps(first).await {
-                return;
-            }
-        }
-        // No source in the cluster could provide the object: fill it without a lease as a last
-        // resort.
-        if !self.run_steps(FlightStep::Fill(None)).await {
-            self.fail(self.unreachable("no source could be found".to_owned()));
-        }
-    }
-
-    /// Runs steps starting at `first`. Returns true once the flight has an outcome, or false if
-    /// another source is needed.
-    async fn run_steps(&mut self, first: FlightStep) -> bool {
-        let mut step = first;
-        loop {
-            step = match step {
-                FlightStep::Locate => self.locate().await,
-                FlightStep::Copy(copy) => self.take_copy(*copy).await,
-                FlightStep::Pull(holders) => self.pull(holders).await,
-                FlightStep::Follow(filler) => self.follow(filler).await,
-                FlightStep::Fill(lease) => self.fill(lease).await,
-                FlightStep::FetchRest(live) => self.fetch_rest(&live).await,
-                FlightStep::NextSource => return false,
-                FlightStep::Landed => return true,
-            };
-        }
-    }
-
-    /// Asks the key's home which node holds or is filling the object. The home is a super-node or,
-    /// while none is reliable, the key's home node; in that case the local object is first
-    /// validated with the origin.
-    async fn locate(&mut self) -> FlightStep {
-        let directory = self.inner.directory.clone();
-        let site = self.request.site.name().to_owned();
-        self.flight.wait_for_release().await;
-        // Followers may learn of a lease before this node does. They must wait for its fill, even
-        // if this flight has tried another source before.
-        self.entry.begin(None);
-        self.tierless = directory.is_tierless().await;
-        if !self.tierless {
-            let acquired = directory.acquire(self.key(), &site, &self.known).await;
-            self.flight.mark_decided();
-            // The super-node may itself be partitioned, so its reply is trusted only under a
-            // session lease.
-            let trusted = directory.has_session_lease() || self.live.is_some();
-            if let Ok(AcquireOutcome::Fill(lease)) = acquired
-                && self.was_pulled_object_replaced().await
-            {
-                self.entry.ended(Reason::Gone, "other nodes hold a newer object");
-                directory.release(self.key(), Some(lease), 0).await;
-                self.known.failed.clear();
-                return FlightStep::NextSource;
-            }
-            match acquired {
-                Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {
-                    return self.next_step(acquired);
-                }
-                Ok(_) => {}
-                Err(error) => tracing::debug!(%error, "no super-node answers"),
-            }
-            self.tierless = true;
-        }
-        if let Some(step) = self.validate_local().await {
-            return step;
-        }
-        match directory.acquire_tierless(self.key(), &site, &self.known).await {
-            Ok(acquired) => self.next_step(acquired),
-            Err(error) => {
-                tracing::debug!(%error, "no home node responds; filling without a lease");
-                FlightStep::Fill(None)
-            }
-        }
-    }
-
-    fn next_step(&mut self, acquired: AcquireOutcome) -> FlightStep {
-        match acquired {
-            AcquireOutcome::Have { head, holders, fence_position } => {
-                if !self.tierless {
-                    self.checked_position = fence_position;
-                }
-                self.entry.ended(Reason::Gone, "this node pulls the object from its holders");
-                ObjectHolders::new(&head, holders).map_or(FlightStep::NextSource, FlightStep::Pull)
-            }
-            AcquireOutcome::Follow { lease, filler } => {
-                self.entry.ended(Reason::Gone, "this node follows another's fill");
-                FlightStep::Follow(RemoteFill { node: filler, lease })
-            }
-            AcquireOutcome::Fill(lease) => FlightStep::Fill(Some(lease)),
-            AcquireOutcome::Pass => {
-                self.entry.ended(Reason::NotStorable, "responses for this key are not stored");
-                self.pass_or_fill()
-            }
-        }
     }
 }

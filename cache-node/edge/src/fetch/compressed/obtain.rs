@@ -21,8 +21,9 @@ use shoal_swarm::Live;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::encode::compress_body;
-use crate::directory::{AcquireOutcome, GrantedLease};
+use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::types::FetchRequest;
@@ -126,9 +127,7 @@ impl FetcherState {
                 job.known.stale = local.map(|outdated| outdated.manifest_id());
                 job.known.failed = failed_holders;
                 let result = job.pull_or_compress(original, coding).await;
-                if let Some(live) = &job.live {
-                    live.fail("the copy was not completed");
-                }
+                job.finish(FlightEnd::default().into_step()).await;
                 next = result?;
                 failed_holders = std::mem::take(&mut job.known.failed);
             }
@@ -163,11 +162,8 @@ impl FlightJob {
                 let _ = self.pull(holders).await;
             }
             AcquireOutcome::Fill(lease) => {
-                let result = self.compress(original, coding, lease).await;
-                if directory.holds_lease(key, lease) {
-                    directory.release(key, Some(lease), 0).await;
-                }
-                result?;
+                self.origin.lease = Some(lease);
+                self.compress(original, coding).await?;
             }
             AcquireOutcome::Follow { .. } | AcquireOutcome::Pass => return Ok(CopyRound::Wait),
         }
@@ -175,12 +171,7 @@ impl FlightJob {
     }
 
     /// Compresses the original, and stores and publishes the copy.
-    async fn compress(
-        &mut self,
-        original: &StoredObject,
-        coding: Coding,
-        lease: GrantedLease,
-    ) -> Result<(), String> {
+    async fn compress(&mut self, original: &StoredObject, coding: Coding) -> Result<(), String> {
         let inner = Arc::clone(&self.inner);
         let encoder = inner.pending_copies.encoder.lock().await;
         // Read before the check: only later fences can cover the copy.
@@ -194,7 +185,7 @@ impl FlightJob {
         let head = self.build_copy_head(original, length, fence_position);
         let partial = inner.store.begin(head).await.map_err(|error| error.to_string())?;
         let live = Live::new(partial, None);
-        (self.live, self.lease) = (Some(Arc::clone(&live)), Some(lease));
+        self.live = Some(Arc::clone(&live));
         self.write_body(&live, Box::pin(stream::iter([Ok(packed)])), 0..length).await?;
         drop(encoder);
         if let Some(stored) = self.store_whole(&live, length, 0).await {

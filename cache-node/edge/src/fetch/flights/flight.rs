@@ -170,24 +170,22 @@ impl Flight {
         move || outcome.receiver_count()
     }
 
+    /// Whether the flight has no outcome yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        matches!(*self.outcome.borrow(), FlightOutcome::Pending)
+    }
+
     /// Whether the flight's outcome is a growing object.
     pub(crate) fn has_growing_outcome(&self) -> bool {
         matches!(&*self.outcome.borrow(), FlightOutcome::Found(found) if found.growing().is_some())
     }
 
     /// Unregisters the flight, so that later requests start a new one.
-    pub(crate) fn land(&self) {
+    pub(crate) fn unregister(&self) {
         let mut by_key = self.flights.by_key.lock();
         if by_key.get(&self.key).is_some_and(|known| known.outcome.same_channel(&self.outcome)) {
             by_key.remove(&self.key);
         }
-    }
-
-    /// Lands without an object. Later flights wait for this one to end before they request the
-    /// lease.
-    pub(crate) fn land_unfilled(&self) {
-        self.delay_next_lease();
-        self.land();
     }
 
     /// Makes later flights wait for this one to end before they request the lease.
@@ -242,7 +240,7 @@ impl Flight {
 
 impl Drop for Flight {
     fn drop(&mut self) {
-        self.land();
+        self.unregister();
         if let Entry::Occupied(releasing) = self.flights.releasing.lock().entry(self.key)
             && releasing.get().same_channel(&self.outcome.subscribe())
         {
@@ -308,7 +306,8 @@ mod tests {
         let flights = Arc::new(Flights::default());
         let key = ObjectKey::new([5; 32]);
         let first = flights.join(key, true).1.unwrap();
-        first.land_unfilled();
+        first.delay_next_lease();
+        first.unregister();
         let second = flights.join(key, true).1.unwrap();
         let mut waits = Box::pin(second.wait_for_release());
         first.set(FlightOutcome::Personal);

@@ -1,20 +1,20 @@
-//! The state of one flight, and the operations that all sources share. [`crate::fetch::read`] runs its
-//! steps.
+//! The state of one flight, and the operations that all sources share. `flight_steps.rs` runs
+//! its steps.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use parking_lot::Mutex;
 use shoal_http::caching::changed_site::SiteVerdict;
 use shoal_http::caching::parts;
 use shoal_http::rewrite::links;
-use shoal_proto::{LeaseId, NodeId, ObjectHead, ObjectId, ObjectKey};
+use shoal_proto::{NodeId, ObjectHead, ObjectKey};
 use shoal_swarm::{CopyRequest, FillEntry, Live};
-use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::sync::oneshot;
 
-use super::flight::{Flight, FlightOutcome, wait_for_outcome};
-use super::holders::{ObjectHolders, RemoteFill, SlowHolders};
+use super::end::FlightEnd;
+use super::flight::{Flight, FlightOutcome};
+use super::holders::{ObjectHolders, RemoteFill};
+use super::state::{OriginState, PeerState};
+use crate::clock;
 use crate::directory::{AcquireHints, AcquireOutcome, FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
 use crate::fetch::request::origin_response::ClassifiedResponse;
@@ -23,9 +23,9 @@ use crate::fetch::response::found::FoundObject;
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 use crate::store::{StoreError, StoredObject};
-use crate::{clock, trace};
 
 /// The next step of a flight.
+#[must_use]
 pub(crate) enum FlightStep {
     /// Find out which node holds or is filling the object.
     Locate,
@@ -41,8 +41,8 @@ pub(crate) enum FlightStep {
     FetchRest(Arc<Live>),
     /// Find another source: this one could not help.
     NextSource,
-    /// The flight has its outcome.
-    Landed,
+    /// End the flight.
+    End(Box<FlightEnd>),
 }
 
 /// On whose behalf a flight fetches.
@@ -65,52 +65,18 @@ pub(crate) struct FlightJob {
     pub(crate) purpose: FlightPurpose,
     /// The key is that of a response, not that of a compressed copy or of a pin's snapshot.
     pub(crate) reads_response: bool,
-    /// The right to fill, while this node fills.
-    pub(crate) lease: Option<GrantedLease>,
     /// A stored object that may be validated, or served when the origin fails.
     pub(crate) stale: Option<Arc<StoredObject>>,
     /// The growing object, once others may read it.
     pub(crate) live: Option<Arc<Live>>,
-    /// The object is stale: it is stored, but does not answer requests that wait.
-    pub(crate) hidden: bool,
-    /// The flight followed a fill without a client, and a client has since begun to read the
-    /// object.
-    pub(crate) gained_reader: bool,
-    /// The flight begins by looking for a stale copy on other nodes.
-    pub(crate) seeks_stale: bool,
-    /// The flight is pulling that stale copy.
-    pub(crate) takes_stale: bool,
-    /// The filled object is copied only after its second request.
-    pub(crate) defers_copies: bool,
+    /// What the key's home should consider when it names a source.
     pub(crate) known: AcquireHints,
-    /// The object that the flight last tried to pull. The excluded holders lack only this object.
-    pub(crate) pulled_object: Option<ObjectId>,
-    pub(crate) slow_holders: SlowHolders,
-    /// No super-node answers: nothing is served before the origin has confirmed it.
-    pub(crate) tierless: bool,
-    /// The origin's response, if the origin was contacted before it was clear which node fills.
-    /// Never locked: the mutex only makes the job `Sync`, which a streaming body is not.
-    answer: Mutex<Option<ClassifiedResponse>>,
-    /// The key's validation lock, held from before the origin request until its result is visible.
-    pub(crate) validation_lock: Option<OwnedMutexGuard<()>>,
-    /// The range that this node chose to request, as opposed to the client's.
-    pub(crate) requested: Option<Range<u64>>,
     /// The position up to which the index has checked the holders' object.
     pub(crate) checked_position: u64,
-    /// When the flight began, in Unix milliseconds.
-    pub(crate) started_ms: u64,
-    /// The lease of the first followed fill whose response was not shared or was outdated, and how
-    /// many such fills this flight has followed.
-    pub(crate) unshared_fill: Option<(LeaseId, u32)>,
-}
-
-impl FetcherState {
-    /// Fetches an object for the store, unless a flight for it is under way.
-    pub(crate) fn start_flight(self: &Arc<Self>, name: &'static str, request: FetchRequest) {
-        if let (_, Some(flight)) = self.flights.join(request.key, true) {
-            FlightJob::new(self, request.in_background(), flight).spawn(name);
-        }
-    }
+    /// No super-node answers: nothing is served before the origin has confirmed it.
+    pub(crate) tierless: bool,
+    pub(crate) origin: OriginState,
+    pub(crate) peers: PeerState,
 }
 
 impl FlightJob {
@@ -122,56 +88,14 @@ impl FlightJob {
             flight,
             purpose: FlightPurpose::Store,
             reads_response: false,
-            lease: None,
             stale: None,
             live: None,
-            hidden: false,
-            gained_reader: false,
-            seeks_stale: false,
-            takes_stale: false,
-            defers_copies: false,
             known: AcquireHints::default(),
-            pulled_object: None,
-            slow_holders: SlowHolders::default(),
-            tierless: false,
-            answer: Mutex::default(),
-            validation_lock: None,
-            requested: None,
             checked_position: 0,
-            started_ms: clock::unix_ms(),
-            unshared_fill: None,
+            tierless: false,
+            origin: OriginState::default(),
+            peers: PeerState { started_ms: clock::unix_ms(), ..PeerState::default() },
         }
-    }
-
-    /// Runs the flight in a task of its own, so that it outlives the request that started it.
-    pub(crate) fn spawn(self, name: &'static str) {
-        let tasks = self.inner.tasks.clone();
-        // Boxed, because a flight may start other flights, which would make the future's type
-        // recursive.
-        tasks.spawn(name, trace::carried(self.run().boxed()));
-    }
-
-    /// Stores an origin response in a new task. Returns the outcome, and the response for this
-    /// client if it is not shared.
-    pub(crate) async fn store(
-        mut self,
-        answer: ClassifiedResponse,
-    ) -> (FlightOutcome, Option<OriginResponse>) {
-        let mut outcome = self.flight.subscribe();
-        *self.pending_response() = Some(answer);
-        let mut own = self.begin_serving();
-        self.spawn_fill();
-        let outcome = wait_for_outcome(&mut outcome).await;
-        (outcome, own.try_recv().ok())
-    }
-
-    fn spawn_fill(mut self) {
-        let tasks = self.inner.tasks.clone();
-        let fill = async move {
-            // Without an outcome, requests that wait start a flight of their own.
-            let _ = self.fill(None).await;
-        };
-        tasks.spawn("flight", trace::carried(fill));
     }
 
     pub(crate) fn key(&self) -> ObjectKey {
@@ -180,7 +104,7 @@ impl FlightJob {
 
     /// The origin's response, if one has already been received.
     pub(crate) fn pending_response(&mut self) -> &mut Option<ClassifiedResponse> {
-        self.answer.get_mut()
+        self.origin.response.get_mut()
     }
 
     /// Marks the flight as serving a client. The returned receiver gets the response if it cannot
@@ -213,54 +137,34 @@ impl FlightJob {
         SiteVerdict::Usable(head.freshness)
     }
 
-    /// Whether another flight has stored the object since the request looked in the store.
-    pub(crate) async fn has_arrived_meanwhile(&mut self) -> bool {
-        let Some(found) = self.inner.store.get(&self.key()).await else { return false };
+    /// The object, if another flight has stored it since the request looked in the store.
+    pub(crate) async fn find_arrived_object(&mut self) -> Option<FoundObject> {
+        let found = self.inner.store.get(&self.key()).await?;
         if self.request.avoid == Some(found.manifest_id()) {
             self.known.stale = self.request.avoid;
-            return false;
+            return None;
         }
         let head = found.manifest().head();
         let by_site = self.judge(head);
         if by_site == SiteVerdict::Unusable {
             self.known.stale = Some(found.manifest_id());
-            return false;
+            return None;
         }
         let is_current = by_site.is_fresh(clock::unix_ms()) || !self.selects(head);
         if is_current && self.inner.may_serve(&found) {
-            self.flight.set(FlightOutcome::Found(FoundObject::stored(found, Lookup::Hit)));
-            return true;
+            return Some(FoundObject::stored(found, Lookup::Hit));
         }
         // Another variant's validator says nothing about this one.
         if self.inner.directory.verdict(head) != FenceVerdict::Gone && self.selects(head) {
             self.known.stale = Some(found.manifest_id());
             self.stale = Some(found);
         }
-        false
-    }
-
-    /// Ends the flight with an error, and fails the growing object if there is one.
-    pub(crate) fn fail(&self, error: FetchError) -> FlightStep {
-        self.flight.land_unfilled();
-        match &self.live {
-            Some(live) => live.fail(error.to_string()),
-            None => self.flight.set(FlightOutcome::Failed(error)),
-        }
-        FlightStep::Landed
+        None
     }
 
     /// Creates the error for an unreachable origin.
     pub(crate) fn unreachable(&self, reason: String) -> FetchError {
         OriginError::Unreachable { origin: self.request.site.origin(), reason }.into()
-    }
-
-    /// Ends the flight when the received data cannot be continued; its readers get an error.
-    pub(crate) fn abort(&self, reason: &str) -> FlightStep {
-        self.flight.land_unfilled();
-        if let Some(live) = &self.live {
-            live.fail(reason);
-        }
-        FlightStep::Landed
     }
 
     /// The lookup result for an object that is being fetched: a miss, or the replacement of a stale
@@ -274,14 +178,7 @@ impl FlightJob {
         self.live = Some(live.clone());
         self.flight.register_growing(&live, tier);
         self.flight.set(FlightOutcome::Found(FoundObject::growing_from(tier, live, self.lookup())));
-        self.validation_lock = None;
-    }
-
-    /// Ends the flight with a stored object; later requests find it in the store.
-    pub(crate) fn land_with(&mut self, found: FoundObject) {
-        self.flight.set(FlightOutcome::Found(found));
-        self.flight.land();
-        self.validation_lock = None;
+        self.origin.validation_lock = None;
     }
 
     /// Completes a growing object of `length` bytes; `None` when purges keep it out of the store.
@@ -294,7 +191,7 @@ impl FlightJob {
     ) -> Option<Result<Arc<StoredObject>, StoreError>> {
         let admission = self.inner.admit(live.head(), checked_position).await;
         if live.is_storing() && admission.is_none() {
-            self.abort("it is older than the purges that this node remembers");
+            live.fail("it is older than the purges that this node remembers");
             return None;
         }
         if self.may_store_late(live) {
@@ -331,7 +228,7 @@ impl FlightJob {
         if self.known.failed.is_empty() || self.live.is_some() {
             return false;
         }
-        let Some(pulled) = self.pulled_object else { return false };
+        let Some(pulled) = self.peers.pulled_object else { return false };
         let indexed = self.inner.directory.lookup(self.key(), self.request.site.name()).await;
         let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
         ObjectHolders::new(&head, holders).is_some_and(|holders| holders.object != pulled)
@@ -342,11 +239,16 @@ impl FlightJob {
         &mut self,
         holders: impl IntoIterator<Item = NodeId>,
     ) -> FlightStep {
+        self.note_failed(holders);
+        FlightStep::NextSource
+    }
+
+    /// Excludes these holders from the flight's further sources.
+    pub(crate) fn note_failed(&mut self, holders: impl IntoIterator<Item = NodeId>) {
         for holder in holders {
             if !self.known.failed.contains(&holder) {
                 self.known.failed.push(holder);
             }
         }
-        FlightStep::NextSource
     }
 }

@@ -7,8 +7,6 @@
 
 use std::borrow::Cow;
 
-use shoal_proto::wire::v1::follow_failed::Reason;
-
 use super::job::{FlightJob, FlightStep};
 use crate::fetch::request::types::{FetchError, FetchRequest};
 use crate::origin::{OriginError, OriginLimit, PrioritySource, RequestPriority};
@@ -46,15 +44,8 @@ impl FlightJob {
         Cow::Owned(FetchRequest { priority, ..self.request.clone() })
     }
 
-    /// Ends a flight whose clients have left. Followers on other nodes fetch the object themselves.
-    pub(crate) fn end_abandoned(&mut self) -> FlightStep {
-        const REASON: &str = "the clients of this fill have left";
-        self.entry.ended(Reason::Gone, REASON);
-        self.abort(REASON)
-    }
-
     /// Ends a flight whose followed fill was rejected by a limit on the filling node.
-    pub(crate) fn end_limited_at_filler(&mut self) -> FlightStep {
+    pub(crate) fn end_limited_at_filler(&self) -> FlightStep {
         let retry_after_s = self.request.site.budget.wait_limit_ms().div_ceil(1_000);
         let error = OriginError::Limited { limit: OriginLimit::Budget, retry_after_s };
         self.end_with_origin_error(error.into())

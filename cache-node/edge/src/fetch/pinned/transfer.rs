@@ -83,10 +83,8 @@ impl FlightJob {
         self.vouch_for(object).await;
         let nodes = self.inner.find_pinned_holders(&key, object).await;
         // There is no next source. Without an outcome, the waiting requests see `Retry`.
-        let _ = self.pull(ObjectHolders::from_nodes(object, nodes)).await;
-        if let Some(live) = &self.live {
-            live.fail("no holder sent the whole pinned object");
-        }
+        let last = self.pull(ObjectHolders::from_nodes(object, nodes)).await;
+        self.finish(last).await;
     }
 
     /// Prepares a flight that takes a copy of a pinned object. Other flights are not changed.

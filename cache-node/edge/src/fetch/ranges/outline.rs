@@ -22,7 +22,7 @@ use super::partial_parts::store_cuts;
 use super::parts::Assembly;
 use super::range_fill::{PartSource, RangeFill};
 use crate::fetch::Fetcher;
-use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
@@ -31,6 +31,7 @@ use crate::fetch::request::types::{
     BodyStream, Extent, FetchError, FetchRequest, OriginResponse, ReadProgress,
 };
 use crate::fetch::response::found::FoundObject;
+use crate::fetch::sources::from_origin::pass_response;
 use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
 
@@ -44,12 +45,12 @@ impl FlightJob {
         if let Extent::Part { part, reads } = &self.request.extent {
             let range = self.missing_from(part, reads.as_ref());
             let headers = resume::headers(&part.whole(self.part_head(part, 0, 0)), &range);
-            self.requested = Some(range);
+            self.origin.requested = Some(range);
             return headers;
         }
         let FetchRequest { site, extent, range, conditions, .. } = &self.request;
         let range = range.as_ref();
-        self.requested = match site.parts {
+        self.origin.requested = match site.parts {
             _ if matches!(extent, Extent::Whole) => None,
             _ if self.request.policy.conditions == AllowedConditions::Slice => None,
             InParts::Off => None,
@@ -65,7 +66,7 @@ impl FlightJob {
             InParts::All if range.is_none() => Some(0..parts::PART_BYTES),
             InParts::Ranges | InParts::All => parts::first_range_to_request(range),
         };
-        self.requested.as_ref().map(parts::range_header).unwrap_or_default()
+        self.origin.requested.as_ref().map(parts::range_header).unwrap_or_default()
     }
 
     /// The range, starting at `part`, that the client wants and this node lacks.
@@ -105,7 +106,7 @@ impl FlightJob {
     ) -> FlightStep {
         let status = classified.response.status;
         let mut head = self.part_head(part, classified.position, classified.times.response_ms);
-        let range = self.requested.take().unwrap_or_else(|| part.range());
+        let range = self.origin.requested.take().unwrap_or_else(|| part.range());
         let is_requested_range =
             parts::is_response_for((part, &range), classified.response.head(), head.clone());
         // Purges match parts by the tags of the response too.
@@ -117,8 +118,8 @@ impl FlightJob {
                 true => self.unreachable(format!("status {status}")),
                 false => other_version,
             };
-            self.entry.ended(Reason::Origin, error.to_string());
-            return self.fail(error);
+            let message = error.to_string();
+            return FlightEnd::failed(error).notify_followers(Reason::Origin, message).into_step();
         }
         let begun = match self.inner.store.begin(head.clone()).await {
             // An earlier part of the same response may be stored: this one passes through memory.
@@ -128,12 +129,12 @@ impl FlightJob {
         match begun {
             Ok(partial) => {
                 let body = self.split_first_part(part, range, classified).await;
-                self.store_body(partial, body).await
+                self.fill_with_body(partial, body).await
             }
             Err(error) => {
                 tracing::debug!(%error, "no room for a part");
-                self.entry.ended(Reason::Origin, "no room for a part");
-                self.fail(other_version)
+                let end = FlightEnd::failed(other_version);
+                end.notify_followers(Reason::Origin, "no room for a part").into_step()
             }
         }
     }
@@ -245,16 +246,16 @@ impl FlightJob {
 
     /// Lets requests find a stored outline, here and on other nodes.
     async fn publish_outline(&mut self, outline: Arc<StoredObject>) -> FlightStep {
-        self.land_with(FoundObject::fetched_from(
+        self.land(FlightEnd::found(FoundObject::fetched_from(
             ResponseSource::Origin,
             outline.clone(),
             self.lookup(),
-        ));
+        )));
         self.publish(outline.manifest()).await;
-        if self.lease.is_some() {
+        if self.origin.lease.is_some() {
             self.request_copies(Some(outline.object_id()));
         }
-        FlightStep::Landed
+        FlightEnd::default().into_step()
     }
 
     /// Stores the cacheable parts of a `206` response to the client's own range.
@@ -270,7 +271,7 @@ impl FlightJob {
         let (Some((range, total)), Some(headers)) = (received, headers) else {
             self.inner.record_sharing(&self.request, status, classified.sharing);
             let reason = "a part that may not be stored";
-            return self.pass_response(classified.response, classified.sharing, reason).await;
+            return pass_response(classified.response, classified.sharing, reason);
         };
         let facts = classified.facts(StatusCode::OK, &headers, Some(total));
         let head = self.build_head(facts, classified.position);
@@ -284,24 +285,24 @@ impl FlightJob {
         }
         if range == (0..total) {
             return match self.inner.store.begin(head).await {
-                Ok(partial) => self.store_body(partial, classified.response.body).await,
-                Err(error) => self.pass_range(classified.response, &error.to_string()).await,
+                Ok(partial) => self.fill_with_body(partial, classified.response.body).await,
+                Err(error) => self.pass_range(classified.response, &error.to_string()),
             };
         }
         if !kept_whole {
             let reason = "parts cannot be combined without a strong validator";
-            return self.pass_range(classified.response, reason).await;
+            return self.pass_range(classified.response, reason);
         }
         self.send_range_to_client(classified.response);
-        self.fetch_whole().await
+        self.fetch_whole()
     }
 
     /// Passes a response through, and records that other ranges of this key will not be shared
     /// either.
-    async fn pass_range(&mut self, response: OriginResponse, reason: &str) -> FlightStep {
+    fn pass_range(&self, response: OriginResponse, reason: &str) -> FlightStep {
         let sharing = Some(Sharing::Unshared);
         self.inner.record_sharing(&self.request, response.status, sharing);
-        self.pass_response(response, sharing, reason).await
+        pass_response(response, sharing, reason)
     }
 
     /// Sends the response to the client that started the flight, without cookies where the site strips
@@ -314,11 +315,9 @@ impl FlightJob {
     }
 
     /// Fetches all of a small object, for later requests.
-    async fn fetch_whole(&mut self) -> FlightStep {
-        self.entry.ended(Reason::Gone, "the whole is fetched anew");
-        self.inner.directory.release(self.key(), self.lease, 0).await;
-        self.flight.land();
-        self.validation_lock = None;
+    fn fetch_whole(&mut self) -> FlightStep {
+        // The waiting requests get no outcome yet, so that they join the next flight.
+        self.land(FlightEnd::default().notify_followers(Reason::Gone, "the whole is fetched anew"));
         let request = FetchRequest {
             method: Method::GET,
             range: None,
@@ -326,8 +325,7 @@ impl FlightJob {
             ..self.request.clone().without_client()
         };
         self.inner.start_flight("whole", request);
-        self.flight.set(FlightOutcome::Retry);
-        FlightStep::Landed
+        FlightEnd::default().into_step()
     }
 
     /// Stores the parts that a response contains, while its client gets the whole response.
@@ -339,7 +337,7 @@ impl FlightJob {
     ) -> FlightStep {
         let outline = match self.store_outline(head, &range).await {
             Ok((outline, _)) => outline,
-            Err(reason) => return self.pass_range(classified.response, &reason).await,
+            Err(reason) => return self.pass_range(classified.response, &reason),
         };
         let whole = parts::whole(outline.manifest().head());
         let rest = RemainingRange::new(&self.inner, &self.request, whole, range);

@@ -18,7 +18,7 @@ use shoal_proto::{NodeId, ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, FOLLOWED_WHOLE_CHUNKS, Live, Source, SourcePart};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::{ObjectHolders, RemoteFill};
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::request::types::{Extent, FetchRequest};
@@ -137,8 +137,7 @@ impl FlightJob {
         let lacks_origin_request =
             copy.source.target.is_empty() || !self.request.site.key.depends_only_on_url();
         let Some(node) = view.member(copy.holder).cloned() else {
-            self.flight.set(FlightOutcome::Retry);
-            return FlightStep::Landed;
+            return FlightEnd::default().into_step();
         };
         let step = match (copy.lease, copy.object) {
             (Some(lease), _) => self.follow(RemoteFill { node, lease }).await,
@@ -148,16 +147,15 @@ impl FlightJob {
         if matches!(step, FlightStep::NextSource) {
             // Only a partly received copy is worth another request to the origin.
             if self.live.is_none() {
-                self.flight.set(FlightOutcome::Retry);
-                return FlightStep::Landed;
+                return FlightEnd::default().into_step();
             }
             if let Some(request) = self.flight.take_reader_request() {
                 self.request = FetchRequest { range: None, ..*request };
             } else if lacks_origin_request {
-                return self.abort("the node that offered this copy was lost");
+                return FlightEnd::aborted("the node that offered this copy was lost").into_step();
             }
         }
-        if self.live.is_some() || self.hidden {
+        if self.live.is_some() || self.is_hidden() {
             self.inner.peers.metrics().copies_taken.inc();
         }
         step
@@ -225,7 +223,7 @@ impl FlightJob {
             // Only needed to derive a key, and the request already carries the key.
             secure: false,
         };
-        let lease = self.lease.filter(|_| object.is_none()).map(|lease| lease.id);
+        let lease = self.origin.lease.filter(|_| object.is_none()).map(|lease| lease.id);
         let holder = self.inner.directory.node_id();
         CopyRequest { key: self.key(), object, holder, lease, source }
     }

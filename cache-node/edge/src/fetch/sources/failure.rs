@@ -15,8 +15,10 @@ use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
+use super::from_origin::pass_response;
 use crate::clock;
 use crate::directory::FenceVerdict;
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
@@ -156,65 +158,68 @@ impl FlightJob {
 
     /// Continues without using the error response that another node has stored.
     pub(crate) fn decline_error(&self, status: u16) -> FlightStep {
-        let is_served = self.serve_stale(OriginFailure::Status(status), "a peer has an error");
-        if !is_served && self.serves_client() { FlightStep::Fill(None) } else { FlightStep::Landed }
+        match self.end_with_stale(OriginFailure::Status(status), "a peer has an error") {
+            Some(end) => end,
+            None if self.serves_client() => FlightStep::Fill(None),
+            None => FlightEnd::default().into_step(),
+        }
     }
 
     /// Stores an error beside the stored copy, and answers the waiting requests with it.
-    pub(crate) async fn store_error(&mut self, classified: ClassifiedResponse) -> FlightStep {
+    pub(crate) async fn store_error(&self, classified: ClassifiedResponse) -> FlightStep {
         const REASON: &str = "the origin has failed";
         let key = error_key(&self.inner.secret, &self.key());
         let (_, Some(flight)) = self.inner.flights.join(key, true) else {
-            return self.pass_response(classified.response, None, REASON).await;
+            return pass_response(classified.response, None, REASON);
         };
         let job = FlightJob::new(&self.inner, FetchRequest { key, ..self.request.clone() }, flight);
         let (outcome, response) = job.store(classified).await;
         if let Some(response) = response {
-            return self.pass_response(response, None, REASON).await;
+            return pass_response(response, None, REASON);
         }
-        self.entry.ended(Reason::NotStorable, REASON);
-        self.flight.land_unfilled();
-        self.flight.set(if let FlightOutcome::Found(_) = outcome {
-            outcome
-        } else {
-            FlightOutcome::Pass
-        });
-        self.validation_lock = None;
-        FlightStep::Landed
+        let end = match outcome {
+            FlightOutcome::Found(error) => FlightEnd::found(error),
+            _ => FlightEnd::new(FlightOutcome::Pass),
+        };
+        end.notify_followers(Reason::NotStorable, REASON).into_step()
     }
 
     /// Ends the flight because the origin did not respond, serving the stale object if allowed.
-    pub(crate) fn end_with_origin_error(&mut self, error: FetchError) -> FlightStep {
+    pub(crate) fn end_with_origin_error(&self, error: FetchError) -> FlightStep {
+        if error.is_abandoned() {
+            // Followers on other nodes fetch the object themselves.
+            const REASON: &str = "the clients of this fill have left";
+            return FlightEnd::aborted(REASON).notify_followers(Reason::Gone, REASON).into_step();
+        }
+        let message = error.to_string();
         let reason = match error {
-            _ if error.is_abandoned() => return self.end_abandoned(),
             // The origin is up, and may have the right bytes for the clients of other nodes.
             FetchError::OtherVersion { .. } => Reason::Gone,
-            _ if self.serve_stale(OriginFailure::Unreachable, &error.to_string()) => {
-                return FlightStep::Landed;
-            }
             FetchError::Origin(OriginError::Timeout { .. }) => Reason::Timeout,
             FetchError::Origin(OriginError::Limited { .. }) => Reason::Limited,
             _ => Reason::Origin,
         };
-        self.entry.ended(reason, error.to_string());
-        self.fail(error)
+        if reason != Reason::Gone
+            && let Some(end) = self.end_with_stale(OriginFailure::Unreachable, &message)
+        {
+            return end;
+        }
+        FlightEnd::failed(error).notify_followers(reason, message).into_step()
     }
 
-    /// Whether the stale object is served instead of a response with this status.
-    pub(crate) fn serves_stale_for(&self, status: StatusCode) -> bool {
-        self.serve_stale(OriginFailure::Status(status.as_u16()), "the origin answers with an error")
+    /// Ends the flight with the stale object, if that replaces a response with this status.
+    pub(crate) fn end_with_stale_for(&self, status: StatusCode) -> Option<FlightStep> {
+        let failure = OriginFailure::Status(status.as_u16());
+        self.end_with_stale(failure, "the origin answers with an error")
     }
 
-    fn serve_stale(&self, failure: OriginFailure, why: &str) -> bool {
+    fn end_with_stale(&self, failure: OriginFailure, why: &str) -> Option<FlightStep> {
         // Readers of a growing object cannot switch to another object.
         let stale = self.stale.clone().filter(|stale| {
             self.live.is_none() && self.request.may_serve_on_error(stale.manifest().head(), failure)
-        });
-        let Some(stale) = stale else { return false };
+        })?;
         tracing::info!(why, "serving a stale object");
-        self.entry.ended(Reason::Origin, why);
-        let lookup = Lookup::Stale(StaleReason::OriginError);
-        self.flight.set(FlightOutcome::Found(FoundObject::stored(stale, lookup)));
-        true
+        let found = FoundObject::stored(stale, Lookup::Stale(StaleReason::OriginError));
+        Some(FlightEnd::found(found).notify_followers(Reason::Origin, why).into_step())
     }
 }

@@ -18,13 +18,13 @@ use shoal_proto::ChunkHash;
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 use shoal_swarm::{Live, Tail};
 
-use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use crate::fetch::flights::job::{FlightJob, FlightPurpose};
 use crate::fetch::request::types::{BodyStream, FetchRequest};
 
 /// How long a fill waits for readers who found it just before it ended.
 const LATE_READER_WAIT: Duration = Duration::from_millis(100);
 /// The error of a fill that is stopped for lack of readers.
-const UNREAD: &str = "the last reader has left";
+pub(super) const UNREAD: &str = "the last reader has left";
 
 /// The offset at which a body ended, or why it failed.
 pub(crate) type BodyEnd = Result<u64, String>;
@@ -64,7 +64,7 @@ impl FlightJob {
                 return Err("the origin sent more than was requested".to_owned());
             }
             if !self.should_continue(&writer.live, writer.position).await {
-                self.abandon_unread(&writer.live);
+                writer.live.give_up(UNREAD);
                 return Err(UNREAD.to_owned());
             }
         }
@@ -76,7 +76,8 @@ impl FlightJob {
 
     /// Whether the fill should continue. If it has no reader, waits a grace period for one.
     async fn should_continue(&self, live: &Live, received: u64) -> bool {
-        let is_read_copy = self.gained_reader && matches!(self.purpose, FlightPurpose::Copy(_));
+        let is_read_copy =
+            self.peers.gained_reader && matches!(self.purpose, FlightPurpose::Copy(_));
         if live.readers() > 0
             || !(self.serves_client() || is_read_copy)
             || is_nearly_complete(received, live.head().length)
@@ -88,7 +89,7 @@ impl FlightJob {
         if tokio::time::timeout(grace, live.wait_for_readers(true)).await.is_ok() {
             return true;
         }
-        self.flight.land();
+        self.flight.unregister();
         tokio::time::timeout(LATE_READER_WAIT, live.wait_for_readers(true)).await.is_ok()
     }
 
@@ -105,13 +106,6 @@ impl FlightJob {
                 std::future::pending::<()>().await;
             }
         }
-    }
-
-    /// Ends a growing object that has no reader.
-    pub(crate) fn abandon_unread(&self, live: &Live) -> FlightStep {
-        self.flight.land_unfilled();
-        live.give_up(UNREAD);
-        FlightStep::Landed
     }
 }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use shoal_proto::ChunkHash;
 use shoal_swarm::FillPiece;
 
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 
 /// The error of a growing object whose new source has different bytes.
@@ -12,7 +13,8 @@ pub(super) const OTHER_VERSION: &str = "the object has another version now";
 impl FlightJob {
     /// Gives readers a part of a chunk. Returns a step only if the flight ends.
     pub(super) fn follow_piece(&self, piece: &FillPiece) -> Option<FlightStep> {
-        (!self.live.as_ref()?.add_piece(piece)).then(|| self.abort(OTHER_VERSION))
+        (!self.live.as_ref()?.add_piece(piece))
+            .then(|| FlightEnd::aborted(OTHER_VERSION).into_step())
     }
 
     /// Stores a chunk; without `data`, it has arrived in pieces. Returns a step only if the flight
@@ -27,9 +29,9 @@ impl FlightJob {
         let data = if data.is_empty() { live.join_pieces(index, hash) } else { Some(data) };
         let is_same = live.hash(index).map_or(data.is_some(), |stored| stored == hash);
         if !is_same {
-            return Some(self.abort(OTHER_VERSION));
+            return Some(FlightEnd::aborted(OTHER_VERSION).into_step());
         }
         let passed = live.pass_chunk(index, data?, hash).await;
-        passed.err().map(|error| self.abort(&error.to_string()))
+        passed.err().map(|error| FlightEnd::aborted(&error.to_string()).into_step())
     }
 }

@@ -18,6 +18,7 @@ use shoal_swarm::Live;
 use super::fill_body::BodyEnd;
 use crate::clock;
 use crate::directory::{FenceVerdict, GrantedLease};
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
@@ -34,40 +35,25 @@ const PUBLISH_TRIES: u32 = 3;
 impl FlightJob {
     /// Fetches the object from its origin, or the rest of it, under a lease if the key's home gave one.
     pub(crate) async fn fill(&mut self, lease: Option<GrantedLease>) -> FlightStep {
-        self.lease = lease;
+        self.origin.lease = lease;
         if self.request.signed_range.is_some() && self.pending_response().is_none() {
-            return self.leave_unfilled().await;
+            // A lookup-only flight has found nothing in the cluster.
+            let end = FlightEnd::new(FlightOutcome::Personal);
+            return end.notify_followers(Reason::Gone, "the cluster does not have it").into_step();
         }
         self.entry.begin(lease.map(|lease| lease.id));
         self.inner.metrics.fills.inc();
         let step = match self.live.clone() {
             Some(live) if !self.selects(live.head()) => {
-                self.abort("the rest of another variant cannot be requested")
+                FlightEnd::aborted("the rest of another variant cannot be requested").into_step()
             }
             Some(live) => self.continue_at_origin(live).await,
             None => self.fill_from_start().await,
         };
-        if let Some(lease) = self.lease.take()
-            // Publishing would have ended the lease.
-            && self.inner.directory.holds_lease(self.key(), lease)
-        {
-            self.inner.directory.release(self.key(), Some(lease), 0).await;
+        if !matches!(step, FlightStep::End(_)) {
+            self.release_lease(0).await;
         }
         step
-    }
-
-    /// Ends a lookup-only flight that found nothing in the cluster.
-    async fn leave_unfilled(&mut self) -> FlightStep {
-        const REASON: &str = "the cluster does not have it";
-        self.entry.ended(Reason::Gone, REASON);
-        self.inner.directory.release(self.key(), self.lease.take(), 0).await;
-        if self.live.is_none() {
-            // Land first: a waiting request goes on to start a flight, and must not join this one.
-            self.flight.land();
-            self.flight.set(FlightOutcome::Personal);
-        }
-        self.validation_lock = None;
-        self.abort(REASON)
     }
 
     /// Gets the response to store, or the step that ends this attempt.
@@ -85,7 +71,7 @@ impl FlightJob {
             }
             self.inner.record_sharing(&self.request, own.response.status, own.sharing);
             let reason = "the response to the client's own URL is not shared";
-            return Err(self.pass_response(own.response, own.sharing, reason).await);
+            return Err(pass_response(own.response, own.sharing, reason));
         }
         if let Some(of_guest) = self.fetch_as_guest_first().await {
             return of_guest;
@@ -109,7 +95,7 @@ impl FlightJob {
         let answer = self.fetch_for_fill(extra).await?;
         // Only later fences cover the response: every fence known to this node or to the lease's
         // grantor predates the origin request.
-        let lease_position = self.lease.map_or(0, |lease| lease.fence_position);
+        let lease_position = self.origin.lease.map_or(0, |lease| lease.fence_position);
         Ok(ClassifiedResponse { position: answer.position.max(lease_position), ..answer })
     }
 
@@ -122,14 +108,15 @@ impl FlightJob {
         if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
             return self.refresh_stale(classified).await;
         }
-        if self.serves_stale_for(status) {
-            return FlightStep::Landed;
+        if let Some(end) = self.end_with_stale_for(status) {
+            return end;
         }
         if let Some(part) = self.request.part().cloned() {
             return self.fill_part(classified, &part).await;
         }
         let range_statuses = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
-        if let Some(requested) = self.requested.take().filter(|_| range_statuses.contains(&status))
+        if let Some(requested) =
+            self.origin.requested.take().filter(|_| range_statuses.contains(&status))
         {
             return self.fill_first(classified, requested).await;
         }
@@ -141,9 +128,7 @@ impl FlightJob {
             if self.request.invalidates_stored_copy(status, reason) {
                 self.remove_stale().await;
             }
-            return self
-                .pass_response(classified.response, classified.sharing, &reason.to_string())
-                .await;
+            return pass_response(classified.response, classified.sharing, &reason.to_string());
         }
         if self.would_replace_content(status.as_u16()).await {
             return self.store_error(classified).await;
@@ -151,11 +136,11 @@ impl FlightJob {
         let (status, headers, length) = classified.response.head();
         let head = self.build_head(classified.facts(status, headers, length), classified.position);
         match self.inner.store.begin(head).await {
-            Ok(partial) => self.store_body(partial, classified.response.body).await,
+            Ok(partial) => self.fill_with_body(partial, classified.response.body).await,
             Err(error) => {
                 tracing::debug!(%error, "no room for an object, passing it through");
                 let sharing = Some(Sharing::Unshared);
-                self.pass_response(classified.response, sharing, "no room in the store").await
+                pass_response(classified.response, sharing, "no room in the store")
             }
         }
     }
@@ -178,8 +163,14 @@ impl FlightJob {
         }
     }
 
+    /// Stores a body that this node has made, and ends the flight.
+    pub(crate) async fn store_body(&mut self, partial: Arc<PartialObject>, body: BodyStream) {
+        let last = self.fill_with_body(partial, body).await;
+        self.finish(last).await;
+    }
+
     /// Streams a whole body into the store.
-    pub(crate) async fn store_body(
+    pub(crate) async fn fill_with_body(
         &mut self,
         partial: Arc<PartialObject>,
         body: BodyStream,
@@ -193,14 +184,14 @@ impl FlightJob {
 
     /// Makes a body from the origin available to readers on this and other nodes.
     pub(crate) fn expose_growing(&mut self, partial: Arc<PartialObject>) -> Arc<Live> {
-        let live = Live::new(partial, self.lease.map(|lease| lease.id));
+        let live = Live::new(partial, self.origin.lease.map(|lease| lease.id));
         self.inner.fills.register_growing(&live);
         self.expose_to_readers(live.clone(), ResponseSource::Origin);
         self.entry.live(live.clone());
         // Other nodes follow the fill, so that no byte is lost with this node.
         if is_ever_fresh(&live.head().freshness) && live.lease().is_some() {
-            self.defers_copies = self.should_defer_copies(&live);
-            if !self.defers_copies {
+            self.origin.defers_copies = self.should_defer_copies(&live);
+            if !self.origin.defers_copies {
                 self.request_early_copies(&live);
             }
         }
@@ -231,21 +222,20 @@ impl FlightJob {
     pub(crate) async fn finish_fill(&mut self, live: &Arc<Live>, body_end: BodyEnd) -> FlightStep {
         let length = match body_end {
             Ok(length) if live.head().length.is_none_or(|announced| announced == length) => length,
-            Ok(_) => return self.abort("the origin's body differs from its announced length"),
+            Ok(_) => {
+                return FlightEnd::aborted("the origin's body differs from its announced length")
+                    .into_step();
+            }
             Err(reason) => {
                 tracing::info!(reason, "a fill was interrupted");
-                return self.abort(&reason);
+                return FlightEnd::aborted(&reason).into_step();
             }
         };
         match self.store_whole(live, length, 0).await {
             Some(Ok(stored)) => {
-                // New requests find the object in the store from here on. An origin that authorises
-                // each client may already name another version, whose fill needs its own lease.
-                if self.lease.is_some() && self.request.site.origin_authorizes() {
-                    self.flight.delay_next_lease();
-                }
-                self.flight.land();
-                if self.defers_copies {
+                // New requests find the object in the store from here on.
+                self.land(FlightEnd::default());
+                if self.origin.defers_copies {
                     self.inner.store.watch_reuse(&self.key(), stored.object_id());
                 }
                 self.publish(stored.manifest()).await;
@@ -257,14 +247,14 @@ impl FlightJob {
             // The store itself reports a disk that rejects writes.
             Some(Err(_)) | None => {}
         }
-        FlightStep::Landed
+        FlightEnd::default().into_step()
     }
 
     /// Publishes a stored object to the tier, which ends the lease. Removes the object again if a
     /// purge covers it.
     pub(crate) async fn publish(&self, manifest: &Manifest) {
         for _ in 0..PUBLISH_TRIES {
-            let refused = match self.inner.directory.publish(self.lease, manifest).await {
+            let refused = match self.inner.directory.publish(self.origin.lease, manifest).await {
                 Ok(published) => !published,
                 Err(error) => {
                     tracing::warn!(%error, "an object was not published");
@@ -282,29 +272,22 @@ impl FlightJob {
             return;
         }
     }
+}
 
-    /// Sends a response that is not stored to its client. `sharing` decides whether other requests
-    /// go to the origin themselves.
-    pub(crate) async fn pass_response(
-        &mut self,
-        response: OriginResponse,
-        sharing: Option<Sharing>,
-        reason: &str,
-    ) -> FlightStep {
-        tracing::debug!(reason, "a response is passed through");
-        self.entry.ended(Reason::NotStorable, reason);
-        self.flight.land_unfilled();
-        self.send_to_client(response);
-        let (outcome, pass_ms) = match sharing {
-            Some(Sharing::Unshared) => (FlightOutcome::Pass, PASS_MS),
-            None => (FlightOutcome::Error, 0),
-            Some(Sharing::Personal(_) | Sharing::GuestsOnly) => (FlightOutcome::Personal, 0),
-            // The client already had a copy; the next request fetches the whole object.
-            Some(Sharing::Shared) => (FlightOutcome::Retry, 0),
-        };
-        self.flight.set(outcome);
-        self.validation_lock = None;
-        self.inner.directory.release(self.key(), self.lease, pass_ms).await;
-        FlightStep::Landed
-    }
+/// Ends a flight with a response that is not stored, for its client. `sharing` decides whether other
+/// requests go to the origin themselves.
+pub(crate) fn pass_response(
+    response: OriginResponse,
+    sharing: Option<Sharing>,
+    reason: &str,
+) -> FlightStep {
+    tracing::debug!(reason, "a response is passed through");
+    let end = match sharing {
+        Some(Sharing::Unshared) => FlightEnd::new(FlightOutcome::Pass).pass_for(PASS_MS),
+        None => FlightEnd::new(FlightOutcome::Error),
+        Some(Sharing::Personal(_) | Sharing::GuestsOnly) => FlightEnd::new(FlightOutcome::Personal),
+        // The client already had a copy; the next request fetches the whole object.
+        Some(Sharing::Shared) => FlightEnd::new(FlightOutcome::Retry),
+    };
+    end.respond(Some(response)).notify_followers(Reason::NotStorable, reason).into_step()
 }

@@ -1,38 +1,33 @@
-//! Fetches objects from peers: from holders of a complete object, or from a fill running on another
-//! node.
+//! Pulls complete objects from the nodes that hold them.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use shoal_http::caching::{parts, serve};
+use shoal_http::caching::parts;
 use shoal_http::message::digest;
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
-use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectHead, ObjectKey};
-use shoal_swarm::{FOLLOWED_WHOLE_CHUNKS, FillEvent, GatherError, Live, LiveEnd};
+use shoal_proto::{ChunkHash, Manifest, NodeId, ObjectHead, ObjectKey};
+use shoal_swarm::{GatherError, Live, LiveEnd};
 
 use super::followed_bytes::OTHER_VERSION;
 use crate::clock;
 use crate::directory::FenceVerdict;
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
-use crate::fetch::flights::holders::{ObjectHolders, RemoteFill};
+use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use crate::fetch::flights::state::StaleCopy;
 use crate::fetch::request::types::Lookup;
 use crate::fetch::response::found::FoundObject;
 use crate::membership::{Member, placement};
 use crate::metrics::ResponseSource;
-use crate::origin::OriginError;
 use crate::store::{StoreError, StoredObject};
-
-/// How often a follower queries the home again while a fill that stored nothing, or an outdated
-/// version, still has its lease.
-const UNSHARED_RETRIES_MAX: u32 = 5;
 
 impl FlightJob {
     /// Pulls a whole object from its holders.
     pub(crate) async fn pull(&mut self, holders: ObjectHolders) -> FlightStep {
-        if self.pulled_object.replace(holders.object).is_some_and(|last| last != holders.object) {
+        let last = self.peers.pulled_object.replace(holders.object);
+        if last.is_some_and(|last| last != holders.object) {
             self.known.failed.clear();
         }
         let Some((mut manifest, body)) = self.fetch_manifest(&holders).await else {
@@ -49,24 +44,15 @@ impl FlightJob {
             };
         }
         let is_stale = !manifest.head().freshness.is_fresh(clock::unix_ms());
-        self.hidden = ((self.is_handoff() || self.takes_stale) && is_stale)
-            || self.is_stale_by_site(manifest.head());
+        let takes_stale = self.is_handoff() || self.peers.stale_copy == StaleCopy::Wanted;
+        let is_hidden = (takes_stale && is_stale) || self.is_stale_by_site(manifest.head());
+        self.peers.stale_copy = if is_hidden { StaleCopy::Arriving } else { StaleCopy::Unwanted };
         if let Some(stale) = self.stale.as_ref().filter(|it| it.object_id() == holders.object) {
-            let tier = stale.tier();
-            let Some(_admission) = self.inner.admit(manifest.head(), self.checked_position).await
-            else {
-                return FlightStep::NextSource;
-            };
-            let Ok(stored) = self.inner.store.refresh(manifest).await else {
-                return FlightStep::NextSource;
-            };
-            self.serve_stored(stored, tier, Lookup::Revalidated);
-            self.validation_lock = None;
-            return FlightStep::Landed;
+            return self.renew_stale(stale.tier(), manifest).await;
         }
         if body.is_none()
             && self.live.is_none()
-            && !self.hidden
+            && !self.is_hidden()
             && self.wants_range_of_large_object(&manifest)
         {
             match self.store_without_chunks(manifest.clone()).await {
@@ -77,13 +63,16 @@ impl FlightJob {
             }
         }
         let manifest = Arc::new(manifest);
-        let Some(live) = self.continue_or_begin(&manifest).await else { return FlightStep::Landed };
+        let live = match self.continue_or_begin(&manifest).await {
+            Ok(live) => live,
+            Err(end) => return end,
+        };
         let pulled = match body {
             Some(data) => self.store_small(&live, data, manifest.hash(0)).await,
             None => {
                 live.set_object_id(holders.object);
                 self.inner.fills.register_growing(&live);
-                if !self.hidden {
+                if !self.is_hidden() {
                     self.expose_to_readers(live.clone(), ResponseSource::Peer);
                 }
                 let pace = self.pace_for(manifest.head());
@@ -101,6 +90,18 @@ impl FlightJob {
         }
     }
 
+    /// Gives the stale object, whose body is in `tier`, a holder's newer manifest.
+    async fn renew_stale(&mut self, tier: ResponseSource, manifest: Manifest) -> FlightStep {
+        let Some(_admission) = self.inner.admit(manifest.head(), self.checked_position).await
+        else {
+            return FlightStep::NextSource;
+        };
+        let Ok(stored) = self.inner.store.refresh(manifest).await else {
+            return FlightStep::NextSource;
+        };
+        self.end_with_stored(stored, tier, Lookup::Revalidated).into_step()
+    }
+
     /// Stores a verified body that came with its manifest. An empty body has no hash.
     async fn store_small(
         &mut self,
@@ -112,7 +113,7 @@ impl FlightJob {
         // Readers wait neither for the sync of a file, nor for a busy node's next batch of objects.
         let is_late = data.len() > INLINE_BODY_BYTES_MAX as usize
             || (self.serves_client() && self.inner.directory.is_busy());
-        if is_late && !self.hidden {
+        if is_late && !self.is_hidden() {
             self.expose_to_readers(live.clone(), ResponseSource::Peer);
         }
         if !live.has_chunk(0) {
@@ -123,7 +124,7 @@ impl FlightJob {
 
     /// Handles a failed transfer. If the disk rejects writes, readers get the rest from the origin
     /// without storing it; any other error fails the growing object.
-    fn end_gathering(&self, error: GatherError) -> FlightStep {
+    pub(super) fn end_gathering(&self, error: GatherError) -> FlightStep {
         match (&self.live, &error) {
             (Some(live), GatherError::Store(error))
                 if error.is_disk_error() && self.flight.has_growing_outcome() =>
@@ -131,7 +132,7 @@ impl FlightJob {
                 live.stop_storing(error);
                 FlightStep::FetchRest(live.clone())
             }
-            _ => self.abort(&error.to_string()),
+            _ => FlightEnd::aborted(&error.to_string()).into_step(),
         }
     }
 
@@ -155,13 +156,13 @@ impl FlightJob {
             Some(_admission) => self.inner.store.outline(manifest).await?,
             None => return Ok(FlightStep::NextSource),
         };
-        self.land_with(FoundObject::fetched_from(
+        self.land(FlightEnd::found(FoundObject::fetched_from(
             ResponseSource::Peer,
             stored.clone(),
             self.lookup(),
-        ));
+        )));
         self.inner.remove_if_purged(stored.manifest().head()).await;
-        Ok(FlightStep::Landed)
+        Ok(FlightEnd::default().into_step())
     }
 
     async fn fetch_manifest(
@@ -180,68 +181,75 @@ impl FlightJob {
             // The origin confirms later whether the object is current.
             return !directory.is_purged(head);
         }
-        let has_wanted_age = match self.takes_stale {
-            true => self.is_wanted_stale(head, now_ms),
-            false => self.is_handoff() || head.freshness.is_fresh(now_ms),
+        let has_wanted_age = match self.peers.stale_copy {
+            StaleCopy::Wanted => self.is_wanted_stale(head, now_ms),
+            _ => self.is_handoff() || head.freshness.is_fresh(now_ms),
         };
         has_wanted_age
             && (directory.verdict(head) == FenceVerdict::Clear || self.copies_pinned())
             && directory.fences(|fences| fences.admits(&head.into(), self.checked_position))
     }
 
-    /// Serves the waiting requests. If the object is hidden, they look in the store again instead.
-    fn serve_stored(&self, stored: Arc<StoredObject>, tier: ResponseSource, lookup: Lookup) {
-        if self.hidden {
-            self.flight.land();
-        }
-        self.flight.set(match self.hidden {
-            true => FlightOutcome::StoredStale,
-            false => FlightOutcome::Found(FoundObject::fetched_from(tier, stored, lookup)),
-        });
+    /// Whether the arriving object is stale, so that it must not answer the waiting requests.
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.peers.stale_copy == StaleCopy::Arriving
     }
 
-    async fn finish_pull(&mut self, live: &Arc<Live>, length: u64) -> FlightStep {
+    /// Serves the waiting requests. If the object is hidden, they look in the store again instead.
+    fn end_with_stored(
+        &self,
+        stored: Arc<StoredObject>,
+        tier: ResponseSource,
+        lookup: Lookup,
+    ) -> FlightEnd {
+        if self.is_hidden() {
+            return FlightEnd::new(FlightOutcome::StoredStale);
+        }
+        FlightEnd::found(FoundObject::fetched_from(tier, stored, lookup))
+    }
+
+    pub(super) async fn finish_pull(&mut self, live: &Arc<Live>, length: u64) -> FlightStep {
         match self.store_whole(live, length, self.checked_position).await {
-            None => FlightStep::Landed,
+            None => FlightEnd::default().into_step(),
             Some(Ok(stored)) => {
-                if !self.flight.has_growing_outcome() {
-                    self.serve_stored(stored.clone(), ResponseSource::Peer, self.lookup());
-                }
-                self.flight.land();
+                self.land(self.end_with_stored(
+                    stored.clone(),
+                    ResponseSource::Peer,
+                    self.lookup(),
+                ));
                 if !self.inner.remove_if_purged(stored.manifest().head()).await {
                     self.inner.announce(self.key(), stored.object_id()).await;
                 }
-                FlightStep::Landed
+                FlightEnd::default().into_step()
             }
             Some(Err(error)) => {
                 let passed = matches!(live.end(), Some(LiveEnd::Passed(_)));
-                if passed && !self.flight.has_growing_outcome() && !self.hidden {
+                if passed && !self.flight.has_growing_outcome() && !self.is_hidden() {
                     self.expose_to_readers(live.clone(), ResponseSource::Peer);
                 }
-                self.abort(&error.to_string())
+                FlightEnd::aborted(&error.to_string()).into_step()
             }
         }
     }
 
     /// Returns the current growing object if the source has the same version, or a new one if there
-    /// is none yet. `None` means that neither is possible and the flight has its outcome.
-    async fn continue_or_begin(&mut self, manifest: &Manifest) -> Option<Arc<Live>> {
+    /// is none yet. Otherwise returns the step that ends the flight.
+    async fn continue_or_begin(&mut self, manifest: &Manifest) -> Result<Arc<Live>, FlightStep> {
         let head = manifest.head();
         let Some(live) = self.live.clone() else { return self.begin(head.clone()).await };
         let mut held = (0..manifest.chunk_count()).filter_map(|i| Some((i, live.hash(i)?)));
         if self.is_same_version(live.head(), head)
             && held.all(|(i, hash)| manifest.hash(i) == Some(hash))
         {
-            return Some(live);
+            return Ok(live);
         }
-        self.abort(OTHER_VERSION);
-        None
+        Err(FlightEnd::aborted(OTHER_VERSION).into_step())
     }
 
     /// Whether the bytes of `other` may follow a head that readers have already received. Before
     /// the first chunk arrives, only the heads can reveal that another fill fetched a different
     /// version, or another user's.
-    fn is_same_version(&self, sent: &ObjectHead, other: &ObjectHead) -> bool {
+    pub(super) fn is_same_version(&self, sent: &ObjectHead, other: &ObjectHead) -> bool {
         let has_same_validators = sent.header("etag") == other.header("etag")
             && digest::stated(sent) == digest::stated(other);
         // A fill of unknown length may have ended since its head was sent.
@@ -253,176 +261,14 @@ impl FlightJob {
 
     /// Starts a new object in the store. If there is no room, all requests pass through to the
     /// origin.
-    async fn begin(&mut self, head: ObjectHead) -> Option<Arc<Live>> {
-        let begun = self.inner.store.begin(head).await.inspect_err(|error| {
+    pub(super) async fn begin(&self, head: ObjectHead) -> Result<Arc<Live>, FlightStep> {
+        let begun = self.inner.store.begin(head).await.map_err(|error| {
             if !matches!(error, StoreError::NoRoom { .. } | StoreError::NotStored { .. }) {
                 tracing::warn!(%error, "the store refused the object; passing it through");
             }
-            self.flight.set(FlightOutcome::Pass);
+            FlightEnd::new(FlightOutcome::Pass).into_step()
         });
-        begun.ok().map(|partial| Live::new(partial, None))
-    }
-
-    /// Follows a fill that runs on another node.
-    pub(crate) async fn follow(&mut self, filler: RemoteFill) -> FlightStep {
-        let followed = loop {
-            let had_reader = self.gained_reader;
-            match self.follow_events(&filler).await {
-                // The filler pauses without readers, and counts this node as one only after it
-                // follows again.
-                Ok(None) if self.gained_reader != had_reader => {}
-                followed => break followed,
-            }
-        };
-        match followed {
-            Ok(Some(step)) => step,
-            Ok(None) => {
-                self.continue_without_filler(&filler, "the stream ended without a final event")
-            }
-            Err(GatherError::FillerLost(error) | GatherError::Stuck { last: error }) => {
-                self.continue_without_filler(&filler, &error.to_string())
-            }
-            Err(GatherError::FillFailed(reason, message)) => {
-                self.end_with_filler(&filler, reason, message)
-            }
-            Err(error) => self.end_gathering(error),
-        }
-    }
-
-    /// Follows a fill to its end; `None` if its events end early, or if a copy gains a reader.
-    async fn follow_events(
-        &mut self,
-        filler: &RemoteFill,
-    ) -> Result<Option<FlightStep>, GatherError> {
-        let fill = (self.key(), filler.lease);
-        let is_copy = !self.serves_client() && !self.gained_reader;
-        let follower = (self.inner.gatherer.follower(), is_copy);
-        let events = self.inner.peers.follow(&filler.node, fill, follower).await;
-        let mut events = events.map_err(GatherError::FillerLost)?.boxed();
-        while let Some(event) = events.next().await {
-            let step = match event.map_err(GatherError::FillerLost)? {
-                FillEvent::Head(head) => self.follow_head(*head, filler.lease).await,
-                FillEvent::Members { growth, others } => {
-                    let Some(live) = self.large_growing_object() else { continue };
-                    live.set_growth(growth);
-                    self.inner.fills.register_growing(&live);
-                    let gathering = self.inner.gatherer.follow(&filler.node, &live, others, events);
-                    let manifest = tokio::select! {
-                        manifest = gathering => Some(manifest?),
-                        () = live.wait_for_readers(true), if is_copy => None,
-                        () = self.wait_until_unread(&live) => return Ok(Some(self.abandon_unread(&live))),
-                    };
-                    let Some(manifest) = manifest else {
-                        self.gained_reader = true;
-                        return Ok(None);
-                    };
-                    return Ok(Some(self.finish_pull(&live, manifest.length()).await));
-                }
-                FillEvent::Piece(piece) => self.follow_piece(&piece),
-                FillEvent::Chunk { index, hash, data } => {
-                    self.follow_chunk(index, hash, data).await
-                }
-                FillEvent::Done(manifest) => Some(match self.live.clone() {
-                    Some(live) => self.finish_pull(&live, manifest.length()).await,
-                    None => FlightStep::NextSource,
-                }),
-                FillEvent::Failed(reason, message) => {
-                    return Err(GatherError::FillFailed(reason, message));
-                }
-            };
-            if step.is_some() {
-                return Ok(step);
-            }
-        }
-        Ok(None)
-    }
-
-    /// The growing object, if it has too many chunks for one stream: they are requested one by one.
-    fn large_growing_object(&self) -> Option<Arc<Live>> {
-        let live = self.live.clone()?;
-        let size = u64::from(live.head().chunk_size);
-        let few = live.head().length.is_some_and(|l| l.div_ceil(size) <= FOLLOWED_WHOLE_CHUNKS);
-        (!few).then_some(live)
-    }
-
-    fn continue_without_filler(&mut self, filler: &RemoteFill, reason: &str) -> FlightStep {
-        tracing::info!(filler = filler.node.name, reason, "lost the filling node");
-        self.inner.peers.metrics().failures.inc();
-        self.known.suspect = Some((filler.node.id, filler.lease));
-        FlightStep::NextSource
-    }
-
-    async fn follow_head(&mut self, head: ObjectHead, lease: LeaseId) -> Option<FlightStep> {
-        if let Some(live) = self.live.clone() {
-            let same = head.chunk_size == live.head().chunk_size
-                && self.is_same_version(live.head(), &head);
-            return (!same).then(|| self.abort(OTHER_VERSION));
-        }
-        if self.would_replace_content(head.status).await {
-            return Some(self.decline_error(head.status));
-        }
-        // Once that fill is published, the home grants one fill of the new version.
-        if self.is_outdated(&head) && self.should_retry_home(lease) {
-            return Some(FlightStep::NextSource);
-        }
-        // A response that is not fresh may serve only the filler's client, unless the origin
-        // confirms it for this one.
-        let waited = head.freshness.response_time_ms >= self.started_ms;
-        let fresh = serve::may_answer_other_request(&head, waited, clock::unix_ms());
-        if self.tierless || (self.serves_client() && !fresh) {
-            if self.inner.directory.is_purged(&head) {
-                return Some(self.pass_through());
-            }
-            if let Err(step) = self.confirm(&head).await {
-                return Some(step);
-            }
-        } else if let Some(purged) =
-            self.inner.directory.fences(|fences| fences.covering(&(&head).into()))
-        {
-            // A purge arrived after that fill began, so only a newer fill is usable.
-            self.known.since = self.known.since.max(purged);
-            return Some(FlightStep::NextSource);
-        }
-        let Some(live) = self.begin(head).await else { return Some(FlightStep::Landed) };
-        self.expose_to_readers(live, ResponseSource::Peer);
-        None
-    }
-
-    /// Whether to query the key's home again after the fill under `lease` stored nothing that this
-    /// flight can use. The response may have been an error, private or outdated; otherwise the home
-    /// reports the key as uncacheable once the lease is released.
-    fn should_retry_home(&mut self, lease: LeaseId) -> bool {
-        let (first, count) = self.unshared_fill.get_or_insert((lease, 0));
-        *count += 1;
-        *first == lease && *count <= UNSHARED_RETRIES_MAX && !self.tierless && self.live.is_none()
-    }
-
-    /// Ends the flight with the failure that the filler reported, or continues without that filler.
-    fn end_with_filler(
-        &mut self,
-        filler: &RemoteFill,
-        reason: Reason,
-        message: String,
-    ) -> FlightStep {
-        match reason {
-            Reason::NotStorable if self.should_retry_home(filler.lease) => FlightStep::NextSource,
-            Reason::NotStorable => self.pass_or_fill(),
-            Reason::Timeout => {
-                let site = &self.request.site;
-                let waited_ms = site.first_byte_timeout.as_millis() as u64;
-                let error = OriginError::Timeout { origin: site.origin(), waited_ms };
-                self.end_with_origin_error(error.into())
-            }
-            Reason::Limited => self.end_limited_at_filler(),
-            Reason::Origin => self.end_with_origin_error(self.unreachable(message)),
-            // The filler's readers left, and this node has none.
-            Reason::Unread if self.live.as_ref().is_some_and(|live| live.readers() == 0) => {
-                self.abort(&message)
-            }
-            Reason::Gone | Reason::Unread | Reason::Unspecified => {
-                self.continue_without_filler(filler, &message)
-            }
-        }
+        begun.map(|partial| Live::new(partial, None))
     }
 }
 

@@ -22,6 +22,7 @@ use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::resume::is_transient;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
@@ -130,7 +131,7 @@ impl FlightJob {
         }
         let has_own_url = self.request.usable_own_url().map(|own| own.is_answered());
         // The client wants neither a response for another URL, nor a range that this node chose.
-        let is_usable = has_own_url.unwrap_or(true) && self.requested.is_none();
+        let is_usable = has_own_url.unwrap_or(true) && self.origin.requested.is_none();
         let mut waiting = None;
         if is_usable && (is_small || has_own_url.is_some()) {
             self.send_to_client(own.response);
@@ -159,7 +160,7 @@ impl FlightJob {
         let classified = if own.is_some() {
             match tokio::time::timeout(OWN_WAIT_MAX, self.request_first_response()).await {
                 Ok(Ok(classified)) => classified,
-                Ok(Err(_)) | Err(_) => return Err(self.leave_to_client(own)),
+                Ok(Err(_)) | Err(_) => return Err(leave_to_client(own)),
             }
         } else {
             let answer = self.request_first_response().await;
@@ -170,9 +171,11 @@ impl FlightJob {
             return Ok(classified);
         }
         // A rate limit for guests may not apply to the client.
-        if own.is_none() && status != StatusCode::TOO_MANY_REQUESTS && self.serves_stale_for(status)
+        if own.is_none()
+            && status != StatusCode::TOO_MANY_REQUESTS
+            && let Some(end) = self.end_with_stale_for(status)
         {
-            return Err(FlightStep::Landed);
+            return Err(end);
         }
         let may_share = if status.is_client_error() || status.is_server_error() {
             classified.storable.is_ok()
@@ -194,18 +197,12 @@ impl FlightJob {
         // The client's next attempt sends its own request. A failure says nothing about the next one.
         let personal = client.user().filter(|_| !is_transient(status)).map(Sharing::Personal);
         self.inner.record_sharing(&client, status, personal);
-        Err(self.leave_to_client(own))
+        Err(leave_to_client(own))
     }
+}
 
-    /// Ends the flight without a shared response.
-    fn leave_to_client(&mut self, own: Option<OriginResponse>) -> FlightStep {
-        if let Some(own) = own {
-            self.send_to_client(own);
-        }
-        self.entry.ended(Reason::NotStorable, "guests do not get this response");
-        self.flight.land_unfilled();
-        self.flight.set(FlightOutcome::Personal);
-        self.validation_lock = None;
-        FlightStep::Landed
-    }
+/// Ends a flight without a shared response.
+fn leave_to_client(own: Option<OriginResponse>) -> FlightStep {
+    let end = FlightEnd::new(FlightOutcome::Personal).respond(own);
+    end.notify_followers(Reason::NotStorable, "guests do not get this response").into_step()
 }

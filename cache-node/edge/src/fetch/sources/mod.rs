@@ -3,7 +3,8 @@
 //! | module | purpose |
 //! |---|---|
 //! | `from_store` | objects on this node, including variants and stale ones |
-//! | `from_peers` | whole objects on other nodes, and fills that run there |
+//! | `from_peers` | whole objects on other nodes |
+//! | `follow_fill` | fills that run on other nodes |
 //! | `followed_bytes` | the chunks and pieces of a small object that another node fills |
 //! | `stale_copies` | stale objects on other nodes, for validations and outages |
 //! | `slow_peers` | leaves holders that are silent or slow |
@@ -22,6 +23,7 @@ pub(super) mod copies;
 pub(super) mod deferred_copies;
 pub(super) mod failure;
 pub(super) mod fill_body;
+pub(super) mod follow_fill;
 pub(super) mod followed_bytes;
 pub(super) mod from_origin;
 pub(super) mod from_peers;

@@ -32,7 +32,7 @@ impl FlightJob {
     /// the filler or, if none of them has a chunk, from the origin too.
     pub(crate) async fn resume(&mut self, live: Arc<Live>) -> FlightStep {
         self.inner.metrics.fills_resumed.inc();
-        live.take_over(self.lease.map(|lease| lease.id));
+        live.take_over(self.origin.lease.map(|lease| lease.id));
         let end = live.head().length.unwrap_or(u64::MAX);
         let known = u64::from(live.known_in_order()) * u64::from(live.head().chunk_size);
         let known = known.min(end);

@@ -49,7 +49,7 @@ impl FetcherState {
 impl FlightJob {
     /// Whether a client waits, and the origin may be a faster source for it.
     fn may_leave_holders(&self) -> bool {
-        let stays = matches!(self.slow_holders, SlowHolders::Stay);
+        let stays = matches!(self.peers.slow_holders, SlowHolders::Stay);
         self.serves_client() && self.request.signed_range.is_none() && !stays
     }
 
@@ -134,10 +134,10 @@ impl FlightJob {
                 }
             }
             unanswered.retain(|id| *id != holder.id);
-            self.exclude_holders([holder.id]);
+            self.note_failed([holder.id]);
         }
         peers.metrics().failures.inc_by(unanswered.len() as u64);
-        self.exclude_holders(unanswered);
+        self.note_failed(unanswered);
         None
     }
 
@@ -147,14 +147,14 @@ impl FlightJob {
         tracing::info!(holders = names.join(", "), "the holders are slow; trying another source");
         self.inner.peers.metrics().failures.inc();
         let step = self.exclude_holders(holders.ids());
-        self.slow_holders = SlowHolders::Left(holders);
+        self.peers.slow_holders = SlowHolders::Left(holders);
         step
     }
 
     /// Fetches the rest of an object from the origin. If the flight has left slow holders, it returns to
     /// them unless the origin promptly sends the same version.
     pub(crate) async fn continue_at_origin(&mut self, live: Arc<Live>) -> FlightStep {
-        let before = std::mem::replace(&mut self.slow_holders, SlowHolders::Stay);
+        let before = std::mem::replace(&mut self.peers.slow_holders, SlowHolders::Stay);
         let SlowHolders::Left(holders) = before else { return self.resume(live).await };
         let end = live.head().length.unwrap_or(u64::MAX);
         let stored_bytes = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
@@ -171,7 +171,7 @@ impl FlightJob {
             }
         };
         self.inner.metrics.fills_resumed.inc();
-        live.take_over(self.lease.map(|lease| lease.id));
+        live.take_over(self.origin.lease.map(|lease| lease.id));
         self.entry.live(live.clone());
         let body = self.remaining_range(&live, from.clone()).resumable(body, Some(&live));
         let body_end = match self.write_body(&live, body, from).await {

@@ -15,6 +15,7 @@ use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::flights::state::StaleCopy;
 use crate::fetch::request::types::FetchRequest;
 
 /// Largest stale object worth pulling while a client waits, given that it may be outdated or only
@@ -58,13 +59,13 @@ impl FetcherState {
 }
 
 impl FlightJob {
-    /// Pulls the cluster's stale copy, unless this node's copy is at least as recent; true if that
-    /// ends the flight.
-    pub(crate) async fn take_stale_copy(&mut self) -> bool {
+    /// Pulls the cluster's stale copy, unless this node's copy is at least as recent.
+    pub(crate) async fn take_stale_copy(&mut self) -> FlightStep {
+        self.peers.stale_copy = StaleCopy::Unwanted;
         let Some((head, holders, checked_position)) =
             self.inner.find_holders(&self.request.site, self.key()).await
         else {
-            return false;
+            return FlightStep::NextSource;
         };
         let now_ms = clock::unix_ms();
         let has_recent_copy = self.inner.store.get(&self.key()).await.is_some_and(|own| {
@@ -73,14 +74,14 @@ impl FlightJob {
                 || (own.object_id() == holders.object && is_usable_in_outage(own_head, now_ms))
         });
         if has_recent_copy || now_ms < head.fresh_until_ms {
-            return false;
+            return FlightStep::NextSource;
         }
-        (self.takes_stale, self.checked_position) = (true, checked_position);
+        (self.peers.stale_copy, self.checked_position) = (StaleCopy::Wanted, checked_position);
         let step = self.pull(holders).await;
-        (self.takes_stale, self.hidden, self.checked_position) = (false, false, 0);
+        (self.peers.stale_copy, self.checked_position) = (StaleCopy::Unwanted, 0);
         // These holders may have a fresh copy soon.
         self.known.failed.clear();
-        matches!(step, FlightStep::Landed)
+        step
     }
 
     /// Whether a holder's copy is one that [`FlightJob::take_stale_copy`] should pull. A copy that

@@ -18,6 +18,7 @@ use shoal_http::keys::label;
 use shoal_http::message::{hop, resume};
 use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 
+use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
@@ -42,9 +43,9 @@ impl FlightJob {
         if self.live.is_some() || self.pending_response().is_some() {
             return None;
         }
-        if self.validation_lock.is_none() {
+        if self.origin.validation_lock.is_none() {
             let lock = self.inner.flights.validation_locks.lock_for(self.key());
-            self.validation_lock = Some(lock.lock_owned().await);
+            self.origin.validation_lock = Some(lock.lock_owned().await);
         }
         if self.inner.is_unshared(&self.request) {
             return Some(self.pass_through());
@@ -62,9 +63,7 @@ impl FlightJob {
                 } else {
                     Lookup::Stale(StaleReason::OriginError)
                 };
-                self.flight
-                    .set(FlightOutcome::Found(FoundObject::growing_from(tier, live, lookup)));
-                FlightStep::Landed
+                FlightEnd::found(FoundObject::growing_from(tier, live, lookup)).into_step()
             }
             Err(step) => step,
         })
@@ -85,12 +84,12 @@ impl FlightJob {
         self.stale = Some(stored);
         match self.check_validity(&head).await {
             Validity::Current(answer) => Some(self.refresh_stale(answer).await),
-            Validity::Changed(answer) if self.serves_stale_for(answer.response.status) => {
-                Some(FlightStep::Landed)
-            }
             Validity::Changed(answer) => {
-                *self.pending_response() = Some(answer);
-                None
+                let end = self.end_with_stale_for(answer.response.status);
+                if end.is_none() {
+                    *self.pending_response() = Some(answer);
+                }
+                end
             }
             Validity::Unknown(error) => Some(self.end_with_origin_error(error)),
         }
@@ -100,7 +99,7 @@ impl FlightJob {
     /// the flight.
     pub(crate) async fn fetch_for_fill(&mut self, extra: HeaderMap) -> Result<ClassifiedResponse> {
         if self.tierless {
-            self.flight.land();
+            self.flight.unregister();
         }
         let request = self.prioritised_request();
         self.inner.fetch_for_fill(&request, extra).await
@@ -152,7 +151,7 @@ impl FlightJob {
             {
                 Ok(false)
             }
-            Validity::Unknown(error) => Err(self.fail(error)),
+            Validity::Unknown(error) => Err(FlightEnd::failed(error).into_step()),
         }
     }
 
@@ -178,7 +177,7 @@ impl FlightJob {
             {
                 return Ok(Some(manifest));
             }
-            Validity::Unknown(error) => return Err(self.fail(error)),
+            Validity::Unknown(error) => return Err(FlightEnd::failed(error).into_step()),
         };
         let headers = match answer.response.status {
             StatusCode::NOT_MODIFIED => {
@@ -216,15 +215,10 @@ impl FlightJob {
     /// Lets every request go to the origin itself. The pending response, if any, goes to the first
     /// client.
     pub(crate) fn pass_through(&mut self) -> FlightStep {
-        self.flight.land();
         // A `304` answers this node's conditions and not the client's.
         let answer = self.pending_response().take().map(|answer| answer.response);
-        if let Some(response) = answer.filter(|it| it.status != StatusCode::NOT_MODIFIED) {
-            self.send_to_client(response);
-        }
-        self.flight.set(FlightOutcome::Pass);
-        self.validation_lock = None;
-        FlightStep::Landed
+        let response = answer.filter(|it| it.status != StatusCode::NOT_MODIFIED);
+        FlightEnd::new(FlightOutcome::Pass).respond(response).into_step()
     }
 
     /// The changes to an object that the origin has confirmed; `headers` are the object's, as
@@ -266,16 +260,19 @@ impl FlightJob {
         };
         match refreshed {
             Ok(stored) => {
-                if let Some(lease) = self.lease {
+                if let Some(lease) = self.origin.lease {
                     self.inner.fills.record_grown(self.key(), lease.id.0, stored.object_id());
                 }
-                self.land_with(FoundObject::stored(stored.clone(), Lookup::Revalidated));
+                self.land(FlightEnd::found(FoundObject::stored(
+                    stored.clone(),
+                    Lookup::Revalidated,
+                )));
                 self.publish(stored.manifest()).await;
                 if !stored.is_whole() {
                     // The tier assumes that a publisher has all chunks.
                     self.inner.announce(self.key(), stored.object_id()).await;
                 }
-                FlightStep::Landed
+                FlightEnd::default().into_step()
             }
             Err(error) => self.continue_without_stale(&error.to_string()),
         }
@@ -290,10 +287,7 @@ impl FlightJob {
             self.stale = Some(stale);
             self.remove_stale().await;
         }
-        self.flight.land_unfilled();
-        self.land_with(found);
-        self.inner.directory.release(self.key(), self.lease, 0).await;
-        FlightStep::Landed
+        FlightEnd::found(found).into_step()
     }
 
     fn continue_without_stale(&mut self, reason: &str) -> FlightStep {

@@ -1,0 +1,202 @@
+//! Moves a flight, which many requests may wait for, from source to source.
+//!
+//! A flight finds out which node holds or is filling the object, and then copies, pulls, follows or
+//! fills. If a source is lost, the next one continues from the received data if it has the same
+//! version; otherwise the object fails. Versions are never mixed.
+//!
+//! Each source returns the next [`FlightStep`]. Parts of large objects, cached errors and lost
+//! chunks have flights of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use shoal_proto::wire::v1::follow_failed::Reason;
+
+use super::FetcherState;
+use super::flights::end::FlightEnd;
+use super::flights::flight::{FlightOutcome, wait_for_outcome};
+use super::flights::holders::{ObjectHolders, RemoteFill};
+use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use super::flights::state::StaleCopy;
+use super::request::origin_response::ClassifiedResponse;
+use super::request::types::{FetchError, FetchRequest, OriginResponse};
+use crate::directory::AcquireOutcome;
+use crate::trace;
+
+/// Maximum sources that a flight tries before this node fetches from the origin without a lease.
+const SOURCES_MAX: u32 = 12;
+/// Pause before a flight's second source; doubled before each further one.
+const PAUSE_MS: u64 = 20;
+/// Longest pause between two sources.
+const PAUSE_MS_MAX: u64 = 1_000;
+
+impl FetcherState {
+    /// Fetches an object for the store, unless a flight for it is under way.
+    pub(crate) fn start_flight(self: &Arc<Self>, name: &'static str, request: FetchRequest) {
+        if let (_, Some(flight)) = self.flights.join(request.key, true) {
+            FlightJob::new(self, request.in_background(), flight).spawn(name);
+        }
+    }
+}
+
+impl FlightJob {
+    /// Runs the flight in a task of its own, so that it outlives the request that started it.
+    pub(crate) fn spawn(self, name: &'static str) {
+        let tasks = self.inner.tasks.clone();
+        // Boxed, because a flight may start other flights, which would make the future's type
+        // recursive.
+        tasks.spawn(name, trace::carried(self.run().boxed()));
+    }
+
+    /// Stores an origin response in a new task. Returns the outcome, and the response for this
+    /// client if it is not shared.
+    pub(crate) async fn store(
+        mut self,
+        answer: ClassifiedResponse,
+    ) -> (FlightOutcome, Option<OriginResponse>) {
+        let mut outcome = self.flight.subscribe();
+        *self.pending_response() = Some(answer);
+        let mut own = self.begin_serving();
+        self.spawn_fill();
+        let outcome = wait_for_outcome(&mut outcome).await;
+        (outcome, own.try_recv().ok())
+    }
+
+    fn spawn_fill(mut self) {
+        let tasks = self.inner.tasks.clone();
+        let fill = async move {
+            let last = self.fill(None).await;
+            self.finish(last).await;
+        };
+        tasks.spawn("flight", trace::carried(fill));
+    }
+
+    /// Runs the flight to its end.
+    pub(crate) async fn run(mut self) {
+        if self.request.signed_range.is_some() && self.pending_response().is_none() {
+            self.flight.mark_lookup_only();
+        }
+        self.reads_response = true;
+        let last = self.try_sources().await;
+        self.finish(last).await;
+    }
+
+    /// Tries one source after the other, and returns the step that ends the flight.
+    async fn try_sources(&mut self) -> FlightStep {
+        if let Some(found) = self.find_arrived_object().await {
+            return FlightEnd::found(found).into_step();
+        }
+        if self.peers.stale_copy == StaleCopy::Wanted
+            && let end @ FlightStep::End(_) = Box::pin(self.take_stale_copy()).await
+        {
+            return end;
+        }
+        for attempt in 0..SOURCES_MAX {
+            if attempt > 0 {
+                let pause = (PAUSE_MS << (attempt - 1).min(10)).min(PAUSE_MS_MAX);
+                tokio::time::sleep(Duration::from_millis(pause)).await;
+            }
+            if self.inner.tasks.is_stopped() {
+                return FlightEnd::failed(FetchError::Closed).into_step();
+            }
+            let first = match &self.purpose {
+                FlightPurpose::Copy(copy) if attempt == 0 => FlightStep::Copy(copy.clone()),
+                _ => FlightStep::Locate,
+            };
+            if let Some(end) = self.run_steps(first).await {
+                return end;
+            }
+        }
+        // No source in the cluster could provide the object: fill it without a lease as a last
+        // resort.
+        self.run_steps(FlightStep::Fill(None)).await.unwrap_or_else(|| {
+            FlightEnd::failed(self.unreachable("no source could be found".to_owned())).into_step()
+        })
+    }
+
+    /// Runs steps starting at `first`. Returns the step that ends the flight, or `None` if another
+    /// source is needed.
+    async fn run_steps(&mut self, first: FlightStep) -> Option<FlightStep> {
+        let mut step = first;
+        loop {
+            step = match step {
+                FlightStep::Locate => self.locate().await,
+                FlightStep::Copy(copy) => self.take_copy(*copy).await,
+                FlightStep::Pull(holders) => self.pull(holders).await,
+                FlightStep::Follow(filler) => self.follow(filler).await,
+                FlightStep::Fill(lease) => self.fill(lease).await,
+                FlightStep::FetchRest(live) => self.fetch_rest(&live).await,
+                FlightStep::NextSource => return None,
+                FlightStep::End(_) => return Some(step),
+            };
+        }
+    }
+
+    /// Asks the key's home which node holds or is filling the object. The home is a super-node or,
+    /// while none is reliable, the key's home node; in that case the local object is first
+    /// validated with the origin.
+    async fn locate(&mut self) -> FlightStep {
+        let directory = self.inner.directory.clone();
+        let site = self.request.site.name().to_owned();
+        self.flight.wait_for_release().await;
+        // Followers may learn of a lease before this node does. They must wait for its fill, even
+        // if this flight has tried another source before.
+        self.entry.begin(None);
+        self.tierless = directory.is_tierless().await;
+        if !self.tierless {
+            let acquired = directory.acquire(self.key(), &site, &self.known).await;
+            self.flight.mark_decided();
+            // The super-node may itself be partitioned, so its reply is trusted only under a
+            // session lease.
+            let trusted = directory.has_session_lease() || self.live.is_some();
+            if let Ok(AcquireOutcome::Fill(lease)) = acquired
+                && self.was_pulled_object_replaced().await
+            {
+                self.entry.ended(Reason::Gone, "other nodes hold a newer object");
+                directory.release(self.key(), Some(lease), 0).await;
+                self.known.failed.clear();
+                return FlightStep::NextSource;
+            }
+            match acquired {
+                Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {
+                    return self.next_step(acquired);
+                }
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%error, "no super-node answers"),
+            }
+            self.tierless = true;
+        }
+        if let Some(step) = self.validate_local().await {
+            return step;
+        }
+        match directory.acquire_tierless(self.key(), &site, &self.known).await {
+            Ok(acquired) => self.next_step(acquired),
+            Err(error) => {
+                tracing::debug!(%error, "no home node responds; filling without a lease");
+                FlightStep::Fill(None)
+            }
+        }
+    }
+
+    fn next_step(&mut self, acquired: AcquireOutcome) -> FlightStep {
+        match acquired {
+            AcquireOutcome::Have { head, holders, fence_position } => {
+                if !self.tierless {
+                    self.checked_position = fence_position;
+                }
+                self.entry.ended(Reason::Gone, "this node pulls the object from its holders");
+                ObjectHolders::new(&head, holders).map_or(FlightStep::NextSource, FlightStep::Pull)
+            }
+            AcquireOutcome::Follow { lease, filler } => {
+                self.entry.ended(Reason::Gone, "this node follows another's fill");
+                FlightStep::Follow(RemoteFill { node: filler, lease })
+            }
+            AcquireOutcome::Fill(lease) => FlightStep::Fill(Some(lease)),
+            AcquireOutcome::Pass => {
+                self.entry.ended(Reason::NotStorable, "responses for this key are not stored");
+                self.pass_or_fill()
+            }
+        }
+    }
+}

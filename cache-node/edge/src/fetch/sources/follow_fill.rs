@@ -1,0 +1,188 @@
+//! Follows a fill that runs on another node.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use shoal_http::caching::serve;
+use shoal_proto::wire::v1::follow_failed::Reason;
+use shoal_proto::{LeaseId, ObjectHead};
+use shoal_swarm::{FOLLOWED_WHOLE_CHUNKS, FillEvent, GatherError, Live};
+
+use super::fill_body::UNREAD;
+use super::followed_bytes::OTHER_VERSION;
+use crate::clock;
+use crate::fetch::flights::end::FlightEnd;
+use crate::fetch::flights::holders::RemoteFill;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::metrics::ResponseSource;
+use crate::origin::OriginError;
+
+/// How often a follower queries the home again while a fill that stored nothing, or an outdated
+/// version, still has its lease.
+const UNSHARED_RETRIES_MAX: u32 = 5;
+
+impl FlightJob {
+    /// Follows a fill that runs on another node.
+    pub(crate) async fn follow(&mut self, filler: RemoteFill) -> FlightStep {
+        let followed = loop {
+            let had_reader = self.peers.gained_reader;
+            match self.follow_events(&filler).await {
+                // The filler pauses without readers, and counts this node as one only after it
+                // follows again.
+                Ok(None) if self.peers.gained_reader != had_reader => {}
+                followed => break followed,
+            }
+        };
+        match followed {
+            Ok(Some(step)) => step,
+            Ok(None) => {
+                self.continue_without_filler(&filler, "the stream ended without a final event")
+            }
+            Err(GatherError::FillerLost(error) | GatherError::Stuck { last: error }) => {
+                self.continue_without_filler(&filler, &error.to_string())
+            }
+            Err(GatherError::FillFailed(reason, message)) => {
+                self.end_with_filler(&filler, reason, message)
+            }
+            Err(error) => self.end_gathering(error),
+        }
+    }
+
+    /// Follows a fill to its end; `None` if its events end early, or if a copy gains a reader.
+    async fn follow_events(
+        &mut self,
+        filler: &RemoteFill,
+    ) -> Result<Option<FlightStep>, GatherError> {
+        let fill = (self.key(), filler.lease);
+        let is_copy = !self.serves_client() && !self.peers.gained_reader;
+        let follower = (self.inner.gatherer.follower(), is_copy);
+        let events = self.inner.peers.follow(&filler.node, fill, follower).await;
+        let mut events = events.map_err(GatherError::FillerLost)?.boxed();
+        while let Some(event) = events.next().await {
+            let step = match event.map_err(GatherError::FillerLost)? {
+                FillEvent::Head(head) => self.follow_head(*head, filler.lease).await,
+                FillEvent::Members { growth, others } => {
+                    let Some(live) = self.large_growing_object() else { continue };
+                    live.set_growth(growth);
+                    self.inner.fills.register_growing(&live);
+                    let gathering = self.inner.gatherer.follow(&filler.node, &live, others, events);
+                    let manifest = tokio::select! {
+                                           manifest = gathering => Some(manifest?),
+                                           () = live.wait_for_readers(true), if is_copy => None,
+                                           () = self.wait_until_unread(&live) => {
+                    live.give_up(UNREAD);
+                    return Ok(Some(FlightEnd::aborted(UNREAD).into_step()));
+                    }
+                                       };
+                    let Some(manifest) = manifest else {
+                        self.peers.gained_reader = true;
+                        return Ok(None);
+                    };
+                    return Ok(Some(self.finish_pull(&live, manifest.length()).await));
+                }
+                FillEvent::Piece(piece) => self.follow_piece(&piece),
+                FillEvent::Chunk { index, hash, data } => {
+                    self.follow_chunk(index, hash, data).await
+                }
+                FillEvent::Done(manifest) => Some(match self.live.clone() {
+                    Some(live) => self.finish_pull(&live, manifest.length()).await,
+                    None => FlightStep::NextSource,
+                }),
+                FillEvent::Failed(reason, message) => {
+                    return Err(GatherError::FillFailed(reason, message));
+                }
+            };
+            if step.is_some() {
+                return Ok(step);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The growing object, if it has too many chunks for one stream: they are requested one by one.
+    fn large_growing_object(&self) -> Option<Arc<Live>> {
+        let live = self.live.clone()?;
+        let size = u64::from(live.head().chunk_size);
+        let few = live.head().length.is_some_and(|l| l.div_ceil(size) <= FOLLOWED_WHOLE_CHUNKS);
+        (!few).then_some(live)
+    }
+
+    fn continue_without_filler(&mut self, filler: &RemoteFill, reason: &str) -> FlightStep {
+        tracing::info!(filler = filler.node.name, reason, "lost the filling node");
+        self.inner.peers.metrics().failures.inc();
+        self.known.suspect = Some((filler.node.id, filler.lease));
+        FlightStep::NextSource
+    }
+
+    async fn follow_head(&mut self, head: ObjectHead, lease: LeaseId) -> Option<FlightStep> {
+        if let Some(live) = self.live.clone() {
+            let same = head.chunk_size == live.head().chunk_size
+                && self.is_same_version(live.head(), &head);
+            return (!same).then(|| FlightEnd::aborted(OTHER_VERSION).into_step());
+        }
+        if self.would_replace_content(head.status).await {
+            return Some(self.decline_error(head.status));
+        }
+        // Once that fill is published, the home grants one fill of the new version.
+        if self.is_outdated(&head) && self.should_retry_home(lease) {
+            return Some(FlightStep::NextSource);
+        }
+        // A response that is not fresh may serve only the filler's client, unless the origin
+        // confirms it for this one.
+        let waited = head.freshness.response_time_ms >= self.peers.started_ms;
+        let fresh = serve::may_answer_other_request(&head, waited, clock::unix_ms());
+        if self.tierless || (self.serves_client() && !fresh) {
+            if self.inner.directory.is_purged(&head) {
+                return Some(self.pass_through());
+            }
+            if let Err(step) = self.confirm(&head).await {
+                return Some(step);
+            }
+        } else if let Some(purged) =
+            self.inner.directory.fences(|fences| fences.covering(&(&head).into()))
+        {
+            // A purge arrived after that fill began, so only a newer fill is usable.
+            self.known.since = self.known.since.max(purged);
+            return Some(FlightStep::NextSource);
+        }
+        let begun = self.begin(head).await;
+        begun.map(|live| self.expose_to_readers(live, ResponseSource::Peer)).err()
+    }
+
+    /// Whether to query the key's home again after the fill under `lease` stored nothing that this
+    /// flight can use. The response may have been an error, private or outdated; otherwise the home
+    /// reports the key as uncacheable once the lease is released.
+    fn should_retry_home(&mut self, lease: LeaseId) -> bool {
+        let (first, count) = self.peers.unshared_fill.get_or_insert((lease, 0));
+        *count += 1;
+        *first == lease && *count <= UNSHARED_RETRIES_MAX && !self.tierless && self.live.is_none()
+    }
+
+    /// Ends the flight with the failure that the filler reported, or continues without that filler.
+    fn end_with_filler(
+        &mut self,
+        filler: &RemoteFill,
+        reason: Reason,
+        message: String,
+    ) -> FlightStep {
+        match reason {
+            Reason::NotStorable if self.should_retry_home(filler.lease) => FlightStep::NextSource,
+            Reason::NotStorable => self.pass_or_fill(),
+            Reason::Timeout => {
+                let site = &self.request.site;
+                let waited_ms = site.first_byte_timeout.as_millis() as u64;
+                let error = OriginError::Timeout { origin: site.origin(), waited_ms };
+                self.end_with_origin_error(error.into())
+            }
+            Reason::Limited => self.end_limited_at_filler(),
+            Reason::Origin => self.end_with_origin_error(self.unreachable(message)),
+            // The filler's readers left, and this node has none.
+            Reason::Unread if self.live.as_ref().is_some_and(|live| live.readers() == 0) => {
+                FlightEnd::aborted(&message).into_step()
+            }
+            Reason::Gone | Reason::Unread | Reason::Unspecified => {
+                self.continue_without_filler(filler, &message)
+            }
+        }
+    }
+}
