@@ -10,6 +10,8 @@ use crate::directory::Directory;
 
 /// After this long without a super-node, a node that was in the cluster before becomes ready.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest wait for the pins after a super-node has accepted the node.
+const PINS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps the node's readiness up to date. With `has_stored_sites`, the node can serve without the
 /// tier: it then validates responses with their origins.
@@ -19,7 +21,11 @@ pub(super) async fn report_readiness(
     has_stored_sites: bool,
     mut leaving: watch::Receiver<bool>,
 ) {
-    let mut welcome = std::pin::pin!(directory.wait_until_accepted());
+    let mut welcome = std::pin::pin!(async {
+        directory.wait_until_accepted().await;
+        // The node may have missed pins. After a failure, it reads them in the background.
+        let _ = tokio::time::timeout(PINS_TIMEOUT, directory.update_pins()).await;
+    });
     let mut is_welcome = tokio::select! {
         () = welcome.as_mut() => true,
         () = report_not_accepted(running, directory) => false,
