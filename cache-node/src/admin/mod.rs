@@ -14,6 +14,7 @@
 //! | `report` | PURE: the status of a cluster |
 //! | `listing` | the documents of `shoal ls` |
 //! | `pins` | the documents about pins |
+//! | `prefetches` | the documents about prefetches |
 //! | `waits` | PURE: how long clients waited |
 //! | `page` | the status page for browsers |
 //! | `tokens` | PURE: the rights of tokens |
@@ -31,6 +32,7 @@ pub mod listing;
 mod members;
 mod page;
 pub mod pins;
+pub mod prefetches;
 pub(crate) mod report;
 mod status;
 mod tls;

@@ -20,6 +20,7 @@ mod output;
 pub mod pages;
 mod pins;
 mod prefetch;
+mod prefetch_jobs;
 mod purge;
 mod recover;
 pub mod reports;

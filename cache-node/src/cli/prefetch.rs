@@ -1,6 +1,7 @@
 //! `shoal prefetch`: makes nodes fetch objects before clients request them, shows the progress, and
 //! lists failures.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -16,11 +17,13 @@ use super::exit::CliError;
 use super::list::{UrlEntry, UrlList, find_url_fault, split};
 use super::names::{ExpansionReport, NameArgs, check_list, has_names};
 use super::output::{draw_bar, print_as, progress_bar, show_progress};
+use super::prefetch_jobs::{parse_id, run_cancel, run_list};
+use crate::admin::prefetches::PrefetchFailure;
 use crate::clock;
 use crate::text::units::format_size;
 
 /// Path of the control call.
-const PATH: &str = "/v1/prefetch";
+pub(super) const PATH: &str = "/v1/prefetch";
 /// Path of the call that only checks.
 const CHECK_PATH: &str = "/v1/prefetch/check";
 /// Path of the call that lists the requests of names.
@@ -57,14 +60,20 @@ pub(super) struct PrefetchArgs {
     /// List the objects and their size, and fetch none of them
     #[arg(long)]
     dry_run: bool,
+    /// List the prefetches of all nodes, with their ids
+    #[arg(long, conflicts_with_all = ["urls", "file", "to", "site", "dry_run", "cancel"])]
+    list: bool,
+    /// Cancel the prefetch with this id
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    #[arg(conflicts_with_all = ["urls", "file", "to", "site", "dry_run"])]
+    cancel: Option<String>,
     #[command(flatten)]
     selection: NameArgs,
     #[command(flatten)]
     control: ControlArgs,
 }
 
-/// What `shoal prefetch --json` prints. `GET /v1/prefetch/ID` returns the same with `finished` and
-/// without `took_ms`.
+/// What `shoal prefetch --json` prints.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PrefetchReport")]
 pub(super) struct PrefetchReport {
@@ -86,20 +95,12 @@ pub(super) struct PrefetchReport {
     failures: Vec<PrefetchFailure>,
     #[serde(default, skip_serializing)]
     finished: bool,
+    /// The prefetch was cancelled, which makes the exit code 1.
+    #[serde(default)]
+    cancelled: bool,
     /// Milliseconds in total.
     #[serde(default)]
     took_ms: f64,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "PrefetchFailure")]
-struct PrefetchFailure {
-    /// The URL.
-    url: String,
-    /// The node that could not fetch it.
-    node: String,
-    /// The reason.
-    message: String,
 }
 
 /// Parses `--to` into the form that the control call takes.
@@ -131,23 +132,41 @@ fn parse_target_nodes(text: &str) -> Result<Value, String> {
 
 /// Prefetches and reports.
 pub(super) fn run(args: &PrefetchArgs) -> Result<(), CliError> {
-    let list = args.list()?;
+    if args.list {
+        return run_list(&args.control);
+    }
+    if let Some(id) = &args.cancel {
+        return run_cancel(&args.control, id);
+    }
+    let list = args.read_urls()?;
     if args.dry_run {
         let report = args.control.run(args.expand(&list))?;
         return print_as(args.control.json, &report, || report.text());
     }
     let begun = clock::monotonic();
-    let done = args.control.run(args.prefetch(&list));
+    let running_id = RefCell::new(None);
+    let done = args.control.run(async {
+        tokio::select! {
+            biased;
+            Ok(()) = tokio::signal::ctrl_c() => {
+                Err(CliError::run(format_interruption(running_id.take().as_deref())))
+            }
+            done = args.prefetch(&list, &running_id) => done,
+        }
+    });
     show_progress("");
     let mut sum = done?;
     sum.took_ms = (clock::since(begun).as_secs_f64() * 1e6).round() / 1e3;
     print_as(args.control.json, &sum, || format_summary(&sum))?;
+    if sum.cancelled {
+        return Err(CliError::run("the prefetch was cancelled"));
+    }
     if sum.failed == 0 { Ok(()) } else { Err(CliError::run(format_failures(&sum, sum.failed))) }
 }
 
 impl PrefetchArgs {
     /// Reads and checks the URLs.
-    fn list(&self) -> Result<UrlList, CliError> {
+    fn read_urls(&self) -> Result<UrlList, CliError> {
         let list = UrlList::read(&self.urls, self.file.as_deref(), self.urls.is_empty())?;
         if list.entries.is_empty() {
             let what = "no URL; give some as arguments, with --file, or on standard input";
@@ -191,7 +210,12 @@ impl PrefetchArgs {
         body
     }
 
-    async fn prefetch(&self, list: &UrlList) -> Result<PrefetchReport, CliError> {
+    /// Runs one prefetch per batch. `running_id` has the id of the one that is being followed.
+    async fn prefetch(
+        &self,
+        list: &UrlList,
+        running_id: &RefCell<Option<String>>,
+    ) -> Result<PrefetchReport, CliError> {
         let login = self.selection.login()?;
         let body = |part: &[UrlEntry]| self.body(part, login.as_ref());
         let parts = split_into_calls(&list.entries);
@@ -204,8 +228,13 @@ impl PrefetchArgs {
         let mut sum = PrefetchReport::default();
         for part in parts {
             let begun: Value = self.control.call(Method::POST, PATH, body(part)).await?;
-            let path = format!("{PATH}/{}", begun["id"].as_str().unwrap_or_default());
-            sum = self.follow(&path, sum, list.entries.len() as u64).await?;
+            let id = begun["id"].as_str().unwrap_or_default();
+            running_id.replace(Some(id.to_owned()));
+            sum = self.follow(id, sum, list.entries.len() as u64).await?;
+            running_id.take();
+            if sum.cancelled {
+                break;
+            }
         }
         Ok(sum)
     }
@@ -214,14 +243,15 @@ impl PrefetchArgs {
     /// `--timeout`.
     async fn follow(
         &self,
-        path: &str,
+        id: &str,
         before: PrefetchReport,
         urls: u64,
     ) -> Result<PrefetchReport, CliError> {
+        let path = format!("{PATH}/{id}");
         let (mut last, mut progressed_at) = ((0, 0, 0), clock::monotonic());
         let (begun, mut rate) = (clock::monotonic(), RecentProgress::default());
         loop {
-            let report: PrefetchReport = self.control.call(Method::GET, path, Value::Null).await?;
+            let report: PrefetchReport = self.control.call(Method::GET, &path, Value::Null).await?;
             show_progress(&match report.total_bytes {
                 0 => format_progress(&before, &report, urls),
                 _ => format_byte_progress(&report, rate.estimate(clock::since(begun), &report)),
@@ -235,14 +265,27 @@ impl PrefetchArgs {
             }
             if clock::since(progressed_at) >= self.control.timeout {
                 return Err(CliError::run(format!(
-                    "no progress for {:?}: {} of {} fetched so far\nThe prefetch continues; \
-                     check it with GET {path}, or wait longer with --timeout.",
-                    self.control.timeout, report.done, report.total
+                    "no progress for {:?}: {} of {} fetched so far; wait longer with --timeout\n{}",
+                    self.control.timeout,
+                    report.done,
+                    report.total,
+                    format_continuation(id)
                 )));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+fn format_continuation(id: &str) -> String {
+    format!("The prefetch continues; stop it with `shoal prefetch --cancel {id}`.")
+}
+
+/// The message after Ctrl-C. Without an id, the member may still be resolving the names.
+fn format_interruption(id: Option<&str>) -> String {
+    let unknown = "The prefetch may still begin; find it with `shoal prefetch --list`, and stop it \
+                   with `shoal prefetch --cancel ID`.";
+    format!("interrupted\n{}", id.map_or_else(|| unknown.to_owned(), format_continuation))
 }
 
 /// Splits the entries into batches that fit into one call.
@@ -258,6 +301,7 @@ impl PrefetchReport {
         self.bytes += part.bytes;
         self.total_bytes += part.total_bytes;
         self.ready_bytes += part.ready_bytes;
+        self.cancelled |= part.cancelled;
         self.failures.extend(part.failures);
         self
     }
@@ -336,6 +380,7 @@ mod tests {
             bytes,
             failures,
             finished: true,
+            cancelled: false,
             took_ms: 1_500.0,
             total_bytes: 8 << 20,
             ready_bytes: 2 << 20,

@@ -7,6 +7,7 @@ use super::up::LocalClusterSummary;
 use super::{get, members, prefetch, purge, recover, site, verify};
 use crate::admin::listing::ContentListing;
 use crate::admin::pins::{PinList, PinStatus};
+use crate::admin::prefetches::{PrefetchList, PrefetchStatus};
 use crate::admin::report::ClusterReport;
 use crate::admin::{DrainStatus, MembersDocument};
 
@@ -26,6 +27,8 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal unpin", schema::<PinStatus>(generator)),
         ("shoal pins", schema::<PinList>(generator)),
         ("shoal prefetch --dry-run", schema::<super::names::ExpansionReport>(generator)),
+        ("shoal prefetch --list", schema::<PrefetchList>(generator)),
+        ("shoal prefetch --cancel", schema::<PrefetchStatus>(generator)),
         ("shoal site set", schema::<site::SiteReport>(generator)),
         ("shoal members", schema::<MembersDocument>(generator)),
         ("shoal members promote", schema::<members::TierChangeReport>(generator)),

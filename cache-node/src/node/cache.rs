@@ -20,6 +20,7 @@ use super::listing::ListingService;
 use super::may_stop::MayStopCall;
 use super::members::MemberCalls;
 use super::pins::{PinCalls, PinKeeper, PinKeeperParts};
+use super::prefetch_jobs::PrefetchJobs;
 use super::repair::repair;
 use super::sites::SiteKeeper;
 use super::{NodeError, RunningMember, certificates, disk, holdings, mode, purges, ready};
@@ -81,8 +82,9 @@ pub(super) async fn run(
 ) -> Result<(), NodeError> {
     let groups = TaskGroups::default();
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
-    node.enable_admin(running, cache, &groups);
-    node.serve_members(running, cache, service, cluster, &groups);
+    let prefetches = Arc::<PrefetchJobs>::default();
+    node.enable_admin(running, cache, prefetches.clone(), &groups);
+    node.serve_members(running, cache, service, prefetches, cluster, &groups);
     node.keep_copies(running, &groups.session)?;
     let refusals = disk::report_refusals(running.ready.clone(), node.counters.store.refusal());
     groups.session.spawn_until_stopped("disk-refusals", refusals);
@@ -210,7 +212,13 @@ impl CacheNode {
     }
 
     /// Publishes the status, and enables the control calls.
-    fn enable_admin(&self, running: &RunningMember, cache: &CacheConfig, groups: &TaskGroups) {
+    fn enable_admin(
+        &self,
+        running: &RunningMember,
+        cache: &CacheConfig,
+        prefetches: Arc<PrefetchJobs>,
+        groups: &TaskGroups,
+    ) {
         let directory = self.directory.clone();
         let observe = move || TierObservation {
             tier_reachable: directory.has_session_lease(),
@@ -241,7 +249,7 @@ impl CacheNode {
             peers: self.peers.clone(),
             security: running.config.cluster.security.clone(),
             tasks: groups.flights.clone(),
-            jobs: Arc::default(),
+            jobs: prefetches,
         };
         let members = self.auto.as_ref().map(|auto| MemberCalls {
             cluster_id: running.config.cluster.id.clone(),
@@ -265,6 +273,7 @@ impl CacheNode {
         running: &RunningMember,
         cache: &CacheConfig,
         service: PeerService,
+        prefetches: Arc<PrefetchJobs>,
         listener: TcpListener,
         groups: &TaskGroups,
     ) {
@@ -277,6 +286,7 @@ impl CacheNode {
             names: self.fetcher.name_records().clone(),
             store: self.counters.store.clone(),
             metrics: self.counters.edge.clone(),
+            prefetches,
         };
         groups.session.spawn_until_stopped("name-records", listing.clone().sweep_names());
         let router = router.add_service(listing.into_server());

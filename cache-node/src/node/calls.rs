@@ -40,9 +40,16 @@ pub(super) fn build_router(
             .route(content, "POST /v1/swarm", Verb::Read, ContentCalls::show_swarm)
             .route(content, "POST /v1/purge", Verb::Purge, ContentCalls::purge)
             .route(content, "POST /v1/purge/check", Verb::Purge, ContentCalls::check_purges)
+            .route(content, "GET /v1/prefetch", Verb::Prefetch, ContentCalls::list_prefetches)
             .route(content, "POST /v1/prefetch", Verb::Prefetch, ContentCalls::prefetch)
             .route(content, "POST /v1/prefetch/check", Verb::Prefetch, ContentCalls::check_prefetch)
             .route(content, "GET /v1/prefetch/{id}", Verb::Prefetch, ContentCalls::show_prefetch)
+            .route(
+                content,
+                "DELETE /v1/prefetch/{id}",
+                Verb::Prefetch,
+                ContentCalls::cancel_prefetch,
+            )
             .route(content, "POST /v1/names/expand", Verb::Prefetch, ContentCalls::show_expansions)
             .route(content, "POST /v1/explain", Verb::Read, ContentCalls::explain);
     }
@@ -75,9 +82,11 @@ pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter
         .route(relay, "POST /v1/names/expand", Verb::Prefetch, Relay::forward)
         .route(relay, "POST /v1/purge", Verb::Purge, Relay::forward)
         .route(relay, "POST /v1/purge/check", Verb::Purge, Relay::forward)
+        .route(relay, "GET /v1/prefetch", Verb::Prefetch, Relay::forward)
         .route(relay, "POST /v1/prefetch", Verb::Prefetch, Relay::prefetch)
         .route(relay, "POST /v1/prefetch/check", Verb::Prefetch, Relay::forward)
-        .route(relay, "GET /v1/prefetch/{id}", Verb::Prefetch, Relay::show_prefetch)
+        .route(relay, "GET /v1/prefetch/{id}", Verb::Prefetch, Relay::forward_to_runner)
+        .route(relay, "DELETE /v1/prefetch/{id}", Verb::Prefetch, Relay::forward_to_runner)
         .route(relay, "GET /v1/pins", Verb::Read, Relay::forward)
         .route(relay, "POST /v1/pins", Verb::Prefetch, Relay::forward)
         .route(relay, "GET /v1/pins/{id}", Verb::Prefetch, Relay::forward)

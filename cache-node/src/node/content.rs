@@ -14,7 +14,7 @@ use shoal_http::uri::target;
 use shoal_proto::ObjectKey;
 use shoal_swarm::Peers;
 
-use super::prefetch::PrefetchJobs;
+use super::prefetch_jobs::PrefetchJobs;
 use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
 use crate::config::ClusterSecret;

@@ -11,6 +11,7 @@
 //! | `content` | what the calls about cached content share |
 //! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members` | one subject of control calls each |
 //! | `names`, `prefetch_run` | expands names of content; makes nodes fetch the objects of a prefetch |
+//! | `prefetch_jobs` | the running prefetches; lists and cancels those of all nodes |
 //! | `listing` | lists sites and their content, from the replies of all nodes |
 //! | `pins` | builds pins, and keeps their copies |
 //! | `relay` | forwards purges and prefetches from a super-node to a node |
@@ -48,6 +49,7 @@ mod names;
 mod open_files;
 mod pins;
 mod prefetch;
+mod prefetch_jobs;
 mod prefetch_run;
 mod purges;
 mod ready;

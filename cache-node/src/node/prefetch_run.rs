@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use serde::Deserialize;
-use serde_json::json;
 use shoal_http::names::{CallerLogin, NamedRequest, redact_message, redact_name};
 use shoal_proto::ObjectKey;
 use shoal_proto::units::format_size;
@@ -17,6 +16,7 @@ use shoal_swarm::Source;
 use super::content::ContentCalls;
 use super::names::format_url;
 use crate::admin::ControlError;
+use crate::admin::prefetches::PrefetchFailure;
 use crate::clock;
 use crate::fetch::{HandoffResult, NamedObject};
 use crate::membership::{ClusterView, Member, placement};
@@ -173,7 +173,7 @@ impl ContentCalls {
                 let secrets = &request.url.site.rights.credential_parameters;
                 let spelled = plan.urls.get(index).map(|url| redact_name(url, secrets));
                 let url = spelled.unwrap_or_else(|| format_url(&request.url));
-                json!({ "url": url, "node": node.name, "message": redact_message(&why) })
+                PrefetchFailure { url, node: node.name.clone(), message: redact_message(&why) }
             });
             self.jobs.change(&plan.id, |job| {
                 job.ready_bytes = (job.ready_bytes - counted).saturating_add(ready);
@@ -280,7 +280,7 @@ impl ContentCalls {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
+    use serde_json::{Value, json};
     use shoal_proto::NodeId;
 
     use super::*;

@@ -23,7 +23,7 @@ const LIVE_DEADLINE: Duration = Duration::from_secs(1);
 /// How long a node has to answer the call; less than the call's own deadline.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(110);
 /// Separates the node's id from the prefetch's id on that node.
-const ID_SEPARATOR: char = '-';
+pub(super) const ID_SEPARATOR: char = '-';
 
 /// Forwards control calls to a node.
 #[derive(Clone)]
@@ -50,8 +50,11 @@ impl Relay {
         Ok(answer)
     }
 
-    /// Gets the progress of a prefetch from the node that runs it.
-    pub(super) async fn show_prefetch(self, call: ControlCall) -> CallResult {
+    /// Passes a call about one prefetch on to the node that its id names, or else to any node.
+    pub(super) async fn forward_to_runner(self, call: ControlCall) -> CallResult {
+        if !call.name().contains(ID_SEPARATOR) {
+            return self.forward(call).await;
+        }
         let found = call.name().split_once(ID_SEPARATOR).and_then(|(node, id)| {
             let node = NodeId(u64::from_str_radix(node, 16).ok()?);
             Some((self.view.borrow().member(node).filter(|it| self.may_call(it))?.clone(), id))

@@ -57,6 +57,7 @@ mod page;
 mod pinned_content;
 mod pins;
 mod pins_at_scale;
+mod prefetch_jobs;
 mod privacy;
 mod private_content;
 mod proxying;

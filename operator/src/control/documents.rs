@@ -155,6 +155,8 @@ pub struct PrefetchRunResponse {
     pub failures: Vec<Value>,
     /// The run has ended.
     pub finished: bool,
+    /// Somebody has cancelled the run.
+    pub cancelled: bool,
 }
 
 /// `GET /v1/pins`.

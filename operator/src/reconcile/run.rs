@@ -204,8 +204,11 @@ fn record_prefetch_progress(
         return condition_update("Complete", false, "Running", "the content is being fetched");
     }
     status.finished_at = Some(now_s);
-    let (whole, message) =
-        (run.failed == 0, format!("{} of {} objects were fetched", run.done, run.total));
+    let message = format!("{} of {} objects were fetched", run.done, run.total);
+    if run.cancelled {
+        return condition_update("Complete", false, "Failed", format!("cancelled after {message}"));
+    }
+    let whole = run.failed == 0;
     condition_update("Complete", whole, if whole { "Fetched" } else { "Failed" }, message)
 }
 

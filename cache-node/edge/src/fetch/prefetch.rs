@@ -10,6 +10,7 @@ use shoal_http::caching::parts::{self, ObjectPart};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::names::{self, CallerLogin};
 use shoal_http::rights::public::outage_period_ms;
+use shoal_http::upstream::RequestPolicy;
 use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{PrefetchJob, Source};
 use tokio::sync::{Semaphore, mpsc};
@@ -39,15 +40,19 @@ pub struct NamedObject {
 }
 
 impl Fetcher {
-    /// Fetches the objects that other nodes request, for as long as it is polled.
+    /// Fetches the objects that other nodes request, for as long as it is polled. A request ends
+    /// when its node no longer waits for it.
     pub async fn take_prefetches(self, mut requests: mpsc::Receiver<PrefetchJob>) {
         let slots = Arc::new(Semaphore::new(PREFETCHES_MAX));
-        while let Some(PrefetchJob { source, done }) = requests.recv().await {
+        while let Some(PrefetchJob { source, mut done }) = requests.recv().await {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let fetcher = self.clone();
             self.inner.tasks.spawn("prefetch", async move {
-                // The node that requested it may be gone.
-                let _ = done.send(fetcher.prefetch(source).await);
+                tokio::select! {
+                    biased;
+                    () = done.closed() => {}
+                    fetched = fetcher.prefetch(source) => drop(done.send(fetched)),
+                }
                 drop(slot);
             });
         }
@@ -87,7 +92,9 @@ impl Fetcher {
         url: &ResolvedUrl,
         login: Option<&CallerLogin>,
     ) -> Result<NamedObject, CallerError> {
-        let request = self.build_named_request(url, login, Method::GET).await?;
+        let mut request = self.build_named_request(url, login, Method::GET).await?;
+        // Unlike a client, a cancelled prefetch does not come back to resume a layer.
+        Arc::make_mut(&mut request.policy).reader_wait = RequestPolicy::default().reader_wait;
         let before = self.missing_bytes(&request.key).await;
         let object = self.open_object(&request, login.is_some()).await?;
         if object.head.status >= 400 {

@@ -51,10 +51,7 @@ impl ContentCalls {
             return Err(ControlError::invalid(format!("limit is {limit}"), remedy));
         }
         let mut sites = self.select_site_rows(request.site.as_deref())?;
-        let sealer = Sealer::new(self.secret.as_bytes());
-        // Listings are rare, so their connections end with the call.
-        let channels = Channels::new(self.security.clone());
-        let mut nodes = QueriedNodes::new(&self.directory.view(), channels, sealer);
+        let mut nodes = self.connect_to_nodes();
         nodes
             .query(Subject::Sites(true), |reply| merge::add_traffic(&mut sites, reply.sites))
             .await;
@@ -68,9 +65,14 @@ impl ContentCalls {
             (listing.names, listing.total_names) = ranking.into_top(request.sort, limit);
             nodes.complete_rows(site, &mut listing.names, self.secret.as_bytes()).await;
         }
-        listing.unanswered = nodes.unanswered;
-        listing.unanswered.sort_unstable();
+        listing.unanswered = nodes.into_unanswered();
         calls::json(listing)
+    }
+
+    /// Prepares queries to all nodes. Listings are rare, so their connections end with the call.
+    pub(super) fn connect_to_nodes(&self) -> QueriedNodes {
+        let channels = Channels::new(self.security.clone());
+        QueriedNodes::new(&self.directory.view(), channels, Sealer::new(self.secret.as_bytes()))
     }
 
     /// Rows without traffic for one site, or for all.
@@ -90,7 +92,7 @@ impl ContentCalls {
 }
 
 /// The nodes of one listing.
-struct QueriedNodes {
+pub(super) struct QueriedNodes {
     channels: Channels,
     sealer: Sealer,
     answering: Vec<Member>,
@@ -110,7 +112,7 @@ impl QueriedNodes {
     }
 
     /// Sends a query to all nodes, and passes each reply to `add` as it arrives.
-    async fn query(&mut self, subject: Subject, mut add: impl FnMut(v1::ListingReply)) {
+    pub(super) async fn query(&mut self, subject: Subject, mut add: impl FnMut(v1::ListingReply)) {
         let query = &v1::ListingQuery { subject: Some(subject) };
         let (channels, sealer) = (&self.channels, &self.sealer);
         let nodes = futures::stream::iter(std::mem::take(&mut self.answering));
@@ -131,6 +133,12 @@ impl QueriedNodes {
                 }
             }
         }
+    }
+
+    /// The names of the nodes that are missing from the replies, in order.
+    pub(super) fn into_unanswered(mut self) -> Vec<String> {
+        self.unanswered.sort_unstable();
+        self.unanswered
     }
 
     /// Sets the size and the copies of each row.

@@ -1,4 +1,4 @@
-//! Answers other nodes' queries about this node's names, objects and traffic.
+//! Answers other nodes' queries about this node's names, objects, traffic and prefetches.
 //!
 //! Invariant: queries and replies are encrypted with the cluster's secret, also without TLS.
 
@@ -16,9 +16,11 @@ use shoal_swarm::Sealer;
 use tonic::{Request, Response, Status};
 
 use super::{KEYS_PER_QUERY_MAX, LIMIT_MAX};
+use crate::clock;
 use crate::current::Current;
 use crate::membership::Member;
 use crate::metrics::{EdgeMetrics, ResponseSource, SiteCounters};
+use crate::node::prefetch_jobs::PrefetchJobs;
 use crate::rpc::{self, Channels, MESSAGE_BYTES_MAX};
 use crate::store::Store;
 use crate::usage::NameRecords;
@@ -39,6 +41,7 @@ pub(in crate::node) struct ListingService {
     pub(in crate::node) names: Arc<NameRecords>,
     pub(in crate::node) store: Arc<Store>,
     pub(in crate::node) metrics: EdgeMetrics,
+    pub(in crate::node) prefetches: Arc<PrefetchJobs>,
 }
 
 impl ListingService {
@@ -73,6 +76,11 @@ impl ListingService {
             }
             Some(Subject::Keys(keys)) if keys.len() <= KEYS_PER_QUERY_MAX * HASH_BYTES => {
                 reply.lengths = keys.chunks(HASH_BYTES).map(|key| self.find_length(key)).collect();
+            }
+            Some(Subject::Prefetches(query)) => {
+                let found = self.prefetches.answer(clock::unix_ms(), &query);
+                let documents = found.iter().filter_map(|it| serde_json::to_vec(it).ok());
+                reply.prefetches = documents.map(Into::into).collect();
             }
             _ => {
                 let expected = "a known subject within its limit";
