@@ -267,7 +267,7 @@ fn names(bytes: &[u8]) {
     ]);
     let sites = serde_json::from_value(configs).ok().and_then(|configs| Sites::new(configs).ok());
     assert!(sites.is_some(), "the probe's sites are invalid");
-    let expander = sites.and_then(|sites| Expander::new(&sites, &NameSpec::new(text)).ok());
+    let expander = sites.and_then(|sites| Expander::for_pin(&sites, &NameSpec::new(text)).ok());
     let Some(mut expander) = expander else { return };
     let document =
         ReadDocument { headers: &HeaderMap::new(), body: body.as_bytes(), sha256: [7; 32] };

@@ -97,9 +97,24 @@ pub struct PinStatus {
     /// The content was public, but the origin has since refused a client without credentials. The
     /// pin no longer serves such clients.
     pub is_closed_to_guests: bool,
+    /// What the pin's tag or branch is at the upstream now; null unless it was compared, which only
+    /// `shoal pins` and `POST /v1/pins/compare` do.
+    #[serde(default)]
+    pub upstream: Option<UpstreamVersion>,
     /// The progress of the pin or of its replacement; null unless one is being built.
     pub building: Option<PinProgress>,
     /// Why the last attempt to build the pin failed; kept for an hour.
+    pub error: Option<String>,
+}
+
+/// The result of comparing a pin with its upstream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpstreamVersion {
+    /// The tag or branch has another version than the pin; null if that is unknown.
+    pub has_moved: Option<bool>,
+    /// Its digest or commit; null if that is unknown.
+    pub resolved: Option<String>,
+    /// Why it is unknown.
     pub error: Option<String>,
 }
 

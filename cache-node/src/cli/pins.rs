@@ -11,14 +11,18 @@ use shoal_http::names::{ContentName, redact_message};
 use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
 use super::names::NameArgs;
-use super::output::{Column, format_count, format_table, print_as, progress_bar, show_progress};
+use super::output::{
+    Column, format_count, format_table, print_as, print_note, progress_bar, show_progress,
+};
 use crate::admin::pins::{
-    OutageReaders, PinList, PinProgress, PinStatus, derive_selector, is_pin_id,
+    OutageReaders, PinList, PinProgress, PinStatus, UpstreamVersion, derive_selector, is_pin_id,
 };
 use crate::text::units::format_size;
 
 /// Path of the control calls.
 const PATH: &str = "/v1/pins";
+/// Path of the call that lists pins and compares them with their upstreams.
+const COMPARE_PATH: &str = "/v1/pins/compare";
 /// Interval between two queries for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -61,6 +65,9 @@ pub(super) struct UnpinArgs {
 /// `shoal pins`' flags.
 #[derive(Debug, Args)]
 pub(super) struct PinsArgs {
+    /// Do not request tags and branches from their upstreams to see whether they have moved
+    #[arg(long)]
+    no_compare: bool,
     #[command(flatten)]
     control: ControlArgs,
 }
@@ -108,8 +115,22 @@ pub(super) fn run_unpin(args: &UnpinArgs) -> Result<(), CliError> {
 
 /// Lists all pins.
 pub(super) fn run_list(args: &PinsArgs) -> Result<(), CliError> {
-    let list: PinList = args.control.run(args.control.call(Method::GET, PATH, Value::Null))?;
-    print_as(args.control.json, &list, || format_list(&list))
+    let control = &args.control;
+    let list = control.run(async {
+        if args.no_compare {
+            return control.call(Method::GET, PATH, Value::Null).await;
+        }
+        match control.try_call(Method::POST, COMPARE_PATH, Value::Null).await? {
+            Ok(list) => Ok(list),
+            // A member of an earlier release lacks the call.
+            Err(error) => {
+                let list: PinList = control.call(Method::GET, PATH, Value::Null).await?;
+                print_note(&format!("could not compare with the upstreams: {}", error.message));
+                Ok(list)
+            }
+        }
+    })?;
+    print_as(control.json, &list, || format_list(&list))
 }
 
 /// Finds the only pin with this name, as it is listed or as it was pinned.
@@ -164,9 +185,28 @@ fn format_list(list: &PinList) -> String {
     ];
     let table =
         if list.pins.is_empty() { String::new() } else { format_table(&list.pins, columns) };
-    let notes: String = list.pins.iter().filter_map(format_note).collect();
+    let notes: String = list
+        .pins
+        .iter()
+        .flat_map(|pin| [format_note(pin), format_comparison(pin)])
+        .flatten()
+        .collect();
     let (used, quota) = (format_size(list.used_bytes), format_size(list.quota_bytes));
     format!("{table}{notes}pins take {used} of the quota of {quota}\n")
+}
+
+/// Describes a tag or branch that has moved, or could not be compared.
+fn format_comparison(pin: &PinStatus) -> Option<String> {
+    let PinStatus { id, name, .. } = pin;
+    match pin.upstream.as_ref()? {
+        UpstreamVersion { error: Some(error), .. } => {
+            Some(format!("{id}: could not compare {name} with the upstream: {error}\n"))
+        }
+        UpstreamVersion { has_moved: Some(true), resolved: Some(current), .. } => {
+            Some(format!("{id}: {name} has moved to {current}; pin it again to update the pin\n"))
+        }
+        _ => None,
+    }
 }
 
 /// Describes what the table does not show of a pin.

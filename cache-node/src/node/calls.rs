@@ -71,6 +71,7 @@ pub(super) fn with_pins(control: ControlRouter, pins: &PinCalls) -> ControlRoute
     control
         .route(pins, "GET /v1/pins", Verb::Read, PinCalls::list)
         .route(pins, "POST /v1/pins", Verb::Prefetch, PinCalls::create)
+        .route(pins, "POST /v1/pins/compare", Verb::Read, PinCalls::compare)
         .route(pins, "GET /v1/pins/{id}", Verb::Prefetch, PinCalls::show)
         .route(pins, "DELETE /v1/pins/{id}", Verb::Prefetch, PinCalls::remove)
 }
@@ -89,6 +90,7 @@ pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter
         .route(relay, "DELETE /v1/prefetch/{id}", Verb::Prefetch, Relay::forward_to_runner)
         .route(relay, "GET /v1/pins", Verb::Read, Relay::forward)
         .route(relay, "POST /v1/pins", Verb::Prefetch, Relay::forward)
+        .route(relay, "POST /v1/pins/compare", Verb::Read, Relay::forward)
         .route(relay, "GET /v1/pins/{id}", Verb::Prefetch, Relay::forward)
         .route(relay, "DELETE /v1/pins/{id}", Verb::Prefetch, Relay::forward)
 }

@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_http::keys::resolved_url::{ResolveError, ResolvedUrl};
 use shoal_http::message::resume::is_transient;
 use shoal_http::names::{
     self, CallerLogin, ContentName, Expander, Expansion, LoginRecipient, NAMES_MAX, NameSpec,
@@ -32,6 +32,8 @@ const LISTED_BYTES_MAX: usize = 4 * 1024 * 1024;
 const DOCUMENT_WAIT: Duration = Duration::from_secs(100);
 /// The same in a purge that already knows a version of the name, and so needs no upstream.
 const OPTIONAL_DOCUMENT_WAIT: Duration = Duration::from_secs(5);
+/// The remedy for a document that the upstream has failed to send.
+const RETRY: &str = "check the site's origin and the login, and try again";
 
 /// The body of `POST /v1/names/expand`.
 #[derive(Debug, Deserialize)]
@@ -86,7 +88,7 @@ impl ContentCalls {
         Ok(expansions)
     }
 
-    /// The requests that a name stands for, all of which the call's token must cover. Binds the
+    /// The requests that a pin of a name keeps, all of which the call's token must cover. Binds the
     /// login to the name's upstream.
     pub(super) async fn expand_name(
         &self,
@@ -94,7 +96,7 @@ impl ContentCalls {
         mut login: Option<&mut CallerLogin>,
         call: Option<&ControlCall>,
     ) -> Result<Expansion, ControlError> {
-        let expander = self.check_name(spec, login.as_deref())?;
+        let expander = check_login(Expander::for_pin(&self.sites.get(), spec), login.as_deref())?;
         bind_login(login.as_deref_mut(), [expander.recipient()].into_iter())?;
         let source = DocumentSource::Upstream(login.as_deref(), DOCUMENT_WAIT);
         self.run_expander(expander, source, call).await
@@ -106,11 +108,7 @@ impl ContentCalls {
         spec: &NameSpec,
         login: Option<&CallerLogin>,
     ) -> Result<Expander, ControlError> {
-        let expander = Expander::new(&self.sites.get(), spec).map_err(invalid_url_error)?;
-        if let Some(login) = login {
-            login.select_form(expander.site()).map_err(invalid_url_error)?;
-        }
-        Ok(expander)
+        check_login(Expander::new(&self.sites.get(), spec), login)
     }
 
     /// The requests that a purge of a name covers: those of the stored version, the pinned one,
@@ -160,71 +158,106 @@ impl ContentCalls {
     ) -> Result<Expansion, ControlError> {
         let authorize = |url: &ResolvedUrl| call.map_or(Ok(()), |call| authorize_url(url, call));
         let name = expander.name().to_string();
-        while let Some(pending) = expander.next_document() {
-            authorize(&pending.url)?;
-            let (headers, body) = match self.read_pending(&name, &pending, source).await {
-                Ok(document) => document,
-                // An upstream that fails would make every further document wait too.
-                Err(error) if error.code == "invalid" && expander.may_skip(&pending) => continue,
-                Err(error) => return Err(error),
-            };
-            let added = tasks::blocking("expand", move || {
-                let sha256 = Sha256::digest(&body).into();
-                let document = ReadDocument { headers: &headers, body: &body, sha256 };
-                expander.add_document(&pending, document).map(|()| expander)
-            });
-            let lost =
-                |error: tasks::LostWork| ControlError::unavailable(error.to_string(), "try again");
-            expander = added.await.map_err(lost)?.map_err(invalid_url_error)?;
+        while let batch = expander.next_documents()
+            && !batch.is_empty()
+        {
+            batch.iter().try_for_each(|pending| authorize(&pending.url))?;
+            let reads = batch.iter().map(|pending| self.read_pending(&name, pending, source));
+            let documents = futures::future::try_join_all(reads).await?;
+            for (pending, document) in batch.into_iter().zip(documents) {
+                expander = add_document(expander, pending, document).await?;
+            }
         }
         let expansion = expander.finish().map_err(invalid_url_error)?;
         expansion.requests.iter().try_for_each(|request| authorize(&request.url))?;
         Ok(expansion)
     }
 
+    /// Reads a document, whatever its status. One that the cluster lacks has `404`.
     async fn read_pending(
         &self,
         name: &str,
         pending: &PendingDocument,
         source: DocumentSource<'_>,
-    ) -> Result<(HeaderMap, Vec<u8>), ControlError> {
+    ) -> Result<NamedDocument, ControlError> {
         let (url, bytes_max) = (&pending.url, pending.bytes_max());
-        let problem = |what: &str| redact_message(&format!("{name}: {}: {what}", url.path()));
-        let missing = || ControlError::invalid(problem("it is not stored"), "check the name");
-        let read = match source {
+        let plain = |status, body| NamedDocument { status, headers: HeaderMap::new(), body };
+        let missing = || plain(StatusCode::NOT_FOUND, Vec::new());
+        match source {
             DocumentSource::Stored => {
                 let body = self.fetcher.find_stored_document(url).await;
-                return body.map(|body| (HeaderMap::new(), body)).ok_or_else(missing);
+                Ok(body.map_or_else(missing, |body| plain(StatusCode::OK, body)))
             }
             DocumentSource::Pinned => {
                 let pinned = Box::pin(self.fetcher.find_pinned_document(url, bytes_max)).await;
-                Ok(pinned.ok_or_else(missing)?)
+                Ok(pinned.unwrap_or_else(missing))
             }
             DocumentSource::Upstream(login, wait) => {
                 let read = Box::pin(self.fetcher.read_document(url, login, bytes_max));
                 let late = |_| Err(format!("no complete response within {wait:?}"));
-                tokio::time::timeout(wait, read).await.unwrap_or_else(late)
+                let read = tokio::time::timeout(wait, read).await.unwrap_or_else(late);
+                read.map_err(|why| {
+                    ControlError::unavailable(describe_problem(name, url, &why), RETRY)
+                })
             }
-        };
-        let retry = "check the site's origin and the login, and try again";
-        let NamedDocument { status, headers, body } =
-            read.map_err(|why| ControlError::unavailable(problem(&why), retry))?;
-        let answers = problem(&format!("the origin answers {status}"));
-        match status {
-            StatusCode::OK if body.len() <= bytes_max => Ok((headers, body)),
-            StatusCode::OK => Err(ControlError::invalid(
-                problem(&format!("it is longer than {}", format_size(bytes_max as u64))),
-                "check the name, or divide the document",
-            )),
-            _ if is_transient(status) => Err(ControlError::unavailable(answers, retry)),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(ControlError::invalid(
-                answers,
-                "check the name; private content needs a valid login (--login-file) or the site's \
-                 credentials, with credentials.listings for a bucket",
-            )),
-            _ => Err(ControlError::invalid(answers, "check the name")),
         }
     }
+}
+
+/// Checks that a name is valid, and that its site takes the login.
+fn check_login(
+    expander: Result<Expander, ResolveError>,
+    login: Option<&CallerLogin>,
+) -> Result<Expander, ControlError> {
+    let expander = expander.map_err(invalid_url_error)?;
+    if let Some(login) = login {
+        login.select_form(expander.site()).map_err(invalid_url_error)?;
+    }
+    Ok(expander)
+}
+
+/// Hands a document to its expansion, unless that can do without it.
+async fn add_document(
+    mut expander: Expander,
+    pending: PendingDocument,
+    NamedDocument { status, headers, body }: NamedDocument,
+) -> Result<Expander, ControlError> {
+    if status != StatusCode::OK || body.len() > pending.bytes_max() {
+        if expander.skip_document(&pending, status) {
+            return Ok(expander);
+        }
+        return Err(document_error(&expander.name().to_string(), &pending, status));
+    }
+    let added = tasks::blocking("expand", move || {
+        let sha256 = Sha256::digest(&body).into();
+        let document = ReadDocument { headers: &headers, body: &body, sha256 };
+        expander.add_document(&pending, document).map(|()| expander)
+    });
+    let lost = |error: tasks::LostWork| ControlError::unavailable(error.to_string(), "try again");
+    added.await.map_err(lost)?.map_err(invalid_url_error)
+}
+
+/// The error for a document that is too long, or is not a `200`.
+fn document_error(name: &str, pending: &PendingDocument, status: StatusCode) -> ControlError {
+    let problem = |what: String| describe_problem(name, &pending.url, &what);
+    let answers = problem(format!("the origin answers {status}"));
+    match status {
+        StatusCode::OK => ControlError::invalid(
+            problem(format!("it is longer than {}", format_size(pending.bytes_max() as u64))),
+            "check the name, or divide the document",
+        ),
+        _ if is_transient(status) => ControlError::unavailable(answers, RETRY),
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ControlError::invalid(
+            answers,
+            "check the name; private content needs a valid login (--login-file) or the site's \
+             credentials, with credentials.listings for a bucket",
+        ),
+        _ => ControlError::invalid(answers, "check the name"),
+    }
+}
+
+fn describe_problem(name: &str, url: &ResolvedUrl, what: &str) -> String {
+    redact_message(&format!("{name}: {}: {what}", url.path()))
 }
 
 /// Binds a call's login, if it has one, to the upstream of everything that the call names.

@@ -1,5 +1,7 @@
 //! Pinned content while its upstream fails, hangs, or has changed or deleted it.
 
+mod whole_names;
+
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;

@@ -170,6 +170,23 @@ impl Fetcher {
         collect_document(self.send_named(url, login, Method::GET).await?.1, bytes_max).await
     }
 
+    /// Like [`Fetcher::read_document`], but only the origin answers, and nothing is stored or
+    /// recorded.
+    ///
+    /// # Errors
+    /// When there is no complete response.
+    pub async fn read_current(
+        &self,
+        url: &ResolvedUrl,
+        method: &Method,
+        bytes_max: usize,
+    ) -> Result<NamedDocument, String> {
+        let built = self.build_named_request(url, None, method.clone()).await;
+        let request = built.map_err(|error| error.reason)?;
+        let fetched = self.pass_named(&request, request.fills_as_site()).await;
+        collect_document(fetched.map_err(|error| error.to_string())?, bytes_max).await
+    }
+
     /// The document that the newest pin of a URL has. No permission is checked, so it may only be
     /// used to find what a purge covers.
     pub async fn find_pinned_document(

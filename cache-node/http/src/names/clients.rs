@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use super::base::find_host_bucket;
 use super::grammar::{canonical_registry, is_word};
 use crate::site::Site;
+use crate::upstream::registry_pins::{INDEX_TYPE, REFERRERS};
 use crate::upstream::{self, UpstreamKind};
 
 /// The `Accept` of containerd for manifests. Without these types, registries convert or refuse.
@@ -21,9 +22,12 @@ const MANIFEST_TYPES: &str = "application/vnd.docker.distribution.manifest.v2+js
 /// The headers that clients send with a request for `target`, and that select its response.
 pub fn client_headers(site: &Site, target: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    if split_image_path(site, target).is_some_and(|(_, kind, _)| kind == "manifests") {
-        headers.insert(ACCEPT, HeaderValue::from_static(MANIFEST_TYPES));
-    }
+    let accepted = match split_image_path(site, target) {
+        Some((_, "manifests", _)) => Some(MANIFEST_TYPES),
+        Some((_, REFERRERS, _)) => Some(INDEX_TYPE),
+        _ => None,
+    };
+    headers.extend(accepted.map(|types| (ACCEPT, HeaderValue::from_static(types))));
     headers
 }
 
@@ -84,11 +88,11 @@ fn without_query(target: &str) -> &str {
     target.split('?').next().unwrap_or(target)
 }
 
-/// The repository, `manifests` or `blobs`, and the tag or digest in a request to a registry.
+/// The repository, the kind of resource, and the tag or digest in a request to a registry.
 fn split_image_path<'a>(site: &Site, target: &'a str) -> Option<(&'a str, &'a str, &'a str)> {
     let (rest, reference) = without_query(target).strip_prefix("/v2/")?.rsplit_once('/')?;
     let (repository, kind) = rest.rsplit_once('/')?;
-    let is_valid = matches!(kind, "manifests" | "blobs")
+    let is_valid = matches!(kind, "manifests" | "blobs" | REFERRERS)
         && repository.split('/').all(is_word)
         && upstream::find_kind(site) == UpstreamKind::Registry;
     is_valid.then_some((repository, kind, reference))

@@ -1,26 +1,35 @@
 //! PURE. The state and the limits of one expansion.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
+use http::StatusCode;
 use shoal_proto::units::format_size;
 
 use super::base::NameBase;
 use super::grammar::ContentName;
+use super::image::ManifestUse;
 use super::{
     Expansion, LoginRecipient, NameSpec, NamedRequest, ReadDocument, RequestRole, bucket, hub,
     image, name_error,
 };
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+use crate::message::resume::is_transient;
 use crate::site::{Site, Sites};
+use crate::upstream::hub_pins::TreeEntry;
+use crate::upstream::registry_pins::{ManifestNotes, Referrer};
 use crate::uri::glob::glob_matches;
 
 /// Most requests of one name.
 pub const REQUESTS_MAX: usize = 200_000;
 /// Most bytes in the paths and queries of one name's requests.
 const TARGETS_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Most documents that are read for one name.
+/// Most documents that are read for one name. As many optional ones are read; the rest is left out.
 const DOCUMENTS_MAX: usize = 1_000;
+/// Most optional documents that are read at the same time.
+const CONCURRENT_DOCUMENTS_MAX: usize = 8;
+/// Longest notes, in bytes; longer ones are left out.
+pub const NOTES_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most globs and platforms of one name, and the longest of them in bytes.
 const OPTIONS_MAX: usize = 64;
 const OPTION_BYTES_MAX: usize = 1_024;
@@ -35,13 +44,33 @@ pub struct PendingDocument {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DocumentKind {
-    Manifest,
+    Manifest(ManifestUse),
+    Referrers { level: u8 },
     ImageConfig,
     Revision,
+    Description,
     Tree,
     Listing,
     Playlist,
     Sitemap,
+}
+
+impl DocumentKind {
+    /// Whether the name is complete if the upstream lacks such a document.
+    pub(super) fn is_optional(self) -> bool {
+        match self {
+            Self::Manifest(usage) => usage != ManifestUse::Selected,
+            kind => matches!(kind, Self::Referrers { .. } | Self::Description),
+        }
+    }
+}
+
+/// What an expansion is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ExpansionPurpose {
+    Prefetch,
+    Purge,
+    Pin,
 }
 
 impl PendingDocument {
@@ -49,10 +78,14 @@ impl PendingDocument {
     pub fn bytes_max(&self) -> usize {
         match self.kind {
             // The limit of containerd.
-            DocumentKind::Manifest | DocumentKind::ImageConfig => 4 * 1024 * 1024,
+            DocumentKind::Manifest(_)
+            | DocumentKind::Referrers { .. }
+            | DocumentKind::ImageConfig => 4 * 1024 * 1024,
             DocumentKind::Tree | DocumentKind::Listing | DocumentKind::Playlist => 16 * 1024 * 1024,
             // The limit of the sitemap protocol. A revision lists all files too.
-            DocumentKind::Sitemap | DocumentKind::Revision => 50 * 1024 * 1024,
+            DocumentKind::Sitemap | DocumentKind::Revision | DocumentKind::Description => {
+                50 * 1024 * 1024
+            }
         }
     }
 }
@@ -64,13 +97,20 @@ pub struct Expander {
     pub(super) name: ContentName,
     pub(super) spec: NameSpec,
     pub(super) base: NameBase,
-    /// The expansion is for a purge, so it covers everything that clients may have requested.
-    pub(super) is_for_purge: bool,
+    purpose: ExpansionPurpose,
     pub(super) resolved: Option<String>,
     pub(super) skipped: u64,
+    /// The target of each queued manifest, and whether its layers are wanted.
+    pub(super) queued_manifests: HashSet<(String, bool)>,
+    /// For a pin: the notes of manifests, and the unfinished lists of their referrers, by digest.
+    pub(super) manifest_notes: HashMap<String, ManifestNotes>,
+    pub(super) partial_referrers: HashMap<String, Vec<Referrer>>,
+    /// For a pin: the files and folders of a repository.
+    pub(super) tree_notes: Vec<TreeEntry>,
     recipient: LoginRecipient,
     pending: VecDeque<PendingDocument>,
     documents: usize,
+    optional_documents: usize,
     requests: Vec<NamedRequest>,
     /// The authority and target of each request.
     seen: HashSet<String>,
@@ -83,18 +123,39 @@ impl Expander {
     /// # Errors
     /// When the name or an option is invalid, or no single site serves the name.
     pub fn new(sites: &Sites, spec: &NameSpec) -> Result<Self, ResolveError> {
+        Self::begin(sites, spec, ExpansionPurpose::Prefetch)
+    }
+
+    /// The expansion for a pin. It adds what clients request besides the content, and notes.
+    ///
+    /// # Errors
+    /// As [`Expander::new`].
+    pub fn for_pin(sites: &Sites, spec: &NameSpec) -> Result<Self, ResolveError> {
+        Self::begin(sites, spec, ExpansionPurpose::Pin)
+    }
+
+    fn begin(
+        sites: &Sites,
+        spec: &NameSpec,
+        purpose: ExpansionPurpose,
+    ) -> Result<Self, ResolveError> {
         let name = ContentName::parse(&spec.name)?;
         check_options(&name, spec)?;
         let mut this = Self {
             base: NameBase::find(sites, &name, spec.site.as_deref())?,
             name: name.clone(),
             spec: spec.clone(),
-            is_for_purge: false,
+            purpose,
             resolved: None,
             skipped: 0,
+            queued_manifests: HashSet::new(),
+            manifest_notes: HashMap::new(),
+            partial_referrers: HashMap::new(),
+            tree_notes: Vec::new(),
             recipient: LoginRecipient::default(),
             pending: VecDeque::new(),
             documents: 0,
+            optional_documents: 0,
             requests: Vec::new(),
             seen: HashSet::new(),
             targets_bytes: 0,
@@ -122,7 +183,15 @@ impl Expander {
     /// live playlists.
     #[must_use]
     pub fn for_purge(self) -> Self {
-        Self { is_for_purge: true, ..self }
+        Self { purpose: ExpansionPurpose::Purge, ..self }
+    }
+
+    pub(super) fn is_for_purge(&self) -> bool {
+        self.purpose == ExpansionPurpose::Purge
+    }
+
+    pub(super) fn is_for_pin(&self) -> bool {
+        self.purpose == ExpansionPurpose::Pin
     }
 
     /// The site that serves the name.
@@ -160,10 +229,25 @@ impl Expander {
         self.pending.pop_front()
     }
 
-    /// Whether the expansion continues if this document is missing. A purge must not fail
-    /// because of a platform that nobody has pulled.
-    pub fn may_skip(&self, pending: &PendingDocument) -> bool {
-        self.is_for_purge && pending.kind == DocumentKind::Manifest && self.resolved.is_some()
+    /// The next documents, which may be read at the same time; empty when the expansion is complete.
+    pub fn next_documents(&mut self) -> Vec<PendingDocument> {
+        let first = self.pending.iter().take(CONCURRENT_DOCUMENTS_MAX);
+        let count = first.take_while(|pending| pending.kind.is_optional()).count();
+        self.pending.drain(..count.max(1).min(self.pending.len())).collect()
+    }
+
+    /// Continues without a document for which the upstream has answered `status`; false if the
+    /// expansion needs it. A purge must not fail because of a platform that nobody has pulled.
+    pub fn skip_document(&mut self, pending: &PendingDocument, status: StatusCode) -> bool {
+        let is_platform =
+            matches!(pending.kind, DocumentKind::Manifest(_)) && self.resolved.is_some();
+        let is_spare = pending.kind.is_optional() || (self.is_for_purge() && is_platform);
+        // An upstream that fails says nothing about the document.
+        if !is_spare || (is_transient(status) && status != StatusCode::NOT_IMPLEMENTED) {
+            return false;
+        }
+        self.note_missing(pending, status);
+        true
     }
 
     /// Adds the requests and the further documents that a document leads to.
@@ -177,9 +261,13 @@ impl Expander {
     ) -> Result<(), ResolveError> {
         let url = &pending.url;
         match (pending.kind, self.name.clone()) {
-            (DocumentKind::Manifest, ContentName::Image(image)) => {
-                self.add_manifest(&image, url, document)
+            (DocumentKind::Manifest(usage), ContentName::Image(image)) => {
+                self.add_manifest(&image, url, usage, document)
             }
+            (DocumentKind::Referrers { level }, ContentName::Image(image)) => {
+                self.add_referrers(&image, url, level, document)
+            }
+            (DocumentKind::Description, _) => self.add_description(url, document),
             (DocumentKind::ImageConfig, _) => self.check_image_config(url, document),
             (DocumentKind::Revision, ContentName::Repository(repository)) => {
                 self.add_revision(&repository, url, document)
@@ -211,16 +299,30 @@ impl Expander {
             };
             return Err(name_error(format!("{} selects no content", self.name), remedy));
         }
-        self.requests.sort_by_key(|request| request.role);
-        let Self { name, base, resolved, requests, skipped, .. } = self;
+        let mut requests = std::mem::take(&mut self.requests);
+        requests.sort_by_key(|request| request.role);
+        for request in requests.iter_mut().filter(|_| self.is_for_pin()) {
+            let notes = self.find_notes(&request.url).filter(|it| it.len() <= NOTES_BYTES_MAX);
+            request.notes = notes.map(Into::into);
+        }
+        let Self { name, base, resolved, skipped, .. } = self;
         Ok(Expansion { name: name.to_string(), site: base.site, resolved, requests, skipped })
+    }
+
+    /// The notes whose subject is `url`.
+    fn find_notes(&self, url: &ResolvedUrl) -> Option<Vec<u8>> {
+        if let ContentName::Repository(repository) = &self.name {
+            return self.find_tree_notes(repository, url);
+        }
+        let (_, digest) = url.path().rsplit_once("/manifests/")?;
+        serde_json::to_vec(self.manifest_notes.get(digest)?).ok()
     }
 
     /// Adds a request; false if the expansion already has it.
     pub(super) fn add_request(&mut self, request: NamedRequest) -> Result<bool, ResolveError> {
         let ResolvedUrl { site, authority, target, .. } = &request.url;
         if let Some(bytes) = request.bytes.filter(|bytes| *bytes > site.max_object_bytes)
-            && !self.is_for_purge
+            && !self.is_for_purge()
         {
             let (size, limit) = (format_size(bytes), format_size(site.max_object_bytes));
             return Err(name_error(
@@ -264,11 +366,14 @@ impl Expander {
         url: ResolvedUrl,
         kind: DocumentKind,
     ) -> Result<(), ResolveError> {
-        self.documents += 1;
-        if self.documents > DOCUMENTS_MAX {
+        let count =
+            if kind.is_optional() { &mut self.optional_documents } else { &mut self.documents };
+        *count += 1;
+        if *count <= DOCUMENTS_MAX {
+            self.pending.push_back(PendingDocument { url, kind });
+        } else if !kind.is_optional() {
             return Err(self.too_large(&format!("{DOCUMENTS_MAX} pages or documents")));
         }
-        self.pending.push_back(PendingDocument { url, kind });
         Ok(())
     }
 

@@ -1,43 +1,26 @@
 //! PURE. Expands a model or a dataset as `snapshot_download` does: it resolves the revision to a
-//! commit, lists that commit's files, and requests each file by the commit.
+//! commit, lists that commit's files, and requests each file by the commit. A pin also has
+//! the other documents that `from_pretrained` reads, and notes about all files.
 
 use std::sync::Arc;
 
-use http::header::LINK;
-use serde::Deserialize;
-
 use super::expander::{DocumentKind, Expander};
 use super::grammar::{ContentName, HubRepository};
-use super::{Expansion, NamedRequest, ReadDocument, RequestRole, encode_component, encode_path};
+use super::{
+    Expansion, NamedRequest, ReadDocument, RequestRole, encode_component, encode_path,
+    find_next_page,
+};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::digest::read_hex;
-use crate::message::hop::link_members;
+use crate::upstream::hub_pins::{TreeEntry, read_commit, tree_target};
 use crate::uri::reference::{relative, split_reference};
 
 /// The revision of a name without one.
 const DEFAULT_REVISION: &str = "main";
 /// Number of hexadecimal digits in a commit hash.
 const COMMIT_DIGITS: usize = 40;
-
-#[derive(Deserialize)]
-struct HubRevision {
-    sha: String,
-}
-
-#[derive(Deserialize)]
-struct HubTreeEntry {
-    #[serde(rename = "type")]
-    kind: String,
-    path: String,
-    size: Option<u64>,
-    lfs: Option<HubLargeFile>,
-}
-
-#[derive(Deserialize)]
-struct HubLargeFile {
-    /// Hidden from users without access to a gated repository.
-    oid: Option<String>,
-}
+/// Most files and folders of a commit that has notes.
+const NOTED_ENTRIES_MAX: usize = 20_000;
 
 impl HubRepository {
     /// `models/ID` or `datasets/ID`, as in the paths of the API.
@@ -99,11 +82,30 @@ impl Expander {
         url: &ResolvedUrl,
         document: ReadDocument<'_>,
     ) -> Result<(), ResolveError> {
-        let revision: Option<HubRevision> = serde_json::from_slice(document.body).ok();
-        let commit = revision.map(|revision| revision.sha).filter(|sha| is_commit(sha));
+        let commit = read_commit(document.body).filter(|sha| is_commit(sha));
         let commit =
             commit.ok_or_else(|| self.invalid_document(url, "a revision with a commit"))?;
+        self.queue_description(format!("/api/{}/revision/{commit}", repository.api_name()))?;
         self.add_commit(repository, commit)
+    }
+
+    fn queue_description(&mut self, target: String) -> Result<(), ResolveError> {
+        if !self.is_for_pin() {
+            return Ok(());
+        }
+        self.queue_document(self.base.url(target)?, DocumentKind::Description)
+    }
+
+    pub(super) fn add_description(
+        &mut self,
+        url: &ResolvedUrl,
+        document: ReadDocument<'_>,
+    ) -> Result<(), ResolveError> {
+        if read_commit(document.body).is_none() {
+            return Ok(());
+        }
+        let request = NamedRequest { role: RequestRole::Pointer, ..NamedRequest::new(url.clone()) };
+        self.add_request(request).map(drop)
     }
 
     fn add_commit(
@@ -111,8 +113,8 @@ impl Expander {
         repository: &HubRepository,
         commit: String,
     ) -> Result<(), ResolveError> {
-        let tree =
-            format!("/api/{}/tree/{commit}?recursive=true&expand=false", repository.api_name());
+        self.queue_description(format!("/api/{}", repository.api_name()))?;
+        let tree = tree_target(&repository.api_name(), &commit);
         self.resolved = Some(commit);
         self.add_pointer(self.base.url(tree)?, DocumentKind::Tree)
     }
@@ -123,10 +125,13 @@ impl Expander {
         url: &ResolvedUrl,
         document: ReadDocument<'_>,
     ) -> Result<(), ResolveError> {
-        let entries: Vec<HubTreeEntry> = serde_json::from_slice(document.body)
+        let entries: Vec<TreeEntry> = serde_json::from_slice(document.body)
             .map_err(|_| self.invalid_document(url, "a list of files"))?;
         let folder = repository.files_path() + self.resolved.as_deref().unwrap_or_default();
-        for HubTreeEntry { kind, path, size, lfs } in entries {
+        if self.is_for_pin() && self.tree_notes.len() <= NOTED_ENTRIES_MAX {
+            self.tree_notes.extend_from_slice(&entries);
+        }
+        for TreeEntry { kind, path, size, lfs, .. } in entries {
             if kind != "file" || !self.selects(&path) {
                 continue;
             }
@@ -146,21 +151,21 @@ impl Expander {
         }
         self.add_pointer(self.base.url(next)?, DocumentKind::Tree)
     }
+
+    /// The notes about a repository, if `url` is their subject.
+    pub(super) fn find_tree_notes(
+        &self,
+        repository: &HubRepository,
+        url: &ResolvedUrl,
+    ) -> Option<Vec<u8>> {
+        let is_subject = url.target == tree_target(&repository.api_name(), self.resolved.as_ref()?);
+        let is_complete = (1..=NOTED_ENTRIES_MAX).contains(&self.tree_notes.len());
+        (is_subject && is_complete).then(|| serde_json::to_vec(&self.tree_notes).ok())?
+    }
 }
 
 /// Clients accept a commit only in lower case.
-fn is_commit(revision: &str) -> bool {
+pub(super) fn is_commit(revision: &str) -> bool {
     revision.len() == COMMIT_DIGITS
         && revision.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-}
-
-/// The reference in the `Link` with the relation `next`.
-fn find_next_page(document: ReadDocument<'_>) -> Option<String> {
-    let lines = document.headers.get_all(LINK).iter();
-    lines.flat_map(|line| link_members(line.as_bytes())).find_map(|member| {
-        let member = String::from_utf8_lossy(member);
-        let (reference, parameters) = member.trim().strip_prefix('<')?.split_once('>')?;
-        let mut relations = parameters.split(';').filter_map(|it| it.trim().strip_prefix("rel="));
-        relations.any(|relation| relation.trim_matches('"') == "next").then(|| reference.to_owned())
-    })
 }

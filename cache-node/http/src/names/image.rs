@@ -1,5 +1,7 @@
 //! PURE. Expands an image: its tag, its index, and the manifest, configuration and layers of each
-//! selected platform.
+//! selected platform. A pin also has their attestations, and the metadata of all other platforms.
+
+use std::collections::HashSet;
 
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
@@ -7,13 +9,24 @@ use serde::Deserialize;
 use super::base::lists_registry;
 use super::expander::{DocumentKind, Expander};
 use super::grammar::{ImageReference, is_digest, is_word};
-use super::{NamedRequest, ReadDocument, RequestRole, encode_component, name_error};
+use super::{NamedRequest, ReadDocument, RequestRole, encode_component, format_digest, name_error};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 
 /// Selects every platform of an index.
 const ALL_PLATFORMS: &str = "all";
 /// Most platforms that an error lists.
 const LISTED_PLATFORMS_MAX: usize = 32;
+
+/// Why a manifest is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ManifestUse {
+    /// It is the image, or one of its selected platforms.
+    Selected,
+    /// It is another platform, of which `ctr` pulls the manifest and the configuration.
+    Metadata,
+    /// It is an attestation in the index (level 0), or is attached to a manifest of the level before.
+    Attachment { level: u8 },
+}
 
 /// An index, or the manifest of one platform.
 #[derive(Deserialize)]
@@ -30,6 +43,14 @@ struct ImageDescriptor {
     platform: Option<ImagePlatform>,
     /// Clients fetch a foreign layer from these URLs instead of the registry.
     urls: Option<Vec<String>>,
+    annotations: Option<DescriptorAnnotations>,
+}
+
+#[derive(Deserialize)]
+struct DescriptorAnnotations {
+    /// The manifest that an attestation is about.
+    #[serde(rename = "vnd.docker.reference.digest")]
+    attested: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -78,11 +99,11 @@ fn own_platform() -> String {
 impl Expander {
     pub(super) fn begin_image(&mut self, image: &ImageReference) -> Result<(), ResolveError> {
         let reference = image.digest.as_ref().or(image.tag.as_ref()).map_or("", String::as_str);
-        self.queue_document(self.image_url(image, "manifests", reference)?, DocumentKind::Manifest)
+        self.queue_manifest(self.image_url(image, "manifests", reference)?, ManifestUse::Selected)
     }
 
     /// The URL that containerd requests from a mirror, or any client from the site's own registry.
-    fn image_url(
+    pub(super) fn image_url(
         &self,
         image: &ImageReference,
         kind: &str,
@@ -95,49 +116,76 @@ impl Expander {
         self.base.url(target)
     }
 
+    /// Reads a manifest later, unless it is queued for the same parts.
+    pub(super) fn queue_manifest(
+        &mut self,
+        url: ResolvedUrl,
+        usage: ManifestUse,
+    ) -> Result<(), ResolveError> {
+        if !self.queued_manifests.insert((url.target.clone(), usage != ManifestUse::Metadata)) {
+            return Ok(());
+        }
+        self.queue_document(url, DocumentKind::Manifest(usage))
+    }
+
     pub(super) fn add_manifest(
         &mut self,
         image: &ImageReference,
         url: &ResolvedUrl,
+        usage: ManifestUse,
         document: ReadDocument<'_>,
     ) -> Result<(), ResolveError> {
-        let digest = format!("sha256:{}", blake3::Hash::from(document.sha256).to_hex());
+        let digest = format_digest(document.sha256);
         let reference = url.path().rsplit('/').next().unwrap_or_default();
         let reference = percent_decode_str(reference).decode_utf8_lossy();
-        if is_digest(&reference) && reference != digest {
-            return Err(self.invalid_document(url, "the manifest with that digest"));
-        }
-        let manifest: Option<ImageManifest> = serde_json::from_slice(document.body).ok();
-        let is_first = self.resolved.is_none();
-        if is_first {
-            let bytes = Some(document.body.len() as u64);
-            if !is_digest(&reference) {
-                let (role, sha256) = (RequestRole::Pointer, Some(document.sha256));
-                self.add_request(NamedRequest {
-                    bytes,
-                    role,
-                    sha256,
-                    ..NamedRequest::new(url.clone())
-                })?;
+        let manifest = match serde_json::from_slice::<ImageManifest>(document.body) {
+            _ if is_digest(&reference) && reference != digest => {
+                Err("the manifest with that digest")
             }
-            let by_digest = self.image_url(image, "manifests", &digest)?;
-            self.add_request(NamedRequest { bytes, ..NamedRequest::new(by_digest) })?;
-            self.resolved = Some(digest);
+            Ok(manifest) if manifest.manifests.is_some() || manifest.config.is_some() => {
+                Ok(manifest)
+            }
+            _ => Err("an OCI or Docker manifest of version 2"),
+        };
+        let manifest = match manifest {
+            Ok(manifest) => manifest,
+            Err(_) if usage != ManifestUse::Selected => return Ok(()),
+            Err(expected) => return Err(self.invalid_document(url, expected)),
+        };
+        let bytes = Some(document.body.len() as u64);
+        if !is_digest(&reference) {
+            let (role, sha256) = (RequestRole::Pointer, Some(document.sha256));
+            self.add_request(NamedRequest {
+                bytes,
+                role,
+                sha256,
+                ..NamedRequest::new(url.clone())
+            })?;
         }
-        match manifest {
-            Some(ImageManifest { manifests: Some(entries), .. }) => self.add_index(image, &entries),
-            Some(ImageManifest { config: Some(config), layers, .. }) => {
+        let by_digest = self.image_url(image, "manifests", &digest)?;
+        self.add_request(NamedRequest { bytes, ..NamedRequest::new(by_digest) })?;
+        let is_first = self.resolved.is_none();
+        self.resolved.get_or_insert_with(|| digest.clone());
+        match (manifest.manifests, manifest.config) {
+            (Some(entries), _) => self.add_index(image, &entries, usage)?,
+            (None, Some(config)) => {
                 let config = self.add_descriptor(image, "blobs", &config)?;
                 let is_named = self.spec.platforms.iter().any(|platform| platform != ALL_PLATFORMS);
-                if let Some(config) = config.filter(|_| is_first && is_named && !self.is_for_purge)
-                {
+                if is_first && is_named && !self.is_for_purge() {
                     self.queue_document(config, DocumentKind::ImageConfig)?;
                 }
-                let layers = layers.iter().flatten();
-                let mut own = layers.filter(|layer| layer.urls.as_ref().is_none_or(Vec::is_empty));
-                own.try_for_each(|layer| self.add_descriptor(image, "blobs", layer).map(drop))
+                let layers =
+                    manifest.layers.iter().flatten().filter(|_| usage != ManifestUse::Metadata);
+                for layer in layers.filter(|layer| layer.urls.as_ref().is_none_or(Vec::is_empty)) {
+                    self.add_descriptor(image, "blobs", layer)?;
+                }
             }
-            _ => Err(self.invalid_document(url, "an OCI or Docker manifest of version 2")),
+            (None, None) => {}
+        }
+        match usage {
+            ManifestUse::Selected => self.queue_attachments(image, &digest, 0),
+            ManifestUse::Attachment { level } => self.queue_attachments(image, &digest, level),
+            ManifestUse::Metadata => Ok(()),
         }
     }
 
@@ -145,11 +193,36 @@ impl Expander {
         &mut self,
         image: &ImageReference,
         entries: &[ImageDescriptor],
+        usage: ManifestUse,
     ) -> Result<(), ResolveError> {
-        let wanted = match self.spec.platforms.is_empty() {
-            true if self.is_for_purge => vec![ALL_PLATFORMS.to_owned()],
-            true => vec![own_platform()],
-            false => self.spec.platforms.clone(),
+        let uses = match usage {
+            ManifestUse::Selected => self.select_entries(entries)?,
+            other => vec![Some(other); entries.len()],
+        };
+        for (entry, usage) in entries.iter().zip(uses) {
+            let (url, usage) = match usage {
+                Some(usage @ ManifestUse::Selected) => {
+                    (self.add_descriptor(image, "manifests", entry)?, usage)
+                }
+                Some(usage) if is_digest(&entry.digest) => {
+                    (self.image_url(image, "manifests", &entry.digest)?, usage)
+                }
+                _ => continue,
+            };
+            self.queue_manifest(url, usage)?;
+        }
+        Ok(())
+    }
+
+    /// What is wanted of each entry of the image's index.
+    fn select_entries(
+        &self,
+        entries: &[ImageDescriptor],
+    ) -> Result<Vec<Option<ManifestUse>>, ResolveError> {
+        let wanted = match self.spec.platforms[..] {
+            [] if self.is_for_purge() => vec![ALL_PLATFORMS.to_owned()],
+            [] => vec![own_platform()],
+            _ => self.spec.platforms.clone(),
         };
         // Clients accept an entry without a platform for any platform.
         let fits = |entry: &ImageDescriptor, wanted: &str| {
@@ -160,28 +233,38 @@ impl Expander {
             let offered = entries.iter().filter_map(|entry| entry.platform.as_ref());
             return Err(self.missing_platform(missing, offered));
         }
-        for entry in entries.iter().filter(|entry| wanted.iter().any(|it| fits(entry, it))) {
-            if let Some(url) = self.add_descriptor(image, "manifests", entry)? {
-                self.queue_document(url, DocumentKind::Manifest)?;
+        let selected = entries.iter().filter(|entry| wanted.iter().any(|it| fits(entry, it)));
+        let selected: HashSet<_> = selected.map(|entry| &entry.digest).collect();
+        let wants_all = wanted.iter().any(|platform| platform == ALL_PLATFORMS);
+        let select = |entry: &ImageDescriptor| {
+            let attested = entry.annotations.as_ref().and_then(|it| it.attested.as_ref());
+            if selected.contains(&entry.digest) {
+                Some(ManifestUse::Selected)
+            } else if wants_all
+                || (self.is_for_pin() && attested.is_some_and(|it| selected.contains(it)))
+            {
+                Some(ManifestUse::Attachment { level: 0 })
+            } else {
+                self.is_for_pin().then_some(ManifestUse::Metadata)
             }
-        }
-        Ok(())
+        };
+        Ok(entries.iter().map(select).collect())
     }
 
-    /// Adds the request for a manifest or a blob, and returns its URL if it is new.
+    /// Adds the request for a manifest or a blob, and returns its URL.
     fn add_descriptor(
         &mut self,
         image: &ImageReference,
         kind: &str,
         ImageDescriptor { digest, size, .. }: &ImageDescriptor,
-    ) -> Result<Option<ResolvedUrl>, ResolveError> {
+    ) -> Result<ResolvedUrl, ResolveError> {
         if !is_digest(digest) {
             let problem = format!("{} lists the invalid digest {digest:.80}", self.name);
             return Err(name_error(problem, "use an image whose digests are SHA-256"));
         }
         let url = self.image_url(image, kind, digest)?;
         let request = NamedRequest { bytes: Some(*size), ..NamedRequest::new(url.clone()) };
-        Ok(self.add_request(request)?.then_some(url))
+        self.add_request(request).map(|_| url)
     }
 
     /// An image without an index states its platform only in its configuration.

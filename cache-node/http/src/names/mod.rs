@@ -7,6 +7,8 @@
 //! |---|---|
 //! | `expander` | the state and the limits of one expansion |
 //! | `image`, `hub`, `bucket`, `web` | the documents of one kind of upstream each |
+//! | `attachments` | the signatures and other referrers of an image |
+//! | `version` | the version that a tag or branch has now |
 //! | `base` | finds the site that serves a name |
 //! | `grammar` | parses and prints names |
 //! | `clients` | what clients send, and the name that a request belongs to |
@@ -17,6 +19,7 @@
 //! Invariants: every request of an expansion goes to the name's site, whatever a document says.
 //! The number of documents and requests, and their sizes, are bounded.
 
+mod attachments;
 mod base;
 mod bucket;
 mod clients;
@@ -26,12 +29,15 @@ mod hub;
 mod image;
 mod login;
 mod shown;
+mod version;
 mod web;
 mod xml;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::HeaderMap;
+use http::header::LINK;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::ObjectKey;
@@ -40,17 +46,19 @@ pub use clients::{
     client_headers, group_name, group_version, is_hub_document, sends_head_first,
     with_anonymous_tokens,
 };
-pub use expander::{Expander, PendingDocument, REQUESTS_MAX};
+pub use expander::{Expander, NOTES_BYTES_MAX, PendingDocument, REQUESTS_MAX};
 pub use grammar::{
     BucketPrefix, ContentName, HubRepository, ImageReference, NAME_PREFIXES, is_name,
 };
 pub use hub::branch_url;
 pub use login::{CallerLogin, LoginForm, LoginRecipient};
 pub use shown::{redact_message, redact_name};
+pub use version::VersionQuery;
 
 use crate::keys::key::{object_key, redirected_key};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::digest::Sha256;
+use crate::message::hop::link_members;
 use crate::site::Site;
 use crate::upstream;
 
@@ -122,12 +130,14 @@ pub struct NamedRequest {
     pub role: RequestRole,
     /// The SHA-256 of a tag's manifest, or that under which a hub's large file is stored.
     pub sha256: Option<Sha256>,
+    /// The [notes](crate::upstream::pinned) that a pin keeps with the response.
+    pub notes: Option<Bytes>,
 }
 
 impl NamedRequest {
     /// A request for content of unknown size.
     pub fn new(url: ResolvedUrl) -> Self {
-        Self { url, bytes: None, role: RequestRole::Content, sha256: None }
+        Self { url, bytes: None, role: RequestRole::Content, sha256: None, notes: None }
     }
 
     /// The key under which the response is expected. A redirect or `Vary` may lead to another.
@@ -169,6 +179,21 @@ pub struct ReadDocument<'a> {
 
 fn name_error(problem: impl Into<String>, remedy: impl Into<String>) -> ResolveError {
     ResolveError { problem: problem.into(), remedy: remedy.into() }
+}
+
+fn format_digest(sha256: Sha256) -> String {
+    format!("sha256:{}", blake3::Hash::from(sha256).to_hex())
+}
+
+/// The reference in the `Link` with the relation `next`.
+fn find_next_page(document: ReadDocument<'_>) -> Option<String> {
+    let lines = document.headers.get_all(LINK).iter();
+    lines.flat_map(|line| link_members(line.as_bytes())).find_map(|member| {
+        let member = String::from_utf8_lossy(member);
+        let (reference, parameters) = member.trim().strip_prefix('<')?.split_once('>')?;
+        let mut relations = parameters.split(';').filter_map(|it| it.trim().strip_prefix("rel="));
+        relations.any(|relation| relation.trim_matches('"') == "next").then(|| reference.to_owned())
+    })
 }
 
 fn encode_path(path: &str) -> String {

@@ -156,7 +156,7 @@ fn an_image_expands_to_what_containerd_requests_for_its_platforms() {
     assert_eq!(found.bytes(), 2 * index.len() as u64 + 210);
 
     let all = expand(json!({ "name": "image:a:1", "platforms": ["all"] }), registry).unwrap();
-    assert_eq!(all.requests.len(), 7, "a shared layer once, and no attestation");
+    assert_eq!(all.requests.len(), 9, "a shared layer once, and the attestation");
     let purge = Expander::new(&sites_with(&[]), &NameSpec::new("image:a:1")).unwrap().for_purge();
     assert_eq!(run(purge, registry).unwrap().requests, all.requests);
 }

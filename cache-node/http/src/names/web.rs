@@ -27,7 +27,7 @@ impl Expander {
         }
         let has_segments = lines().any(|line| line.starts_with("#EXTINF"));
         let is_final = |line: &str| matches!(line, "#EXT-X-ENDLIST" | "#EXT-X-PLAYLIST-TYPE:VOD");
-        if has_segments && !lines().any(is_final) && !self.is_for_purge {
+        if has_segments && !lines().any(is_final) && !self.is_for_purge() {
             let problem = format!("{}: {} is a live playlist", self.name, url.path());
             return Err(name_error(problem, "name a playlist that ends with #EXT-X-ENDLIST"));
         }

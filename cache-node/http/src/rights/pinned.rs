@@ -51,6 +51,14 @@ pub fn lookup_key(
     to_key(&hasher)
 }
 
+/// The key by which pins list the [notes](crate::upstream::pinned) whose subject has this lookup key.
+/// No request has it, so notes never pass for content that the origin has deleted.
+pub fn notes_lookup_key(secret: &[u8; 32], subject: &ObjectKey) -> ObjectKey {
+    to_key(
+        blake3::Hasher::new_keyed(secret).update(b"shoal pin notes v1").update(subject.as_bytes()),
+    )
+}
+
 /// The key of an answer. Pins share it if `version`, which identifies the body, and the headers are
 /// equal.
 pub fn answer_key(
@@ -179,25 +187,6 @@ pub fn tags_target(policy: &RequestPolicy, target: &str) -> Option<String> {
     Some(format!("{repository}/tags/list?n=1{separator}{query}"))
 }
 
-/// For the file of a model hub's branch: the target of the document that names the branch's commit,
-/// and the text before and after the commit in the file's own target.
-pub fn split_branch_file(site: &Site, target: &str) -> Option<(String, [String; 2])> {
-    let (repository, rest) = target.split_once("/resolve/").filter(|_| site.model_hub)?;
-    let (branch, file) = rest.split_once('/')?;
-    let kind = if repository.starts_with("/datasets/") { "" } else { "/models" };
-    let document = format!("/api{kind}{repository}/revision/{branch}");
-    Some((document, [format!("{repository}/resolve/"), format!("/{file}")]))
-}
-
-/// The commit in a model hub's document about a revision.
-pub fn read_commit(document: &[u8]) -> Option<String> {
-    #[derive(serde::Deserialize)]
-    struct RevisionDocument {
-        sha: String,
-    }
-    serde_json::from_slice(document).ok().map(|document: RevisionDocument| document.sha)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -284,14 +273,5 @@ mod tests {
         assert_eq!(served(&public, true), [Outage, Slow, Deleted]);
         assert_eq!(served(&refusing, true), [Deleted]);
         assert_eq!(served(&public, false), []);
-    }
-
-    #[test]
-    fn a_file_of_a_branch_names_its_revision_document() {
-        let hub = site("model_hub = true");
-        let document = |target| split_branch_file(&hub, target).unwrap().0;
-        assert_eq!(document("/org/m/resolve/main/a/b"), "/api/models/org/m/revision/main");
-        assert_eq!(document("/datasets/org/d/resolve/v1/a"), "/api/datasets/org/d/revision/v1");
-        assert_eq!(split_branch_file(&site(""), "/org/m/resolve/main/a"), None);
     }
 }

@@ -43,7 +43,7 @@ const BRANCH_S: u32 = 9;
 /// Number of hexadecimal digits in a commit hash.
 const COMMIT_DIGITS: usize = 40;
 
-const REPO_COMMIT: HeaderName = HeaderName::from_static("x-repo-commit");
+const REPO_COMMIT: HeaderName = HeaderName::from_static(super::hub_pins::COMMIT_HEADER);
 const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 const XET_HEADERS: [HeaderName; 2] =
     [HeaderName::from_static("x-xet-hash"), HeaderName::from_static("x-xet-refresh-route")];
@@ -108,6 +108,10 @@ impl Upstream for ModelHub {
 
     fn follows_own_redirects(&self, _site: &Site) -> bool {
         true
+    }
+
+    fn pin_protocol(&self) -> Option<&'static dyn super::pinned::PinProtocol> {
+        Some(&Self)
     }
 
     fn adapter(&self) -> Option<&'static dyn Adapter> {
@@ -201,7 +205,7 @@ fn split_file(path: &str) -> Option<(&str, &str)> {
     Some((repository, rest.split_once('/')?.0))
 }
 
-fn is_commit(revision: &str) -> bool {
+pub(super) fn is_commit(revision: &str) -> bool {
     revision.len() == COMMIT_DIGITS && revision.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

@@ -14,7 +14,8 @@
 //!
 //! Three modules apply to every kind: `site_variant` selects a site's settings for a target,
 //! [`link_routes`] routes requests for rewritten links, and [`throttling`] decides whose throttling
-//! affects the cluster.
+//! affects the cluster. [`pinned`] has what pins need of a protocol, from `hub_pins` and
+//! `registry_pins`.
 //!
 //! Invariant: the site's settings select the module. A path that only looks like that of another
 //! kind of upstream gets none of that kind's wider permissions.
@@ -35,9 +36,12 @@ use crate::uri::target;
 
 mod cloud_stores;
 mod hub;
+pub mod hub_pins;
 pub mod link_routes;
 pub mod packages;
+pub mod pinned;
 mod registry;
+pub(crate) mod registry_pins;
 mod s3;
 mod site_variant;
 pub mod throttling;
@@ -119,6 +123,11 @@ trait Upstream: Sync {
     /// The headers of an empty success that Shoal returns during an outage, if clients request this
     /// target only to test their connection.
     fn ping_headers(&self, _target: &str) -> Option<&'static [(&'static str, &'static str)]> {
+        None
+    }
+
+    /// What pins need to know of this kind's protocol.
+    fn pin_protocol(&self) -> Option<&'static dyn pinned::PinProtocol> {
         None
     }
 

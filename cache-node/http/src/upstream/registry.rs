@@ -68,6 +68,10 @@ impl Upstream for Registry {
         (target == "/v2/").then_some(&[("docker-distribution-api-version", "registry/2.0")])
     }
 
+    fn pin_protocol(&self) -> Option<&'static dyn super::pinned::PinProtocol> {
+        Some(&Self)
+    }
+
     fn pages_by_link(&self) -> bool {
         true
     }

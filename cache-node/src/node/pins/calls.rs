@@ -115,6 +115,10 @@ impl PinCalls {
     }
 
     pub(in crate::node) async fn list(self, _: ControlCall) -> CallResult {
+        calls::json(self.read_list().await?)
+    }
+
+    pub(super) async fn read_list(&self) -> Result<PinList, ControlError> {
         self.update_mirror().await?;
         let quota_bytes = self.keeper.query_quota().await.total_bytes();
         let records: Vec<_> =
@@ -123,7 +127,7 @@ impl PinCalls {
         let groups = group_by_id(records.iter().map(|record| &**record));
         let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
         pins.sort_by(|left, right| (&left.name, &left.id).cmp(&(&right.name, &right.id)));
-        calls::json(PinList { pins, quota_bytes, used_bytes })
+        Ok(PinList { pins, quota_bytes, used_bytes })
     }
 
     /// Shows one pin to a caller that may change it.
@@ -263,6 +267,7 @@ impl PinCalls {
             missing_objects: health.missing_objects,
             outage_readers: if shown.is_open { OutageReaders::Anyone } else { OutageReaders::Site },
             is_closed_to_guests: shown.is_public && shown.is_refused && !shown.is_open,
+            upstream: None,
             building,
             error,
         }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `mod` | the shared state; follows the index, and releases objects that have lost their pins |
 //! | `calls` | the control calls |
+//! | `versions` | compares pins with their upstreams |
 //! | `build` | fetches the objects of a new pin |
 //! | `place` | sends copies of the objects that this node keeps, and releases surplus ones |
 //! | `service` | answers other keepers |
@@ -24,6 +25,7 @@ mod quota;
 mod roster;
 mod service;
 mod states;
+mod versions;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

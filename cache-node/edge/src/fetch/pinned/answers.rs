@@ -11,7 +11,9 @@ use shoal_http::caching::changed_site::is_pin_closed;
 use shoal_http::keys::key::object_key;
 use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
+use shoal_http::site::Site;
 use shoal_http::upstream;
+use shoal_http::upstream::pinned::{BranchTarget, is_missing_entry, split_branch};
 use shoal_proto::ObjectKey;
 
 use super::readers::AnswerReaders;
@@ -22,16 +24,14 @@ use crate::fetch::request::types::{BodyStream, FetchRequest, Lookup, Result, Sta
 use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
 use crate::fetch::{Fetcher, FetcherState};
 
-/// The header in which a model hub names the commit of a response.
-pub(super) const REPO_COMMIT: &str = "x-repo-commit";
-
 /// How pins concern a request.
 pub(crate) enum PinnedRoute {
     /// Its URL is pinned, or belongs to the repository of a public pin.
     Direct,
-    /// The file of a model hub's branch: the branch's pinned document, and the file's target before
-    /// and after the commit.
-    Branch(PinnedMatch, [String; 2]),
+    /// The notes of a pinned URL may answer it.
+    Noted,
+    /// A file or folder of a model hub's branch, with the branch's pinned document.
+    Branch(PinnedMatch, BranchTarget),
     /// A client's test of its connection, on a site with pins.
     Ping,
 }
@@ -39,15 +39,15 @@ pub(crate) enum PinnedRoute {
 impl PinnedRoute {
     /// Whether a pin may replace a response by which the origin refuses the client, or lacks the
     /// content.
-    pub(crate) fn may_replace(&self, lapse: OriginLapse, response: &Fetched) -> bool {
-        let names_commit = match response {
-            Fetched::Object(object) => object.head.header(REPO_COMMIT).is_some(),
-            Fetched::Pass(response) => response.headers.contains_key(REPO_COMMIT),
+    pub(crate) fn may_replace(&self, site: &Site, lapse: OriginLapse, response: &Fetched) -> bool {
+        let lacks_entry = || match response {
+            Fetched::Object(object) => is_missing_entry(site, &*object.head),
+            Fetched::Pass(response) => is_missing_entry(site, &response.headers),
         };
         match self {
             Self::Direct => true,
-            // The branch has moved on, and its new commit must not get files of the pinned one.
-            Self::Branch(..) => lapse != OriginLapse::Missing || !names_commit,
+            // The branch may have moved on, and its new commit must not get files of the pinned one.
+            Self::Noted | Self::Branch(..) => lapse != OriginLapse::Missing || !lacks_entry(),
             Self::Ping => false,
         }
     }
@@ -72,32 +72,46 @@ impl FetcherState {
     }
 
     pub(crate) fn route_to_pin(&self, request: &FetchRequest) -> Option<PinnedRoute> {
-        let is_in_public_repository = || {
-            request.policy.scope.is_some() && self.find_guest_access(request) != GuestAccess::Never
-        };
-        if self.find_answer(request).is_some() || is_in_public_repository() {
+        if self.find_answer(request).is_some() {
+            return Some(PinnedRoute::Direct);
+        }
+        if self.find_notes(request).is_some() {
+            return Some(PinnedRoute::Noted);
+        }
+        if request.policy.scope.is_some() && self.find_guest_access(request) != GuestAccess::Never {
             return Some(PinnedRoute::Direct);
         }
         if upstream::ping_headers(&request.site, &request.target).is_some() {
             return self.directory.has_site_pins(request.site.name()).then_some(PinnedRoute::Ping);
         }
-        let (document, around) = pinned::split_branch_file(&request.site, &request.target)?;
-        Some(PinnedRoute::Branch(self.find_answer(&self.retarget(request, document))?, around))
+        let branch = split_branch(&request.site, &request.target)?;
+        let document = self.find_answer(&self.retarget(request, branch.document.clone()))?;
+        Some(PinnedRoute::Branch(document, branch))
     }
 
-    /// The request under which pins know the content: a branch's file is pinned by its commit.
+    /// The request whose readers may get the answer to `request`: the one by the commit instead of
+    /// a branch, or the subject of the notes that answer it.
     pub(crate) async fn follow_route(
         self: &Arc<Self>,
         request: &FetchRequest,
         route: &PinnedRoute,
     ) -> Option<FetchRequest> {
-        let PinnedRoute::Branch(document, [before, after]) = route else {
+        let request = self.resolve_branch(request, route).await?;
+        Some(self.find_notes(&request).map_or(request, |notes| notes.subject))
+    }
+
+    /// The request under which pins know the content: a branch's file is pinned by its commit.
+    async fn resolve_branch(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        route: &PinnedRoute,
+    ) -> Option<FetchRequest> {
+        let PinnedRoute::Branch(document, branch) = route else {
             return Some(request.clone());
         };
         let read = FetchRequest { key: document.pinned.key, range: None, ..request.clone() };
         let found = self.find_pinned_object(&read, document.pinned.object).await?;
-        let commit = str::from_utf8(found.head().header(REPO_COMMIT)?).ok()?;
-        Some(self.retarget(request, format!("{before}{commit}{after}")))
+        Some(self.retarget(request, branch.for_commit_of(found.head())?))
     }
 }
 
@@ -150,10 +164,15 @@ impl Fetcher {
         if matches!(route, PinnedRoute::Ping) {
             return ping_response(request, clock::unix_ms());
         }
-        let request = inner.follow_route(request, route).await?;
-        let answer = inner.find_answer(&request)?;
-        let readers = inner.find_readers(&request, answer, lapse)?;
-        let mut object = self.read_answer(&request, answer, readers).await?;
+        let request = inner.resolve_branch(request, route).await?;
+        let notes = inner.find_notes(&request);
+        let pinned = notes.as_ref().map_or(&request, |notes| &notes.subject);
+        let answer = inner.find_answer(pinned)?;
+        let readers = inner.find_readers(pinned, answer, lapse)?;
+        let mut object = self.read_answer(pinned, answer, readers).await?;
+        if let Some(notes) = notes {
+            object = Box::pin(inner.answer_from_notes(&request, notes, &object.head)).await?;
+        }
         object.lookup = Lookup::Stale(StaleReason::OriginError);
         if lapse == OriginLapse::Slow {
             object.lookup = Lookup::Stale(StaleReason::OriginSlow);

@@ -16,11 +16,11 @@ use shoal_http::names::{CallerLogin, NamedRequest, RequestRole};
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights::pinned::{self, AnswerMark};
 use shoal_http::site::Site;
+use shoal_http::upstream::hub_pins::{COMMIT_HEADER, read_commit};
 use shoal_proto::limits::LABELS_MAX;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
-use super::answers::REPO_COMMIT;
 use super::guests::{GuestProof, collect_body};
 use crate::clock;
 use crate::directory::PinnedObject;
@@ -83,7 +83,7 @@ impl CapturedResponse {
             return if differs { Err(CHANGED.to_owned()) } else { Ok(()) };
         }
         let body = self.buffer_body().await?;
-        let commit = if is_revision { pinned::read_commit(&body) } else { None };
+        let commit = if is_revision { read_commit(&body) } else { None };
         let is_same = match named.sha256 {
             Some(listed) => ring::digest::digest(&ring::digest::SHA256, &body).as_ref() == listed,
             // A list of files has no commit, and the repository may be called `revision`.
@@ -93,8 +93,8 @@ impl CapturedResponse {
             return Err(CHANGED.to_owned());
         }
         if let Some(commit) = commit {
-            self.head.headers.retain(|header| header.name != REPO_COMMIT);
-            self.head.headers.push(Header { name: REPO_COMMIT.to_owned(), value: commit.into() });
+            self.head.headers.retain(|header| header.name != COMMIT_HEADER);
+            self.head.headers.push(Header { name: COMMIT_HEADER.to_owned(), value: commit.into() });
         }
         Ok(())
     }
@@ -157,6 +157,10 @@ impl Fetcher {
             let url = (&*url.site, &*url.authority, &*url.target);
             self.inner.names.record_snapshot(url, head.key, key);
         }
+        let notes = match named.notes.clone() {
+            Some(notes) => Some(Box::pin(self.inner.store_notes(&request, &answer, notes)).await?),
+            None => None,
+        };
         let stored = Box::pin(self.inner.store_answer(&request, answer, stream)).await?;
         let answer = PinnedObject {
             lookup,
@@ -173,7 +177,8 @@ impl Fetcher {
             object,
             bytes,
         });
-        Ok(CapturedRequest { objects: std::iter::once(answer).chain(body).collect(), is_public })
+        let objects = std::iter::once(answer).chain(body).chain(notes).collect();
+        Ok(CapturedRequest { objects, is_public })
     }
 
     /// If the response is stored under its digest, reads its body, and returns the whole object.
@@ -256,6 +261,23 @@ impl FetcherState {
             200 => Ok(response),
             status => Err(format!("the origin answers {status}")),
         }
+    }
+
+    /// Stores notes like an answer of their own, which every purge of their subject covers.
+    async fn store_notes(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        subject: &ObjectHead,
+        notes: Bytes,
+    ) -> Result<PinnedObject, String> {
+        let lookup = pinned::notes_lookup_key(&self.secret, &self.lookup_key(request));
+        let headers = AnswerMark { body: None }.add_to(&request.site, Vec::new(), false);
+        let (key, bytes) =
+            (pinned::answer_key(&self.secret, &lookup, &notes, &headers), notes.len() as u64);
+        let (length, chunk_size) = (Some(bytes), chunk_size_for(Some(bytes)));
+        let head = ObjectHead { key, headers, length, chunk_size, ..subject.clone() };
+        let stored = self.store_answer(request, head, Box::pin(stream::iter([Ok(notes)]))).await?;
+        Ok(PinnedObject { lookup, key, object: stored.object_id(), bytes })
     }
 
     /// Stores and publishes an answer, unless this node has it already.

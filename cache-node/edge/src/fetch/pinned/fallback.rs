@@ -9,6 +9,7 @@ use shoal_http::caching::serve;
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::site::Site;
 
 use super::answers::PinnedRoute;
 use crate::directory::GuestAccess;
@@ -71,14 +72,18 @@ impl FetcherState {
     }
 
     /// Finds out what a client's refusal or missing content means; `None` if the client must get
-    /// the origin's response. `is_challenge`: a registry asks a client without a token for one.
+    /// the origin's response. `passed` is its status, unless it was stored.
     async fn examine_refusal(
         self: &Arc<Self>,
         (request, route): (&FetchRequest, &PinnedRoute),
         lapse: OriginLapse,
-        is_challenge: bool,
+        passed: Option<StatusCode>,
     ) -> Option<OriginLapse> {
         let request = self.follow_route(request, route).await?;
+        // A registry asks a client without a token for one.
+        let is_challenge = request.policy.scope.is_some()
+            && request.user().is_none()
+            && passed == Some(StatusCode::UNAUTHORIZED);
         if !is_challenge && self.find_guest_access(&request) == GuestAccess::Never {
             return Some(lapse);
         }
@@ -111,15 +116,10 @@ impl Fetcher {
             answer = Box::pin(self.wait_for_pinned(&request, &route)) => return Ok(answer),
         };
         let passed = if let Ok(Fetched::Pass(it)) = &fetched { Some(it.status) } else { None };
-        let lapse = find_lapse(&route, &fetched);
+        let lapse = find_lapse(&request.site, &route, &fetched);
         let lapse = match lapse {
             Some(lapse) if lapse.is_undecided() => Some(lapse),
-            Some(lapse) => {
-                let is_challenge = request.policy.scope.is_some()
-                    && request.user().is_none()
-                    && passed == Some(StatusCode::UNAUTHORIZED);
-                Box::pin(inner.examine_refusal((&request, &route), lapse, is_challenge)).await
-            }
+            Some(lapse) => Box::pin(inner.examine_refusal((&request, &route), lapse, passed)).await,
             None => {
                 if let Some(doubt) = inner.find_doubt(&request, &fetched) {
                     Box::pin(inner.examine_doubt((&request, &route), doubt)).await;
@@ -150,7 +150,7 @@ impl Fetcher {
 }
 
 /// Why the result of the ordinary read path should be replaced, if at all.
-fn find_lapse(route: &PinnedRoute, fetched: &Result<Fetched>) -> Option<OriginLapse> {
+fn find_lapse(site: &Site, route: &PinnedRoute, fetched: &Result<Fetched>) -> Option<OriginLapse> {
     let status = match fetched {
         Err(FetchError::Origin(_) | FetchError::OtherVersion { .. }) => {
             return Some(OriginLapse::Outage);
@@ -164,7 +164,7 @@ fn find_lapse(route: &PinnedRoute, fetched: &Result<Fetched>) -> Option<OriginLa
         Ok(Fetched::Pass(response)) => response.status,
     };
     let replaces = |lapse: &OriginLapse| {
-        lapse.is_undecided() || fetched.as_ref().is_ok_and(|it| route.may_replace(*lapse, it))
+        lapse.is_undecided() || fetched.as_ref().is_ok_and(|it| route.may_replace(site, *lapse, it))
     };
     OriginLapse::from_status(status).filter(replaces)
 }
