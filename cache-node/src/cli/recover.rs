@@ -97,7 +97,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
             format!(
                 "recovered: the log continues at position {position}, as generation {generation}\n\n\
                  Start the super-node of {} now. New super-nodes join it with empty data directories.\n\
-                 Repeat the most recent purges.\n",
+                 Repeat the most recent purges and unpins. Nodes restore the pins that it lacks.\n",
                 args.data_dir.display()
             )
         })

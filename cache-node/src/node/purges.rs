@@ -22,10 +22,12 @@ use shoal_http::names::{
 use shoal_http::site::Site;
 use shoal_proto::limits::FENCES_MAX;
 use shoal_proto::{ObjectKey, RpcError};
+use shoal_swarm::Sealer;
 
 use super::calls::{self, CallResult, check_count};
 use super::content::{ContentCalls, authorize_url, invalid_url_error};
 use super::names::bind_login;
+use super::pins::{open_description, redact_pin_name};
 use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
@@ -118,7 +120,7 @@ impl ContentCalls {
         let planned = self.plan_names(checked, login.as_mut(), &call).await?;
         let begun = clock::monotonic();
         let done: Vec<Value> = futures::stream::iter(planned)
-            .map(|one| self.purge_one(one, soft, call.caller()))
+            .map(|one| self.purge_one(one, soft, &call))
             .buffered(CONCURRENT_PURGES_MAX)
             .collect()
             .await;
@@ -263,8 +265,8 @@ impl ContentCalls {
         call.authorize(Target::Site(site))
     }
 
-    async fn purge_one(&self, planned: PlannedPurge, soft: bool, caller: &str) -> Value {
-        let PlannedPurge { site, by, covered } = planned;
+    async fn purge_one(&self, planned: PlannedPurge, soft: bool, call: &ControlCall) -> Value {
+        let (PlannedPurge { site, by, covered }, caller) = (planned, call.caller());
         let hash = log_hash(&covered);
         let begun = clock::monotonic();
         let done = self.execute(covered, soft).await;
@@ -287,8 +289,28 @@ impl ContentCalls {
             "position": position,
             "nodes_acknowledged": nodes,
             "nodes_expired": expired,
+            "pins": self.describe_pins(&purged.pins, call).await,
             "took_ms": took_ms,
         })
+    }
+
+    /// The ids of pins, with their names if the caller may list pins.
+    async fn describe_pins(&self, serials: &BTreeSet<u64>, call: &ControlCall) -> Vec<Value> {
+        let find =
+            |serial: &u64| self.directory.read_pins(|pins| pins.records().get(*serial).cloned());
+        if serials.iter().any(|serial| find(serial).is_none())
+            && let Err(error) = self.directory.update_pins().await
+        {
+            tracing::debug!(%error, "the pins were not updated");
+        }
+        let may_read = call.authorize_as(Verb::Read, Target::Everything).is_ok();
+        let (sealer, sites) = (Sealer::new(self.secret.as_bytes()), self.sites.get());
+        let pins = serials.iter().filter_map(find).map(|record| {
+            let description = open_description(&sealer, &record);
+            let name = may_read.then(|| redact_pin_name(&sites, &record, &description.name));
+            json!({ "id": description.id, "name": name })
+        });
+        pins.collect()
     }
 
     /// Purges; also returns whether any node had the object, if that is known.

@@ -22,7 +22,7 @@
 //! | [`budget`], [`sizing`] | the byte budget; its size on this machine |
 //! | [`absent`], [`pieces`], [`cut`] | missing chunks of an object; adding and evicting chunks |
 //! | [`record`], [`charge`] | the catalog's rows; the budget that an object needs |
-//! | [`protection`] | objects that must not be evicted |
+//! | [`protection`], [`damage`] | objects that must not be evicted; their damaged chunks |
 //! | [`recover`], [`scrub`] | opening the store; checking every file afterwards |
 //! | [`full_start`] | evicting files if the disk is too full to open the catalog |
 //!
@@ -53,6 +53,7 @@ mod cached_read;
 mod catalog;
 mod charge;
 mod cut;
+mod damage;
 mod database;
 mod error;
 pub mod eviction;

@@ -1,7 +1,7 @@
 //! A stored object in use by a reader.
 //!
 //! Invariants: a reader can finish, whatever happens to the object in the store. Data from disk is
-//! verified against the manifest before it is returned; damaged objects are dropped from the store.
+//! verified against the manifest before it is returned; [`super::damage`] handles damaged chunks.
 
 use std::any::Any;
 use std::ops::Range;
@@ -131,7 +131,7 @@ impl StoredObject {
     ///
     /// # Errors
     /// [`StoreError::NoChunk`] if the chunk is missing; [`StoreError::Corrupt`] if it is damaged,
-    /// in which case the object was dropped and must be fetched elsewhere.
+    /// in which case the object was dropped, unless it is protected.
     pub async fn read_chunk(&self, index: u32) -> Result<(Bytes, ResponseSource)> {
         let manifest = &self.described.manifest;
         let Some(hash) = manifest.hash(index).filter(|_| self.has_chunk(index)) else {
@@ -141,15 +141,13 @@ impl StoredObject {
             return Ok(cached);
         }
         let object = self.clone();
-        let read = move |shared: &Arc<StoreState>| {
+        let read = move |_: &Arc<StoreState>| {
             let manifest = &object.described.manifest;
-            let (key, file) = (manifest.head().key, object.body.id());
+            let key = manifest.head().key;
             let place = (index, object.offset(index), manifest.chunk_length(index));
             object.body.read(place, hash).map_err(|fault| {
                 fault.into_error(|reason| {
-                    shared.metrics.corrupt_chunks.inc();
-                    tracing::warn!(%key, chunk = index, %file, reason, "damaged chunk on disk");
-                    shared.drop_damaged(&key, file);
+                    object.note_damage(index, &reason);
                     StoreError::Corrupt { key, chunk: index, reason }
                 })
             })

@@ -66,19 +66,23 @@ impl Store {
 }
 
 impl StoredObject {
-    /// Adds a missing chunk, which the caller has verified against the manifest.
+    /// Adds a missing chunk or mends a damaged one, which the caller has verified against the manifest.
     ///
     /// # Errors
     /// [`StoreError::NoRoom`] if there is no room; [`StoreError::NotFound`] if the object was
     /// replaced or removed. The caller can still use the chunk's data.
     pub async fn put_chunk(&self, index: u32, data: Bytes) -> Result<()> {
-        if self.has_chunk(index) {
+        let is_damaged = self.is_chunk_damaged(index);
+        if self.has_chunk(index) && !is_damaged {
             return Ok(());
         }
         let wanted = self.described.manifest.chunk_length(index);
         if wanted == 0 || data.len() as u64 != u64::from(wanted) {
             let expected = format!("{wanted} bytes");
             return Err(WireError::field("chunk length", data.len(), expected).into());
+        }
+        if is_damaged {
+            return self.mend_chunk(index, data).await;
         }
         let bytes = charge::for_piece(wanted);
         match self.put_once(index, data.clone(), bytes).await {

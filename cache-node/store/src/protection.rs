@@ -2,8 +2,8 @@
 //!
 //! Invariants: a protected object is whole. It is never evicted, cut, or replaced by another
 //! version: not when the budget or the disk is full, nor at a start with a smaller budget. Only a
-//! removal or damage deletes it, and ends its protection. The flag is part of the object's record;
-//! earlier releases ignore it.
+//! removal, or damage that cannot be [mended](super::damage), deletes it and ends its protection.
+//! The flag is part of the object's record; earlier releases ignore it.
 
 use std::sync::Arc;
 
@@ -86,33 +86,32 @@ impl Store {
     }
 
     /// Reads an object's chunks from disk, bypassing the memory cache and the page cache, and
-    /// checks their hashes. A body in the catalog may come from RocksDB's caches. A damaged object
-    /// is dropped. Returns the number of intact bytes read. Does not count as a use.
+    /// checks their hashes. A body in the catalog may come from RocksDB's caches. Damage is handled
+    /// as for any reader. Returns the number of intact bytes read. Does not count as a use.
     pub async fn verify(&self, key: &ObjectKey) -> u64 {
         let wanted = *key;
         let open = move |shared: &Arc<StoreState>| shared.open_unused(&wanted);
         let Ok(Some(object)) = self.shared.run("store-verify", open).await else { return 0 };
         let mut verified_bytes = 0;
         for index in object.held().into_iter().flatten() {
-            let (object, key) = (Arc::clone(&object), *key);
+            let object = Arc::clone(&object);
             let Some(hash) = object.manifest().hash(index) else { break };
             let length = object.manifest().chunk_length(index);
-            let verify = move |shared: &Arc<StoreState>| {
+            let verify = move |_: &Arc<StoreState>| {
                 if index == 0 {
                     object.body.file.drop_cached_pages();
                 }
                 let read = object.body.read_uncached((object.offset(index), length), hash);
                 if let Err(Fault::Damaged(reason)) = &read {
-                    shared.metrics.corrupt_chunks.inc();
-                    tracing::warn!(%key, chunk = index, reason, "damaged chunk on disk");
-                    shared.drop_damaged(&key, object.body.id());
+                    object.note_damage(index, reason);
                 }
                 Ok(read.is_ok())
             };
-            if !self.shared.run("store-verify", verify).await.unwrap_or(false) {
+            if self.shared.run("store-verify", verify).await.unwrap_or(false) {
+                verified_bytes += u64::from(length);
+            } else if !self.is_damaged(key) {
                 break;
             }
-            verified_bytes += u64::from(length);
         }
         verified_bytes
     }

@@ -97,6 +97,7 @@ pub(super) fn open(
         file_ids: Default::default(),
         finish_queue: Default::default(),
         reused: Default::default(),
+        damaged: Mutex::default(),
         partials: Arc::new(Semaphore::new(PARTIALS_MAX)),
         table: RwLock::new(table),
         evict_turn: Arc::default(),

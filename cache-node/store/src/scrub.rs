@@ -109,13 +109,16 @@ impl Scrub {
         Ok(checked)
     }
 
-    /// Drops an object whose file is missing or has another length.
+    /// Drops an object whose file is missing or has another length. A protected one with a shortened
+    /// file is mended instead.
     fn check(&mut self, shared: &StoreState, key: &ObjectKey, file: FileId, wanted: u64) {
         // If the check fails now, the next reader will detect damage.
         let Ok(found) = shared.disk.bodies.length(file) else { return };
         if found == Some(wanted) {
             shared.punch_missing_chunks(key, file);
-        } else if shared.drop_damaged(key, file) {
+        } else if !(found < Some(wanted) && shared.is_mendable(key, file))
+            && shared.drop_damaged(key, file)
+        {
             tracing::warn!(%key, %file, ?found, wanted, "dropped an object without its file");
             self.dropped += 1;
         }

@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use super::absent::Absent;
 use super::body::{Body, Disk};
 use super::budget::{Budget, Reservation};
+use super::damage::DamagedChunks;
 use super::error::{Fault, Full, Result, StoreError};
 use super::file_ids::FileIds;
 use super::finish_queue::FinishQueue;
@@ -40,6 +41,8 @@ pub(super) struct StoreState {
     pub(super) file_ids: FileIds,
     pub(super) finish_queue: FinishQueue,
     pub(super) reused: ReusedObjects,
+    /// Locked after the table.
+    pub(super) damaged: DamagedChunks,
     pub(super) partials: Arc<Semaphore>,
     pub(super) table: RwLock<ObjectTable>,
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,

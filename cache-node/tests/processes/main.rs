@@ -54,6 +54,7 @@ mod origin_tls;
 mod origins;
 mod outages;
 mod page;
+mod pin_survival;
 mod pinned_content;
 mod pins;
 mod pins_at_scale;

@@ -272,9 +272,10 @@ fn purge_marks_a_pin_whose_keeper_was_down() {
     });
     cluster.stop_member("node-1");
     read_report(&cluster.control("node-0", &["purge", &url(&cluster, TARGET), "--json"]));
-    wait_for_state(&cluster, "node-0", "a", "lost");
-    let _keeper = cluster.revive("node-1");
     wait_for_state(&cluster, "node-0", "a", "purged");
+    let _keeper = cluster.revive("node-1");
+    wait_for_bodies(&cluster, &NODES[..2], 0);
+    wait_for_state(&cluster, "node-1", "a", "purged");
 }
 
 #[test]
@@ -285,16 +286,19 @@ fn damaged_copy_is_found_and_replaced() {
     read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "3"]));
     cluster.stop_member("node-1");
     let folders = fs::read_dir(cluster.member_data("node-1").join("store/bodies")).unwrap();
+    let mut intact = Vec::new();
     for file in folders.flat_map(|folder| fs::read_dir(folder.unwrap().path()).unwrap()) {
         let path = file.unwrap().path();
-        let flipped: Vec<u8> = fs::read(&path).unwrap().iter().map(|byte| !byte).collect();
-        fs::write(&path, flipped).unwrap();
+        let body = fs::read(&path).unwrap();
+        fs::write(&path, body.iter().map(|byte| !byte).collect::<Vec<_>>()).unwrap();
+        intact.push((path, body));
     }
     let _revived = cluster.revive("node-1");
     until("the damage is found, and the copy replaced", DEADLINE, || {
         let is_found = cluster.metric("node-1", "shoal_store_corrupt_chunks_total") > 0.0;
-        let is_copied = cluster.metric("node-1", "shoal_peer_copies_taken_total") > 0.0;
-        (is_found && is_copied).then_some(())
+        let is_mended =
+            intact.iter().any(|(path, body)| fs::read(path).is_ok_and(|it| it == *body));
+        (is_found && is_mended).then_some(())
     });
     wait_for_bodies(&cluster, &NODES, 3);
     assert_eq!(origin.requests_for(TARGET), 1);

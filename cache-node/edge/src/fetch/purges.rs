@@ -4,8 +4,10 @@
 //!
 //! Invariants: no pass over the store begins between an object's admission check and its becoming
 //! visible in the store, so a fence is dropped only after every object it covers has been checked.
-//! Before a fenced object is admitted, the store's mark is lowered to before that fence.
+//! Before a fenced object is admitted, the store's mark is lowered to before that fence. The mark
+//! never passes the purges whose marks the saved mirror of the pins has.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::flights::flight::FlightOutcome;
 use super::{Fetcher, FetcherState};
-use crate::directory::{FenceRule, FenceTable, FenceVerdict, Matcher, PurgePass, UrlPurge};
+use crate::directory::{FenceRule, FenceVerdict, Matcher, PurgePass, UrlPurge};
 
 /// Number of keys checked per batch in a pass.
 const PASS_BATCH_KEYS: usize = 256;
@@ -60,8 +62,7 @@ impl FetcherState {
     ) -> Option<Admission> {
         let admission = self.admission_lock.clone().read_owned().await;
         if self.directory.verdict(head) != FenceVerdict::Gone {
-            let admits = |fences: &FenceTable| fences.admits(&head.into(), checked_position);
-            return self.directory.fences(admits).then_some(admission);
+            return self.directory.admits(head, checked_position).then_some(admission);
         }
         // The object may still be stored when the process exits, so the next process must learn of
         // the fence.
@@ -116,18 +117,37 @@ impl Fetcher {
                 continue;
             }
             tokio::time::sleep(PASS_PAUSE).await;
+            let checked = self.check_pins().await;
             let pass = {
                 let _admissions_blocked = self.inner.admission_lock.write().await;
-                directory.fences_mut(FenceTable::begin_pass)
+                directory.fences_mut(|fences| {
+                    let checked = checked.filter(|it| !fences.has_gap_after(*it));
+                    checked.map(|checked| (fences.begin_pass(), checked))
+                })
             };
-            if let Some(pass) = pass {
-                passed_upto = pass.upto;
-                self.run_purge_pass(pass).await;
+            match pass {
+                Some((Some(pass), checked)) => {
+                    passed_upto = pass.upto;
+                    self.run_purge_pass(pass, checked).await;
+                }
+                Some((None, _)) => {}
+                None => fences.mark_changed(),
             }
         }
     }
 
-    async fn run_purge_pass(&self, pass: PurgePass) {
+    /// Returns the position up to which this node knows which pins were purged; `None` if the index
+    /// does not answer.
+    async fn check_pins(&self) -> Option<u64> {
+        let directory = &self.inner.directory;
+        if !directory.has_pins() && self.inner.store.protected_usage().1 == 0 {
+            return Some(u64::MAX);
+        }
+        directory.update_pins().await.ok().map(|()| directory.pins_checked_position())
+    }
+
+    /// `checked` is the result of [`Fetcher::check_pins`].
+    async fn run_purge_pass(&self, pass: PurgePass, checked: u64) {
         let mut after: Option<ObjectKey> = None;
         let mut removed = 0;
         loop {
@@ -142,11 +162,14 @@ impl Fetcher {
             }
             after = Some(last);
         }
+        let saved = self.inner.directory.save_pins().await;
         // Block admissions, so that no object enters the store between computing the mark and
         // writing it.
         let _admissions_blocked = self.inner.admission_lock.write().await;
         let mark = self.inner.directory.fences_mut(|fences| fences.end_pass(pass));
-        if let Err(error) = self.inner.store.set_mark(mark).await {
+        if saved.is_ok()
+            && let Err(error) = self.inner.store.set_mark(mark.min(checked)).await
+        {
             tracing::warn!(%error, "could not save the purge position");
         }
         if removed > 0 {
@@ -161,7 +184,9 @@ impl Fetcher {
         // A newer object under the same key is not covered, and stays.
         let store = Arc::clone(&self.inner.store);
         let is_purged = move |head: &ObjectHead| {
-            if !directory.fences(|fences| fences.should_remove(&head.into())) {
+            if !directory.fences(|fences| fences.should_remove(&head.into()))
+                && !directory.is_purged(head)
+            {
                 return false;
             }
             if !store.locate(&head.key).is_some_and(|it| store.is_protected(&head.key, it)) {
@@ -169,7 +194,7 @@ impl Fetcher {
             }
             directory.note_purged(head);
             // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
-            directory.is_purged(head)
+            directory.is_pin_purged(head)
         };
         let removed = self.inner.store.remove_where(keys, is_purged).await;
         removed.inspect_err(|error| tracing::warn!(%error, "purged objects were not removed")).ok()
@@ -188,6 +213,8 @@ pub struct PurgeResult {
     pub nodes_acknowledged: u64,
     /// Nodes whose session lease has expired, so that they serve nothing unvalidated.
     pub nodes_expired: u64,
+    /// The serials of the pins that have lost objects.
+    pub pins: BTreeSet<u64>,
 }
 
 impl PurgeResult {
@@ -198,6 +225,7 @@ impl PurgeResult {
             position: sum.position.max(one.position),
             nodes_acknowledged: sum.nodes_acknowledged.max(one.nodes_acknowledged),
             nodes_expired: sum.nodes_expired.max(one.nodes_expired),
+            pins: sum.pins.into_iter().chain(one.pins).collect(),
         })
     }
 }
@@ -209,6 +237,7 @@ impl From<PurgeReply> for PurgeResult {
             position: reply.position,
             nodes_acknowledged: reply.nodes_acknowledged.into(),
             nodes_expired: reply.nodes_expired.into(),
+            pins: reply.pins.into_iter().collect(),
         }
     }
 }

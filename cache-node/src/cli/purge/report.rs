@@ -1,5 +1,7 @@
 //! The output of `shoal purge`: a table, or one JSON document.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,10 +49,22 @@ pub(super) struct PurgeResult {
     /// Nodes that did not acknowledge it before their session lease expired: they treat nothing as
     /// fresh until they have applied it.
     nodes_expired: Option<u64>,
+    /// The pins from which it has removed content.
+    #[serde(default)]
+    pins: Vec<PurgedPin>,
     /// Milliseconds until the node that was called had its result.
     took_ms: f64,
     /// Why it failed, else null.
     error: Option<ControlError>,
+}
+
+/// A pin from which a purge has removed content.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+struct PurgedPin {
+    /// The pinned name; null if the token lacks the scope `read`.
+    name: Option<String>,
+    /// The pin's id.
+    id: String,
 }
 
 impl PurgeResults {
@@ -98,7 +112,19 @@ impl PurgeResults {
                  query; --prefix covers everything under a URL.\n"
             ),
         };
-        table + &sum + &absent
+        table + &sum + &absent + &self.describe_pins()
+    }
+
+    /// The pins that have lost content; empty if there are none.
+    fn describe_pins(&self) -> String {
+        let pins: BTreeSet<_> = self.purges.iter().flat_map(|purged| &purged.pins).collect();
+        if pins.is_empty() {
+            return String::new();
+        }
+        let lines = pins.iter().map(|PurgedPin { name, id }| {
+            format!("\n  {} (id {id})", name.as_deref().unwrap_or("a pin"))
+        });
+        format!("\nThese pins have lost content:{}\n", list_first(lines, "\n  "))
     }
 
     /// The purges that failed, with their remedies.

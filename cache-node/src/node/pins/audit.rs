@@ -1,4 +1,4 @@
-//! Checks pins in the background. Every node verifies its own copies on disk. One node per pin, its
+//! Checks pins in the background. One node per pin, its
 //! *auditor*, counts the pin's copies and writes changes of the result to the index, from which all
 //! nodes report it.
 //!
@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
@@ -27,12 +28,6 @@ const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const AUDIT_PAUSE_FACTOR: u32 = 10;
 /// How long the error of a failed build is listed.
 const FAILURE_KEPT: Duration = Duration::from_secs(3_600);
-/// Pause between two verifications of all kept objects. The first begins at the node's start.
-const VERIFY_PAUSE: Duration = Duration::from_secs(6 * 3_600);
-/// Average rate at which kept objects are read for verification, in bytes per second.
-const VERIFY_BYTES_S: u64 = 16 * 1024 * 1024;
-/// A smaller object is paced like one of this size.
-const VERIFY_OBJECT_BYTES_MIN: u64 = 64 * 1024;
 
 /// An object of a pin whose copies are counted.
 #[derive(Clone, Copy)]
@@ -43,17 +38,6 @@ struct AuditedObject {
 }
 
 impl PinKeeper {
-    /// Reads all kept objects from disk. The store drops damaged ones, and an audit replaces them.
-    pub(super) async fn keep_verifying(self: Arc<Self>) {
-        loop {
-            for (key, _) in self.parts.store.list_protected() {
-                let bytes = self.parts.store.verify(&key).await.max(VERIFY_OBJECT_BYTES_MIN);
-                tokio::time::sleep(Duration::from_millis(bytes * 1_000 / VERIFY_BYTES_S)).await;
-            }
-            tokio::time::sleep(VERIFY_PAUSE).await;
-        }
-    }
-
     /// Audits the pins of which this node is the auditor.
     pub(super) async fn keep_auditing(self: Arc<Self>) {
         let (mut known, mut failed_since) = (Vec::new(), HashMap::new());
@@ -64,7 +48,7 @@ impl PinKeeper {
                 continue;
             }
             let candidates = self.list_candidates();
-            if candidates != known {
+            if self.needs_audit.swap(false, Ordering::Relaxed) || candidates != known {
                 (known, pause) = (candidates, AUDIT_PAUSE_MIN);
             }
             if clock::since(last_audit) < pause {
@@ -117,7 +101,7 @@ impl PinKeeper {
         Ok(has_changed)
     }
 
-    fn list_own_audits(&self, candidates: &[KeeperCandidate]) -> Vec<Arc<PinRecord>> {
+    pub(super) fn list_own_audits(&self, candidates: &[KeeperCandidate]) -> Vec<Arc<PinRecord>> {
         let me = self.parts.directory.node_id();
         let is_own = |record: &Arc<PinRecord>| {
             let up = candidates.iter().filter(|node| node.is_up);
@@ -158,19 +142,7 @@ impl PinKeeper {
         candidates: &[KeeperCandidate],
         results: &mut HashMap<u64, PinHealth>,
     ) -> Result<(), RpcError> {
-        let begin = |AuditedObject { pinned, copies, .. }: &AuditedObject| {
-            (*pinned, CopySurvey::new(pinned.key, *copies, true, None))
-        };
-        let surveys: Vec<_> = page.iter().map(begin).collect();
-        let outcomes = self.run_surveys(surveys, candidates, KeepPurpose::Count).await;
-        let (mut counted, mut lacking) = (Vec::new(), Vec::new());
-        for (object, outcome) in page.into_iter().zip(outcomes) {
-            match outcome.is_surplus {
-                true => counted.push((object, object.copies)),
-                false => lacking.push((object, outcome.kept_by)),
-            }
-        }
-        counted.extend(self.count_at_holders(lacking, candidates).await?);
+        let counted = self.count_page(page, candidates, KeepPurpose::Count).await?;
         for (AuditedObject { serial, copies, .. }, present) in counted {
             let whole = PinHealth { copies_present: copies as u32, missing_objects: 0 };
             let health = results.entry(serial).or_insert(whole);
@@ -178,6 +150,45 @@ impl PinKeeper {
             health.missing_objects += u64::from(present == 0);
         }
         Ok(())
+    }
+
+    /// Returns objects with the number of their copies that no purge covers, and has missing
+    /// copies placed.
+    pub(super) async fn count_copies(
+        &self,
+        objects: &[PinnedObject],
+        copies: usize,
+    ) -> Result<Vec<(PinnedObject, usize)>, RpcError> {
+        let (candidates, mut counts) = (self.list_candidates(), Vec::new());
+        for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
+            let page = page.iter().map(|it| AuditedObject { serial: 0, copies, pinned: *it });
+            let counted = self.count_page(page.collect(), &candidates, KeepPurpose::Place).await?;
+            counts.extend(counted.into_iter().map(|(object, present)| (object.pinned, present)));
+        }
+        Ok(counts)
+    }
+
+    async fn count_page(
+        &self,
+        page: Vec<AuditedObject>,
+        candidates: &[KeeperCandidate],
+        purpose: KeepPurpose,
+    ) -> Result<Vec<(AuditedObject, usize)>, RpcError> {
+        let begin = |AuditedObject { pinned, copies, .. }: &AuditedObject| {
+            (*pinned, CopySurvey::new(pinned.key, *copies, true, None))
+        };
+        let surveys: Vec<_> = page.iter().map(begin).collect();
+        let outcomes = self.run_surveys(surveys, candidates, purpose).await;
+        let (mut counted, mut lacking) = (Vec::new(), Vec::new());
+        for (object, outcome) in page.into_iter().zip(outcomes) {
+            if outcome.is_surplus {
+                counted.push((object, object.copies));
+            } else {
+                lacking.push((object, outcome.kept_by));
+            }
+        }
+        counted.extend(self.count_at_holders(lacking, candidates).await?);
+        Ok(counted)
     }
 
     /// Makes the holders of objects that lack copies keep and place them. Each object comes with
@@ -208,6 +219,8 @@ impl PinKeeper {
                 let keepers = &mut lacking[index].1;
                 if answer == KeepAnswer::Kept && !keepers.contains(&node) {
                     keepers.push(node);
+                } else if matches!(answer, KeepAnswer::Wanted | KeepAnswer::Damaged) {
+                    holders[index].retain(|holder| *holder != node);
                 }
             }
         }

@@ -7,23 +7,22 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::json;
-use shoal_http::names::{CallerLogin, Expansion, NameSpec, redact_message, redact_name};
+use shoal_http::names::{CallerLogin, NameSpec, redact_message};
 use shoal_proto::limits::PIN_COPIES_MAX;
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_tier::pins::records::charged_bytes;
 
-use super::build::{BuildRegistration, PinBuild};
+use super::build::PinBuild;
 use super::quota::{PinQuota, QUOTA_REMEDY};
 use super::states::{PinGroup, derive_state, group_by_id};
-use super::{PinKeeper, sealing_key};
+use super::{PinKeeper, open_description, redact_pin_name, sealing_key};
 use crate::admin::pins::{
-    ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinStatus, SELECTOR_PREFIX, derive_selector,
-    is_pin_id,
+    ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinState, PinStatus, SELECTOR_PREFIX,
+    derive_selector, is_pin_id,
 };
 use crate::admin::tokens::{Target, Verb};
 use crate::admin::{ControlCall, ControlError};
-use crate::clock;
 use crate::node::calls::{self, CallResult};
 use crate::node::content::ContentCalls;
 
@@ -31,8 +30,10 @@ use crate::node::content::ContentCalls;
 const NAME_BYTES_MAX: usize = 2_048;
 /// The copies of a pin that states none, if the cluster has so many nodes.
 const DEFAULT_COPIES: usize = 2;
-/// Most pins that one node builds or has queued.
-const BUILDS_MAX: usize = 32;
+/// Longest selection that a pin records, in bytes. With the name, it must fit a sealed description.
+const SELECTION_BYTES_MAX: usize = 1_280;
+/// How often the records of an id are removed, since a background task may just replace one.
+const REMOVALS_MAX: usize = 3;
 
 /// The body of `POST /v1/pins`.
 #[derive(Deserialize)]
@@ -68,29 +69,41 @@ impl PinCalls {
         let PinBody { name, site, platforms, include, exclude, id, copies, outage_readers, login } =
             body;
         self.content.directory.check_pin_support().await?;
-        let registration = self.register_build()?;
         let mut login = login;
         let spec = NameSpec { name, site, platforms, include, exclude };
-        let expansion = self.content.expand_name(&spec, login.as_mut(), Some(&call)).await?;
-        let (site, is_open) = (expansion.site.name(), outage_readers == OutageReaders::Anyone);
+        let expander = self.content.check_name(&spec, login.as_ref())?;
+        let (site, is_open) = (expander.site().name(), outage_readers == OutageReaders::Anyone);
         call.authorize(Target::Site(site))?;
         if is_open {
             call.authorize_as(Verb::Sites, Target::Site(site))?;
         }
-        let id = id.unwrap_or_else(|| self.derive_id(&spec, &expansion));
-        for replaced in self.read_records(&id).await? {
-            call.authorize(Target::Site(&replaced.site))?;
+        let name = expander.name().to_string();
+        let id = id.unwrap_or_else(|| self.derive_id(&spec, &name, site));
+        let replaced = self.read_records(&id).await?;
+        replaced.iter().try_for_each(|record| call.authorize(Target::Site(&record.site)))?;
+        let mut description = v1::PinDescription {
+            id: id.clone(),
+            name,
+            selection: describe_selection(&spec),
+            ..Default::default()
+        };
+        let is_same = |it: &&Arc<PinRecord>| {
+            (it.site.as_str(), it.is_open) == (site, is_open)
+                && self.has_content(it, &spec, &description)
+        };
+        if let Some(record) = replaced.iter().find(is_same)
+            && let Some(copies) = copies.filter(|copies| *copies != record.copies)
+        {
+            return self.change_copies(record, copies, &call).await;
         }
+        let registration = self.keeper.register_build()?;
+        let expansion = self.content.expand_name(&spec, login.as_mut(), Some(&call)).await?;
         let quota = self.keeper.query_quota().await;
         let copies = copies.map_or_else(|| self.choose_copies(&quota), |copies| copies as usize);
         let sizes: Vec<_> = expansion.requests.iter().map(|it| it.bytes.unwrap_or(0)).collect();
         quota.check_pin(&sizes, copies)?;
         let (serial, quota_bytes) = (registration.serial, quota.total_bytes());
-        let description = v1::PinDescription {
-            id: id.clone(),
-            name: expansion.name.clone(),
-            resolved: expansion.resolved.clone().unwrap_or_default(),
-        };
+        description.resolved = expansion.resolved.clone().unwrap_or_default();
         let sealer = &self.keeper.parts.sealer;
         let record = PinRecord {
             id_hash: self.hash_id(&id).to_vec().into(),
@@ -112,6 +125,41 @@ impl PinCalls {
         let build = PinBuild { copies, quota, requests, resolved, login, registration };
         self.content.tasks.spawn_until_stopped("pin-build", self.keeper.clone().run_build(build));
         calls::json(self.read_status(&id).await?)
+    }
+
+    /// Whether a pin has all the content that a call selects.
+    fn has_content(
+        &self,
+        record: &PinRecord,
+        spec: &NameSpec,
+        wanted: &v1::PinDescription,
+    ) -> bool {
+        let v1::PinDescription { id, name, selection, .. } = self.open_description(record);
+        let has_selection = match selection.as_str() {
+            "" => id == self.derive_id(spec, &name, &record.site),
+            known => known == wanted.selection,
+        };
+        let is_whole = matches!(derive_state(record), PinState::Ready | PinState::Degraded);
+        is_whole && has_selection && name == wanted.name
+    }
+
+    /// Begins to replace a pin by one of the same version, which needs no upstream.
+    async fn change_copies(
+        &self,
+        record: &PinRecord,
+        copies: u32,
+        call: &ControlCall,
+    ) -> CallResult {
+        let (quota, serial) = (self.keeper.query_quota().await, record.serial);
+        let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
+        quota.check_pin(&objects.iter().map(|it| it.bytes).collect::<Vec<_>>(), copies as usize)?;
+        let wanted = PinRecord { copies, ..record.clone() };
+        let relisting = self.keeper.begin_relisting(wanted, objects, quota.total_bytes()).await?;
+        tracing::info!(caller = call.caller(), serial, copies, "changing the copies of a pin");
+        self.content
+            .tasks
+            .spawn_until_stopped("pin-copies", self.keeper.clone().run_relisting(relisting));
+        calls::json(self.read_status(&self.open_description(record).id).await?)
     }
 
     pub(in crate::node) async fn list(self, _: ControlCall) -> CallResult {
@@ -143,16 +191,20 @@ impl PinCalls {
 
     /// Removes a pin, and ends its build.
     pub(in crate::node) async fn remove(self, call: ControlCall) -> CallResult {
-        let records = self.read_records(call.name()).await?;
+        let mut records = self.read_records(call.name()).await?;
         if records.is_empty() {
             return Err(unknown_pin_error(call.name()));
         }
-        for record in &records {
-            call.authorize(Target::Site(&record.site))?;
-        }
-        for record in &records {
-            self.keeper.change(record.serial, 0, Change::Remove(v1::PinMark {})).await?;
-            tracing::info!(caller = call.caller(), serial = record.serial, "unpinned");
+        for _ in 0..REMOVALS_MAX {
+            records.iter().try_for_each(|record| call.authorize(Target::Site(&record.site)))?;
+            for record in &records {
+                self.keeper.change(record.serial, 0, Change::Remove(v1::PinMark {})).await?;
+                tracing::info!(caller = call.caller(), serial = record.serial, "unpinned");
+            }
+            records = self.read_records(call.name()).await?;
+            if records.is_empty() {
+                break;
+            }
         }
         Ok(json!({ "removed": true }))
     }
@@ -172,27 +224,15 @@ impl PinCalls {
         Ok(updated?)
     }
 
-    fn register_build(&self) -> Result<BuildRegistration, ControlError> {
-        let serial = clock::random_u64()
-            .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
-        let mut builds = self.keeper.builds.lock();
-        if builds.len() >= BUILDS_MAX {
-            let message = format!("this node is building {BUILDS_MAX} pins");
-            return Err(ControlError::unavailable(message, "wait, or call another node"));
-        }
-        builds.insert(serial);
-        Ok(BuildRegistration { keeper: self.keeper.clone(), serial })
-    }
-
     fn hash_id(&self, id: &str) -> [u8; 32] {
         let key = blake3::derive_key("shoal.dev 2026-12 pin id v1", self.content.secret.as_bytes());
         *blake3::keyed_hash(&key, id.as_bytes()).as_bytes()
     }
 
     /// The same selection of content always gets the same id.
-    fn derive_id(&self, spec: &NameSpec, expansion: &Expansion) -> String {
+    fn derive_id(&self, spec: &NameSpec, name: &str, site: &str) -> String {
         let NameSpec { platforms, include, exclude, .. } = spec;
-        let selection = json!([expansion.name, expansion.site.name(), platforms, include, exclude]);
+        let selection = json!([name, site, platforms, include, exclude]);
         blake3::Hash::from_bytes(self.hash_id(&selection.to_string())).to_hex()[..16].to_owned()
     }
 
@@ -231,17 +271,13 @@ impl PinCalls {
     }
 
     fn open_description(&self, record: &PinRecord) -> v1::PinDescription {
-        let (sealer, key) = (&self.keeper.parts.sealer, sealing_key(record.serial));
-        sealer.open_message(&key, &record.sealed_description).unwrap_or_default()
+        open_description(&self.keeper.parts.sealer, record)
     }
 
     fn describe(&self, PinGroup { shown, attempt }: PinGroup<'_>) -> PinStatus {
         let sealer = &self.keeper.parts.sealer;
-        let v1::PinDescription { id, name, resolved } = self.open_description(shown);
-        let name = match self.content.sites.get().get(&shown.site) {
-            Some(site) => redact_name(&name, &site.rights.credential_parameters),
-            None => redact_name(&name, &["*".to_owned()]),
-        };
+        let v1::PinDescription { id, name, resolved, .. } = self.open_description(shown);
+        let name = redact_pin_name(&self.content.sites.get(), shown, &name);
         let attempt_in = |phase| attempt.filter(|record| record.phase() == phase);
         let building = attempt_in(PinPhase::Building).map(|record| PinProgress {
             objects: record.objects,
@@ -272,6 +308,12 @@ impl PinCalls {
             error,
         }
     }
+}
+
+/// PURE. The options of a name as a pin records them; empty if they are too long.
+fn describe_selection(spec: &NameSpec) -> String {
+    let text = json!(NameSpec { name: String::new(), ..spec.clone() }).to_string();
+    if text.len() <= SELECTION_BYTES_MAX { text } else { String::new() }
 }
 
 fn unknown_pin_error(id: &str) -> ControlError {

@@ -8,7 +8,10 @@
 //! | `build` | fetches the objects of a new pin |
 //! | `place` | sends copies of the objects that this node keeps, and releases surplus ones |
 //! | `service` | answers other keepers |
-//! | `audit` | counts the copies of pins; verifies this node's copies on disk |
+//! | `audit` | counts the copies of pins |
+//! | `verify` | verifies and mends this node's copies on disk |
+//! | `relist` | replaces a pin by one of the same objects, without the upstream |
+//! | `restore` | adds the pins of a lost index to its successor |
 //! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
 //! | `roster` | PURE: the nodes that may keep objects |
 //! | `states` | PURE: the state of a pin |
@@ -22,9 +25,12 @@ mod build;
 mod calls;
 mod place;
 mod quota;
+mod relist;
+mod restore;
 mod roster;
 mod service;
 mod states;
+mod verify;
 mod versions;
 
 use std::collections::{HashMap, HashSet};
@@ -33,17 +39,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use shoal_http::names::redact_message;
+use shoal_http::names::{redact_message, redact_name};
+use shoal_http::site::Sites;
 use shoal_proto::wire::v1::change_pin::Change;
-use shoal_proto::wire::v1::{self, PinPhase};
+use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_proto::{ObjectId, ObjectKey, RpcError};
 use shoal_swarm::Sealer;
 use shoal_tier::pins::copies::{KeeperCandidate, ReleaseLedger};
 use shoal_tier::pins::mirror::PinMirror;
 use tokio::sync::Semaphore;
 
+use self::build::BuildRegistration;
 pub(super) use self::calls::PinCalls;
 use self::roster::KeeperRoster;
+use crate::admin::ControlError;
 use crate::admin::pins::PinCounts;
 use crate::clock;
 use crate::directory::Directory;
@@ -57,6 +66,10 @@ use crate::tasks::Tasks;
 const TICK: Duration = Duration::from_millis(250);
 /// Most pins that one node builds at the same time; others wait.
 const CONCURRENT_BUILDS_MAX: usize = 4;
+/// Most pins that one node builds or has queued.
+const BUILDS_MAX: usize = 32;
+/// The pause after the mirror was saved is this many times as long as that took.
+const SAVE_PAUSE_FACTOR: u32 = 10;
 /// Most characters of an error that the index keeps.
 const FAILURE_CHARS_MAX: usize = 900;
 
@@ -104,6 +117,8 @@ pub(super) struct PinKeeper {
     build_turns: Semaphore,
     /// A build has ended, and may have left protected objects without a pin.
     needs_sweep: AtomicBool,
+    /// Copies have changed, so the next audit does not wait.
+    needs_audit: AtomicBool,
     /// This node drains, and the last pass found every kept object on other nodes.
     is_handed_off: AtomicBool,
     counts: Mutex<PinCounts>,
@@ -121,6 +136,7 @@ impl PinKeeper {
             builds: Mutex::default(),
             build_turns: Semaphore::new(CONCURRENT_BUILDS_MAX),
             needs_sweep: AtomicBool::new(false),
+            needs_audit: AtomicBool::new(false),
             is_handed_off: AtomicBool::new(false),
             counts: Mutex::default(),
         });
@@ -128,6 +144,9 @@ impl PinKeeper {
         tasks.spawn_until_stopped("pins-place", keeper.clone().keep_placing());
         tasks.spawn_until_stopped("pins-audit", keeper.clone().keep_auditing());
         tasks.spawn_until_stopped("pins-verify", keeper.clone().keep_verifying());
+        tasks.spawn_until_stopped("pins-mend", keeper.clone().keep_mending());
+        tasks.spawn_until_stopped("pins-save", keeper.clone().keep_saving());
+        tasks.spawn_until_stopped("pins-restore", keeper.clone().keep_restoring());
         keeper
     }
 
@@ -172,6 +191,20 @@ impl PinKeeper {
                 *self.counts.lock() = directory.read_pins(|pins| states::count(pins.records()));
             }
             self.export_metrics();
+        }
+    }
+
+    /// Keeps the mirror on disk up to date, also with refusals that no super-node has received.
+    async fn keep_saving(self: Arc<Self>) {
+        let (mut pause, mut was_saved) = (TICK, true);
+        loop {
+            tokio::time::sleep(pause).await;
+            let begun = clock::monotonic();
+            let saved = self.parts.directory.save_pins().await;
+            if let Some(error) = saved.as_ref().err().filter(|_| was_saved) {
+                tracing::warn!(%error, "the list of pins was not saved");
+            }
+            (pause, was_saved) = (TICK.max(clock::since(begun) * SAVE_PAUSE_FACTOR), saved.is_ok());
         }
     }
 
@@ -228,6 +261,24 @@ impl PinKeeper {
         serials
     }
 
+    /// Draws the serial of a new record, which this node is going to build.
+    fn register_build(self: &Arc<Self>) -> Result<BuildRegistration, ControlError> {
+        let serial = clock::random_u64()
+            .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
+        let mut builds = self.builds.lock();
+        if builds.len() >= BUILDS_MAX {
+            let message = format!("this node is building {BUILDS_MAX} pins");
+            return Err(ControlError::unavailable(message, "wait, or call another node"));
+        }
+        builds.insert(serial);
+        Ok(BuildRegistration { keeper: self.clone(), serial })
+    }
+
+    /// Returns the mirror's record with this serial.
+    fn find_record(&self, serial: u64) -> Option<Arc<PinRecord>> {
+        self.parts.directory.read_pins(|pins| pins.records().get(serial).cloned())
+    }
+
     /// Ends a build with an error. Does nothing if the build has ended already.
     async fn fail_build(&self, serial: u64, message: &str) -> Result<(), RpcError> {
         let message = redact_message(message);
@@ -261,6 +312,19 @@ impl PinKeeper {
         ] {
             gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         }
+    }
+}
+
+/// Decrypts a pin's id and name; they are empty if another secret has sealed them.
+pub(super) fn open_description(sealer: &Sealer, record: &PinRecord) -> v1::PinDescription {
+    sealer.open_message(&sealing_key(record.serial), &record.sealed_description).unwrap_or_default()
+}
+
+/// Hides the tokens in the name of a pin.
+pub(super) fn redact_pin_name(sites: &Sites, record: &PinRecord, name: &str) -> String {
+    match sites.get(&record.site) {
+        Some(site) => redact_name(name, &site.rights.credential_parameters),
+        None => redact_name(name, &["*".to_owned()]),
     }
 }
 

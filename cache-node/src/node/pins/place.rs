@@ -29,9 +29,9 @@ const PASS_PAUSE_FACTOR: u32 = 20;
 /// First pause between two surveys of objects whose copies are under way; doubled up to [`TICK`].
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// How long targets may make no progress before others replace them, besides the transfer's time.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(30);
 /// Slowest expected transfer, in bytes per second.
-const SLOWEST_BYTES_S: u64 = 2 * 1024 * 1024;
+pub(super) const SLOWEST_BYTES_S: u64 = 2 * 1024 * 1024;
 /// A request for a copy is repeated after this time. The target ignores it while it still copies.
 const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// Most requests for copies that are sent at the same time.

@@ -51,7 +51,10 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
         &self,
         _: Request<v1::PinQuotaRequest>,
     ) -> Result<Response<v1::PinQuotaReply>, Status> {
-        Ok(Response::new(v1::PinQuotaReply { quota_bytes: self.0.quota_bytes() }))
+        Ok(Response::new(v1::PinQuotaReply {
+            quota_bytes: self.0.quota_bytes(),
+            inheritance: self.0.parts.directory.find_inheritance(),
+        }))
     }
 }
 
@@ -79,16 +82,16 @@ impl PinKeeper {
         purpose: KeepPurpose,
     ) -> Vec<KeepAnswer> {
         let (directory, store) = (&self.parts.directory, &self.parts.store);
-        if self.is_draining() {
-            return vec![KeepAnswer::Declined; objects.len()];
-        }
         // Removal lags behind a purge: a copy from before a new pin must not count for that pin.
-        if purpose == KeepPurpose::Place {
+        if purpose != KeepPurpose::Count {
             let keys = objects.iter().map(|it| it.key).filter(|key| store.locate(key).is_some());
             let keys: Vec<_> = keys.collect();
             if !keys.is_empty() && self.parts.fetcher.remove_fenced(keys).await.is_none() {
                 return vec![KeepAnswer::Pending; objects.len()];
             }
+        }
+        if self.is_draining() {
+            return vec![KeepAnswer::Declined; objects.len()];
         }
         let mut protection = self.protection.lock().await;
         let (mut bytes, mut count) = store.protected_usage();
@@ -114,12 +117,17 @@ impl PinKeeper {
             return vec![KeepAnswer::Pending; objects.len()];
         }
         for (PinnedObject { key, object, .. }, answer) in objects.iter().zip(&mut answers) {
-            if *answer != KeepAnswer::Pending && store.is_protected(key, *object) {
-                *answer = KeepAnswer::Kept;
-                protection.ledger.record_confirmation(key);
-                if purpose == KeepPurpose::Repair {
-                    self.unplaced.lock().insert((*key, *object));
-                }
+            if *answer == KeepAnswer::Pending || !store.is_protected(key, *object) {
+                continue;
+            }
+            if store.is_damaged(key) {
+                *answer = KeepAnswer::Damaged;
+                continue;
+            }
+            *answer = KeepAnswer::Kept;
+            protection.ledger.record_confirmation(key);
+            if purpose == KeepPurpose::Repair {
+                self.unplaced.lock().insert((*key, *object));
             }
         }
         answers
@@ -166,8 +174,11 @@ impl PinKeeper {
         if node == self.parts.directory.node_id() {
             return Ok(self.quota_bytes());
         }
-        let mut client = self.client(node)?;
-        Ok(with_deadline(KEEP_DEADLINE, client.quota(v1::PinQuotaRequest {})).await?.quota_bytes)
+        Ok(self.call_quota(node).await?.quota_bytes)
+    }
+
+    pub(super) async fn call_quota(&self, node: NodeId) -> Result<v1::PinQuotaReply, RpcError> {
+        with_deadline(KEEP_DEADLINE, self.client(node)?.quota(v1::PinQuotaRequest {})).await
     }
 
     fn client(&self, node: NodeId) -> Result<PinKeeperClient<Channel>, RpcError> {

@@ -130,7 +130,33 @@ async fn verification_finds_damage_that_the_memory_cache_hides() {
     file.write_all_at(b"damage", CHUNK as u64).unwrap();
     assert_stored(&store, 1, 2 * CHUNK).await;
     assert_eq!(store.verify(&key(1)).await, CHUNK as u64);
-    assert!(!store.is_protected(&key(1), object) && store.locate(&key(1)).is_none());
+    assert_eq!(store.list_damaged(), [key(1)]);
+}
+
+#[tokio::test]
+async fn a_protected_object_keeps_its_intact_chunks_and_is_mended() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 8 * MIB, 0).await;
+    let object = put_protected(&store, 1, 3 * CHUNK).await;
+    let (path, _) = files(dir.path()).pop().unwrap();
+    let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(b"damage", 0).unwrap();
+    file.set_len(2 * CHUNK as u64 + 1).unwrap();
+    assert_eq!(store.verify(&key(1)).await, CHUNK as u64);
+    let stored = store.get(&key(1)).await.unwrap();
+    assert!(matches!(stored.read_chunk(0).await, Err(StoreError::Corrupt { .. })));
+    assert_eq!(stored.damaged_chunks(), [0, 2]);
+    for index in [0, 2] {
+        assert!(store.is_damaged(&key(1)) && store.is_protected(&key(1), object));
+        let data = body(1, 3 * CHUNK)[index * CHUNK..][..CHUNK].to_vec();
+        stored.put_chunk(index as u32, data.into()).await.unwrap();
+    }
+    assert_eq!((store.verify(&key(1)).await, store.list_damaged()), (3 * CHUNK as u64, vec![]));
+
+    store.unprotect(vec![(key(1), object)]).await.unwrap();
+    file.write_all_at(b"damage", 0).unwrap();
+    store.verify(&key(1)).await;
+    assert_eq!(store.locate(&key(1)), None, "an ordinary object is dropped");
 }
 
 #[tokio::test]

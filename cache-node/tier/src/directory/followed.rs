@@ -55,6 +55,11 @@ impl FollowedTier {
         self.unnamed_since_us.load(Ordering::Relaxed)
     }
 
+    /// The path of another file in the data directory, if there is one.
+    pub(super) fn sibling(&self, name: &str) -> Option<PathBuf> {
+        self.path.as_ref().map(|path| path.with_file_name(name))
+    }
+
     /// The tier that the node follows; `None` before its first session.
     pub fn get(&self) -> Option<TierId> {
         *self.known.read()

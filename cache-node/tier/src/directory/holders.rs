@@ -67,6 +67,13 @@ pub struct ChunkHolder {
     chunks: Option<Bytes>,
 }
 
+impl From<Member> for ChunkHolder {
+    /// A node that may hold any chunk.
+    fn from(member: Member) -> Self {
+        Self { member, chunks: None }
+    }
+}
+
 impl ChunkHolder {
     /// Whether the node holds `chunk`.
     pub fn has(&self, chunk: u32) -> bool {

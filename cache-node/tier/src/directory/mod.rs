@@ -9,6 +9,7 @@
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
 //! | `pins` | changes pins, and mirrors them on this node |
+//! | `saved_pins` | keeps that mirror on disk, and across the loss of the index |
 //! | `labels` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
@@ -35,6 +36,7 @@ mod leases;
 mod local_replica;
 mod pins;
 mod purge;
+mod saved_pins;
 mod session;
 mod sites;
 #[cfg(test)]
@@ -189,7 +191,7 @@ impl Directory {
             held_leases: Default::default(),
             avoided: RecentFailures::default(),
             home: tierless::HomeNode::new(),
-            pins: pins::KnownPins::default(),
+            pins: pins::KnownPins::open(config.followed.sibling(saved_pins::FILE), position),
             config,
             local,
         };

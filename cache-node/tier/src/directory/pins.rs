@@ -5,6 +5,7 @@
 //! serials, and at last all records.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
@@ -16,12 +17,17 @@ use shoal_proto::{ObjectHead, ObjectId, ObjectKey, RpcError};
 
 use super::Directory;
 use super::homes::{Deadline, SuperNodeClient};
+use super::saved_pins::PinsFile;
+use crate::membership::Member;
+use crate::pins::copies::{KeeperCandidate, select_targets};
 use crate::pins::decode_page;
 use crate::pins::mirror::{PinMirror, PinnedMatch};
 use crate::{ms, support};
 
 /// Most reads of records in one update: enough to read two records per pin twice.
 const UPDATE_READS_MAX: usize = 4 * PINS_MAX / PIN_RECORDS_PER_READ_MAX + 8;
+/// Most nodes that are asked for an object whose holders the index does not name.
+const GUESSED_KEEPERS_MAX: usize = 16;
 
 /// This node's knowledge of pins.
 #[derive(Debug, Default)]
@@ -32,9 +38,27 @@ pub(super) struct KnownPins {
     /// The fingerprint in the last reply to a heartbeat.
     pub(super) announced: AtomicU64,
     /// The position and serial of the last record that was read. Locked during an update.
-    cursor: tokio::sync::Mutex<(u64, u64)>,
+    pub(super) cursor: tokio::sync::Mutex<(u64, u64)>,
     /// The positions of the purges that removed protected objects, until their pins are marked.
     purged: Mutex<HashMap<ObjectKey, u64>>,
+    /// The mirror has the marks of all purges up to this position.
+    checked_position: AtomicU64,
+    pub(super) file: PinsFile,
+}
+
+impl KnownPins {
+    /// Loads the mirror that an earlier process has saved. It had the marks up to `position`.
+    pub(super) fn open(path: Option<PathBuf>, position: u64) -> Self {
+        let (mirror, file) = PinsFile::open(path);
+        let has_records = mirror.records().iter().next().is_some();
+        Self {
+            has_records: has_records.into(),
+            checked_position: if has_records { position } else { 0 }.into(),
+            mirror: mirror.into(),
+            file,
+            ..Self::default()
+        }
+    }
 }
 
 impl Directory {
@@ -56,6 +80,35 @@ impl Directory {
     /// Whether a pin has this object, including pins that are still being built.
     pub fn is_pinned(&self, key: &ObjectKey, object: ObjectId) -> bool {
         self.has_pins() && self.read_pins(|pins| pins.is_pinned(key, object))
+    }
+
+    /// The position up to which the mirror has the marks of all purges.
+    pub fn pins_checked_position(&self) -> u64 {
+        self.pins.checked_position.load(Ordering::Relaxed)
+    }
+
+    /// If a pin has an object under `key`: the position up to which no purge has covered it.
+    pub fn find_pin_check(&self, key: &ObjectKey) -> Option<u64> {
+        // Read first, since the mirror is updated first.
+        let checked = self.pins_checked_position();
+        (self.has_pins() && self.read_pins(|pins| pins.are_all_purged(key)) == Some(false))
+            .then_some(checked)
+    }
+
+    /// The other nodes that most likely keep a pinned object, for when the index names none that
+    /// has it. Without a session lease, it is unknown which nodes are up.
+    pub fn guess_keepers(&self, key: &ObjectKey) -> Vec<Member> {
+        let (mut nodes, has_lease) = (self.list_known_nodes(), self.has_session_lease());
+        nodes.retain(|node| node.up || !has_lease);
+        let (mut zones, mut candidates) = (HashMap::new(), Vec::new());
+        for node in &nodes {
+            let next_zone = zones.len() as u32;
+            let zone = *zones.entry(&node.zone).or_insert(next_zone);
+            candidates.push(KeeperCandidate { id: node.id, zone, is_up: true });
+        }
+        let targets = select_targets(key, GUESSED_KEEPERS_MAX, candidates.iter());
+        let others = targets.iter().filter(|target| target.id != self.node_id());
+        others.filter_map(|it| nodes.iter().find(|node| node.id == it.id).cloned()).collect()
     }
 
     /// Records that a purge removes a protected object. The caller must not have locked the fences.
@@ -120,9 +173,12 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether a super-node has reported other pins than the mirror has.
+    /// Whether a super-node has reported other pins than the mirror has, or missed purges may have
+    /// marked some.
     pub fn are_pins_outdated(&self) -> bool {
+        let checked = self.pins_checked_position();
         self.pins.announced.load(Ordering::Relaxed) != self.pins_fingerprint()
+            || self.fences(|fences| fences.has_gap_after(checked))
     }
 
     /// Checks that all members that may apply the tier's log know pins. The super-node checks this
@@ -154,17 +210,17 @@ impl Directory {
     /// Updates the mirror, so that it has every change that was committed before this call.
     ///
     /// # Errors
-    /// When no super-node answers in time.
+    /// When no super-node answers in time, or the mirror has pins that the index has yet to inherit.
     pub async fn update_pins(&self) -> Result<(), RpcError> {
         let mut cursor = self.pins.cursor.lock().await;
-        let mut wants_serials = false;
+        let (mut wants_serials, position) = (false, self.fence_position());
         for _ in 0..UPDATE_READS_MAX {
             let (node_id, (after_position, after_serial)) = (self.config.me.node_id, *cursor);
             let request =
                 v1::ListPinsRequest { node_id, after_position, after_serial, wants_serials };
-            let v1::ListPinsReply { records, has_more, fingerprint, serials } = self
-                .call(&self.any_key(), read_deadline(), &request, SuperNodeClient::list_pins)
-                .await?;
+            let v1::ListPinsReply { records, has_more, fingerprint, serials, history } =
+                self.list_pins(&request).await?;
+            self.enter_history(history)?;
             self.fetch_pin_pages(&records).await?;
             *cursor = records.last().map_or(*cursor, |last| (last.position, last.serial));
             let mut mirror = self.pins.mirror.write();
@@ -179,6 +235,7 @@ impl Directory {
             }
             if mirror.confirm(fingerprint) {
                 self.pins.announced.store(fingerprint, Ordering::Relaxed);
+                self.pins.checked_position.store(position, Ordering::Relaxed);
                 return Ok(());
             }
             if std::mem::replace(&mut wants_serials, true) {
@@ -186,6 +243,34 @@ impl Directory {
             }
         }
         Err(RpcError::retry("the pins change faster than this node can read them"))
+    }
+
+    /// Reads the index's records without changing the mirror.
+    ///
+    /// # Errors
+    /// When no super-node answers in time.
+    pub async fn read_indexed_pins(&self) -> Result<Vec<v1::PinRecord>, RpcError> {
+        let mut request =
+            v1::ListPinsRequest { node_id: self.config.me.node_id, ..Default::default() };
+        let mut records = HashMap::new();
+        for _ in 0..UPDATE_READS_MAX {
+            let reply = self.list_pins(&request).await?;
+            if let Some(last) = reply.records.last() {
+                (request.after_position, request.after_serial) = (last.position, last.serial);
+            }
+            records.extend(reply.records.into_iter().map(|record| (record.serial, record)));
+            if !reply.has_more {
+                return Ok(records.into_values().collect());
+            }
+        }
+        Err(RpcError::retry("the pins change faster than this node can read them"))
+    }
+
+    async fn list_pins(
+        &self,
+        request: &v1::ListPinsRequest,
+    ) -> Result<v1::ListPinsReply, RpcError> {
+        self.call(&self.any_key(), read_deadline(), request, SuperNodeClient::list_pins).await
     }
 
     /// Adds the pages of `records` that the mirror lacks.

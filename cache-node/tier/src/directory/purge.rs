@@ -97,7 +97,35 @@ impl Directory {
 
     /// Returns the effect of purges on a stored object.
     pub fn verdict(&self, head: &ObjectHead) -> FenceVerdict {
-        self.fences(|fences| fences.verdict(&head.into()))
+        let verdict = self.fences(|fences| fences.verdict(&head.into()));
+        if verdict == FenceVerdict::Clear || !self.has_pins() {
+            return verdict;
+        }
+        // Read first, since the mirror is updated first.
+        let checked = self.pins_checked_position();
+        match self.read_pins(|pins| pins.are_all_purged(&head.key)) {
+            None => verdict,
+            Some(true) => self.fences(|fences| fences.verdict_of_purged_pin(&head.into())),
+            Some(false) => self.fences(|fences| fences.verdict_after(&head.into(), checked)),
+        }
+    }
+
+    /// Whether an object may enter the store. See [`FenceTable::admits`] for `vouched`.
+    pub fn admits(&self, head: &ObjectHead, vouched: u64) -> bool {
+        self.fences(|fences| fences.admits(&head.into(), vouched))
+            || self.find_pin_check(&head.key).is_some_and(|checked| {
+                self.fences(|fences| fences.admits_after(&head.into(), checked))
+            })
+    }
+
+    /// Whether a purge is known to cover a pinned object. An object that counts as gone only until
+    /// the mirror is updated is not.
+    pub fn is_pin_purged(&self, head: &ObjectHead) -> bool {
+        let checked = self.pins_checked_position();
+        let is_decided = self.fences(|fences| {
+            !fences.has_gap_after(checked) || fences.find_hard_fence(&head.into()).is_some()
+        });
+        is_decided && self.is_purged(head)
     }
 
     /// Whether a hard purge covers the object.

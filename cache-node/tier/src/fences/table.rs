@@ -9,6 +9,7 @@
 //! Invariants: forgetting a fence never makes an object current again; the table is bounded. If
 //! fences arrive faster than they can be applied to the store, or the tier no longer has some that
 //! this node missed, everything older counts as gone until the next [`PurgePass`] has removed it.
+//! Pinned objects are exempt, because the index records in a pin whether a purge has covered it.
 
 use shoal_proto::ObjectKey;
 use shoal_proto::limits::FENCES_MAX;
@@ -90,9 +91,38 @@ impl FenceTable {
 
     /// Returns the effect of the fences on a stored object.
     pub fn verdict(&self, subject: &FenceSubject<'_>) -> FenceVerdict {
-        let verdict = self.by_fences(subject);
+        self.verdict_after(subject, 0)
+    }
+
+    /// Like [`FenceTable::verdict`], for an object that no purge up to `checked` has covered. Gaps
+    /// in the table up to there do not affect it.
+    pub(crate) fn verdict_after(&self, subject: &FenceSubject<'_>, checked: u64) -> FenceVerdict {
+        if self.has_gap_after(subject.fence_position.max(checked)) {
+            return FenceVerdict::Gone;
+        }
         let is_stale = subject.fence_position < self.tier_start;
+        let verdict = self.kept.verdict(subject);
         if is_stale { verdict.max(FenceVerdict::Stale) } else { verdict }
+    }
+
+    /// Like [`FenceTable::verdict`], for an object of a pin that some purge has marked. The fence may
+    /// have been lost with its tier, and the origin does not validate what a pin serves.
+    pub(crate) fn verdict_of_purged_pin(&self, subject: &FenceSubject<'_>) -> FenceVerdict {
+        if subject.fence_position < self.tier_start {
+            FenceVerdict::Gone
+        } else {
+            self.verdict(subject)
+        }
+    }
+
+    /// Like [`FenceTable::admits`], for an object that no purge up to `checked` has covered.
+    pub(crate) fn admits_after(&self, subject: &FenceSubject<'_>, checked: u64) -> bool {
+        checked >= self.floor && self.verdict_after(subject, checked) != FenceVerdict::Gone
+    }
+
+    /// Whether fences after `position` were missed or dropped, and no pass has made up for that.
+    pub fn has_gap_after(&self, position: u64) -> bool {
+        position < self.gone_before
     }
 
     fn by_fences(&self, subject: &FenceSubject<'_>) -> FenceVerdict {

@@ -48,7 +48,8 @@ pub struct PinDemand {
 /// The objects of one pin that have arrived.
 #[derive(Debug, Default)]
 struct MirroredPages {
-    count: u32,
+    /// The number of objects in each page.
+    lengths: Vec<usize>,
     objects: Vec<PinnedObject>,
 }
 
@@ -76,6 +77,13 @@ impl PinMirror {
     /// The objects of a pin; empty if it is unknown.
     pub fn objects(&self, serial: u64) -> &[PinnedObject] {
         self.pages.get(&serial).map_or(&[], |pages| &pages.objects)
+    }
+
+    /// Copies the objects of a pin, page by page.
+    pub(super) fn list_pages(&self, serial: u64) -> Vec<Vec<PinnedObject>> {
+        let Some(pages) = self.pages.get(&serial) else { return Vec::new() };
+        let mut objects = pages.objects.iter().copied();
+        pages.lengths.iter().map(|length| objects.by_ref().take(*length).collect()).collect()
     }
 
     /// Whether the mirror equals a state of the index. False until the first update.
@@ -115,7 +123,7 @@ impl PinMirror {
         self.unreported_refusals.extend(changed);
     }
 
-    fn guest_access(&self, record: &PinRecord) -> GuestAccess {
+    pub(super) fn guest_access(&self, record: &PinRecord) -> GuestAccess {
         match self.unreported_refusals.get(&record.serial).unwrap_or(&record.is_refused) {
             _ if !record.is_public => GuestAccess::Never,
             false => GuestAccess::Allowed,
@@ -157,6 +165,13 @@ impl PinMirror {
         self.is_consistent && !self.is_pinned(key, object)
     }
 
+    /// Whether purges have marked all pins with an object under this key; `None` if there are none.
+    pub(crate) fn are_all_purged(&self, key: &ObjectKey) -> Option<bool> {
+        let mut pins = self.find_entries(key).filter(|(_, pinned)| pinned.key == *key).peekable();
+        pins.peek()?;
+        Some(pins.all(|(record, _)| record.is_purged))
+    }
+
     /// Returns the unmarked pins that had a key when it was purged at a position. Removal lags
     /// behind a purge, so a newer pin of the key is not affected.
     pub(crate) fn find_purged_pins(&self, purged: &HashMap<ObjectKey, u64>) -> BTreeSet<u64> {
@@ -192,7 +207,7 @@ impl PinMirror {
 
     /// The number of a pin's pages that have arrived.
     pub(crate) fn count_pages(&self, serial: u64) -> u32 {
-        self.pages.get(&serial).map_or(0, |pages| pages.count)
+        self.pages.get(&serial).map_or(0, |pages| pages.lengths.len() as u32)
     }
 
     /// Adds a pin's next page, and ignores any other. A pin's pages precede its record.
@@ -205,8 +220,8 @@ impl PinMirror {
             self.by_key.insert((key_prefix(&pinned.key), serial, index));
             self.by_key.insert((key_prefix(&pinned.lookup), serial, index));
         }
+        pages.lengths.push(objects.len());
         pages.objects.extend(objects);
-        pages.count += 1;
     }
 
     /// Adds or replaces a record. A record whose pages are missing is ignored: the pin has failed

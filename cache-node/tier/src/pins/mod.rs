@@ -5,6 +5,8 @@
 //! | `mod` | the entries of a pin, and their encoding in pages |
 //! | [`records`] | the index's table of pins, and the rules for changing it |
 //! | [`mirror`] | a node's copy of all pins with their objects |
+//! | [`saved`] | that copy on disk, and which node restores it to a new index |
+//! | `targets` | which pins a purge covers |
 //! | [`copies`] | which nodes keep an object, and when a node may release its copy |
 //!
 //! The index has one record per pin and one page per [`PIN_PAGE_OBJECTS_MAX`] objects, so no record
@@ -13,15 +15,18 @@
 pub mod copies;
 pub mod mirror;
 pub mod records;
+pub mod saved;
+pub(crate) mod targets;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use bytes::Bytes;
 use shoal_proto::id::HASH_BYTES;
 use shoal_proto::limits::{OBJECT_BYTES_MAX, PIN_PAGE_OBJECTS_MAX};
-use shoal_proto::wire::WireError;
+use shoal_proto::wire::{WireError, v1};
 use shoal_proto::{ObjectId, ObjectKey};
 
+use crate::membership::tier::TierId;
 pub use crate::support::knows_pins;
 
 /// Length of an encoded entry, in bytes.
@@ -76,6 +81,11 @@ fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> Option<PinnedObject> {
         object: ObjectId::new(*object),
         bytes,
     })
+}
+
+/// The history to which a tier's pins belong.
+pub(crate) fn history(tier: TierId) -> v1::PinHistory {
+    v1::PinHistory { founded_us: tier.founded_us, generation: tier.generation }
 }
 
 /// The first 64 bits of a key, which are as random as the whole key.

@@ -1,7 +1,7 @@
 //! On the leader: removes obsolete records from the index in small steps. Members that have been
 //! down for a long time lose their holdings; the holdings of void slots (those of removed nodes)
 //! are removed, and then the slots are freed; heads that have no holders or are covered by a fence
-//! are removed.
+//! are removed, except those of pins.
 //!
 //! Invariants: the leader only proposes, and each replica checks the records again when it applies
 //! the command; a slot is freed only after a full pass over the holdings has removed all of its
@@ -33,6 +33,9 @@ pub(super) async fn run(node: Arc<SuperNode>) {
     loop {
         tokio::time::sleep(ms(node.timing.sweep_every_ms())).await;
         update_metrics(&node);
+        if let Err(error) = node.prepare_pin_targets().await {
+            tracing::debug!(%error, "the labels of pinned objects were not read");
+        }
         if !node.raft.is_leader() {
             clearing = IndexCleanup::default();
         } else if let Err(error) = clearing.clear(&node).await {
@@ -137,7 +140,8 @@ impl IndexCleanup {
         let scan = move |index: &Index| {
             index.find_obsolete_heads(&from, HEADS_PER_SCAN).map_err(RpcError::bug)
         };
-        let ScanPage { found, next } = node.read(scan).await?;
+        let ScanPage { mut found, next } = node.read(scan).await?;
+        node.spare_pinned(&mut found).await?;
         for keys in found.chunks(CLEAR_HEADS_MAX) {
             let heads: Vec<u8> = keys.iter().flat_map(ObjectKey::as_bytes).copied().collect();
             submit(node, v1::Clear { heads: heads.into(), ..Default::default() }).await?;

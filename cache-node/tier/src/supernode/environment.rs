@@ -15,6 +15,7 @@ use super::purge::Absences;
 use super::raft::TierState;
 use super::timing::Timing;
 use super::view;
+use crate::fences::FenceRule;
 use crate::home::Home;
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Member};
@@ -70,6 +71,15 @@ pub(super) trait SuperNodeEnv: Home {
 
     /// Runs `use_absences` with the absent super-nodes.
     fn absences<T>(&self, use_absences: impl FnOnce(&mut Absences) -> T) -> T;
+
+    /// Marks the pins that the applied fence at a position covers, and returns their serials.
+    fn mark_purged_pins(
+        &self,
+        _: &FenceRule,
+        _: u64,
+    ) -> impl Future<Output = Result<Vec<u64>, RpcError>> + Send {
+        std::future::ready(Ok(Vec::new()))
+    }
 
     /// Commits a command through Raft.
     ///

@@ -268,6 +268,7 @@ impl SuperNode {
             reports: Default::default(),
             selected: watch::Sender::default(),
             absences: Mutex::default(),
+            pin_targets: Arc::default(),
             budgets: Mutex::default(),
             probes: Default::default(),
             view: watch::Sender::default(),

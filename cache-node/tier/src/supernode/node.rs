@@ -27,10 +27,12 @@ use super::session_gate::SessionGate;
 use super::standbys::CapabilityReports;
 use super::timing::Timing;
 use super::{changes, lookup};
+use crate::fences::FenceRule;
 use crate::home::{HolderLookup, Home, KeyQuery, LeaseClaim, LeaseDecision, LeaseTable, Probes};
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::IndexMetrics;
+use crate::pins::targets::PinTargets;
 use crate::refusals::LoggedRefusals;
 use crate::rpc::{self, Channel, Channels, with_deadline};
 use crate::tasks::{self, Tasks};
@@ -70,6 +72,7 @@ pub struct SuperNode {
     /// How the leader selects voters, if this super-node is the leader.
     pub(super) selected: watch::Sender<Option<SelectorStatus>>,
     pub(super) absences: Mutex<Absences>,
+    pub(super) pin_targets: Arc<tokio::sync::Mutex<PinTargets>>,
     pub(super) budgets: Budgets,
     pub(super) probes: Probes,
     pub(super) view: watch::Sender<ClusterView>,
@@ -268,6 +271,14 @@ impl SuperNodeEnv for SuperNode {
 
     fn incarnation(&self) -> u64 {
         self.incarnation
+    }
+
+    async fn mark_purged_pins(
+        &self,
+        fenced: &FenceRule,
+        position: u64,
+    ) -> Result<Vec<u64>, RpcError> {
+        self.mark_pins(fenced, position).await
     }
 
     fn tier_id(&self) -> Option<TierId> {

@@ -123,7 +123,7 @@ async fn purge_all<R: ReadPath>(
             return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "not purged everywhere");
         }
     };
-    let PurgeResult { found, position, nodes_acknowledged: nodes, nodes_expired } = purged;
+    let PurgeResult { found, position, nodes_acknowledged: nodes, nodes_expired, .. } = purged;
     tracing::info!(caller, site, soft, found, position, nodes, targets = count, "purged by PURGE");
     let body = json!({
         "purged": found,

@@ -149,7 +149,7 @@ impl ReadPath for Arc<FakeReadPath> {
 
     async fn purge(&self, _: &Site, key: ObjectKey, _: bool) -> Result<PurgeResult, RpcError> {
         let found = self.stored.lock().unwrap().remove(&key).is_some();
-        Ok(PurgeResult { found, position: 7, nodes_acknowledged: 1, nodes_expired: 0 })
+        Ok(PurgeResult { found, position: 7, nodes_acknowledged: 1, ..PurgeResult::default() })
     }
 
     async fn purge_matching(&self, matcher: Matcher, _: bool) -> Result<PurgeResult, RpcError> {
@@ -157,7 +157,12 @@ impl ReadPath for Arc<FakeReadPath> {
             panic!("the edge purges only by label");
         };
         self.stored.lock().unwrap().retain(|_, (head, _)| !head.labels.hashes.contains(&label));
-        Ok(PurgeResult { found: true, position: 7, nodes_acknowledged: 1, nodes_expired: 0 })
+        Ok(PurgeResult {
+            found: true,
+            position: 7,
+            nodes_acknowledged: 1,
+            ..PurgeResult::default()
+        })
     }
 
     async fn invalidate(&self, _: &Site, key: ObjectKey) {

@@ -1,27 +1,24 @@
 //! Gets pinned objects from other nodes, whatever their age. The origin is never asked.
 //!
-//! Invariant: a node that may have missed a purge accepts an old object only if the index vouches
-//! for it.
+//! Invariant: a node that may have missed a purge accepts an old object only if its pin is not
+//! marked as purged, or the index vouches for the object.
 
 use std::sync::Arc;
 
+use shoal_proto::ObjectId;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, Source};
 
 use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
 use crate::fetch::flights::holders::ObjectHolders;
-use crate::fetch::flights::job::{FlightJob, FlightPurpose};
+use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::request::types::{FetchRequest, Lookup};
 use crate::fetch::response::found::FoundObject;
-use crate::membership::{Member, placement};
 
 /// Most flights that a request waits for per pinned object.
 const FLIGHTS_MAX: u32 = 3;
-/// Most nodes that are asked for an object while no super-node names its holders.
-const GUESSED_HOLDERS_MAX: usize = 16;
 
 impl FetcherState {
     /// Finds a pinned object, stored or growing; `None` if it is lost or purged. `request` is a
@@ -32,7 +29,9 @@ impl FetcherState {
         object: ObjectId,
     ) -> Option<FoundObject> {
         for _ in 0..FLIGHTS_MAX {
-            if let Some(stored) = self.store.get(&request.key).await {
+            if let Some(stored) = self.store.get(&request.key).await
+                && stored.object_id() == object
+            {
                 let is_purged = self.directory.is_purged(stored.manifest().head());
                 return (!is_purged).then(|| FoundObject::stored(stored, Lookup::Hit));
             }
@@ -54,18 +53,6 @@ impl FetcherState {
         }
         None
     }
-
-    /// The nodes that may have an object.
-    async fn find_pinned_holders(&self, key: &ObjectKey, object: ObjectId) -> Vec<Member> {
-        if self.directory.has_session_lease() {
-            let holders = self.directory.find_chunk_holders(key, &object).await;
-            return holders.into_iter().map(|holder| holder.member).collect();
-        }
-        let (view, me) = (self.directory.view(), self.directory.node_id());
-        let others = view.nodes_up().map(|member| member.id).filter(|id| *id != me);
-        let ranked = placement::rank(key, others).into_iter().take(GUESSED_HOLDERS_MAX);
-        ranked.filter_map(|id| view.member(id).cloned()).collect()
-    }
 }
 
 impl FlightJob {
@@ -81,9 +68,15 @@ impl FlightJob {
         let copy = CopyRequest { key, object: Some(object), holder, lease: None, source };
         self.purpose = FlightPurpose::Copy(Box::new(copy));
         self.vouch_for(object).await;
-        let nodes = self.inner.find_pinned_holders(&key, object).await;
+        let indexed = self.inner.directory.find_chunk_holders(&key, &object).await;
+        let indexed = indexed.into_iter().map(|holder| holder.member).collect();
+        let mut last = self.pull(ObjectHolders::from_nodes(object, indexed)).await;
+        // The index learns late of a keeper that returns.
+        if let FlightStep::NextSource = last {
+            let guessed = self.inner.directory.guess_keepers(&key);
+            last = self.pull(ObjectHolders::from_nodes(object, guessed)).await;
+        }
         // There is no next source. Without an outcome, the waiting requests see `Retry`.
-        let last = self.pull(ObjectHolders::from_nodes(object, nodes)).await;
         self.finish(last).await;
     }
 
@@ -113,10 +106,11 @@ impl FlightJob {
         copy.object.is_some_and(|object| self.inner.directory.is_pinned(&copy.key, object))
     }
 
-    /// Has the index check the object against purges, since it may be older than all that this node
-    /// remembers.
+    /// Has the index check an object of a purged pin, since it may be older than all purges that this
+    /// node remembers.
     async fn vouch_for(&mut self, object: ObjectId) {
-        if !self.inner.directory.has_session_lease() {
+        let directory = &self.inner.directory;
+        if !directory.has_session_lease() || directory.find_pin_check(&self.key()).is_some() {
             return;
         }
         let indexed = self.inner.directory.lookup(self.key(), self.request.site.name()).await;

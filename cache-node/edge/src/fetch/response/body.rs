@@ -93,7 +93,7 @@ impl StoredBody {
                 self.chunk_fetcher.fetch_chunk(&self.object, wanted).await
             }
             Err(damage @ StoreError::Corrupt { .. }) => {
-                self.chunk_fetcher.replace_chunk(self.object.manifest(), wanted.start, damage).await
+                self.chunk_fetcher.replace_chunk(&self.object, wanted.start, damage).await
             }
             Err(error) => Err(BodyError::new(error)),
         }

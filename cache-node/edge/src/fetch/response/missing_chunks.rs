@@ -1,7 +1,7 @@
 //! Fetches chunks that a response needs and this node lacks. Missing chunks are fetched in batches
 //! when a reader needs them, from peers or else from the origin, and are stored. If a chunk is
 //! damaged on disk, the store drops its object; the object is then fetched again, and the response
-//! continues from the new copy.
+//! continues from the new copy. Of a pinned object, only the damaged chunk is fetched.
 //!
 //! Invariants: a chunk is used only if it matches the hash in the manifest of the object being
 //! sent, whatever its source. Only one batch per object is fetched at a time, so concurrent readers
@@ -17,7 +17,7 @@ use futures::StreamExt;
 use http::StatusCode;
 use parking_lot::Mutex;
 use shoal_http::message::resume::Continuation;
-use shoal_proto::{ChunkHash, Manifest, ObjectId, ObjectKey, RpcError};
+use shoal_proto::{ChunkHash, ObjectId, ObjectKey, RpcError};
 use shoal_swarm::ChunkTarget;
 
 use super::found::LookupResult;
@@ -42,7 +42,7 @@ pub(crate) struct ChunkFetcher {
     stored: Mutex<Option<(ObjectKey, ObjectId)>>,
 }
 
-/// A batch of consecutive chunks being fetched.
+/// A batch of chunks being fetched.
 struct ChunkBatch<'a> {
     object: &'a StoredObject,
     /// The chunks that are still missing.
@@ -67,10 +67,14 @@ impl ChunkFetcher {
     /// When repair is off, or the object cannot be fetched again or has changed.
     pub(crate) async fn replace_chunk(
         &self,
-        manifest: &Manifest,
+        object: &StoredObject,
         index: u32,
         damage: StoreError,
     ) -> BodyPiece {
+        let manifest = object.manifest();
+        if object.is_chunk_damaged(index) || self.inner.is_pinned(object) {
+            return self.fetch_batch(ChunkBatch::new(object, vec![index])).await;
+        }
         let Some(hash) = manifest.hash(index).filter(|_| self.repairs_damage) else {
             return Err(BodyError::new(damage));
         };
@@ -120,18 +124,22 @@ impl ChunkFetcher {
             Err(StoreError::NoChunk { .. }) if index < object.manifest().chunk_count() => {}
             Err(error) => return Err(BodyError::new(error)),
         }
-        let batch_chunks =
-            (BATCH_BYTES_MAX / u64::from(object.manifest().head().chunk_size)).max(1) as u32;
+        let batch_chunks = count_batch_chunks(object);
         let end = wanted.end.min(index.saturating_add(batch_chunks)).max(index + 1);
         let missing = (index..end).take_while(|chunk| !object.has_chunk(*chunk)).collect();
-        let mut batch = ChunkBatch { object, missing, first: index, data: None };
-        let slow = self.fetch_from_holders(&mut batch).await;
+        self.fetch_batch(ChunkBatch { object, missing, first: index, data: None }).await
+    }
+
+    /// Fetches a batch from holders, or else from the origin, and returns its first chunk.
+    async fn fetch_batch(&self, mut batch: ChunkBatch<'_>) -> BodyPiece {
+        let (object, index) = (batch.object, batch.first);
+        let slow = self.inner.fetch_from_holders(&mut batch).await;
         if batch.missing.contains(&index)
             && let Err(error) = self.fetch_from_origin(&mut batch).await
         {
             // A slow holder is better than none.
             for holder in &slow {
-                self.note_failure(holder, self.fetch_from(&mut batch, holder).await);
+                self.inner.note_failure(holder, self.inner.fetch_from(&mut batch, holder).await);
             }
             if batch.data.is_none() {
                 return Err(error);
@@ -139,66 +147,6 @@ impl ChunkFetcher {
         }
         *self.stored.lock() = Some((object.manifest().head().key, object.object_id()));
         batch.data.ok_or_else(|| BodyError::new("a missing chunk could not be fetched"))
-    }
-
-    /// Fetches the chunks that holders have. Returns the holders that were abandoned as too slow.
-    async fn fetch_from_holders(&self, batch: &mut ChunkBatch<'_>) -> Vec<ChunkHolder> {
-        let (key, object) = (batch.object.manifest().head().key, batch.object.object_id());
-        let mut holders = self.inner.directory.find_chunk_holders(&key, &object).await;
-        let zone = self.inner.gatherer.zone();
-        // The first holder differs by node and chunk, which spreads the load.
-        let spread = self.inner.gatherer.me.0.wrapping_add(u64::from(batch.first));
-        let first = spread.checked_rem(holders.len() as u64).unwrap_or(0);
-        holders.rotate_left(first as usize);
-        holders.sort_by_key(|holder| zone.is_empty() || holder.member.zone != zone);
-        let mut slow = Vec::new();
-        for holder in holders.into_iter().take(HOLDERS_MAX) {
-            let fetched = tokio::select! {
-                fetched = self.fetch_from(batch, &holder) => Some(fetched),
-                () = self.inner.wait_until_slow(holder.member.id) => None,
-            };
-            match fetched {
-                Some(fetched) => self.note_failure(&holder, fetched),
-                None => slow.push(holder),
-            }
-        }
-        slow
-    }
-
-    fn note_failure(&self, holder: &ChunkHolder, fetched: Result<(), RpcError>) {
-        if let Err(error) = fetched {
-            self.inner.peers.metrics().failures.inc();
-            tracing::debug!(holder = holder.member.name, %error, "fetching chunks from a holder failed");
-        }
-    }
-
-    async fn fetch_from(
-        &self,
-        batch: &mut ChunkBatch<'_>,
-        holder: &ChunkHolder,
-    ) -> Result<(), RpcError> {
-        let wanted: Vec<u32> = batch.missing.iter().copied().filter(|c| holder.has(*c)).collect();
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let (key, object) = (batch.object.manifest().head().key, Some(batch.object.object_id()));
-        let object_ref = ChunkTarget { key, object, growth: 0 };
-        let (peers, peer) = (&self.inner.peers, &holder.member);
-        let mut pieces = std::pin::pin!(peers.chunks(peer, object_ref, &wanted).await?);
-        while let Some(piece) = pieces.next().await {
-            let (index, data) = piece?;
-            if !batch.accept_chunk(index, &data).await {
-                peers.metrics().bad_chunks.inc();
-                tracing::warn!(
-                    peer = peer.name,
-                    index,
-                    "a peer sent an unexpected or corrupt chunk"
-                );
-                return Ok(());
-            }
-            peers.received(peer, data.len() as u64);
-        }
-        Ok(())
     }
 
     async fn fetch_from_origin(&self, batch: &mut ChunkBatch<'_>) -> Result<(), BodyError> {
@@ -214,8 +162,8 @@ impl ChunkFetcher {
             Continuation::AtOffset => (batch.first, range),
             Continuation::FromStart => {
                 // The origin sends the whole body anyway: all missing chunks of it are stored.
-                let all = 0..manifest.chunk_count();
-                batch.missing = all.filter(|chunk| !batch.object.has_chunk(*chunk)).collect();
+                let is_wanted = |it: &u32| *it == batch.first || !batch.object.has_chunk(*it);
+                batch.missing = (0..manifest.chunk_count()).filter(is_wanted).collect();
                 (0, 0..manifest.length())
             }
             // The origin refused this client or failed temporarily; the object itself may still be
@@ -251,7 +199,7 @@ impl ChunkFetcher {
     async fn remove_outdated(&self, object: &StoredObject) -> BodyError {
         let key = object.manifest().head().key;
         if self.inner.store.locate(&key) == Some(object.object_id())
-            && let Err(error) = self.inner.store.remove(&key).await
+            && let Err(error) = self.inner.store.remove_unprotected(key, |_| true).await
         {
             tracing::warn!(%error, "an outdated object could not be removed");
         }
@@ -279,7 +227,11 @@ fn other_version() -> BodyError {
     BodyError::new("the object was damaged on disk and has changed since")
 }
 
-impl ChunkBatch<'_> {
+impl<'a> ChunkBatch<'a> {
+    fn new(object: &'a StoredObject, missing: Vec<u32>) -> Self {
+        Self { object, first: missing.first().copied().unwrap_or(0), missing, data: None }
+    }
+
     /// Stores a chunk if it is missing and matches its hash; returns whether it did.
     async fn accept_chunk(&mut self, index: u32, data: &Bytes) -> bool {
         let Some(at) = self.missing.iter().position(|chunk| *chunk == index) else { return false };
@@ -297,7 +249,95 @@ impl ChunkBatch<'_> {
     }
 }
 
+impl Fetcher {
+    /// Replaces the damaged chunks of a protected object by those of other nodes.
+    pub async fn mend(&self, key: &ObjectKey) {
+        let Some(object) = self.inner.store.get(key).await else { return };
+        for chunks in object.damaged_chunks().chunks(count_batch_chunks(&object) as usize) {
+            let mut batch = ChunkBatch::new(&object, chunks.to_vec());
+            self.inner.fetch_from_holders(&mut batch).await;
+        }
+    }
+}
+
+fn count_batch_chunks(object: &StoredObject) -> u32 {
+    (BATCH_BYTES_MAX / u64::from(object.manifest().head().chunk_size)).max(1) as u32
+}
+
 impl FetcherState {
+    fn is_pinned(&self, object: &StoredObject) -> bool {
+        self.directory.is_pinned(&object.manifest().head().key, object.object_id())
+    }
+
+    /// Fetches the chunks that holders have. Returns the holders that were abandoned as too slow.
+    async fn fetch_from_holders(&self, batch: &mut ChunkBatch<'_>) -> Vec<ChunkHolder> {
+        let (key, object) = (batch.object.manifest().head().key, batch.object.object_id());
+        let mut holders = self.directory.find_chunk_holders(&key, &object).await;
+        let zone = self.gatherer.zone();
+        // The first holder differs by node and chunk, which spreads the load.
+        let spread = self.gatherer.me.0.wrapping_add(u64::from(batch.first));
+        let first = spread.checked_rem(holders.len() as u64).unwrap_or(0);
+        holders.rotate_left(first as usize);
+        holders.sort_by_key(|holder| zone.is_empty() || holder.member.zone != zone);
+        holders.truncate(HOLDERS_MAX);
+        if self.is_pinned(batch.object) {
+            let mut guessed = self.directory.guess_keepers(&key);
+            guessed.retain(|node| holders.iter().all(|holder| holder.member.id != node.id));
+            holders.extend(guessed.into_iter().map(ChunkHolder::from));
+        }
+        let mut slow = Vec::new();
+        for holder in holders {
+            if batch.missing.is_empty() {
+                break;
+            }
+            let fetched = tokio::select! {
+                fetched = self.fetch_from(batch, &holder) => Some(fetched),
+                () = self.wait_until_slow(holder.member.id) => None,
+            };
+            match fetched {
+                Some(fetched) => self.note_failure(&holder, fetched),
+                None => slow.push(holder),
+            }
+        }
+        slow
+    }
+
+    fn note_failure(&self, holder: &ChunkHolder, fetched: Result<(), RpcError>) {
+        if let Err(error) = fetched {
+            self.peers.metrics().failures.inc();
+            tracing::debug!(holder = holder.member.name, %error, "fetching chunks from a holder failed");
+        }
+    }
+
+    async fn fetch_from(
+        &self,
+        batch: &mut ChunkBatch<'_>,
+        holder: &ChunkHolder,
+    ) -> Result<(), RpcError> {
+        let wanted: Vec<u32> = batch.missing.iter().copied().filter(|c| holder.has(*c)).collect();
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let (key, object) = (batch.object.manifest().head().key, Some(batch.object.object_id()));
+        let object_ref = ChunkTarget { key, object, growth: 0 };
+        let (peers, peer) = (&self.peers, &holder.member);
+        let mut pieces = std::pin::pin!(peers.chunks(peer, object_ref, &wanted).await?);
+        while let Some(piece) = pieces.next().await {
+            let (index, data) = piece?;
+            if !batch.accept_chunk(index, &data).await {
+                peers.metrics().bad_chunks.inc();
+                tracing::warn!(
+                    peer = peer.name,
+                    index,
+                    "a peer sent an unexpected or corrupt chunk"
+                );
+                return Ok(());
+            }
+            peers.received(peer, data.len() as u64);
+        }
+        Ok(())
+    }
+
     /// Reports to the tier which chunks of the object this node holds.
     pub(crate) async fn announce(&self, key: ObjectKey, object: ObjectId) {
         self.directory

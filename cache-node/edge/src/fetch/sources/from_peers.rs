@@ -187,7 +187,7 @@ impl FlightJob {
         };
         has_wanted_age
             && (directory.verdict(head) == FenceVerdict::Clear || self.copies_pinned())
-            && directory.fences(|fences| fences.admits(&head.into(), self.checked_position))
+            && directory.admits(head, self.checked_position)
     }
 
     /// Whether the arriving object is stale, so that it must not answer the waiting requests.

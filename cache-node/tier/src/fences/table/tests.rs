@@ -35,6 +35,30 @@ fn only_a_matching_hard_fence_counts_as_the_purge_of_an_object() {
 }
 
 #[test]
+fn a_gap_spares_an_object_that_was_checked_since_but_a_known_fence_does_not() {
+    let (mut table, k) = (FenceTable::after_pass(2), key(1));
+    table.add(&v1::Fence { position: 5, matcher: None });
+    let old = subject(&k, 1);
+    let judge =
+        |table: &FenceTable, at| (table.verdict_after(&old, at), table.admits_after(&old, at));
+    assert_eq!(judge(&table, 4), (FenceVerdict::Gone, false));
+    assert_eq!(judge(&table, 5), (FenceVerdict::Clear, true));
+    let rule = FenceRule { matcher: Matcher::Key(k), soft: false };
+    table.add(&v1::Fence { position: 6, matcher: Some((&rule).into()) });
+    assert_eq!(judge(&table, 7), (FenceVerdict::Gone, false));
+}
+
+#[test]
+fn what_a_purged_pin_has_from_a_lost_tier_is_gone() {
+    let (mut table, k) = (FenceTable::after_pass(2), key(1));
+    assert_eq!(table.verdict_of_purged_pin(&subject(&k, 1)), FenceVerdict::Clear);
+    table.begin_tier(10);
+    assert_eq!(table.verdict(&subject(&k, 9)), FenceVerdict::Stale);
+    assert_eq!(table.verdict_of_purged_pin(&subject(&k, 9)), FenceVerdict::Gone);
+    assert_eq!(table.verdict_of_purged_pin(&subject(&k, 10)), FenceVerdict::Clear);
+}
+
+#[test]
 fn an_unreadable_fence_covers_all_older_objects_until_the_next_pass() {
     let mut table = FenceTable::after_pass(0);
     let unreadable = v1::fence_matcher::Matcher::Key(vec![1; 4].into());

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use prost::Message;
+use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1;
 
 use super::staging::Staging;
@@ -57,6 +58,14 @@ impl Index {
     /// Whether the log has ever had a command about pins, which release 0.1 cannot apply.
     pub fn has_used_pins(&self) -> bool {
         self.read(|live| live.tables.has_used_pins)
+    }
+
+    /// Returns a key's head even if a fence covers it. Reads the disk.
+    ///
+    /// # Errors
+    /// When RocksDB fails or the record cannot be read.
+    pub fn read_pinned_head(&self, key: &ObjectKey) -> Result<Option<v1::IndexHead>, IndexError> {
+        storage::read_head(&self.db(), key)
     }
 
     /// Returns the entries of a pin's page; empty if there is no such page. Reads the disk.

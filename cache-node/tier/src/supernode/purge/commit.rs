@@ -22,7 +22,8 @@ pub(in super::super) async fn purge(
     }
     let position = outcome.position;
     env.wait_applied(position, WRITE_DEADLINE_MS).await?;
+    let pins = env.mark_purged_pins(fenced, position).await?;
     let v1::FencesAckedReply { nodes_acknowledged, nodes_expired } =
         deliver::confirm_everywhere(env, position).await;
-    Ok(v1::PurgeReply { position, nodes_acknowledged, nodes_expired })
+    Ok(v1::PurgeReply { position, nodes_acknowledged, nodes_expired, pins })
 }

@@ -3,7 +3,7 @@
 //! | step | file | what happens |
 //! |---|---|---|
 //! | request | `directory/purge` | a node sends the matcher to any super-node |
-//! | commit | `commit` | the tier commits a fence: the matcher at a log position |
+//! | commit | `commit` | the tier commits a fence: the matcher at a log position. It marks the pins that it covers |
 //! | deliver | `deliver` | each super-node sends the fence to its members and waits for them |
 //! | apply | `directory/purge` | a node adds the fence to its table, and acknowledges it |
 //!

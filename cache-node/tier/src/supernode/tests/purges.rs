@@ -48,7 +48,10 @@ async fn a_purge_returns_once_all_have_acknowledged() {
     assert!(early.is_err(), "purged without b: {early:?}");
     b.acknowledge(position).await;
     let reply = tokio::time::timeout(TIMEOUT, purging).await.unwrap();
-    assert_eq!(reply, v1::PurgeReply { position, nodes_acknowledged: 2, nodes_expired: 0 });
+    assert_eq!(
+        reply,
+        v1::PurgeReply { position, nodes_acknowledged: 2, nodes_expired: 0, pins: Vec::new() }
+    );
 
     // The stored object is gone, the running fill is not published, and a later fill is.
     assert!(matches!(a.acquire(key(1), |_| {}).await, Answer::Fill(_)));

@@ -1,0 +1,179 @@
+//! Adds the pins of this node's mirror to an index that has replaced theirs, or was recovered without
+//! them. [`shoal_tier::pins::saved`] decides which node does that.
+//!
+//! A pin keeps its serial, so several nodes may restore it at the same time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use shoal_proto::RpcError;
+use shoal_proto::wire::v1::change_pin::Change;
+use shoal_proto::wire::v1::{self, PinPhase, PinRecord, PinsVersion};
+use shoal_tier::pins::encode_page;
+use shoal_tier::pins::mirror::PinMirror;
+use shoal_tier::pins::saved::{InheritanceStep, MirroredPin, decide_inheritance};
+
+use super::build::BuildRegistration;
+use super::{PinKeeper, TICK, open_description};
+use crate::clock;
+
+/// Pause before each attempt, in which the other nodes join the new super-nodes.
+const ATTEMPT_PAUSE: Duration = Duration::from_secs(3);
+/// Longest wait for a node with a newer mirror.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+/// Attempts after which pins that the index refuses are given up.
+const REFUSED_ATTEMPTS_MAX: usize = 5;
+/// Most nodes whose mirrors are compared with this node's.
+const COMPARED_NODES_MAX: usize = 16;
+/// Most heads that are published at the same time.
+const CONCURRENT_HEADS_MAX: usize = 16;
+
+impl PinKeeper {
+    /// Restores the pins whenever this node has joined another history.
+    pub(super) async fn keep_restoring(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(TICK).await;
+            let inheritance = self.parts.directory.find_inheritance().filter(|it| !it.is_settled);
+            if let Some(version) = inheritance.and_then(|it| it.version) {
+                self.pass_on_pins(version).await;
+                self.parts.directory.settle_inheritance().await;
+                if let Err(error) = self.parts.directory.update_pins().await {
+                    tracing::debug!(%error, "the pins were not updated");
+                }
+                self.publish_heads().await;
+            }
+        }
+    }
+
+    /// Returns once the index has this node's pins, or newer ones.
+    async fn pass_on_pins(self: &Arc<Self>, own: PinsVersion) {
+        let (begun, mut refused_attempts) = (clock::monotonic(), 0);
+        while refused_attempts < REFUSED_ATTEMPTS_MAX {
+            tokio::time::sleep(ATTEMPT_PAUSE).await;
+            if !self.parts.directory.has_session_lease() {
+                continue;
+            }
+            match self.compare_mirrors(own).await {
+                InheritanceStep::Adopt => return,
+                InheritanceStep::Wait if clock::since(begun) < WAIT_MAX => continue,
+                InheritanceStep::Wait | InheritanceStep::Restore => {}
+            }
+            match self.restore_all().await {
+                Ok(true) => return,
+                Ok(false) => refused_attempts += 1,
+                Err(error) => tracing::warn!(%error, "the pins were not restored; trying again"),
+            }
+        }
+        tracing::error!("the new index refuses some pins; check `shoal pins`, and pin them again");
+    }
+
+    async fn compare_mirrors(&self, own: PinsVersion) -> InheritanceStep {
+        let (view, me) = (self.parts.directory.view(), self.parts.directory.node_id());
+        let others = view.nodes_up().map(|node| node.id).filter(|id| *id != me);
+        let queries: Vec<_> = others
+            .take(COMPARED_NODES_MAX)
+            .map(|id| async move { Some((id, self.call_quota(id).await.ok()?.inheritance?)) })
+            .collect();
+        let reports: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
+        decide_inheritance(me, own, &reports)
+    }
+
+    /// Returns false if the index has refused a pin.
+    async fn restore_all(self: &Arc<Self>) -> Result<bool, RpcError> {
+        let indexed = self.parts.directory.read_indexed_pins().await?;
+        let (mut pins, mut is_done) =
+            (self.parts.directory.read_pins(PinMirror::list_complete), true);
+        // The pins of a cluster with another secret name nothing here.
+        pins.retain(|pin| !open_description(&self.parts.sealer, &pin.record).id.is_empty());
+        for pin in &pins {
+            let serial = pin.record.serial;
+            self.builds.lock().insert(serial);
+            let _registration = BuildRegistration { keeper: self.clone(), serial };
+            for change in plan_changes(pin, &indexed, self.parts.directory.node_id().0) {
+                // The quota was granted by the earlier index.
+                if self.change(serial, u64::MAX, change).await?.is_some() {
+                    self.fail_build(serial, "the pin could not be restored").await?;
+                    is_done = false;
+                    break;
+                }
+            }
+        }
+        tracing::info!(pins = pins.len(), is_done, "restored the pins to the new index");
+        Ok(is_done)
+    }
+
+    /// Gives the new index the labels of the kept objects, by which purges find their pins.
+    async fn publish_heads(&self) {
+        let publish = |(key, _)| async move {
+            // This node may have missed a purge of the lost index.
+            self.parts.fetcher.remove_fenced(vec![key]).await;
+            let Some(stored) = self.parts.store.get(&key).await else { return };
+            if let Err(error) = self.parts.directory.publish(None, stored.manifest()).await {
+                tracing::debug!(%error, "a pinned object was not published");
+            }
+        };
+        let kept = stream::iter(self.parts.store.list_protected());
+        kept.for_each_concurrent(CONCURRENT_HEADS_MAX, publish).await;
+    }
+}
+
+/// PURE. The changes that add a pin and its marks to an index with these records.
+fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) -> Vec<Change> {
+    let (record, mut changes) = (&pin.record, Vec::new());
+    let known = indexed.iter().find(|it| it.serial == record.serial);
+    let is_replaced = indexed.iter().any(|it| {
+        (it.id_hash == record.id_hash && it.serial != record.serial)
+            && (it.phase() == PinPhase::Complete && it.began_position > record.began_position)
+    });
+    if is_replaced {
+        return changes;
+    }
+    if known.is_some_and(|it| it.phase() == PinPhase::Failed) {
+        changes.push(Change::Remove(v1::PinMark {}));
+    }
+    if known.is_none_or(|it| it.phase() != PinPhase::Complete) {
+        changes.push(Change::Begin(PinRecord { builder_node_id, ..record.clone() }));
+        for (number, page) in (0..).zip(&pin.pages) {
+            changes.push(Change::AddPage(v1::PinPage {
+                serial: 0,
+                number,
+                objects: encode_page(page),
+            }));
+        }
+        let is_public = record.is_public && !record.is_refused;
+        changes.push(Change::Complete(v1::PinCompletion { is_public }));
+    } else if record.is_refused {
+        changes.push(Change::GuestsRefused(true));
+    }
+    changes.extend(record.is_purged.then_some(Change::Purged(v1::PinMark {})));
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_pin_keeps_its_marks_and_replaces_only_older_pins() {
+        let phase = PinPhase::Complete.into();
+        let plain = PinRecord {
+            serial: 1,
+            phase,
+            began_position: 5,
+            is_public: true,
+            ..Default::default()
+        };
+        let record = PinRecord { is_refused: true, is_purged: true, ..plain.clone() };
+        let plan = |indexed: PinRecord| {
+            plan_changes(&MirroredPin { record: record.clone(), pages: Vec::new() }, &[indexed], 0)
+        };
+        let purged = Change::Purged(v1::PinMark {});
+        assert_eq!(plan(plain.clone()), [Change::GuestsRefused(true), purged.clone()]);
+        assert_eq!(plan(PinRecord { serial: 2, began_position: 6, ..plain.clone() }), []);
+        let closed = Change::Complete(v1::PinCompletion { is_public: false });
+        let older = PinRecord { serial: 2, began_position: 4, ..plain };
+        assert_eq!(plan(older), [Change::Begin(record.clone()), closed, purged]);
+    }
+}

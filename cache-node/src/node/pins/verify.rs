@@ -1,0 +1,43 @@
+//! Verifies this node's copies on disk, and mends their damaged chunks with those of other nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{PinKeeper, TICK};
+
+/// Pause between two verifications of all kept objects. The first begins at the node's start.
+const VERIFY_PAUSE: Duration = Duration::from_secs(6 * 3_600);
+/// Average rate at which kept objects are read for verification, in bytes per second.
+const VERIFY_BYTES_S: u64 = 16 * 1024 * 1024;
+/// A smaller object is paced like one of this size.
+const VERIFY_OBJECT_BYTES_MIN: u64 = 64 * 1024;
+/// While no node has a damaged chunk, the pause between two attempts doubles up to this.
+const MEND_PAUSE_MAX: Duration = Duration::from_secs(16);
+
+impl PinKeeper {
+    /// Reads all kept objects from disk. The store drops a damaged object of one chunk, and an audit
+    /// replaces it.
+    pub(super) async fn keep_verifying(self: Arc<Self>) {
+        loop {
+            for (key, _) in self.parts.store.list_protected() {
+                let bytes = self.parts.store.verify(&key).await.max(VERIFY_OBJECT_BYTES_MIN);
+                tokio::time::sleep(Duration::from_millis(bytes * 1_000 / VERIFY_BYTES_S)).await;
+            }
+            tokio::time::sleep(VERIFY_PAUSE).await;
+        }
+    }
+
+    /// Mends the damage that verifications and readers have found. Needs no super-node.
+    pub(super) async fn keep_mending(self: Arc<Self>) {
+        let mut pause = TICK;
+        loop {
+            tokio::time::sleep(pause).await;
+            let mut is_mended = true;
+            for key in self.parts.store.list_damaged() {
+                self.parts.fetcher.mend(&key).await;
+                is_mended &= !self.parts.store.is_damaged(&key);
+            }
+            pause = if is_mended { TICK } else { (2 * pause).min(MEND_PAUSE_MAX) };
+        }
+    }
+}
