@@ -105,6 +105,9 @@ pub struct PinStatus {
     pub building: Option<PinProgress>,
     /// Why the last attempt to build the pin failed; kept for an hour.
     pub error: Option<String>,
+    /// Why the last attempt to fetch the pin's missing content failed. The cluster repeats it.
+    #[serde(default)]
+    pub refetch_error: Option<String>,
 }
 
 /// The result of comparing a pin with its upstream.

@@ -214,11 +214,14 @@ fn format_note(pin: &PinStatus) -> Option<String> {
     let note = match (&pin.error, pin.building, pin.missing_objects) {
         (Some(error), ..) => format!("the last attempt failed: {error}"),
         (_, Some(progress), _) => format_progress(progress),
+        _ if let Some(error) = &pin.refetch_error => {
+            format!("its missing content could not be fetched: {error}")
+        }
         (.., 0) if pin.is_closed_to_guests => {
             "the origin now refuses clients without credentials, and so does the pin".to_owned()
         }
         (.., 0) => return None,
-        (.., missing) => format!("no live node has {missing} of its objects; pin it again"),
+        (.., missing) => format!("no live node has {missing} of its objects"),
     };
     Some(format!("{}: {note}\n", pin.id))
 }

@@ -111,6 +111,14 @@ impl ContentCalls {
         check_login(Expander::new(&self.sites.get(), spec), login)
     }
 
+    /// Completes an expansion that no caller has requested, and so without a login.
+    pub(super) async fn expand_for_node(
+        &self,
+        expander: Expander,
+    ) -> Result<Expansion, ControlError> {
+        self.run_expander(expander, DocumentSource::Upstream(None, DOCUMENT_WAIT), None).await
+    }
+
     /// The requests that a purge of a name covers: those of the stored version, the pinned one,
     /// and the one that the upstream has now. One of them suffices.
     pub(super) async fn expand_for_purge(
@@ -180,7 +188,8 @@ impl ContentCalls {
         pending: &PendingDocument,
         source: DocumentSource<'_>,
     ) -> Result<NamedDocument, ControlError> {
-        let (url, bytes_max) = (&pending.url, pending.bytes_max());
+        let (url, bytes_max) =
+            (pending.source.as_ref().unwrap_or(&pending.url), pending.bytes_max());
         let plain = |status, body| NamedDocument { status, headers: HeaderMap::new(), body };
         let missing = || plain(StatusCode::NOT_FOUND, Vec::new());
         match source {

@@ -226,6 +226,24 @@ fn responses_continue_past_damage_that_they_find() {
 }
 
 #[test]
+fn a_chunk_that_is_damaged_in_every_copy_is_fetched_from_the_origin() {
+    let _turn = turn();
+    let site = PinnedSite::start(1, 2);
+    site.pin(LARGE, "2");
+    site.fail_origin();
+    for node in ["node-0", "node-1"] {
+        site.cluster.stop_member(node);
+        site.list_bodies(node).iter().for_each(|file| damage(file, 100_000));
+    }
+    let _nodes = [site.cluster.revive("node-0"), site.cluster.revive("node-1")];
+    site.wait_for_pins("node-0", &["large lost"]);
+    site.is_failing.store(false, Ordering::Relaxed);
+    site.wait_for_pins("node-0", &["large ready"]);
+    site.fail_origin();
+    assert!(site.is_served(0, LARGE) && site.is_served(1, LARGE));
+}
+
+#[test]
 fn copies_are_changed_while_the_origin_fails() {
     let _turn = turn();
     let site = PinnedSite::start(1, 3);
@@ -263,6 +281,35 @@ fn nodes_restore_their_pins_to_a_new_tier_but_none_that_were_removed() {
         let served = ["/kept", "/purged", "/removed"].map(|target| site.is_served(node, target));
         assert_eq!(served, [true, false, false], "node-{node}");
     }
+}
+
+#[test]
+fn the_saved_file_restores_pins_to_a_cluster_without_any_data() {
+    let _turn = turn();
+    let site = PinnedSite::start(1, 2);
+    site.pin(LARGE, "2");
+    site.wait_until_saved("node-0", 1);
+    let (members, file) =
+        (["super-0", "node-0", "node-1"], site.cluster.member_data("node-0").join("pins"));
+    let backup = fs::read(&file).unwrap();
+    for member in members {
+        site.cluster.kill(member);
+        fs::remove_dir_all(site.cluster.member_data(member)).unwrap();
+    }
+    fs::create_dir(site.cluster.member_data("node-0")).unwrap();
+    fs::write(&file, backup).unwrap();
+    let _members = members.map(|member| site.cluster.revive(member));
+    until("both nodes have fetched the content", DEADLINE, || {
+        let has_body = |node| {
+            site.list_bodies(node)
+                .iter()
+                .any(|it| fs::read(it).is_ok_and(|it| it == body_for(LARGE)))
+        };
+        (has_body("node-0") && has_body("node-1")).then_some(())
+    });
+    site.wait_for_pins("node-1", &["large ready"]);
+    site.fail_origin();
+    until("the pin is served", DEADLINE, || site.is_served(1, LARGE).then_some(()));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Pinned content while its upstream fails, hangs, or has changed or deleted it.
 
+mod refetched;
 mod whole_names;
 
 use std::io::Write;

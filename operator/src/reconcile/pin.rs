@@ -61,7 +61,7 @@ fn is_status_current(pin: &CachePin, stored: Option<&PinResponse>, now_s: i64) -
     let (mut status, generation) = (before.clone(), pin.metadata.generation);
     let ready = record_pin(&mut status, stored);
     status.conditions = status::conditions(&before.conditions, now_s, generation, vec![ready]);
-    let due = next_attempt(stored, before.last_request.as_ref(), generation.unwrap_or(0), now_s);
+    let due = next_attempt(stored, before.last_request.as_ref(), PinSpecFacts::from(pin), now_s);
     status == *before && due.is_none() && !stored.is_some_and(PinResponse::is_building)
 }
 
@@ -91,8 +91,8 @@ async fn apply_pin(
         Err(Error::Call(error)) if error.is_not_found() => None,
         found => Some(found?.1),
     };
-    let (last, generation) = (status.last_request.as_ref(), pin.metadata.generation.unwrap_or(0));
-    let Some(mut attempt) = next_attempt(stored.as_ref(), last, generation, unix_s()) else {
+    let last = status.last_request.as_ref();
+    let Some(mut attempt) = next_attempt(stored.as_ref(), last, pin.into(), unix_s()) else {
         return Ok(stored);
     };
     let (mut body, secret) = (request_body(pin), pin.spec.options.login_secret_name.as_deref());
@@ -127,11 +127,25 @@ fn retry_at_s(last: &PinAttempt) -> i64 {
     last.at.saturating_add((RETRY_S_MIN << last.retries.clamp(0, 16)).min(RETRY_S_MAX))
 }
 
+/// What decides about a request, of the pin's spec.
+#[derive(Clone, Copy)]
+struct PinSpecFacts {
+    generation: i64,
+    has_login: bool,
+}
+
+impl From<&CachePin> for PinSpecFacts {
+    fn from(pin: &CachePin) -> Self {
+        let has_login = pin.spec.options.login_secret_name.is_some();
+        Self { generation: pin.metadata.generation.unwrap_or(0), has_login }
+    }
+}
+
 /// The request that is due now, if any: PURE.
 fn next_attempt(
     stored: Option<&PinResponse>,
     last: Option<&PinAttempt>,
-    generation: i64,
+    PinSpecFacts { generation, has_login }: PinSpecFacts,
     now_s: i64,
 ) -> Option<PinAttempt> {
     let attempt = |retries| PinAttempt { generation, at: now_s, retries, error: None };
@@ -139,7 +153,9 @@ fn next_attempt(
         return Some(attempt(0));
     };
     let has_failed = stored.is_none_or(|pin| {
-        let is_broken = matches!(pin.state.as_str(), "failed" | "lost");
+        // The cluster fetches a lost version by its digests, while the name may have moved on.
+        let is_refetched = pin.resolved.is_some() && !has_login;
+        let is_broken = pin.state == "failed" || (pin.state == "lost" && !is_refetched);
         !pin.is_building() && (is_broken || pin.error.is_some() || last.error.is_some())
     });
     (has_failed && now_s >= retry_at_s(last)).then(|| attempt(last.retries.saturating_add(1)))
@@ -173,7 +189,7 @@ fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> Condition
         ("purged", ..) => {
             ("Purged", "a purge removed content; change spec.refresh to pin it again".to_owned())
         }
-        _ => ("Lost", "content has no copy; the operator will pin it again".to_owned()),
+        _ => ("Lost", "content has no copy, and will be fetched again".to_owned()),
     };
     if let Some(last) = status.last_request.as_mut().filter(|_| reason == "Pinned") {
         last.retries = 0;
@@ -189,7 +205,13 @@ mod tests {
     fn is_repeated(stored: Value, after_s: i64) -> bool {
         let stored: Option<PinResponse> = serde_json::from_value(stored).unwrap();
         let last = PinAttempt { generation: 1, at: 0, retries: 2, error: None };
-        next_attempt(stored.as_ref(), Some(&last), 1, after_s).is_some()
+        next_attempt(
+            stored.as_ref(),
+            Some(&last),
+            PinSpecFacts { generation: 1, has_login: false },
+            after_s,
+        )
+        .is_some()
     }
 
     #[test]
@@ -228,6 +250,7 @@ mod tests {
             assert!(!is_repeated(json!({ "state": state }), 9_999), "{state}");
         }
         assert!(!is_repeated(json!({ "state": "lost", "building": {} }), 9_999));
+        assert!(!is_repeated(json!({ "state": "lost", "resolved": "sha256:1" }), 9_999));
         for stored in [
             Value::Null,
             json!({ "state": "failed" }),

@@ -109,6 +109,17 @@ impl Fetcher {
         Ok((request, fetched?))
     }
 
+    /// A client's request for a URL, without credentials.
+    pub(super) fn describe_named(&self, url: &ResolvedUrl) -> FetchRequest {
+        let ResolvedUrl { site, authority, .. } = url;
+        let target = site.key.target(&url.sent_target()).into_owned();
+        let headers = names::client_headers(site, &target);
+        let key = url.request_key(&self.inner.secret, &headers);
+        let policy = Arc::new(upstream::classify(site, &target, &headers));
+        let plain = FetchRequest::new((Arc::clone(site), policy), key, target, authority.clone());
+        FetchRequest { headers, is_from_node: true, ..plain }.in_background()
+    }
+
     pub(super) async fn build_named_request(
         &self,
         url: &ResolvedUrl,
@@ -116,12 +127,8 @@ impl Fetcher {
         method: Method,
     ) -> Result<FetchRequest, CallerError> {
         let ResolvedUrl { site, authority, secure, .. } = url;
-        let target = site.key.target(&url.sent_target()).into_owned();
-        let mut headers = names::client_headers(site, &target);
-        let key = url.request_key(&self.inner.secret, &headers);
-        let policy = Arc::new(upstream::classify(site, &target, &headers));
-        let plain = FetchRequest::new((Arc::clone(site), policy), key, target, authority.clone());
-        let mut request = FetchRequest { method, is_from_node: true, ..plain }.in_background();
+        let mut request = FetchRequest { method, ..self.describe_named(url) };
+        let mut headers = std::mem::take(&mut request.headers);
         if let Some(login) = login {
             let sent = OriginRequest { headers: headers.clone(), ..origin_request(&request) };
             let own = Box::pin(self.inner.origin.authorize_caller(site, sent, login)).await?;

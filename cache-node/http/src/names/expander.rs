@@ -40,6 +40,8 @@ pub struct PendingDocument {
     /// Where clients read it.
     pub url: ResolvedUrl,
     pub(super) kind: DocumentKind,
+    /// The URL that is read instead; see [`NamedRequest::source`].
+    pub source: Option<ResolvedUrl>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,11 +109,13 @@ pub struct Expander {
     pub(super) partial_referrers: HashMap<String, Vec<Referrer>>,
     /// For a pin: the files and folders of a repository.
     pub(super) tree_notes: Vec<TreeEntry>,
+    /// The URL of the tag or branch, and that of the version which is expanded instead.
+    pub(super) kept_version: Option<[ResolvedUrl; 2]>,
     recipient: LoginRecipient,
-    pending: VecDeque<PendingDocument>,
+    pub(super) pending: VecDeque<PendingDocument>,
     documents: usize,
     optional_documents: usize,
-    requests: Vec<NamedRequest>,
+    pub(super) requests: Vec<NamedRequest>,
     /// The authority and target of each request.
     seen: HashSet<String>,
     targets_bytes: usize,
@@ -152,6 +156,7 @@ impl Expander {
             manifest_notes: HashMap::new(),
             partial_referrers: HashMap::new(),
             tree_notes: Vec::new(),
+            kept_version: None,
             recipient: LoginRecipient::default(),
             pending: VecDeque::new(),
             documents: 0,
@@ -304,6 +309,9 @@ impl Expander {
         for request in requests.iter_mut().filter(|_| self.is_for_pin()) {
             let notes = self.find_notes(&request.url).filter(|it| it.len() <= NOTES_BYTES_MAX);
             request.notes = notes.map(Into::into);
+            let kept =
+                self.kept_version.as_ref().filter(|[url, _]| url.target == request.url.target);
+            request.source = kept.map(|[_, source]| Box::new(source.clone()));
         }
         let Self { name, base, resolved, skipped, .. } = self;
         Ok(Expansion { name: name.to_string(), site: base.site, resolved, requests, skipped })
@@ -370,7 +378,7 @@ impl Expander {
             if kind.is_optional() { &mut self.optional_documents } else { &mut self.documents };
         *count += 1;
         if *count <= DOCUMENTS_MAX {
-            self.pending.push_back(PendingDocument { url, kind });
+            self.pending.push_back(PendingDocument { url, kind, source: None });
         } else if !kind.is_optional() {
             return Err(self.too_large(&format!("{DOCUMENTS_MAX} pages or documents")));
         }

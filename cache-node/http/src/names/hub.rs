@@ -24,7 +24,7 @@ const NOTED_ENTRIES_MAX: usize = 20_000;
 
 impl HubRepository {
     /// `models/ID` or `datasets/ID`, as in the paths of the API.
-    fn api_name(&self) -> String {
+    pub(super) fn api_name(&self) -> String {
         format!("{}/{}", if self.is_dataset { "datasets" } else { "models" }, self.id)
     }
 

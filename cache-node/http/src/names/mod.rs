@@ -132,12 +132,21 @@ pub struct NamedRequest {
     pub sha256: Option<Sha256>,
     /// The [notes](crate::upstream::pinned) that a pin keeps with the response.
     pub notes: Option<Bytes>,
+    /// The URL by digest or commit that is fetched instead, since the tag or branch may have moved.
+    pub source: Option<Box<ResolvedUrl>>,
 }
 
 impl NamedRequest {
     /// A request for content of unknown size.
     pub fn new(url: ResolvedUrl) -> Self {
-        Self { url, bytes: None, role: RequestRole::Content, sha256: None, notes: None }
+        Self {
+            url,
+            bytes: None,
+            role: RequestRole::Content,
+            sha256: None,
+            notes: None,
+            source: None,
+        }
     }
 
     /// The key under which the response is expected. A redirect or `Vary` may lead to another.

@@ -1,11 +1,12 @@
-//! PURE. Finds the digest or commit that an image's tag or a repository's branch has now.
+//! PURE. Finds the digest or commit that an image's tag or a repository's branch has now, and
+//! expands a name at the one that it had earlier.
 
 use http::{HeaderMap, Method};
 
 use super::expander::{DocumentKind, Expander};
 use super::grammar::ContentName;
 use super::{ReadDocument, format_digest};
-use crate::keys::resolved_url::ResolvedUrl;
+use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::digest;
 use crate::upstream::hub_pins::read_commit;
 
@@ -20,6 +21,34 @@ pub struct VersionQuery {
 }
 
 impl Expander {
+    /// The URL with which clients begin, such as that of the tag. Every purge of the name covers it.
+    /// Must be called before the first document is read.
+    pub fn first_url(&self) -> Option<&ResolvedUrl> {
+        let requested = self.requests.first().map(|request| &request.url);
+        requested.or(self.pending.front().map(|pending| &pending.url))
+    }
+
+    /// Expands the digest or commit `resolved`, wherever the name's tag or branch points now.
+    ///
+    /// # Errors
+    /// When the site does not serve that version's URL.
+    pub fn keep_version(mut self, resolved: &str) -> Result<Self, ResolveError> {
+        let source = match (&self.name, self.pending.front().map(|first| first.kind)) {
+            (ContentName::Image(image), _) if image.digest.is_none() => {
+                self.image_url(image, "manifests", resolved)?
+            }
+            (ContentName::Repository(repository), Some(DocumentKind::Revision)) => {
+                self.base.url(format!("/api/{}/revision/{resolved}", repository.api_name()))?
+            }
+            _ => return Ok(self),
+        };
+        if let Some(first) = self.pending.front_mut() {
+            self.kept_version = Some([first.url.clone(), source.clone()]);
+            first.source = Some(source);
+        }
+        Ok(self)
+    }
+
     /// The request for the name's current version; `None` if it has none that can move.
     pub fn into_version_query(mut self) -> Option<VersionQuery> {
         let first = self.next_document()?;

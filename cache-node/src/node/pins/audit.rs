@@ -1,6 +1,5 @@
-//! Checks pins in the background. One node per pin, its
-//! *auditor*, counts the pin's copies and writes changes of the result to the index, from which all
-//! nodes report it.
+//! Checks pins in the background. One node per pin, its *auditor*, counts the pin's copies and writes
+//! changes of the result to the index, from which all nodes report it.
 //!
 //! If an object has too few copies, the auditor makes its holders keep and place it. This also
 //! saves an object whose keepers are lost while another node still caches it.
@@ -35,6 +34,15 @@ struct AuditedObject {
     serial: u64,
     copies: usize,
     pinned: PinnedObject,
+}
+
+/// The result of counting an object's copies.
+struct CountedObject {
+    object: AuditedObject,
+    /// The copies that their keepers have confirmed.
+    kept: usize,
+    /// The index names a holder that may have it. A draining or full one confirms nothing.
+    is_held: bool,
 }
 
 impl PinKeeper {
@@ -143,7 +151,9 @@ impl PinKeeper {
         results: &mut HashMap<u64, PinHealth>,
     ) -> Result<(), RpcError> {
         let counted = self.count_page(page, candidates, KeepPurpose::Count).await?;
-        for (AuditedObject { serial, copies, .. }, present) in counted {
+        for CountedObject { object: AuditedObject { serial, copies, .. }, kept, is_held } in counted
+        {
+            let present = kept.max(usize::from(is_held));
             let whole = PinHealth { copies_present: copies as u32, missing_objects: 0 };
             let health = results.entry(serial).or_insert(whole);
             health.copies_present = health.copies_present.min(present as u32);
@@ -152,7 +162,7 @@ impl PinKeeper {
         Ok(())
     }
 
-    /// Returns objects with the number of their copies that no purge covers, and has missing
+    /// Returns objects with the number of their confirmed copies that no purge covers, and has missing
     /// copies placed.
     pub(super) async fn count_copies(
         &self,
@@ -163,32 +173,36 @@ impl PinKeeper {
         for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
             let page = page.iter().map(|it| AuditedObject { serial: 0, copies, pinned: *it });
             let counted = self.count_page(page.collect(), &candidates, KeepPurpose::Place).await?;
-            counts.extend(counted.into_iter().map(|(object, present)| (object.pinned, present)));
+            counts.extend(counted.into_iter().map(|it| (it.object.pinned, it.kept)));
         }
         Ok(counts)
     }
 
+    /// Returns the counts in the order of the page.
     async fn count_page(
         &self,
         page: Vec<AuditedObject>,
         candidates: &[KeeperCandidate],
         purpose: KeepPurpose,
-    ) -> Result<Vec<(AuditedObject, usize)>, RpcError> {
+    ) -> Result<Vec<CountedObject>, RpcError> {
         let begin = |AuditedObject { pinned, copies, .. }: &AuditedObject| {
             (*pinned, CopySurvey::new(pinned.key, *copies, true, None))
         };
         let surveys: Vec<_> = page.iter().map(begin).collect();
         let outcomes = self.run_surveys(surveys, candidates, purpose).await;
-        let (mut counted, mut lacking) = (Vec::new(), Vec::new());
-        for (object, outcome) in page.into_iter().zip(outcomes) {
-            if outcome.is_surplus {
-                counted.push((object, object.copies));
-            } else {
-                lacking.push((object, outcome.kept_by));
+        let (mut are_whole, mut lacking) = (Vec::new(), Vec::new());
+        for (object, outcome) in page.iter().zip(outcomes) {
+            are_whole.push(outcome.is_surplus);
+            if !outcome.is_surplus {
+                lacking.push((*object, outcome.kept_by));
             }
         }
-        counted.extend(self.count_at_holders(lacking, candidates).await?);
-        Ok(counted)
+        let mut lacking = self.count_at_holders(lacking, candidates).await?.into_iter();
+        let in_order = page.into_iter().zip(are_whole).filter_map(|(object, is_whole)| {
+            let whole = CountedObject { object, kept: object.copies, is_held: true };
+            is_whole.then_some(whole).or_else(|| lacking.next())
+        });
+        Ok(in_order.collect())
     }
 
     /// Makes the holders of objects that lack copies keep and place them. Each object comes with
@@ -197,7 +211,7 @@ impl PinKeeper {
         &self,
         mut lacking: Vec<(AuditedObject, Vec<NodeId>)>,
         candidates: &[KeeperCandidate],
-    ) -> Result<Vec<(AuditedObject, usize)>, RpcError> {
+    ) -> Result<Vec<CountedObject>, RpcError> {
         let (directory, store) = (&self.parts.directory, &self.parts.store);
         let versions: Vec<_> =
             lacking.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
@@ -224,9 +238,8 @@ impl PinKeeper {
                 }
             }
         }
-        // A draining or full holder confirms nothing, but the object is not lost.
         let counts = lacking.into_iter().zip(holders).map(|((object, keepers), holders)| {
-            (object, keepers.len().max(usize::from(!holders.is_empty())))
+            CountedObject { object, kept: keepers.len(), is_held: !holders.is_empty() }
         });
         Ok(counts.collect())
     }

@@ -43,6 +43,14 @@ pub(super) struct PinBuild {
     pub(super) registration: BuildRegistration,
 }
 
+/// What the requests of a pin are captured with.
+#[derive(Clone, Copy)]
+pub(super) struct CaptureContext<'a> {
+    pub(super) serial: u64,
+    pub(super) resolved: Option<&'a str>,
+    pub(super) login: Option<&'a CallerLogin>,
+}
+
 /// Marks a build as running in this process. Without the mark, the keeper fails the build.
 pub(super) struct BuildRegistration {
     pub(super) keeper: Arc<PinKeeper>,
@@ -80,8 +88,13 @@ impl PinKeeper {
     async fn build_pin(&self, build: &PinBuild) -> Result<(), String> {
         let (mut rest, mut pages, mut listed) = (&build.requests[..], 0, HashSet::new());
         let mut is_public = true;
+        let context = CaptureContext {
+            serial: build.registration.serial,
+            resolved: build.resolved.as_deref(),
+            login: build.login.as_ref(),
+        };
         while !rest.is_empty() {
-            let captured = self.capture_batch(build, rest).await?;
+            let captured = self.capture_batch(context, rest).await?;
             rest = &rest[captured.len()..];
             is_public &= captured.iter().all(|request| request.is_public);
             let objects: Vec<_> = captured.into_iter().flat_map(|it| it.objects).collect();
@@ -90,7 +103,10 @@ impl PinKeeper {
                 self.add_page(build, pages, page).await?;
                 pages += 1;
             }
-            self.place_batch(build, &objects).await?;
+            let present = self.place_batch(context.serial, &objects).await?;
+            if let Some(present) = present.filter(|present| *present < build.copies) {
+                return Err(describe_shortage(present, build.copies));
+            }
         }
         let refusal =
             self.change_build(build, Change::Complete(v1::PinCompletion { is_public })).await?;
@@ -98,9 +114,9 @@ impl PinKeeper {
     }
 
     /// Captures as many of the first requests as fit a batch; at least one.
-    async fn capture_batch(
+    pub(super) async fn capture_batch(
         &self,
-        build: &PinBuild,
+        context: CaptureContext<'_>,
         requests: &[NamedRequest],
     ) -> Result<Vec<CapturedRequest>, String> {
         let bytes_max = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
@@ -114,7 +130,7 @@ impl PinKeeper {
                 && (begun == 0 || bytes.saturating_add(reserved) <= bytes_max)
             {
                 (begun, bytes) = (begun + 1, bytes + reserved);
-                running.push(async move { (reserved, self.capture(build, request).await) });
+                running.push(async move { (reserved, self.capture(context, request).await) });
             }
             let Some((reserved, result)) = running.next().await else { return Ok(captured) };
             let request = result?;
@@ -138,25 +154,23 @@ impl PinKeeper {
         refusal.map_or(Ok(()), |refusal| Err(format!("{refusal}; {QUOTA_REMEDY}")))
     }
 
-    /// Returns once captured objects, which are in the index now, have all their copies.
-    async fn place_batch(&self, build: &PinBuild, objects: &[PinnedObject]) -> Result<(), String> {
+    /// Places captured objects, which are in the index now. Returns the fewest copies of one that
+    /// this node cannot release, if there is one.
+    pub(super) async fn place_batch(
+        &self,
+        serial: u64,
+        objects: &[PinnedObject],
+    ) -> Result<Option<usize>, String> {
         self.parts.directory.update_pins().await.map_err(|error| error.message)?;
         let versions: Vec<_> = objects.iter().map(|it| (it.key, it.object)).collect();
         // A later purge finds the objects in the mirror, and marks the pin.
         if !versions.iter().all(|(key, object)| self.parts.store.is_protected(key, *object)) {
             return Err("an object was purged or damaged meanwhile; pin it again".to_owned());
         }
-        self.protection.lock().await.captured.remove(&build.registration.serial);
+        self.protection.lock().await.captured.remove(&serial);
         let elsewhere = self.place_all(&versions).await;
         let here = usize::from(self.has_room_for_own_copies().await && !self.is_draining());
-        match elsewhere.map(|elsewhere| elsewhere + here) {
-            Some(present) if present < build.copies => Err(format!(
-                "only {present} of {} copies could be placed, because nodes are full, down or \
-                 draining; {QUOTA_REMEDY}",
-                build.copies
-            )),
-            _ => Ok(()),
-        }
+        Ok(elsewhere.map(|elsewhere| elsewhere + here))
     }
 
     /// Returns the reason if the index refuses.
@@ -172,10 +186,9 @@ impl PinKeeper {
     /// Fetches a request, and protects its objects.
     async fn capture(
         &self,
-        build: &PinBuild,
+        CaptureContext { serial, resolved, login }: CaptureContext<'_>,
         request: &NamedRequest,
     ) -> Result<CapturedRequest, String> {
-        let (resolved, login) = (build.resolved.as_deref(), build.login.as_ref());
         let failed = |cause: &str| format!("{}: {cause}", request.url.path());
         for _ in 0..CAPTURE_ATTEMPTS_MAX {
             let captured = self.parts.fetcher.capture_for_pin(request, resolved, login).await;
@@ -183,7 +196,7 @@ impl PinKeeper {
                 captured.map_err(|cause| failed(&cause))?;
             // Nothing releases a captured object, so the lock is not needed for its protection.
             let mut protection = self.protection.lock().await;
-            let captured = protection.captured.entry(build.registration.serial).or_default();
+            let captured = protection.captured.entry(serial).or_default();
             captured.extend(objects.iter().map(|object| (object.key, object.bytes)));
             drop(protection);
             let versions = objects.iter().map(|it| (it.key, it.object)).collect();
@@ -194,4 +207,12 @@ impl PinKeeper {
         }
         Err(failed("the node could not keep the response in its store"))
     }
+}
+
+/// The error of a pin that lacks copies.
+pub(super) fn describe_shortage(present: usize, copies: usize) -> String {
+    format!(
+        "only {present} of {copies} copies could be placed, because nodes are full, down or \
+         draining; {QUOTA_REMEDY}"
+    )
 }

@@ -154,11 +154,12 @@ impl PinCalls {
         let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
         quota.check_pin(&objects.iter().map(|it| it.bytes).collect::<Vec<_>>(), copies as usize)?;
         let wanted = PinRecord { copies, ..record.clone() };
-        let relisting = self.keeper.begin_relisting(wanted, objects, quota.total_bytes()).await?;
+        let relisting = self.keeper.begin_relisting(wanted, Some(quota.total_bytes())).await?;
         tracing::info!(caller = call.caller(), serial, copies, "changing the copies of a pin");
-        self.content
-            .tasks
-            .spawn_until_stopped("pin-copies", self.keeper.clone().run_relisting(relisting));
+        self.content.tasks.spawn_until_stopped(
+            "pin-copies",
+            self.keeper.clone().run_relisting(relisting, objects),
+        );
         calls::json(self.read_status(&self.open_description(record).id).await?)
     }
 
@@ -289,6 +290,8 @@ impl PinCalls {
             let failure = sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure);
             redact_message(&failure.unwrap_or_default().message)
         });
+        let is_automatic = attempt.is_some_and(|it| self.open_description(it).is_automatic);
+        let (error, refetch_error) = if is_automatic { (None, error) } else { (error, None) };
         let health = shown.health.unwrap_or_default();
         PinStatus {
             id,
@@ -306,6 +309,7 @@ impl PinCalls {
             upstream: None,
             building,
             error,
+            refetch_error,
         }
     }
 }

@@ -10,7 +10,8 @@
 //! | `service` | answers other keepers |
 //! | `audit` | counts the copies of pins |
 //! | `verify` | verifies and mends this node's copies on disk |
-//! | `relist` | replaces a pin by one of the same objects, without the upstream |
+//! | `relist` | replaces a pin by one of the same version |
+//! | `refetch` | fetches what a pin has lost from its upstream |
 //! | `restore` | adds the pins of a lost index to its successor |
 //! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
 //! | `roster` | PURE: the nodes that may keep objects |
@@ -25,6 +26,7 @@ mod build;
 mod calls;
 mod place;
 mod quota;
+mod refetch;
 mod relist;
 mod restore;
 mod roster;

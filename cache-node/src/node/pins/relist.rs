@@ -1,8 +1,8 @@
-//! Replaces a pin by one with objects that the cluster has already. This changes its copies, or ends
-//! the mark of a purge, with the index's ordinary changes and without the upstream.
+//! Replaces a pin by one of the same version, with the index's ordinary changes. This changes its
+//! copies, or ends the mark of a purge. Objects that the cluster has need no upstream.
 //!
 //! Invariants: the replacement becomes complete only while its objects exist, and the old pin has not
-//! been removed. It has no more readers than the old pin.
+//! been removed or purged since. It has no more readers than the old pin.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_tier::pins::{PinnedObject, encode_page};
 
-use super::build::BuildRegistration;
+use super::build::{BuildRegistration, describe_shortage};
 use super::place::{SLOWEST_BYTES_S, STALLED_AFTER};
 use super::quota::QUOTA_REMEDY;
 use super::{PinKeeper, TICK, open_description, sealing_key};
@@ -23,21 +23,27 @@ use crate::clock;
 /// A replacement whose record is in the index.
 pub(super) struct PinRelisting {
     /// The old record, with the copies of the new one.
-    wanted: PinRecord,
+    pub(super) wanted: PinRecord,
+    /// The objects that the new record has so far, and the number of their pages.
     objects: Vec<PinnedObject>,
-    registration: BuildRegistration,
+    pages: u32,
+    pub(super) registration: BuildRegistration,
 }
 
 impl PinKeeper {
-    /// Begins to replace the pin that has the serial of `wanted`.
+    /// Begins to replace the pin that has the serial of `wanted`. Without `quota_bytes`, no caller has
+    /// requested it, and it gets the room that was granted to the old pin.
     pub(super) async fn begin_relisting(
         self: &Arc<Self>,
         wanted: PinRecord,
-        objects: Vec<PinnedObject>,
-        quota_bytes: u64,
+        quota_bytes: Option<u64>,
     ) -> Result<PinRelisting, ControlError> {
         let (registration, sealer) = (self.register_build()?, &self.parts.sealer);
-        let description = open_description(sealer, &wanted);
+        let description = v1::PinDescription {
+            is_automatic: quota_bytes.is_none(),
+            ..open_description(sealer, &wanted)
+        };
+        let quota_bytes = quota_bytes.unwrap_or(u64::MAX);
         let record = PinRecord {
             builder_node_id: self.parts.directory.node_id().0,
             expected_bytes: wanted.bytes,
@@ -47,56 +53,98 @@ impl PinKeeper {
         };
         match self.change(registration.serial, quota_bytes, Change::Begin(record)).await? {
             Some(refusal) => Err(ControlError::conflict(refusal, QUOTA_REMEDY)),
-            None => Ok(PinRelisting { wanted, objects, registration }),
+            None => Ok(PinRelisting { wanted, objects: Vec::new(), pages: 0, registration }),
         }
     }
 
-    /// Completes a replacement once it has all its copies, or records why it has not.
-    pub(super) async fn run_relisting(self: Arc<Self>, relisting: PinRelisting) {
-        match self.finish_relisting(&relisting, relisting.wanted.copies as usize).await {
-            Ok(()) => self.keep_precedence(&relisting).await,
-            Err(message) => {
-                if let Err(error) = self.fail_build(relisting.registration.serial, &message).await {
-                    tracing::debug!(%error, "the failure of a pin was not recorded");
-                }
-            }
-        }
-    }
-
-    /// Replaces a pin in the background, if each object has a copy. A failure leaves no record.
-    async fn relist_quietly(
+    /// Begins a replacement that no caller has requested. It displaces no build, and no failure that a
+    /// caller may not have seen yet.
+    pub(super) async fn begin_own_relisting(
         self: &Arc<Self>,
         record: &PinRecord,
-        objects: Vec<PinnedObject>,
     ) -> Result<PinRelisting, String> {
-        let is_replacing =
-            |it: &Arc<PinRecord>| it.id_hash == record.id_hash && it.phase() == PinPhase::Building;
+        let is_replacing = |it: &Arc<PinRecord>| {
+            it.id_hash == record.id_hash
+                && match it.phase() {
+                    PinPhase::Building => true,
+                    PinPhase::Failed => !open_description(&self.parts.sealer, it).is_automatic,
+                    PinPhase::Complete => false,
+                }
+        };
         self.parts.directory.update_pins().await.map_err(|error| error.message)?;
-        if self.parts.directory.read_pins(|pins| pins.records().iter().any(is_replacing)) {
-            return Err("the name is being pinned again".to_owned());
+        if self.find_record(record.serial).is_none()
+            || self.parts.directory.read_pins(|pins| pins.records().iter().any(is_replacing))
+        {
+            return Err("the pin is being replaced or removed".to_owned());
         }
-        // The quota was granted to the old pin.
-        let begun = self.begin_relisting(record.clone(), objects, u64::MAX).await;
-        let relisting = begun.map_err(|error| error.message)?;
-        if let Err(message) = self.finish_relisting(&relisting, 1).await {
-            // Without a reply, the record may be complete, and must stay.
-            let serial = relisting.registration.serial;
-            let updated = async {
-                self.fail_build(serial, &message).await?;
-                self.parts.directory.update_pins().await
-            };
-            updated.await.map_err(|error| error.message)?;
-            if self.find_record(serial).is_some_and(|it| it.phase() == PinPhase::Failed) {
-                self.change_or_explain(serial, Change::Remove(v1::PinMark {})).await?;
-            }
-            return Err(message);
+        self.begin_relisting(record.clone(), None).await.map_err(|error| error.message)
+    }
+
+    /// Completes a replacement once `objects` have all their copies, or records why they have not.
+    pub(super) async fn run_relisting(
+        self: Arc<Self>,
+        mut relisting: PinRelisting,
+        objects: Vec<PinnedObject>,
+    ) {
+        let listed = self.list_objects(&mut relisting, &objects).await;
+        if self.end_relisting(&relisting, listed, relisting.wanted.copies as usize).await {
+            self.keep_precedence(&relisting).await;
         }
-        Ok(relisting)
+    }
+
+    /// Adds objects to a replacement.
+    pub(super) async fn list_objects(
+        &self,
+        relisting: &mut PinRelisting,
+        objects: &[PinnedObject],
+    ) -> Result<(), String> {
+        for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
+            let added =
+                v1::PinPage { serial: 0, number: relisting.pages, objects: encode_page(page) };
+            self.change_or_explain(relisting.registration.serial, Change::AddPage(added)).await?;
+            relisting.pages += 1;
+            relisting.objects.extend(page);
+        }
+        Ok(())
+    }
+
+    /// Completes a replacement whose objects were `listed`, once each has `needed` copies. Otherwise
+    /// records the error, and returns false.
+    pub(super) async fn end_relisting(
+        &self,
+        relisting: &PinRelisting,
+        listed: Result<(), String>,
+        needed: usize,
+    ) -> bool {
+        let serial = relisting.registration.serial;
+        self.protection.lock().await.captured.remove(&serial);
+        let ended = match listed {
+            Ok(()) => self.complete_relisting(relisting, needed).await,
+            Err(message) => Err(message),
+        };
+        if let Err(message) = &ended
+            && let Err(error) = self.fail_build(serial, message).await
+        {
+            tracing::debug!(%error, "the failure of a pin was not recorded");
+        }
+        if let Err(error) = self.parts.directory.update_pins().await {
+            tracing::debug!(%error, "the pins were not updated");
+        }
+        // An unpin may have overtaken the beginning of the replacement.
+        let has_failed = self.find_record(serial).is_some_and(|it| it.phase() == PinPhase::Failed);
+        if has_failed
+            && self.find_record(relisting.wanted.serial).is_none()
+            && let Err(error) = self.change(serial, 0, Change::Remove(v1::PinMark {})).await
+        {
+            tracing::debug!(%error, "the failure of a removed pin stays listed");
+        }
+        self.needs_sweep.store(true, Ordering::Relaxed);
+        ended.is_ok()
     }
 
     /// The newest pin of a name answers, and a replacement is the newest. So the pins of that name
     /// that were newer are replaced too.
-    async fn keep_precedence(
+    pub(super) async fn keep_precedence(
         self: &Arc<Self>,
         PinRelisting { wanted, registration, .. }: &PinRelisting,
     ) {
@@ -112,7 +160,12 @@ impl PinKeeper {
         newer.sort_by_key(|record| record.began_position);
         for record in newer {
             let objects = directory.read_pins(|pins| pins.objects(record.serial).to_vec());
-            if self.relist_quietly(&record, objects).await.is_err() {
+            let mut is_replaced = false;
+            if let Ok(mut relisting) = self.begin_own_relisting(&record).await {
+                let listed = self.list_objects(&mut relisting, &objects).await;
+                is_replaced = self.end_relisting(&relisting, listed, 1).await;
+            }
+            if !is_replaced {
                 tracing::warn!(
                     serial = record.serial,
                     "an older pin of its name now answers instead of this one"
@@ -121,24 +174,22 @@ impl PinKeeper {
         }
     }
 
-    /// Lists the objects, waits until each has `needed` copies, and completes the pin.
-    async fn finish_relisting(
+    async fn complete_relisting(
         &self,
         relisting: &PinRelisting,
         needed: usize,
     ) -> Result<(), String> {
-        let PinRelisting { wanted, objects, registration } = relisting;
+        let PinRelisting { wanted, registration, .. } = relisting;
         let (directory, serial) = (&self.parts.directory, registration.serial);
-        for (number, page) in (0..).zip(objects.chunks(PIN_PAGE_OBJECTS_MAX)) {
-            let page = v1::PinPage { serial: 0, number, objects: encode_page(page) };
-            self.change_or_explain(serial, Change::AddPage(page)).await?;
-        }
         directory.update_pins().await.map_err(|error| error.message)?;
         let fewest = self.wait_for_copies(relisting, needed).await?;
         directory.report_guests().await.map_err(|error| error.message)?;
         directory.update_pins().await.map_err(|error| error.message)?;
         let old = self.find_record(wanted.serial).ok_or("the pin was removed meanwhile")?;
-        let completion = v1::PinCompletion { is_public: old.is_public && !old.is_refused };
+        if old.is_purged && !wanted.is_purged {
+            return Err("some of the content was purged meanwhile".to_owned());
+        }
+        let completion = v1::PinCompletion { is_public: wanted.is_public && !old.is_refused };
         self.change_or_explain(serial, Change::Complete(completion)).await?;
         if fewest < wanted.copies {
             let health = v1::PinHealth { copies_present: fewest, missing_objects: 0 };
@@ -173,11 +224,8 @@ impl PinKeeper {
                 let open_bytes: u64 =
                     counts.iter().filter(|it| it.1 < needed).map(|it| it.0.bytes).sum();
                 let patience = STALLED_AFTER + Duration::from_secs(open_bytes / SLOWEST_BYTES_S);
-                if present == 0 || clock::since(progressed_at) > patience {
-                    return Err(format!(
-                        "only {present} of {copies} copies could be placed, because nodes are full, \
-                         down or draining; {QUOTA_REMEDY}"
-                    ));
+                if clock::since(progressed_at) > patience {
+                    return Err(describe_shortage(present, copies));
                 }
                 tokio::time::sleep(TICK).await;
             }

@@ -86,7 +86,10 @@ impl PinKeeper {
         if purpose != KeepPurpose::Count {
             let keys = objects.iter().map(|it| it.key).filter(|key| store.locate(key).is_some());
             let keys: Vec<_> = keys.collect();
-            if !keys.is_empty() && self.parts.fetcher.remove_fenced(keys).await.is_none() {
+            if !keys.is_empty()
+                && (directory.may_lack_pin_marks()
+                    || self.parts.fetcher.remove_fenced(keys).await.is_none())
+            {
                 return vec![KeepAnswer::Pending; objects.len()];
             }
         }

@@ -176,9 +176,14 @@ impl Directory {
     /// Whether a super-node has reported other pins than the mirror has, or missed purges may have
     /// marked some.
     pub fn are_pins_outdated(&self) -> bool {
-        let checked = self.pins_checked_position();
         self.pins.announced.load(Ordering::Relaxed) != self.pins_fingerprint()
-            || self.fences(|fences| fences.has_gap_after(checked))
+            || self.may_lack_pin_marks()
+    }
+
+    /// Whether this node has missed purges since it last read which pins are purged.
+    pub fn may_lack_pin_marks(&self) -> bool {
+        let checked = self.pins_checked_position();
+        self.fences(|fences| fences.has_gap_after(checked))
     }
 
     /// Checks that all members that may apply the tier's log know pins. The super-node checks this

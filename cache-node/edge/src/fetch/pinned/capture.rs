@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::directives::ResponseDirectives;
 use shoal_http::caching::{parts, vary};
+use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::message::{digest, resume};
 use shoal_http::names::{CallerLogin, NamedRequest, RequestRole};
@@ -19,7 +20,7 @@ use shoal_http::site::Site;
 use shoal_http::upstream::hub_pins::{COMMIT_HEADER, read_commit};
 use shoal_proto::limits::LABELS_MAX;
 use shoal_proto::manifest::chunk_size_for;
-use shoal_proto::{Freshness, Header, Labels, ObjectHead};
+use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
 use super::guests::{GuestProof, collect_body};
 use crate::clock;
@@ -101,6 +102,11 @@ impl CapturedResponse {
 }
 
 impl Fetcher {
+    /// The key by which pins list the answer to a URL.
+    pub fn derive_pin_lookup(&self, url: &ResolvedUrl) -> ObjectKey {
+        self.inner.lookup_key(&self.describe_named(url))
+    }
+
     /// Fetches one request of a name that was expanded for the digest or commit `resolved`.
     ///
     /// # Errors
@@ -112,10 +118,10 @@ impl Fetcher {
         login: Option<&CallerLogin>,
     ) -> Result<CapturedRequest, String> {
         let fence_position = self.inner.directory.fence_position();
-        let (sent, fetched) = Box::pin(self.send_named(&named.url, login, Method::GET)).await?;
+        let url = named.source.as_deref().unwrap_or(&named.url);
+        let (sent, fetched) = Box::pin(self.send_named(url, login, Method::GET)).await?;
         // The site of `sent` may have the caller's credentials.
-        let request =
-            FetchRequest { site: Arc::clone(&named.url.site), authorization: None, ..sent };
+        let request = FetchRequest { site: Arc::clone(&url.site), authorization: None, ..sent };
         let mut response = self.inner.accept_response(&request, fetched)?;
         response.check_version(named, resolved).await?;
         let body = self.store_by_digest(&request, &mut response).await?;
@@ -124,18 +130,18 @@ impl Fetcher {
             true if login.is_none() && !request.fills_as_site() => GuestProof::AnyDocument,
             true => GuestProof::SameDocument(response.buffer_body().await?),
         };
-        let CapturedResponse { head, body: stream, is_document } = response;
-        let url = &named.url;
+        let CapturedResponse { mut head, body: stream, is_document } = response;
         self.inner.names.record_prefetch((&url.site, &url.authority, &url.target), &head);
         let is_public = Box::pin(self.inner.is_public(&request, &head, proof)).await?;
-        let body = body.map(|it| (head.key, it.object_id(), it.manifest().length()));
-        let version = match body {
-            Some(_) => Vec::new(),
-            None if !is_document && resume::strong_tag(&head).is_some() => {
-                head.key.as_bytes().to_vec()
-            }
-            None => clock::random_u64().map_err(|error| error.to_string())?.to_le_bytes().to_vec(),
+        let request = if named.source.is_some() {
+            // A tag does not have the lifetime of a digest.
+            head.headers.retain(|it| !matches!(it.name.as_str(), "cache-control" | "expires"));
+            self.describe_named(&named.url)
+        } else {
+            request
         };
+        let body = body.map(|it| (head.key, it.object_id(), it.manifest().length()));
+        let version = if body.is_some() { Vec::new() } else { identify_body(&head, is_document)? };
         let headers = AnswerMark { body }.add_to(&request.site, head.headers, is_document);
         let lookup = self.inner.lookup_key(&request);
         let length = if body.is_some() { Some(0) } else { head.length };
@@ -200,7 +206,8 @@ impl Fetcher {
         }
         let mut body = std::mem::replace(&mut response.body, Box::pin(stream::empty()));
         let store = &self.inner.store;
-        if store.whole_length(&key).is_none() {
+        // Reading a damaged object mends it.
+        if store.whole_length(&key).is_none() || store.is_damaged(&key) {
             while let Some(piece) = body.next().await {
                 piece.map_err(|error| error.to_string())?;
             }
@@ -288,6 +295,9 @@ impl FetcherState {
         body: BodyStream,
     ) -> Result<Arc<StoredObject>, String> {
         let key = head.key;
+        if self.store.is_damaged(&key) {
+            self.store.remove(&key).await.map_err(|error| error.to_string())?;
+        }
         for _ in 0..STORE_ATTEMPTS_MAX {
             let stored = self.store.get(&key).await;
             if let Some(stored) = stored.filter(|it| it.is_whole() && self.may_serve(it)) {
@@ -320,6 +330,15 @@ impl FetcherState {
         }
         Err("another request keeps storing the same response; try again".to_owned())
     }
+}
+
+/// What tells an answer's own body from other versions: its strong entity-tag, which is among its
+/// headers, or else a random number.
+fn identify_body(head: &ObjectHead, is_document: bool) -> Result<Vec<u8>, String> {
+    if !is_document && resume::strong_tag(head).is_some() {
+        return Ok(head.key.as_bytes().to_vec());
+    }
+    Ok(clock::random_u64().map_err(|error| error.to_string())?.to_le_bytes().to_vec())
 }
 
 /// Whether a response that the cache does not store is a document of the upstream's API, rather
