@@ -35,3 +35,21 @@ impl ByteSet {
         bytes.iter().fold(false, |found, byte| found | self.has(*byte))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_set_has_exactly_its_bytes() {
+        let listed = ByteSet::new(b"%a");
+        let unusual = ByteSet::new(b"%a").with_non_graphic();
+        for byte in 0..=u8::MAX {
+            let is_listed = b"%a".contains(&byte);
+            assert_eq!(listed.has(byte), is_listed, "{byte}");
+            assert_eq!(listed.has_any(&[b'x', byte, b'y']), is_listed, "{byte}");
+            assert_eq!(unusual.has(byte), is_listed || !(0x21..0x7f).contains(&byte), "{byte}");
+        }
+        assert!(!unusual.has_any(b""));
+    }
+}

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::history::{ClientExchange, RunHistory};
 use crate::oracle::{
-    count_missing_in_outage, count_own_urls, count_shared_reads, count_stalled_crowds,
+    count_closed_in_outage, count_missing_in_outage, count_own_urls, count_shared_reads,
+    count_stalled_crowds,
 };
 use crate::scenario::{Extra, User};
 
@@ -71,6 +72,8 @@ impl CoverageCounts {
         *self.0.entry("reads that must be shared").or_default() += count_shared_reads(history);
         *self.0.entry("missing files in an outage").or_default() +=
             count_missing_in_outage(history);
+        *self.0.entry("closed content in an outage").or_default() +=
+            count_closed_in_outage(history);
         *self.0.entry("crowds at a stalled origin").or_default() += count_stalled_crowds(history);
         *self.0.entry("requests to a broken origin").or_default() +=
             history.events.broken_origin_requests.len();

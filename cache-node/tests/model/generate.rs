@@ -5,6 +5,7 @@ use shoal_origin::rng::Xoshiro256;
 
 use crate::campaigns::generate_campaign;
 use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
+use crate::closings::generate_closing;
 use crate::compression::add_compression;
 use crate::guards::add_guards;
 use crate::overload::{add_origin_stress, generate_overload};
@@ -49,6 +50,9 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
         return generate_overload(&mut rng, seed, seed / OVERLOAD_EVERY);
     }
     if let Some(scenario) = generate_campaign(&mut rng, seed) {
+        return scenario;
+    }
+    if let Some(scenario) = generate_closing(&mut rng, seed) {
         return scenario;
     }
     let scenario = generate_upstream(&mut rng, seed);

@@ -31,6 +31,7 @@
 mod campaigns;
 mod catalogue;
 mod client;
+mod closings;
 mod cluster;
 #[path = "../processes/common/codings.rs"]
 mod codings;

@@ -19,6 +19,8 @@ use crate::common::{
     generate_bytes, turn, until,
 };
 
+mod fallbacks;
+
 const DEADLINE: Duration = Duration::from_secs(60);
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 /// The states of an upstream, besides the status that it answers with.
@@ -396,7 +398,8 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
 fn every_node_serves_a_pin_without_super_nodes() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let cluster = start_cluster(folder.path());
-    let web = PinnedUpstream::start(&cluster, json!({}), |_, _| {
+    let site = json!({ "ttl": { "stale_after_ms": 2_000 }, "first_byte_timeout_ms": 120_000 });
+    let web = PinnedUpstream::start(&cluster, site, |_, _| {
         (200, "ETag: \"1\"\r\nCache-Control: no-cache".to_owned(), b"kept".to_vec())
     });
     web.pin(&cluster, json!({ "name": format!("http://{}.test/a", web.site.name()) }));
@@ -413,6 +416,8 @@ fn every_node_serves_a_pin_without_super_nodes() {
         web.expect(node, ("/a", &[]), b"kept");
         assert_eq!(web.send(node, "GET", "/unpinned", &[]).head.status, 503);
     }
+    web.set(HANGS);
+    assert_eq!(web.send(1, "GET", "/a", &[]).body, b"kept");
 }
 
 #[test]

@@ -61,7 +61,6 @@ use crate::metrics::EdgeMetrics;
 use crate::origin::OriginClient;
 use crate::trace::RequestIds;
 use crate::usage::NameRecords;
-use handlers::fallback_timeouts::SlowUpstreams;
 use handlers::purge::PurgeRefusals;
 use handlers::tunnel::Tunnels;
 use request::client_limiter::ClientLimiter;
@@ -215,8 +214,6 @@ pub struct Edge<R> {
     ids: RequestIds,
     /// Marks targets that hyper's parser would refuse.
     mark: RawTargetMark,
-    /// Upstreams that were recently too slow for clients with a fallback.
-    slow_upstreams: Arc<SlowUpstreams>,
 }
 
 impl<R: ReadPath> Edge<R> {
@@ -249,7 +246,6 @@ impl<R: ReadPath> Edge<R> {
             metrics,
             ids: RequestIds::new(clock::random_u64().unwrap_or_else(|_| clock::unix_ms())),
             mark: RawTargetMark::generate(clock::random),
-            slow_upstreams: Arc::default(),
         }
     }
 }

@@ -5,7 +5,6 @@
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -20,7 +19,7 @@ use shoal_http::caching::serve;
 use shoal_http::keys::invalidate::{self, ClientWrite};
 use shoal_http::message::{chain, hop};
 
-use super::handlers::fallback_timeouts::FallbackDeadline;
+use super::handlers::stalled_bodies;
 use super::handlers::{health, hit, legacy_keys, purge, recorded, tunnel};
 use super::request::admission;
 use super::request::client_request::ClientRequest;
@@ -290,7 +289,7 @@ async fn look_up<R: ReadPath>(
         client: cached.client,
         range: range.cloned(),
         interims: interims.clone(),
-        signed: is_signed.then(|| request.target.to_string()),
+        client_target: is_signed.then(|| request.target.to_string()),
         ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
     };
     fetch.set_own_url(&request.target);
@@ -300,11 +299,8 @@ async fn look_up<R: ReadPath>(
     }
     let miss_gate = edge.limiter.create_gate(request);
     fetch.miss_gate.clone_from(&miss_gate);
-    let deadline = FallbackDeadline::for_request(edge, request, fetch.key);
-    let fetched = {
-        let answer = read(edge, fetch);
-        deadline.with_timeout(pin!(connection.interim_writer.relay(interims, answer))).await
-    };
+    let key = fetch.key;
+    let fetched = connection.interim_writer.relay(interims, read(edge, fetch)).await;
     let settled = edge.limiter.settle_gate(request, miss_gate.as_deref(), fetched.as_ref().ok());
     if let Err(refusal) = settled {
         return refusal.into_reply(site, &edge.metrics);
@@ -314,7 +310,10 @@ async fn look_up<R: ReadPath>(
         Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
     };
-    deadline.watch(reply)
+    if policy.client_has_fallback {
+        return stalled_bodies::watch(reply, &edge.read_path.origin().slow, site, key);
+    }
+    reply
 }
 
 /// Reads a response. If the origin sends only the client's range of a body that a filter transforms,

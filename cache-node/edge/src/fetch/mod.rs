@@ -7,13 +7,18 @@
 //! | module | purpose |
 //! |---|---|
 //! | `prefetch` | fetches objects that nobody has requested yet |
-//! | `pinned` | captures responses for pins, and serves them when the origin fails |
+//! | `pin_capture` | turns the response to a URL into the answer of a pin |
 //! | `named` | sends the requests of a name as its clients would |
+//! | `read` | the whole path of a request |
+//! | `outage` | classifies the origin's result, ends the wait for it, and lists the fallbacks |
+//! | `public` | finds out and records what guests may read |
+//! | `pinned` | the answers of pins |
+//! | `private` | sites whose origin authorises each client |
+//! | `by_key` | gives a key's response the form that its client wants |
 //! | `purges` | decides what may be served, what may enter the store, and what must leave it |
 //! | `compressed` | compressed copies of stored responses |
-//! | `private` | sites whose origin authorises each client |
 //! | `ranges` | large objects that are fetched and stored in parts |
-//! | `read` | the states of a request |
+//! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
 //! | `flights` | one flight per key and node, and its state |
@@ -23,13 +28,18 @@
 //! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
 //! home.
 
+mod by_key;
 mod compressed;
 mod flight_steps;
 mod flights;
+mod lookup;
 mod named;
+mod outage;
+mod pin_capture;
 mod pinned;
 mod prefetch;
 mod private;
+mod public;
 mod purges;
 mod ranges;
 mod read;
@@ -48,7 +58,7 @@ use shoal_swarm::{Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
 pub use named::NamedDocument;
-pub use pinned::CapturedRequest;
+pub use pin_capture::CapturedRequest;
 pub use prefetch::{NamedObject, PREFETCH_QUEUE_MAX};
 pub use purges::PurgeResult;
 pub(crate) use request::miss_gate::{MissCharge, MissGate};
@@ -70,12 +80,12 @@ use crate::tasks::Tasks;
 use crate::usage::NameRecords;
 use compressed::obtain::PendingCopies;
 use flights::flight::Flights;
+use outage::challenges::Challenges;
 use private::authorization::SharedProbe;
 use private::permissions::Permissions;
-use private::records::FindingRecorder;
+use public::check::PublicChecks;
 use purges::AdmissionLock;
 use request::sharing_history::SharingHistory;
-use sources::failure::SlowOrigins;
 
 /// Maximum number of queued copy requests.
 pub const COPY_QUEUE_MAX: usize = 256;
@@ -118,10 +128,10 @@ pub(crate) struct FetcherState {
     permissions: Permissions,
     /// Locks that let only one request at a time ask the origin for a given permission.
     probes: Locks<PermissionKey, SharedProbe>,
-    recorder: FindingRecorder,
-    /// Locks that allow one background check of a guest per pinned URL or repository.
-    guest_checks: Locks<shoal_proto::ObjectKey>,
-    slow_origins: SlowOrigins,
+    checks: PublicChecks,
+    challenges: Challenges,
+    /// Locks that let one attempt per key go on without its client.
+    late_attempts: Locks<shoal_proto::ObjectKey>,
     pending_copies: PendingCopies,
     names: Arc<NameRecords>,
     tasks: Tasks,
@@ -148,9 +158,9 @@ impl Fetcher {
             chunk_locks: Locks::default(),
             permissions: Permissions::default(),
             probes: Locks::default(),
-            recorder: FindingRecorder::default(),
-            guest_checks: Locks::default(),
-            slow_origins: SlowOrigins::default(),
+            checks: PublicChecks::default(),
+            challenges: Challenges::default(),
+            late_attempts: Locks::default(),
             pending_copies: PendingCopies::default(),
             names: Arc::default(),
             tasks,

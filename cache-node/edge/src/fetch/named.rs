@@ -104,7 +104,7 @@ impl Fetcher {
         } else if as_site {
             Box::pin(self.read_unchecked(&request)).await
         } else {
-            Box::pin(self.get_unpinned(request.clone())).await
+            Box::pin(self.get(request.clone())).await
         };
         Ok((request, fetched?))
     }
@@ -134,7 +134,7 @@ impl Fetcher {
             let own = Box::pin(self.inner.origin.authorize_caller(site, sent, login)).await?;
             headers.extend(own);
             request.policy = Arc::new(upstream::classify(site, &request.target, &headers));
-            request.signed = request.policy.is_signed.then(|| request.target.clone());
+            request.client_target = request.policy.is_signed.then(|| request.target.clone());
         } else if !request.fills_as_site() {
             request.site = names::with_anonymous_tokens(site, &request.target);
         }

@@ -134,7 +134,7 @@ impl Fetcher {
         if !has_login && request.fills_as_site() {
             return expect_object(Box::pin(self.read_unchecked(request)).await);
         }
-        match expect_object(Box::pin(self.get_unpinned(request.clone())).await) {
+        match expect_object(Box::pin(self.get(request.clone())).await) {
             Err(refusal) if !has_login && request.site.origin_authorizes() => {
                 expect_object(Box::pin(self.read_unchecked(request)).await).map_err(|_| refusal)
             }

@@ -1,91 +1,51 @@
-//! The read path from top to bottom. [`Fetcher::get`] moves a request through its states until it
-//! has a response.
+//! The read path from top to bottom.
 //!
-//! A request looks in the store, joins its key's flight, and checks that the result is the right
-//! variant and fresh enough for its client. Responses that cannot be shared are validated or
-//! fetched for that request only.
+//! 1. The request makes its *attempt*: it is answered from a fresh public record, or obtains a
+//!    permission if the site needs one, and reads its key. `lookup` then tries the store, other
+//!    nodes and the origin.
+//! 2. One deadline ends the wait for that attempt.
+//! 3. One function classifies its result.
+//! 4. What the result says about guests is applied to records and pins.
+//! 5. If the origin has lapsed, one ordered list of fallbacks may replace the result.
+//!
+//! Invariant: no module that this file calls comes back to it.
 
-use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::future::OptionFuture;
-use http::{Method, StatusCode};
-use shoal_http::caching::conditional::allows_not_modified;
-use shoal_http::caching::serve;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::Method;
+use shoal_http::rights::pinned::OriginLapse;
 
 use super::Fetcher;
-use super::flights::flight::{FlightOutcome, wait_for_outcome};
-use super::flights::job::FlightJob;
-use super::flights::state::StaleCopy;
-use super::request::types::{
-    ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Lookup, OriginResponse, Result,
-};
+use super::outage::deadline::Awaited;
+use super::outage::lapse::classify;
+use super::public::records::RequestArrival;
+use super::request::grant::Authorization;
+use super::request::types::{FetchRequest, Result};
 use super::response::fetched::Fetched;
-use super::response::found::{FoundObject, LookupResult};
-use super::sources::from_store::LocalLookup;
 use super::sources::verify;
-use crate::clock;
-use crate::metrics::ResponseSource;
-use crate::origin::OriginError;
 
-/// The state of a request.
-enum ReadState {
-    /// Look in the store.
-    LookUp,
-    /// Join the key's flight, or start it.
-    Join,
-    /// Check the object that was found: it may be another variant, or too old for the client.
-    Check(FoundObject),
-    /// The request waited for a response that turned out to be an error, or private to one user.
-    Unshared,
-    /// No shared response applies: ask the origin, which may confirm the object that was found.
-    Validate(Option<FoundObject>),
-    /// Pass the request to the origin unchanged, and do not store the response.
-    Pass,
-    /// The response is ready.
-    Answered(LookupResult),
-}
-
-/// Decides whether an object that the request selects may answer it. A flight may have begun under
-/// other settings of the site.
-fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
-    let Some(freshness) = request.judge(found.head()).freshness() else { return ReadState::Pass };
-    let found = found.with_freshness(freshness);
-    if serve::is_accepted(found.head(), (&request.client, &request.conditions), clock::unix_ms()) {
-        ReadState::Answered(LookupResult::Object(found))
-    } else {
-        ReadState::Pass
-    }
-}
-
-/// Answers with a response that a flight did not store.
-fn pass_own_response(response: OriginResponse, request: &FetchRequest) -> ReadState {
-    // A `304` may answer this node's conditions rather than the client's.
-    if response.status == StatusCode::NOT_MODIFIED && !allows_not_modified(&request.conditions) {
-        return ReadState::Validate(None);
-    }
-    ReadState::Answered(LookupResult::Origin(response))
-}
+/// How long an attempt goes on after its client has got a fallback. Meanwhile, further requests with
+/// the same identity wait for its probe.
+const LATE_ATTEMPT_MAX: Duration = Duration::from_secs(10);
 
 impl Fetcher {
-    /// The response to a client's request.
+    /// The response to a request.
     ///
     /// # Errors
-    /// When the origin is needed and gives no usable response.
+    /// When the origin is needed and gives no usable response, and no fallback applies.
     pub async fn get(&self, request: FetchRequest) -> Result<Fetched> {
-        match self.inner.directory.has_pins() {
-            true => Box::pin(self.get_or_pinned(request)).await,
-            false => self.get_unpinned(request).await,
-        }
-    }
-
-    /// The response to a client's request, regardless of pins.
-    pub(crate) async fn get_unpinned(&self, request: FetchRequest) -> Result<Fetched> {
         let (site, policy) = (Arc::clone(&request.site), Arc::clone(&request.policy));
         let has_body = request.method == Method::GET;
         let fetched = match request.own_url.clone() {
-            Some(own) => Box::pin(self.get_for_own_url(request, own)).await?,
-            None => self.get_by_key(request).await?,
+            Some(own) => {
+                own.set_answered(false);
+                let by_key = Box::pin(self.get_or_fall_back(request.clone())).await?;
+                Box::pin(self.repeat_with_own_url(&request, &own, by_key)).await?
+            }
+            None => self.get_or_fall_back(request).await?,
         };
         Ok(match fetched {
             Fetched::Pass(response) if has_body => {
@@ -95,222 +55,80 @@ impl Fetcher {
         })
     }
 
+    async fn get_or_fall_back(&self, mut request: FetchRequest) -> Result<Fetched> {
+        if request.site.origin_authorizes() {
+            request.authorization = Some(Arc::new(Authorization::new(&self.inner, &request)));
+        }
+        let arrival = self.inner.note_arrival();
+        let mut attempt = self.clone().attempt(request.clone()).boxed();
+        let fetched = match self.wait_until_deadline(&request, &mut attempt).await {
+            Awaited::Finished(fetched) => fetched,
+            Awaited::GivenUp(error) => return Err(error),
+            Awaited::Replaced(fallback) => {
+                self.finish_late(request, arrival, attempt);
+                return Ok(fallback);
+            }
+        };
+        let (fetched, lapse) = self.examine(&request, arrival, fetched).await;
+        match lapse {
+            Some(lapse) => Box::pin(self.replace_result(&request, lapse, fetched)).await,
+            None if self.inner.uses_pins(&request) => {
+                Box::pin(self.complete_from_pin(&request, fetched)).await
+            }
+            None => fetched,
+        }
+    }
+
     /// Reads the response for the request's key, with a permission if the site needs one.
-    pub(crate) async fn get_by_key(&self, request: FetchRequest) -> Result<Fetched> {
-        match request.site.origin_authorizes() {
-            // Boxed, because both futures together would overflow the stack.
-            true => Box::pin(self.get_authorized(request)).await,
-            false => self.read(request).await,
+    async fn attempt(self, request: FetchRequest) -> Result<Fetched> {
+        let Some(authorization) = request.authorization.clone() else {
+            return self.read(request).await;
+        };
+        // Boxed, because these futures together would overflow the stack.
+        match Box::pin(self.read_by_fresh_record(&request)).await {
+            Some(fetched) => Ok(fetched),
+            None => Box::pin(self.get_private(request, authorization)).await,
         }
     }
 
-    /// Reads the response for a key without checking permissions. Switches to a variant's key if
-    /// the URL's key holds another variant.
-    pub(crate) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
-        let (url, compresses) = (request.key, request.site.compress.is_enabled());
-        if compresses && let Some(copy) = Box::pin(self.find_named_copy(&request)).await {
-            return Ok(copy);
-        }
-        let mut attempts = 0..ATTEMPTS_MAX;
-        loop {
-            let found = match self.find(&mut request, &mut attempts).await? {
-                LookupResult::Object(found) => found,
-                LookupResult::Origin(response) => return Ok(Fetched::Pass(response)),
-            };
-            if compresses && let Some(copy) = Box::pin(self.find_compressed(&found, &request)).await
-            {
-                return Ok(copy);
-            }
-            if !found.is_outline() && request.is_within_reach(found.growing()).await {
-                return Ok(Fetched::Object(found.with_body(&self.inner, request, true)));
-            }
-            // Missing parts would need other ranges than the signed one.
-            if !found.is_outline() || request.has_signed_conditions() {
-                break;
-            }
-            let outline = found.wait_until_stored().await?;
-            match self.assemble(&found, &request.for_rest_of(found.head())).await {
-                Err(error @ FetchError::OtherVersion { .. }) => {
-                    tracing::info!(%error, "refetching an object that is stored in parts");
-                    // First try the parts of the new version, if any; then fetch the whole object.
-                    if request.avoid.is_some() {
-                        if matches!(request.extent, Extent::Whole) {
-                            break;
-                        }
-                        request.extent = Extent::Whole;
-                    }
-                    request.avoid = Some(outline.manifest_id());
-                    request.key = url;
-                }
-                // The origin rejected this node's range request; try the client's own request
-                // instead.
-                Err(FetchError::Origin(error))
-                    if !matches!(
-                        error,
-                        OriginError::Timeout { .. } | OriginError::Limited { .. }
-                    ) =>
-                {
-                    break;
-                }
-                answered => return answered,
-            }
-        }
-        self.pass_request(&request).await.map(Fetched::Pass)
-    }
-
-    /// Finds the response as it is stored or fetched, without assembling parts. Sets the request's
-    /// key to that of the matching variant. `attempts` are the remaining attempts.
-    ///
-    /// # Errors
-    /// As [`Fetcher::get`].
-    pub(crate) async fn find(
+    /// Classifies the result of an attempt. If the origin has decided, learns what is public.
+    async fn examine(
         &self,
-        request: &mut FetchRequest,
-        attempts: &mut Range<u32>,
-    ) -> Result<LookupResult> {
-        let (url, mut has_waited, mut joined) = (request.key, false, None);
-        let mut state = match serve::wants_origin(&request.client) {
-            true => ReadState::Pass,
-            false => ReadState::LookUp,
-        };
-        loop {
-            state = match state {
-                ReadState::LookUp | ReadState::Join if attempts.next().is_none() => ReadState::Pass,
-                ReadState::LookUp => match self.find_stored(request).await {
-                    LocalLookup::Found(found) => ReadState::Check(found),
-                    LocalLookup::Stale(found) => {
-                        if !request.has_signed_conditions() {
-                            self.inner.start_flight("refresh", request.for_refresh(found.head()));
-                        }
-                        ReadState::Check(found)
-                    }
-                    _ if request.client.only_if_cached => return Err(FetchError::NotCached),
-                    _ if request.has_signed_conditions() => ReadState::Pass,
-                    LocalLookup::Unconfirmed(found) => ReadState::Validate(Some(found)),
-                    LocalLookup::Nothing if self.inner.is_unshared(request) => {
-                        ReadState::Validate(None)
-                    }
-                    LocalLookup::Nothing => ReadState::Join,
-                },
-                ReadState::Join => {
-                    if !self.inner.flights.has(&request.key) {
-                        request.charge_miss()?;
-                    }
-                    let is_first = joined.replace(request.key) != Some(request.key);
-                    self.join(request, is_first && request.wants_stale_copies()).await?
-                }
-                // After an error or a private response, the next response may be shareable.
-                ReadState::Unshared if !std::mem::replace(&mut has_waited, true) => {
-                    ReadState::LookUp
-                }
-                ReadState::Unshared => ReadState::Validate(None),
-                ReadState::Check(found) if self.inner.selects(found.head(), request) => {
-                    check_selected(found, request)
-                }
-                ReadState::Check(other) => {
-                    match self.inner.variant_key(&url, other.head(), request) {
-                        Some(variant) => {
-                            request.key = variant;
-                            ReadState::LookUp
-                        }
-                        None => ReadState::Pass,
-                    }
-                }
-                ReadState::Validate(known) => {
-                    let answer = self.fetch_individually(request, known).await;
-                    ReadState::Answered(self.or_stale(request, answer).await?)
-                }
-                ReadState::Pass => {
-                    ReadState::Answered(LookupResult::Origin(self.pass_request(request).await?))
-                }
-                ReadState::Answered(answer) => return Ok(answer),
-            };
+        request: &FetchRequest,
+        arrival: RequestArrival,
+        fetched: Result<Fetched>,
+    ) -> (Result<Fetched>, Option<OriginLapse>) {
+        let lapse = classify(&fetched);
+        let has_guests = request.site.origin_authorizes() || self.inner.uses_pins(request);
+        match fetched {
+            Ok(fetched) if has_guests && !lapse.is_some_and(OriginLapse::is_undecided) => {
+                self.inner.challenges.note(request, &fetched);
+                let (fetched, lapse) = Box::pin(self.learn(request, arrival, fetched, lapse)).await;
+                (Ok(fetched), lapse)
+            }
+            fetched => (fetched, lapse),
         }
     }
 
-    /// Joins or starts the key's flight, and waits for its outcome. With `seeks_stale`, stale
-    /// copies on other nodes are also used.
-    async fn join(&self, request: &FetchRequest, seeks_stale: bool) -> Result<ReadState> {
-        let (flights, trusts_tier_reply) =
-            (&self.inner.flights, self.inner.directory.has_session_lease());
-        if request.method == Method::HEAD
-            && !flights.has(&request.key)
-            && self.inner.store.get(&request.key).await.is_none()
-            && !(seeks_stale && self.inner.find_holders(&request.site, request.key).await.is_some())
-        {
-            return Ok(ReadState::Pass);
-        }
-        let (mut outcome, flight) = flights.join(request.key, trusts_tier_reply);
-        let waited = matches!(*outcome.borrow(), FlightOutcome::Pending);
-        let mut own_response = flight.map(|flight| {
-            let mut job = FlightJob::new(&self.inner, request.clone(), flight);
-            *job.pending_response() = request.take_probe_response();
-            if seeks_stale && job.pending_response().is_none() {
-                job.peers.stale_copy = StaleCopy::Wanted;
-            }
-            let response = job.begin_serving();
-            job.spawn("flight");
-            response
-        });
-        let started_flight = own_response.is_some();
-        let landed = tokio::select! {
-            biased;
-            // The flight may go on as a guest after its client has been answered.
-            Some(Ok(response)) = OptionFuture::from(own_response.as_mut()) => {
-                return Ok(pass_own_response(response, request));
-            }
-            landed = wait_for_outcome(&mut outcome) => landed,
-            stale = self.wait_for_stale(request, flights.age(&request.key)) => return Ok(ReadState::Check(stale)),
+    /// Continues an attempt whose client has got a fallback, one per key. Otherwise nobody would see
+    /// a slow origin's new version, or its refusal.
+    fn finish_late(
+        &self,
+        request: FetchRequest,
+        arrival: RequestArrival,
+        attempt: BoxFuture<'static, Result<Fetched>>,
+    ) {
+        let Ok(turn) = self.inner.late_attempts.lock_for(request.key).try_lock_owned() else {
+            return;
         };
-        if let Some(Ok(response)) = own_response.as_mut().map(|response| response.try_recv()) {
-            return Ok(pass_own_response(response, request));
-        }
-        Ok(match landed {
-            FlightOutcome::Pending | FlightOutcome::Retry => ReadState::Join,
-            FlightOutcome::StoredStale => ReadState::LookUp,
-            // A purge may have arrived since the flight began, and then its object must not be
-            // served.
-            past if self.inner.is_purged(&past) => {
-                flights.abandon(&request.key, &outcome);
-                ReadState::Join
+        let fetcher = self.clone();
+        let finish = async move {
+            match tokio::time::timeout(LATE_ATTEMPT_MAX, attempt).await {
+                Ok(fetched) => drop(fetcher.examine(&request, arrival, fetched).await),
+                Err(_) => fetcher.check_after_timeout(&request, arrival).await,
             }
-            // A copy of the previous version is still under way. Another flight gets the new one.
-            FlightOutcome::Found(found)
-                if !started_flight && self.is_outdated_copy(&found, request) =>
-            {
-                flights.abandon(&request.key, &outcome);
-                ReadState::Join
-            }
-            // The object streams through memory for earlier readers, and its beginning has been
-            // discarded.
-            FlightOutcome::Found(found)
-                if found.growing().is_some_and(|live| !live.expect_reader()) =>
-            {
-                ReadState::Pass
-            }
-            // The request that started the flight always gets its response.
-            FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
-            FlightOutcome::Found(mut found) => {
-                if found.lookup == Lookup::Miss {
-                    found.lookup = Lookup::Collapsed;
-                }
-                match found.may_serve_other_requests(waited) {
-                    true => ReadState::Check(found),
-                    false => ReadState::Validate(Some(found)),
-                }
-            }
-            FlightOutcome::Failed(error) => return Err(error),
-            FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
-            FlightOutcome::Error | FlightOutcome::Personal => ReadState::Unshared,
-            FlightOutcome::Pass => ReadState::Validate(None),
-        })
-    }
-
-    /// Whether the origin has just confirmed another version to this client than that of a copy.
-    /// This node's own fills do not count: a second flight would fill under the same lease.
-    fn is_outdated_copy(&self, found: &FoundObject, request: &FetchRequest) -> bool {
-        !matches!(found.tier, ResponseSource::Origin)
-            && request.origin_confirmed_other_version(found.head())
-            && self.inner.selects(found.head(), request)
+            drop(turn);
+        };
+        self.inner.tasks.spawn_until_stopped("late-attempt", finish.boxed());
     }
 }

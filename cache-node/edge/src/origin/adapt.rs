@@ -5,6 +5,7 @@
 //! can never be resumed with a range of the original.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -23,7 +24,9 @@ use shoal_http::site::Site;
 use shoal_http::upstream::{AdaptedRequest, ProbeMethod, packages};
 use shoal_http::uri::resource::ResourceKind;
 
-use super::{OriginClient, OriginRequest, OriginResponse, OriginResult, Result};
+use super::{
+    OriginClient, OriginError, OriginRequest, OriginResponse, OriginResult, Result, Slowness,
+};
 
 impl OriginClient {
     /// Sends a request like [`OriginClient::send`], and applies its policy. With `follows`,
@@ -51,7 +54,11 @@ impl OriginClient {
         let again = must_be_content.then(|| request.copy());
         let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
         let document_type = packages::document_type(site, &request.target);
-        let mut response = self.exchange(site, request, follows).await?;
+        let mut response = match policy.is_optional.then(|| self.slow.wait_limit(site)).flatten() {
+            Some(limit) => Box::pin(self.exchange_within(site, request, limit)).await?,
+            None => self.exchange(site, request, follows).await?,
+        };
+        self.slow.note_response(site, &policy, response.status);
         if let Some(mut again) = again
             && policy.is_hidden_listing(response.status, &response.headers)
         {
@@ -72,6 +79,24 @@ impl OriginClient {
         let request = AdaptedRequest { site, target: &target, is_anonymous };
         let members = adapter.adapt(request, response.status, &mut response.headers);
         Ok(if members.is_empty() { response } else { without_members(response, members) })
+    }
+
+    /// Sends an optional request, and gives up after `limit`.
+    async fn exchange_within(
+        &self,
+        site: &Site,
+        request: OriginRequest,
+        limit: Duration,
+    ) -> OriginResult {
+        let sent = tokio::time::timeout(limit, self.exchange(site, request, false)).await;
+        sent.unwrap_or_else(|_| {
+            // Such requests alone must not keep the mark from expiring.
+            let late = Slowness::late(site);
+            if !self.slow.has(&late) {
+                self.slow.mark(late);
+            }
+            Err(OriginError::Timeout { origin: site.origin(), waited_ms: limit.as_millis() as u64 })
+        })
     }
 
     async fn exchange(&self, site: &Site, request: OriginRequest, follows: bool) -> OriginResult {

@@ -26,6 +26,7 @@
 //! | `transport` | connections, and requests over HTTP/1.1 and HTTP/2 |
 //! | `budget` | the limits of all nodes together, and pauses after `Retry-After` |
 //! | `message` | request heads, responses and bodies |
+//! | `slow` | the origins that have recently kept a request waiting |
 //! | `slots` | the limit of one node for its requests to a site's origin |
 
 mod adapt;
@@ -36,6 +37,7 @@ mod message;
 mod pools;
 mod routing;
 mod slots;
+mod slow;
 mod spans;
 mod transport;
 mod upgrade;
@@ -59,6 +61,7 @@ pub(crate) use message::body::IncomingBody;
 pub use message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
 pub(crate) use message::head::append_member;
 pub use message::interim::{Interim, Interims};
+pub(crate) use slow::{SlowOrigins, Slowness};
 pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
 
@@ -228,6 +231,7 @@ pub struct OriginClient {
     identities: Arc<NodeIdentities>,
     bypasses: Arc<Bypasses>,
     chain_id: Option<ChainId>,
+    pub(crate) slow: Arc<SlowOrigins>,
     /// For work on responses: these tasks are stopped only after the edge has drained.
     pub(crate) tasks: Tasks,
 }
@@ -265,6 +269,7 @@ impl OriginClient {
             identities: Arc::default(),
             bypasses: Arc::default(),
             chain_id: None,
+            slow: Arc::default(),
         })
     }
 

@@ -85,7 +85,7 @@ impl ResponseDirectives {
         !forbidden && self.s_maxage.or(self.max_age).is_none()
     }
 
-    fn stated(headers: &HeaderMap, rules: &CachingRules) -> Self {
+    pub(super) fn stated(headers: &HeaderMap, rules: &CachingRules) -> Self {
         // RFC 9213 section 2.2: the first field that is present and well-formed applies.
         if let Some(targeted) = rules.targeted.iter().find_map(|name| targeted(headers, name)) {
             return targeted;

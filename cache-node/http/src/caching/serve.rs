@@ -4,15 +4,16 @@
 //! any client could empty the cache. `client_directives = "all"` honours the others too.
 //!
 //! Invariants: `no-cache` is always validated. Responses with `must-revalidate`, `proxy-revalidate`
-//! or, by default, `s-maxage` are never served stale, even if the origin is unreachable. Only responses that
-//! were once fresh are served stale, within `stale-while-revalidate` or `stale-if-error`. Fences
-//! take precedence over all of this and are handled elsewhere.
+//! or, by default, `s-maxage` are never served stale, even if the origin is unreachable. Responses are
+//! served stale only within `stale-while-revalidate` or `stale-if-error`, and must once have been
+//! fresh, except as [`is_for_outages`] allows. Fences take precedence and are handled elsewhere.
 
 use http::{HeaderMap, StatusCode};
 use shoal_proto::{Freshness, ObjectHead};
 
 use super::conditional::{Preconditions, preconditions};
-use super::directives::RequestDirectives;
+use super::directives::{RequestDirectives, ResponseDirectives};
+use crate::config::rules::CachingRules;
 use crate::message::resume::is_transient;
 
 /// How to use a stored response for a request.
@@ -109,8 +110,20 @@ pub fn may_serve_stale_on_error(stored: &Freshness, failure: OriginFailure, now_
         OriginFailure::Unreachable => true,
         OriginFailure::Status(status) => StatusCode::from_u16(status).is_ok_and(is_transient),
     };
-    let allowed = !stored.never_stale && is_ever_fresh(stored);
-    is_temporary && allowed && staleness_ms(stored, now_ms) < stored.stale_if_error_ms
+    is_temporary && is_ever_fresh(stored) && is_within_error_window(stored, now_ms)
+}
+
+/// Whether `stale-if-error` has not ended, and no directive forbids stale responses.
+pub fn is_within_error_window(stored: &Freshness, now_ms: u64) -> bool {
+    !stored.never_stale && staleness_ms(stored, now_ms) < stored.stale_if_error_ms
+}
+
+/// Whether `stale-if-error` applies to a client although the response is never fresh. Only a guest's
+/// request stores such a response. The origin must have marked it as `public`; for another guest,
+/// the origin's own `stale-if-error` is enough.
+pub fn is_for_outages(headers: &HeaderMap, rules: &CachingRules, is_guest: bool) -> bool {
+    let stated = ResponseDirectives::stated(headers, rules);
+    stated.allows_authorized || (is_guest && stated.stale_if_error.is_some())
 }
 
 #[cfg(test)]

@@ -218,6 +218,11 @@ impl Permission {
         is_content.then(|| Self { headers: headers.cloned().collect(), ..self.clone() })
     }
 
+    /// The digest that the response states for its content.
+    pub fn digest(&self) -> Option<Sha256> {
+        self.version.digest
+    }
+
     /// Where the response came from.
     pub fn source(&self) -> ContentSource {
         self.source

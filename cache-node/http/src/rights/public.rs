@@ -25,14 +25,22 @@ use crate::upstream::RequestPolicy;
 
 /// Longest record, in bytes: it is sent inline with its manifest.
 pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;
+/// With `rights.unreachable = "allow"`: how long a permission stays valid during an outage, in
+/// seconds.
+pub const EARLIER_PERMISSION_S: u64 = 24 * 3_600;
 /// Longest time after which a confirmed record is written again, in milliseconds.
 const RENEWAL_MS_MAX: u64 = 3_600_000;
 
 /// How long the site's records are valid during an outage, in milliseconds; `None` if it keeps
 /// none.
 pub fn outage_period_ms(site: &Site) -> Option<u64> {
-    let keeps = site.origin_authorizes() && site.rights.unreachable != OutagePolicy::Refuse;
-    site.ttl.stale_if_error_s.filter(|seconds| keeps && *seconds > 0).map(|seconds| seconds * 1_000)
+    let stated_s = site.ttl.stale_if_error_s.unwrap_or(0);
+    let period_s = match site.rights.unreachable {
+        OutagePolicy::Refuse => 0,
+        OutagePolicy::Public => stated_s,
+        OutagePolicy::Allow => stated_s.max(EARLIER_PERMISSION_S),
+    };
+    (site.origin_authorizes() && period_s > 0).then_some(period_s * 1_000)
 }
 
 /// For how long a record answers requests while the origin is up, in milliseconds.

@@ -235,6 +235,8 @@ pub struct RequestPolicy {
     pub reader_wait: Duration,
     /// The client contacts the upstream itself after an error, so it must not wait long here.
     pub client_has_fallback: bool,
+    /// The client continues without a response, but waits long for one.
+    pub is_optional: bool,
     /// Changes the request and its response.
     pub adapter: Option<&'static dyn Adapter>,
 }
@@ -257,6 +259,7 @@ impl Default for RequestPolicy {
             range_wait: RANGE_WAIT,
             reader_wait: READER_WAIT,
             client_has_fallback: false,
+            is_optional: false,
             adapter: None,
         }
     }
@@ -331,6 +334,7 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         range_wait: if digest.is_some() { DIGEST_RANGE_WAIT } else { RANGE_WAIT },
         reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },
         client_has_fallback: site.selected_registry().is_some(),
+        is_optional: packages::is_implicit_audit(site, &normal, headers),
         adapter: upstream.adapter(),
         ..RequestPolicy::default()
     };
@@ -340,6 +344,12 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         upstream.refine(site, &normal, &mut policy);
     }
     policy
+}
+
+/// For the target of a tag: the target that names the same content by its `digest`.
+pub fn target_by_digest(policy: &RequestPolicy, target: &str, digest: &Sha256) -> Option<String> {
+    let is_tag = policy.scope.is_some() && policy.digest.is_none();
+    is_tag.then(|| registry::replace_reference(target, digest))?
 }
 
 /// What a target stands for. Requests for tokens are recognised at every kind of upstream.

@@ -6,6 +6,8 @@
 //!
 //! Invariant: the site's preset selects each rule, and only hosts in its `links` are named.
 
+use http::HeaderMap;
+
 use super::link_routes;
 use crate::site::Site;
 use crate::uri::target;
@@ -29,6 +31,13 @@ pub fn document_type(site: &Site, target: &str) -> Option<&'static str> {
 /// the origin itself are rewritten even without `links`.
 pub(crate) fn unquoted_type(site: &Site) -> Option<&'static str> {
     (site.preset.as_deref() == Some("helm")).then_some(YAML)
+}
+
+/// Whether npm requests an audit as part of another command, which succeeds without it.
+pub(super) fn is_implicit_audit(site: &Site, target: &str, headers: &HeaderMap) -> bool {
+    site.preset.as_deref() == Some("npm")
+        && target.starts_with("/-/npm/v1/security/")
+        && headers.get("npm-command").is_some_and(|command| command != "audit")
 }
 
 /// The name of the checksum database that a request to a Go proxy is for, and the target there.

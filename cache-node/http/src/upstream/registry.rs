@@ -13,7 +13,7 @@ use http::StatusCode;
 
 use super::{ProbeMethod, RequestPolicy, Upstream, plain_segments, split_query, web};
 use crate::config::credentials::Scheme;
-use crate::message::digest::{DigestKind, UrlDigest, read_prefixed};
+use crate::message::digest::{DigestKind, Sha256, UrlDigest, read_prefixed};
 use crate::site::Site;
 use crate::uri::resource::ResourceKind;
 
@@ -124,6 +124,13 @@ impl<'a> Reference<'a> {
     fn digest(&self) -> Option<UrlDigest> {
         Some(UrlDigest { kind: self.kind, sha256: read_prefixed(self.name)? })
     }
+}
+
+/// The target of a manifest, with `digest` in place of its tag.
+pub(super) fn replace_reference(target: &str, digest: &Sha256) -> Option<String> {
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    let digits: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    Some(format!("{}/sha256:{digits}{query}", path.rsplit_once('/')?.0))
 }
 
 /// Whether a decoded target requests a token from a registry's token service.

@@ -17,7 +17,7 @@ use crate::scenario::Quirk::*;
 use crate::scenario::User::{Alice, Bob, Site};
 use crate::scenario::{Quirk, Resource, Scenario, UpstreamKind, User};
 
-const PUBLIC_CACHING: [&str; 11] = [
+const PUBLIC_CACHING: [&str; 13] = [
     "max-age=600",
     "public, max-age=600",
     "public, max-age=600",
@@ -25,6 +25,8 @@ const PUBLIC_CACHING: [&str; 11] = [
     "public, max-age=1",
     "max-age=1, stale-while-revalidate=600",
     "max-age=1, stale-if-error=600",
+    "public, max-age=0, stale-if-error=600",
+    "max-age=0, stale-if-error=600",
     "s-maxage=1, stale-while-revalidate=600",
     "max-age=1, must-revalidate, stale-if-error=600",
     "no-cache",

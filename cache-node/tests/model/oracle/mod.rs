@@ -3,6 +3,7 @@
 //! It shares no code with Shoal, and never assumes that anything is fast. To add a rule, write a
 //! function from a history to violations, and list it in [`RULES`].
 
+mod closings;
 mod compression;
 mod error_pages;
 mod failover;
@@ -23,6 +24,7 @@ mod tags;
 mod tests;
 mod upstreams;
 
+pub(crate) use closings::count_closed_in_outage;
 pub(crate) use error_pages::{add_error_pages, has_error_page};
 pub(crate) use failures::count_stalled_crowds;
 pub(crate) use own_urls::count_own_urls;
@@ -52,7 +54,7 @@ impl RuleViolation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 25] = [
+const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 26] = [
     markers::check_markers,
     responses::check_responses,
     tags::check_tags,
@@ -76,6 +78,7 @@ const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 25] = [
     limits::check_refusals,
     limits::check_concurrent_requests,
     pins::check_pins,
+    closings::check_refusals_close_content,
     upstreams::check_references_keep_their_registry,
     upstreams::check_missing_files_outlast_failures,
 ];

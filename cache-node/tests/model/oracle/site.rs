@@ -103,7 +103,8 @@ impl<'a> SiteRules<'a> {
     pub(super) fn keeps_public(self, path: &str) -> bool {
         self.origin_authorises()
             && self.0["rights"]["unreachable"] != "refuse"
-            && read_seconds(&self.ttl(path)["stale_if_error_s"]).is_some()
+            && (self.allows_during_outage()
+                || read_seconds(&self.ttl(path)["stale_if_error_s"]).is_some())
     }
 
     /// The target without the parameters that `key.ignore` lists.

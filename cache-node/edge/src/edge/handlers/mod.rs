@@ -7,13 +7,13 @@
 //! | `purge` | the methods `PURGE` and `BAN` |
 //! | `recorded` | responses of sites that record names |
 //! | `tunnel` | connections that switch to another protocol |
-//! | `fallback_timeouts` | time limits for clients that can fall back to the origin |
+//! | `stalled_bodies` | aborts a stalled body for a client that can fall back to the origin |
 //! | `legacy_keys` | finds objects that release 0.1 stored |
 
-pub(super) mod fallback_timeouts;
 pub(super) mod health;
 pub(super) mod hit;
 pub(super) mod legacy_keys;
 pub(super) mod purge;
 pub(super) mod recorded;
+pub(super) mod stalled_bodies;
 pub(super) mod tunnel;

@@ -5,14 +5,13 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use shoal_proto::ObjectKey;
 use shoal_swarm::{Live, LiveEnd};
 use tokio::sync::watch;
 
-use crate::clock;
 use crate::fetch::request::types::{FetchError, FetchRequest};
 use crate::fetch::response::found::FoundObject;
 use crate::locks::Locks;
@@ -71,7 +70,6 @@ struct FlightEntry {
     is_copy: bool,
     /// The request of the latest client that reads this copy.
     reader_request: Option<Box<FetchRequest>>,
-    started: Instant,
 }
 
 /// The owner's handle of a flight, which sets its outcome. Dropping it ends the flight.
@@ -104,7 +102,6 @@ impl Flights {
                 is_lookup_only: false,
                 is_copy: false,
                 reader_request: None,
-                started: clock::monotonic(),
             },
         );
         (receiver, Some(Flight { flights: self.clone(), key, outcome }))
@@ -131,11 +128,6 @@ impl Flights {
         if let Some(flight) = by_key.get_mut(&request.key).filter(|flight| flight.is_copy) {
             flight.reader_request = Some(Box::new(request.clone().without_client()));
         }
-    }
-
-    /// How long the key's flight has run.
-    pub(crate) fn age(&self, key: &ObjectKey) -> Duration {
-        self.by_key.lock().get(key).map_or(Duration::ZERO, |flight| clock::since(flight.started))
     }
 
     /// Whether the key has a flight.

@@ -8,19 +8,15 @@ use std::sync::Arc;
 use futures::stream;
 use http::Method;
 use shoal_http::caching::changed_site::is_pin_closed;
-use shoal_http::keys::key::object_key;
 use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
 use shoal_http::site::Site;
-use shoal_http::upstream;
 use shoal_http::upstream::pinned::{BranchTarget, is_missing_entry, split_branch};
 use shoal_proto::ObjectKey;
 
 use super::readers::AnswerReaders;
-use crate::clock;
 use crate::directory::{GuestAccess, PinnedMatch};
-use crate::fetch::private::outage::ping_response;
-use crate::fetch::request::types::{BodyStream, FetchRequest, Lookup, Result, StaleReason};
+use crate::fetch::request::types::{BodyStream, FetchRequest, Lookup, Result};
 use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
 use crate::fetch::{Fetcher, FetcherState};
 
@@ -32,8 +28,6 @@ pub(crate) enum PinnedRoute {
     Noted,
     /// A file or folder of a model hub's branch, with the branch's pinned document.
     Branch(PinnedMatch, BranchTarget),
-    /// A client's test of its connection, on a site with pins.
-    Ping,
 }
 
 impl PinnedRoute {
@@ -48,7 +42,6 @@ impl PinnedRoute {
             Self::Direct => true,
             // The branch may have moved on, and its new commit must not get files of the pinned one.
             Self::Noted | Self::Branch(..) => lapse != OriginLapse::Missing || !lacks_entry(),
-            Self::Ping => false,
         }
     }
 }
@@ -60,11 +53,9 @@ impl FetcherState {
         pinned::lookup_key(&self.secret, (site, policy), (key, client_authority, target))
     }
 
-    /// The same client's request for another target of its site.
-    pub(crate) fn retarget(&self, request: &FetchRequest, target: String) -> FetchRequest {
-        let key = object_key(&self.secret, &request.site, &request.client_authority, &target);
-        let policy = upstream::classify(&request.site, &target, &request.headers).into();
-        FetchRequest { key, policy, target, ..request.clone() }
+    /// Whether pins may answer the request. A node's own requests build them.
+    pub(crate) fn uses_pins(&self, request: &FetchRequest) -> bool {
+        self.directory.has_pins() && !request.is_from_node
     }
 
     pub(crate) fn find_answer(&self, request: &FetchRequest) -> Option<PinnedMatch> {
@@ -72,6 +63,9 @@ impl FetcherState {
     }
 
     pub(crate) fn route_to_pin(&self, request: &FetchRequest) -> Option<PinnedRoute> {
+        if !self.uses_pins(request) {
+            return None;
+        }
         if self.find_answer(request).is_some() {
             return Some(PinnedRoute::Direct);
         }
@@ -80,9 +74,6 @@ impl FetcherState {
         }
         if request.policy.scope.is_some() && self.find_guest_access(request) != GuestAccess::Never {
             return Some(PinnedRoute::Direct);
-        }
-        if upstream::ping_headers(&request.site, &request.target).is_some() {
-            return self.directory.has_site_pins(request.site.name()).then_some(PinnedRoute::Ping);
         }
         let branch = split_branch(&request.site, &request.target)?;
         let document = self.find_answer(&self.retarget(request, branch.document.clone()))?;
@@ -158,11 +149,8 @@ impl Fetcher {
         lapse: OriginLapse,
     ) -> Option<Fetched> {
         let inner = &self.inner;
-        if lapse != OriginLapse::Outage && !inner.directory.has_session_lease() {
+        if !lapse.is_undecided() && !inner.directory.has_session_lease() {
             return None;
-        }
-        if matches!(route, PinnedRoute::Ping) {
-            return ping_response(request, clock::unix_ms());
         }
         let request = inner.resolve_branch(request, route).await?;
         let notes = inner.find_notes(&request);
@@ -172,10 +160,6 @@ impl Fetcher {
         let mut object = self.read_answer(pinned, answer, readers).await?;
         if let Some(notes) = notes {
             object = Box::pin(inner.answer_from_notes(&request, notes, &object.head)).await?;
-        }
-        object.lookup = Lookup::Stale(StaleReason::OriginError);
-        if lapse == OriginLapse::Slow {
-            object.lookup = Lookup::Stale(StaleReason::OriginSlow);
         }
         Some(Fetched::Object(object))
     }

@@ -10,9 +10,9 @@ use shoal_http::upstream::pinned::{NotedResponse, answer_from_notes, find_subjec
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Header, ObjectHead};
 
-use super::guests::collect_body;
 use crate::directory::PinnedObject;
 use crate::fetch::FetcherState;
+use crate::fetch::request::guest::collect_body;
 use crate::fetch::request::types::FetchRequest;
 use crate::fetch::response::fetched::{BodySource, FetchedObject};
 use crate::tasks;

@@ -1,7 +1,8 @@
 //! Decides who may read the answer of a pin.
 //!
 //! Invariant: a client gets an answer only if the pin is open, if [`pinned::may_everybody_read`]
-//! allows it, or if the site accepts the client's earlier permission for that content.
+//! allows it, or if the site accepts the client's earlier permission for that content or its
+//! repository.
 
 use std::sync::Arc;
 
@@ -11,7 +12,6 @@ use shoal_proto::ObjectHead;
 
 use crate::directory::{GuestAccess, PinnedMatch};
 use crate::fetch::FetcherState;
-use crate::fetch::request::grant::Authorization;
 use crate::fetch::request::types::FetchRequest;
 
 /// Who may read an answer.
@@ -44,7 +44,13 @@ impl FetcherState {
         if answer.is_open || pinned::may_everybody_read(&request.site, lapse, is_public) {
             return Some(AnswerReaders::Everybody);
         }
-        let earlier = self.find_earlier_permission(request, &Authorization::new(self, request));
-        earlier.filter(|_| lapse.is_undecided()).map(AnswerReaders::Permitted)
+        if !lapse.is_undecided() {
+            return None;
+        }
+        // A pin proves that its content is in the repository.
+        if self.was_reader_of_scope(request) {
+            return Some(AnswerReaders::Everybody);
+        }
+        self.find_earlier_permission(request).map(AnswerReaders::Permitted)
     }
 }

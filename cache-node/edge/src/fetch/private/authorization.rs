@@ -12,17 +12,18 @@ use std::time::{Duration, Instant};
 
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::config::access::OutagePolicy;
-use shoal_http::rights::{AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis};
+use shoal_http::rights::public::EARLIER_PERMISSION_S;
+use shoal_http::rights::{
+    AccessClaim, AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis,
+};
 
 use crate::clock;
 use crate::fetch::FetcherState;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
 use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
-use crate::origin::OriginError;
 
-/// How long a permission stays valid during an origin outage, if the site allows that.
-const OUTAGE_PERIOD: Duration = Duration::from_secs(24 * 3_600);
+const OUTAGE_PERIOD: Duration = Duration::from_secs(EARLIER_PERMISSION_S);
 
 /// The result of a probe and the time from its request to its response, for the requests that
 /// waited for it.
@@ -71,12 +72,22 @@ impl FetcherState {
         let adds_nothing =
             request.policy.digest.is_some() && !permission.covers_any(&request.policy);
         if !adds_nothing || grant.is_none() {
-            let period = Duration::from_secs(request.site.rights.remember_s);
+            let rights = &request.site.rights;
+            let remembered = Duration::from_secs(rights.remember_s);
+            let period = match rights.unreachable {
+                OutagePolicy::Allow => remembered.max(OUTAGE_PERIOD),
+                OutagePolicy::Public | OutagePolicy::Refuse => remembered,
+            };
             let is_personal = request.is_only_audience(response);
             if is_personal {
                 self.permissions.forget(&authorization.claim);
             } else {
-                self.permissions.grant(&authorization.claim, &permission, (sent, period));
+                self.permissions.grant(
+                    &authorization.claim,
+                    &permission,
+                    (sent, remembered),
+                    period,
+                );
             }
             *grant = Some(HeldPermission {
                 permission: Arc::clone(&permission),
@@ -114,7 +125,7 @@ impl FetcherState {
     /// none.
     ///
     /// # Errors
-    /// When the origin gives no usable response and no earlier permission applies.
+    /// When the origin gives no usable response.
     pub(crate) async fn authorize(
         &self,
         request: &FetchRequest,
@@ -142,23 +153,10 @@ impl FetcherState {
             }
         };
         drop(shared);
-        let is_outage = match &outcome {
-            ProbeOutcome::Allowed(permission) if authorization.grant().is_none() => {
-                authorization.set_permission(Some(Arc::clone(permission)), basis);
-                false
-            }
-            ProbeOutcome::Unavailable
-            | ProbeOutcome::Failed(FetchError::Origin(
-                OriginError::Unreachable { .. }
-                | OriginError::Timeout { .. }
-                | OriginError::Limited { .. },
-            )) => true,
-            _ => false,
-        };
-        if is_outage && let Some(earlier) = self.find_earlier_permission(request, authorization) {
-            tracing::debug!(site = request.site.name(), "using a permission from before an outage");
-            authorization.set_permission(Some(earlier), PermissionBasis::Outage);
-            return Ok(None);
+        if let ProbeOutcome::Allowed(permission) = &outcome
+            && authorization.grant().is_none()
+        {
+            authorization.set_permission(Some(Arc::clone(permission)), basis);
         }
         match outcome {
             ProbeOutcome::Failed(error) => Err(error),
@@ -166,18 +164,29 @@ impl FetcherState {
         }
     }
 
-    /// The client's permission from before an outage, if the site accepts those.
+    /// The client's own permission from before an outage, if the site accepts those.
     pub(crate) fn find_earlier_permission(
         &self,
         request: &FetchRequest,
-        authorization: &Authorization,
     ) -> Option<Arc<Permission>> {
-        if request.site.rights.unreachable != OutagePolicy::Allow {
-            return None;
-        }
-        let claim = (&authorization.claim, &*request.policy);
-        let earlier = self.permissions.find(claim, OUTAGE_PERIOD, clock::monotonic());
+        let claim = (&self.find_earlier_claim(request)?, &*request.policy);
+        let earlier = self.permissions.find_own(claim, OUTAGE_PERIOD, clock::monotonic());
         earlier.filter(|earlier| earlier.covers_any(&request.policy))
+    }
+
+    /// Whether the client could read the request's whole scope before an outage, if the site
+    /// accepts that.
+    pub(crate) fn was_reader_of_scope(&self, request: &FetchRequest) -> bool {
+        self.find_earlier_claim(request)
+            .is_some_and(|it| self.permissions.is_reader(&it, OUTAGE_PERIOD, clock::monotonic()))
+    }
+
+    /// What guests may read is in the records, which a refusal ends on all nodes.
+    fn find_earlier_claim(&self, request: &FetchRequest) -> Option<AccessClaim> {
+        let site = &request.site;
+        let applies = site.rights.unreachable == OutagePolicy::Allow
+            && !site.identity.is_anonymous(request.own_target(), &request.headers);
+        applies.then(|| Authorization::new(self, request).claim)
     }
 
     /// Sends the probes. Also returns the last response if it answers the client's request.

@@ -90,10 +90,9 @@ impl Fetcher {
     /// As [`Fetcher::get`].
     pub(crate) async fn get_private(
         &self,
-        mut request: FetchRequest,
+        request: FetchRequest,
         authorization: Arc<Authorization>,
     ) -> Result<Fetched> {
-        request.authorization = Some(Arc::clone(&authorization));
         let fetched = if serve::wants_origin(&request.client) {
             Ok(None)
         } else if request.is_signed_range() {
@@ -173,6 +172,14 @@ impl Fetcher {
             }
             read => read.ok(),
         }
+    }
+
+    /// Reads under the permission that the request holds already.
+    pub(crate) async fn read_with_held_permission(
+        &self,
+        request: &FetchRequest,
+    ) -> Option<Fetched> {
+        self.read_permitted(request, &request.grant()?, None).await.ok()?.ok()
     }
 
     /// Reads once under a permission.

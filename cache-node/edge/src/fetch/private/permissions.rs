@@ -20,7 +20,7 @@ const PERMISSIONS_MAX: usize = 32_768;
 /// A permission with more bytes of headers is not remembered.
 const HEADER_BYTES_MAX: usize = 4_096;
 
-/// When a permission was requested, the permission, and its site's validity period at that time.
+/// When a permission was requested, the permission, and how long it is kept.
 type PermissionEntry = (Instant, Arc<Permission>, Duration);
 
 /// The remembered permissions.
@@ -52,13 +52,38 @@ impl Permissions {
         other?.for_readers(policy).map(Arc::new)
     }
 
+    /// Like [`Permissions::find`], but without what only an anonymous client has shown.
+    pub(crate) fn find_own(
+        &self,
+        (claim, policy): (&AccessClaim, &RequestPolicy),
+        period: Duration,
+        now: Instant,
+    ) -> Option<Arc<Permission>> {
+        self.get(&claim.own, period, now).or_else(|| {
+            let present = self.get(claim.scope.as_ref()?.presence.as_ref()?, period, now)?;
+            present.for_readers(policy).filter(|_| self.is_reader(claim, period, now)).map(Arc::new)
+        })
+    }
+
+    /// Whether the client itself has a permission for its scope that is younger than `period`.
+    pub(crate) fn is_reader(&self, claim: &AccessClaim, period: Duration, now: Instant) -> bool {
+        claim.scope.as_ref().is_some_and(|it| self.get(&it.readers[0], period, now).is_some())
+    }
+
+    fn get(&self, key: &PermissionKey, period: Duration, now: Instant) -> Option<Arc<Permission>> {
+        let granted = self.0.lock();
+        let (at, permission, _) = granted.get(key)?;
+        (now.saturating_duration_since(*at) < period).then(|| Arc::clone(permission))
+    }
+
     /// Remembers the permission from a request that was sent at `sent`. Permissions last for
-    /// `period`.
+    /// `period`, and are kept for `kept`.
     pub(crate) fn grant(
         &self,
         claim: &AccessClaim,
         permission: &Arc<Permission>,
         (sent, period): (Instant, Duration),
+        kept: Duration,
     ) {
         let mut granted = self.0.lock();
         if permission.header_bytes() > HEADER_BYTES_MAX {
@@ -74,7 +99,7 @@ impl Permissions {
         let presence = scope.and_then(|scope| scope.presence).filter(|_| is_reader);
         granted.sweep(|(at, _, period)| sent.saturating_duration_since(*at) < *period);
         for key in [Some(claim.own), reader, presence].into_iter().flatten() {
-            granted.insert(key, (sent, Arc::clone(permission), period));
+            granted.insert(key, (sent, Arc::clone(permission), kept));
         }
     }
 
@@ -134,13 +159,13 @@ mod tests {
     fn permissions_expire_and_are_revoked_by_a_refusal() {
         let (permissions, start) = (Permissions::default(), clock::monotonic());
         let tagged = permission("etag", "\"1\"");
-        permissions.grant(&claim(1, 1), &tagged, (start, MINUTE));
+        permissions.grant(&claim(1, 1), &tagged, (start, MINUTE), MINUTE);
         assert!(has(&permissions, &claim(1, 1), start + MINUTE / 2));
         assert!(!has(&permissions, &claim(1, 1), start + MINUTE));
         assert!(!has(&permissions, &claim(2, 1), start), "another client");
         permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
         assert!(!has(&permissions, &claim(1, 1), start));
-        permissions.grant(&claim(0, 1), &tagged, (start, MINUTE));
+        permissions.grant(&claim(0, 1), &tagged, (start, MINUTE), MINUTE);
         assert!(
             has(&permissions, &claim(2, 1), start),
             "an anonymous permission covers every client"
@@ -154,17 +179,39 @@ mod tests {
             &claim(1, 1),
             &permission("link", &"a".repeat(HEADER_BYTES_MAX)),
             (start, MINUTE),
+            MINUTE,
         );
         assert!(!has(&permissions, &claim(1, 1), start), "too large");
+    }
+
+    #[test]
+    fn kept_permissions_outlast_their_period_only_for_their_own_client() {
+        let (permissions, start, day) =
+            (Permissions::default(), clock::monotonic(), MINUTE * 1_440);
+        let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
+        for (client, url) in [(1, 1), (0, 1), (0, 5)] {
+            permissions.grant(&claim(client, url), &digest, (start, MINUTE), day);
+        }
+        let later = start + MINUTE * 60;
+        for _ in 0..300 {
+            permissions.grant(&claim(3, 1), &digest, (later, MINUTE), day);
+        }
+        let had = |client, url| {
+            let claim = (&claim(client, url), &RequestPolicy::default());
+            permissions.find_own(claim, day, later).is_some()
+        };
+        assert!(!has(&permissions, &claim(1, 1), later));
+        assert_eq!([had(1, 1), had(1, 5), had(1, 6)], [true, true, false]);
+        assert_eq!([had(2, 1), had(2, 5)], [false, false], "only a guest has read these");
     }
 
     #[test]
     fn expired_permissions_are_freed() {
         let (permissions, start) = (Permissions::default(), clock::monotonic());
         let (old, new) = (permission("etag", "\"1\""), permission("etag", "\"2\""));
-        permissions.grant(&claim(1, 1), &old, (start, MINUTE));
+        permissions.grant(&claim(1, 1), &old, (start, MINUTE), MINUTE);
         for _ in 0..300 {
-            permissions.grant(&claim(2, 1), &new, (start + MINUTE, MINUTE));
+            permissions.grant(&claim(2, 1), &new, (start + MINUTE, MINUTE), MINUTE);
         }
         assert_eq!(Arc::strong_count(&old), 1);
     }
@@ -173,13 +220,18 @@ mod tests {
     fn readers_of_a_scope_get_only_what_is_known_to_be_in_it() {
         let (permissions, now) = (Permissions::default(), clock::monotonic());
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
-        permissions.grant(&claim(1, 1), &digest, (now, MINUTE));
+        permissions.grant(&claim(1, 1), &digest, (now, MINUTE), MINUTE);
         assert!(!has(&permissions, &claim(1, 5), now), "not known to be there");
-        permissions.grant(&claim(2, 5), &digest, (now, MINUTE));
+        permissions.grant(&claim(2, 5), &digest, (now, MINUTE), MINUTE);
         assert!(has(&permissions, &claim(1, 5), now));
-        permissions.grant(&claim(3, 1), &permission("content-type", "text/html"), (now, MINUTE));
+        permissions.grant(
+            &claim(3, 1),
+            &permission("content-type", "text/html"),
+            (now, MINUTE),
+            MINUTE,
+        );
         assert!(!has(&permissions, &claim(3, 5), now), "a login page opens no scope");
-        permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), (now, MINUTE));
+        permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), (now, MINUTE), MINUTE);
         assert!(
             !has(&permissions, &claim(1, 7), now),
             "only a client without access to the scope has seen it"

@@ -5,14 +5,16 @@
 //! | `types` | the request, the result of its lookup, and errors |
 //! | `credentials` | the client's credentials, and the request without them |
 //! | `grant` | the permission that the request holds |
+//! | `guest` | the one probe that shows what a guest gets |
 //! | `miss_gate` | applies the client's limit for misses |
 //! | `origin_response` | sends the request to the origin, and decides how the response may be used |
-//! | `own_url` | fetches unshared responses with the parameters that the key ignores |
+//! | `own_url` | the client's URL, with the parameters that the key ignores |
 //! | `remaining_range` | requests the rest of an interrupted body |
 //! | `sharing_history` | the keys whose responses could not be shared recently |
 
 pub(super) mod credentials;
 pub(super) mod grant;
+pub(super) mod guest;
 pub(super) mod miss_gate;
 pub(super) mod origin_response;
 pub(super) mod own_url;

@@ -203,7 +203,6 @@ impl FetcherState {
         };
         // Boxed, because this future and its callers' together would overflow the stack.
         let response = self.origin.fetch(&request.site, sent, true).boxed().await?;
-        self.slow_origins.clear(&request.site, response.status);
         if response.status == StatusCode::NOT_MODIFIED && !is_conditional {
             let reason = "304 answers a request without a condition".to_owned();
             return Err(OriginError::Malformed { origin: request.site.origin(), reason }.into());

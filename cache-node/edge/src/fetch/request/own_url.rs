@@ -1,30 +1,18 @@
-//! Fetches responses that are not shared with the client's own URL, including the parameters that
-//! the cache key ignores.
-//!
-//! Only the response shows whether it can be shared, so the first request for a key may use the
-//! wrong URL, and is then repeated with the other one. Requests try the key's URL first, so that a
-//! fill costs the origin one request. Only the page load of a link that may work only once tries
-//! its own URL first.
-//!
-//! Invariant: a response to the client's own URL is never stored and never grants a permission, so
-//! ignored parameters cannot change what other clients receive.
+//! A client's own URL, including the parameters that the cache key ignores. `sources/own_url.rs`
+//! requests it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use http::StatusCode;
 use http::header::ACCEPT;
-use http::{Method, StatusCode};
 use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::caching::storable::NotStorable;
 use shoal_http::message::resume::is_transient;
 
-use super::origin_response::ClassifiedResponse;
 use super::sharing_history::Sharing;
-use super::types::{FetchError, FetchRequest, OriginResponse, Result};
+use super::types::{FetchRequest, OriginResponse};
 use crate::clock;
-use crate::fetch::flights::job::FlightJob;
-use crate::fetch::{Fetched, Fetcher};
-use crate::origin::OriginError;
 
 /// The length of a path segment that can hold a token: 64 bits in base64.
 const TOKEN_CHARS_MIN: usize = 11;
@@ -34,7 +22,7 @@ const TOKEN_CHARS_MIN: usize = 11;
 pub(crate) struct OwnUrl {
     target: String,
     /// A request for the key's URL could use up the link.
-    may_work_once: bool,
+    pub(crate) may_work_once: bool,
     /// The client's response has been fetched with this URL.
     is_answered: AtomicBool,
 }
@@ -43,6 +31,10 @@ impl OwnUrl {
     /// Whether the client's response has been fetched with this URL.
     pub(crate) fn is_answered(&self) -> bool {
         self.is_answered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_answered(&self, is_answered: bool) {
+        self.is_answered.store(is_answered, Ordering::Relaxed);
     }
 }
 
@@ -80,13 +72,13 @@ impl FetchRequest {
         self.own_url.as_ref().filter(|_| self.authorization.is_none() && self.part().is_none())
     }
 
-    fn with_own_url(&self, own: &OwnUrl) -> Self {
-        Self { signed: Some(own.target.clone()), ..self.clone() }
+    pub(crate) fn with_own_url(&self, own: &OwnUrl) -> Self {
+        Self { client_target: Some(own.target.clone()), ..self.clone() }
     }
 
     /// Whether no other client could get this response, and it may depend on the URL. A failing
     /// origin is not sent a second request.
-    fn is_for_one_client(&self, response: &OriginResponse) -> bool {
+    pub(crate) fn is_for_one_client(&self, response: &OriginResponse) -> bool {
         let now_ms = clock::unix_ms();
         let times = ExchangeTimes { request_ms: now_ms, response_ms: now_ms };
         let is_about_conditions = matches!(
@@ -100,77 +92,5 @@ impl FetchRequest {
                 storable.is_err() && !is_transient(response.status) && !is_about_conditions
             }
         }
-    }
-}
-
-impl Fetcher {
-    /// Like [`Fetcher::get_by_key`], but replaces a response for one client that was fetched with
-    /// the key's URL.
-    pub(crate) async fn get_for_own_url(
-        &self,
-        request: FetchRequest,
-        own: Arc<OwnUrl>,
-    ) -> Result<Fetched> {
-        own.is_answered.store(false, Ordering::Relaxed);
-        match self.get_by_key(request.clone()).await? {
-            Fetched::Pass(response)
-                if !own.is_answered() && request.is_for_one_client(&response) =>
-            {
-                // Release its budget permit before sending another request.
-                drop(response);
-                self.pass_request(&request).await.map(Fetched::Pass)
-            }
-            fetched => Ok(fetched),
-        }
-    }
-
-    /// Sends the client's request with its own URL.
-    pub(crate) async fn pass_own_url(
-        &self,
-        request: &FetchRequest,
-        own: &OwnUrl,
-    ) -> Result<OriginResponse> {
-        own.is_answered.store(true, Ordering::Relaxed);
-        let (sent, conditions) = (request.with_own_url(own), request.conditions.clone());
-        let answer = self.inner.fetch_as_client(sent.method.clone(), &sent, conditions).await?;
-        // The next request fills the key. An unshared response proves nothing about the key,
-        // since the parameters may have caused it.
-        if answer.sharing == Some(Sharing::Shared) {
-            self.inner.record_sharing(request, answer.response.status, answer.sharing);
-        }
-        Ok(answer.response)
-    }
-
-    /// Whether a request that waits for no other one is sent with its own URL at once.
-    pub(crate) fn prefers_own_url(&self, request: &FetchRequest, has_copy: bool) -> bool {
-        request
-            .usable_own_url()
-            .is_some_and(|own| (own.may_work_once && !has_copy) || self.inner.is_unshared(request))
-    }
-}
-
-impl FlightJob {
-    /// Requests a page with the URL of the client that started the flight. Returns the response if
-    /// it is for that client alone, and `None` if the key's URL is needed after all.
-    pub(crate) async fn try_own_url(&mut self) -> Option<Result<ClassifiedResponse>> {
-        let is_first =
-            self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
-        let own =
-            self.request.usable_own_url().filter(|own| is_first && own.may_work_once).cloned()?;
-        let sent = self.prioritised_request().with_own_url(&own);
-        let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
-        let answer = match answer {
-            Ok(answer) => answer,
-            // The parameters may have caused it, and other clients wait for this flight.
-            Err(FetchError::Origin(
-                OriginError::Unreachable { .. } | OriginError::Malformed { .. },
-            )) => return None,
-            Err(error) => return Some(Err(error)),
-        };
-        if !sent.is_for_one_client(&answer.response) {
-            return None;
-        }
-        own.is_answered.store(true, Ordering::Relaxed);
-        Some(Ok(answer))
     }
 }

@@ -56,9 +56,9 @@ pub struct FetchRequest {
     pub avoid: Option<ManifestId>,
     /// Where the origin's informational responses go, if the client can receive them.
     pub interims: Option<Interims>,
-    /// Path and query as the client sent them, if it signed them or added a token. They are only
-    /// sent to the origin.
-    pub signed: Option<String>,
+    /// Path and query as the client sent them, if the origin must get them instead of `target`:
+    /// they are signed, or the response is not shared.
+    pub client_target: Option<String>,
     /// The client's URL for responses that are not shared, if the site's `key` changes it.
     pub(crate) own_url: Option<Arc<OwnUrl>>,
     /// The client's authorisation state, if the origin authorises each client.
@@ -72,6 +72,9 @@ pub struct FetchRequest {
     pub(crate) is_probe: bool,
     /// This node has removed the client's credentials, to get what a guest gets.
     pub(crate) is_as_guest: bool,
+    /// Why a fallback reads instead of the origin. It accepts a copy within `stale-if-error` at
+    /// once, and never passes the request on.
+    pub(crate) fallback: Option<StaleReason>,
     /// The client's range and conditions, if the origin accepts no others. In that case, bytes that
     /// the cluster lacks cannot be filled.
     pub(crate) signed_range: Option<Arc<HeaderMap>>,
@@ -120,13 +123,14 @@ impl FetchRequest {
             extent: Extent::Wanted,
             avoid: None,
             interims: None,
-            signed: None,
+            client_target: None,
             own_url: None,
             authorization: None,
             locator: None,
             is_from_node: false,
             is_probe: false,
             is_as_guest: false,
+            fallback: None,
             signed_range: None,
             priority: PrioritySource::default(),
             miss_gate: None,
@@ -140,7 +144,7 @@ impl FetchRequest {
 
     /// The target of requests with the client's own credentials.
     pub(crate) fn own_target(&self) -> &str {
-        self.signed.as_deref().unwrap_or(&self.target)
+        self.client_target.as_deref().unwrap_or(&self.target)
     }
 
     /// Whether fills use the site's credentials instead of the client's.
@@ -159,6 +163,11 @@ impl FetchRequest {
             AllowedConditions::Fixed => true,
         };
         is_covered && !self.fills_as_site()
+    }
+
+    /// [`FetchRequest::fallback`], which does not apply to the parts of the object that it finds.
+    pub(crate) fn fallback_reason(&self) -> Option<StaleReason> {
+        self.fallback.filter(|_| self.part().is_none())
     }
 
     /// The part, if the request is for one.

@@ -118,7 +118,7 @@ impl FetchRequest {
     /// Whether the origin may refuse this request without the client's credentials.
     fn needs_client_credentials(&self) -> bool {
         let is_personal =
-            self.site.origin_authorizes() || self.user().is_some() || self.signed.is_some();
+            self.site.origin_authorizes() || self.user().is_some() || self.client_target.is_some();
         is_personal && !self.fills_as_site()
     }
 }

@@ -1,91 +1,71 @@
-//! Decides what clients get while the origin fails or is slow.
+//! Ends a flight whose origin fails. Its requests share a stale copy, so that they do not ask the
+//! origin one after the other.
 //!
 //! Invariants: a transient failure (408, 425, 429, 5xx, no response) says nothing about the
 //! content, so it never removes or replaces a stored copy. A cacheable error is stored next to that
 //! copy, under its own key. Stale copies are served only within `stale-if-error`.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use http::StatusCode;
-use parking_lot::Mutex;
-use shoal_http::caching::serve::OriginFailure;
+use shoal_http::caching::serve::{OriginFailure, is_within_error_window};
 use shoal_http::keys::key::error_key;
+use shoal_http::keys::label::variants_label;
 use shoal_http::message::resume::is_transient;
-use shoal_http::site::Site;
 use shoal_proto::ObjectHead;
 use shoal_proto::wire::v1::follow_failed::Reason;
+use tokio::sync::oneshot;
 
 use super::from_origin::pass_response;
 use crate::clock;
-use crate::directory::FenceVerdict;
+use crate::directory::{FenceVerdict, UrlPurge};
+use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
-use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, Result, StaleReason};
-use crate::fetch::response::found::{FoundObject, LookupResult};
-use crate::fetch::{Fetcher, FetcherState};
-use crate::generations::Generations;
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, StaleReason};
+use crate::fetch::response::found::FoundObject;
 use crate::origin::OriginError;
 
-/// How long a request that has a stale copy waits for an origin that has stopped answering.
-const WAIT_WHILE_SLOW: Duration = Duration::from_millis(100);
-/// How long an origin counts as slow, unless it answers. Longer than the edge's shortened limit for
-/// mirrors, which would otherwise end requests before they get their stale copy.
-const SLOW_PERIOD: Duration = Duration::from_secs(35);
-/// Maximum number of slow origins per generation.
-const SLOW_ORIGINS_MAX: usize = 1_024;
-
-/// Origins that kept a request waiting for `ttl.stale_after_ms` and have not responded since. A
-/// build sends many requests in a row, and must not wait that long for each.
-#[derive(Default)]
-pub(crate) struct SlowOrigins(Mutex<Generations<String, Instant, SLOW_ORIGINS_MAX>>);
-
-impl SlowOrigins {
-    /// How long a request waits before it gets a stale copy; `None` if the site sets no limit.
-    pub(crate) fn wait_limit(&self, site: &Site) -> Option<Duration> {
-        let limit = Duration::from_millis(site.ttl.stale_after_ms?);
-        let since = self.0.lock().get(&origin_name(site)).copied();
-        let is_slow = since.is_some_and(|at| clock::since(at) < SLOW_PERIOD);
-        Some(if is_slow { limit.min(WAIT_WHILE_SLOW) } else { limit })
-    }
-
-    /// Marks the origin as slow after a request has timed out.
-    pub(crate) fn mark_slow(&self, site: &Site) {
-        self.0.lock().insert(origin_name(site), clock::monotonic());
-    }
-
-    /// Notes that the origin has answered.
-    pub(crate) fn clear(&self, site: &Site, status: StatusCode) {
-        if site.ttl.stale_after_ms.is_some() && !is_transient(status) {
-            self.0.lock().remove(&origin_name(site));
-        }
-    }
-}
-
-/// Identifies an origin. Each registry of a site is tracked separately, however the client selected
-/// it.
-fn origin_name(site: &Site) -> String {
-    format!("{} {}", site.name(), site.origin())
-}
+/// How long a refusal waits until other nodes have dropped their copies.
+const WITHDRAWAL_WAIT: Duration = Duration::from_secs(1);
 
 fn is_failure(head: &ObjectHead) -> bool {
     StatusCode::from_u16(head.status).is_ok_and(is_transient)
 }
 
 impl FetcherState {
-    /// The stored copy that a request may get instead of an error.
-    async fn find_fallback(
+    /// Removes a copy that the origin's response with this status has outdated. If the origin has
+    /// refused a guest, no other node may serve its copy in a later outage either.
+    pub(crate) async fn remove_outdated(
         &self,
         request: &FetchRequest,
-        reason: StaleReason,
-    ) -> Option<FoundObject> {
-        let stored = self.store.get(&request.key).await?;
-        let head = stored.manifest().head();
-        let is_allowed = request.avoid != Some(stored.manifest_id())
-            && self.is_usable(head, request)
-            && request.may_serve_on_error(head, OriginFailure::Unreachable);
-        is_allowed.then(|| FoundObject::stored(stored, Lookup::Stale(reason)))
+        head: &ObjectHead,
+        status: StatusCode,
+    ) {
+        let (key, freshness, site) = (head.key, head.freshness, &request.site);
+        self.remove(key, move |head| head.freshness == freshness).await;
+        let is_withdrawn = (status.is_client_error() || status.is_redirection())
+            && status != StatusCode::NOT_MODIFIED
+            && request.user().is_none()
+            && is_within_error_window(&freshness, clock::unix_ms());
+        // Pins protect content with a digest under this key.
+        if !is_withdrawn || site.origin_authorizes() || request.policy.digest.is_some() {
+            return;
+        }
+        // Pinned answers have the label of the URL's variants, so the fence gets one that nothing has.
+        let variants = variants_label(&self.secret, site.name(), &error_key(&self.secret, &key));
+        let purge = UrlPurge { key, site: site.name().to_owned(), variants };
+        let (directory, (done, written)) = (Arc::clone(&self.directory), oneshot::channel());
+        self.tasks.spawn_until_stopped("withdraw", async move {
+            if let Err(error) = directory.invalidate(purge).await {
+                tracing::warn!(%error, "other nodes may keep a copy that the origin has withdrawn");
+            }
+            let _ = done.send(());
+        });
+        let _ = tokio::time::timeout(WITHDRAWAL_WAIT, written).await;
     }
 
     /// Finds the fresh cached error that is stored next to the object.
@@ -96,50 +76,6 @@ impl FetcherState {
             && request.judge(head).is_fresh(clock::unix_ms())
             && self.selects(head, request);
         answers.then(|| FoundObject::stored(stored, Lookup::Hit))
-    }
-}
-
-impl Fetcher {
-    /// Replaces the failure of a request's own attempt by a stale copy, if one is allowed.
-    pub(crate) async fn or_stale(
-        &self,
-        request: &FetchRequest,
-        result: Result<LookupResult>,
-    ) -> Result<LookupResult> {
-        let has_failed = match &result {
-            Ok(LookupResult::Origin(response)) => is_transient(response.status),
-            Ok(LookupResult::Object(found)) => is_failure(found.head()),
-            Err(error) => matches!(error, FetchError::Origin(_)),
-        };
-        if !has_failed {
-            return result;
-        }
-        let stale = self.inner.find_fallback(request, StaleReason::OriginError).await;
-        stale.map_or(result, |stale| Ok(LookupResult::Object(stale)))
-    }
-
-    /// Returns a stale copy once the flight, which has run for `waited`, has kept the request
-    /// waiting for the site's `ttl.stale_after_ms`. Never returns if there is no such setting or
-    /// copy.
-    pub(crate) async fn wait_for_stale(
-        &self,
-        request: &FetchRequest,
-        waited: Duration,
-    ) -> FoundObject {
-        if let Some(limit) = self.inner.slow_origins.wait_limit(&request.site) {
-            tokio::time::sleep(limit.saturating_sub(waited)).await;
-            // Without a session, this node may have missed a purge.
-            if self.inner.directory.has_session_lease()
-                && let Some(stale) =
-                    self.inner.find_fallback(request, StaleReason::OriginSlow).await
-            {
-                if waited < limit {
-                    self.inner.slow_origins.mark_slow(&request.site);
-                }
-                return stale;
-            }
-        }
-        std::future::pending().await
     }
 }
 

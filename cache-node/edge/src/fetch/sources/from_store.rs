@@ -9,8 +9,8 @@ use std::cell::Cell;
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
 use shoal_http::caching::serve::{
-    OnHit, OriginFailure, is_accepted, is_ever_fresh, may_serve_stale_on_error, on_hit,
-    wants_origin,
+    OnHit, OriginFailure, is_accepted, is_ever_fresh, is_for_outages, is_within_error_window,
+    may_serve_stale_on_error, on_hit, wants_origin,
 };
 use shoal_http::caching::{parts, vary};
 use shoal_http::config::options::SetCookie;
@@ -18,7 +18,7 @@ use shoal_http::keys::key::keys_of_all_versions;
 use shoal_http::keys::{label, tags};
 use shoal_http::message::hop;
 use shoal_http::rights;
-use shoal_proto::{Header, Labels, ObjectHead, ObjectKey};
+use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
 use crate::clock;
 use crate::directory::FenceVerdict;
@@ -97,6 +97,11 @@ impl Fetcher {
         if !self.inner.selects(head, request) {
             return LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit));
         }
+        if let Some(reason) = request.fallback_reason()
+            && request.may_fall_back_to(head, &freshness)
+        {
+            return LocalLookup::Found(FoundObject::stored(stored, Lookup::Stale(reason)));
+        }
         if matches!(by_site, SiteVerdict::Unconfirmed(_)) {
             return LocalLookup::Nothing;
         }
@@ -136,6 +141,17 @@ impl FetchRequest {
             Some(_) => SiteVerdict::Usable(head.freshness),
             None => judge_stored(&self.site, head),
         }
+    }
+
+    /// Whether a stored response with this `freshness` may replace the origin's for this client.
+    fn may_fall_back_to(&self, head: &ObjectHead, freshness: &Freshness) -> bool {
+        let is_for_client = || {
+            let (headers, is_guest) = (hop::from_stored(&head.headers), self.user().is_none());
+            !self.site.origin_authorizes()
+                && is_for_outages(&headers, &self.rules_of(head), is_guest)
+        };
+        is_within_error_window(freshness, clock::unix_ms())
+            && (is_ever_fresh(freshness) || is_for_client())
     }
 
     /// Whether the stored response may be served although its validation failed.

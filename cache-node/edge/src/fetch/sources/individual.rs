@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE, SET_COOKIE};
 use http::{Method, StatusCode};
 use shoal_http::caching::freshness::freshness;
-use shoal_http::caching::serve::is_ever_fresh;
+use shoal_http::caching::serve::{is_ever_fresh, is_for_outages, is_within_error_window};
 use shoal_http::caching::validation::{ConfirmedCopy, Validation};
 use shoal_http::caching::{conditional, parts};
 use shoal_http::message::hop;
@@ -23,6 +23,9 @@ use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::fetch::response::found::{FoundObject, LookupResult};
+
+/// How often a copy that is validated for each use is stored again during `stale-if-error`.
+const RENEWALS_PER_WINDOW: u64 = 10;
 
 impl Fetcher {
     /// Fetches a response for this request only. `known` is the local object under its key.
@@ -56,7 +59,7 @@ impl Fetcher {
         match (validation.confirms(&head, &classified.response.headers), known) {
             (ConfirmedCopy::Stored, Some(known)) => {
                 if known.growing().is_none()
-                    && request.gains_lifetime(&head, &classified)
+                    && request.should_renew(&head, &classified)
                     && let (_, Some(flight)) = self.inner.flights.join(request.key, true)
                 {
                     return self.store(request, Some(known), classified, flight).await;
@@ -84,6 +87,14 @@ impl Fetcher {
         classified: ClassifiedResponse,
     ) -> Result<LookupResult> {
         self.inner.record_sharing(request, classified.response.status, classified.sharing);
+        let status = classified.response.status;
+        if let (Some(known), Err(reason)) = (&known, classified.storable)
+            && known.head().freshness.stale_if_error_ms > 0
+            && status != StatusCode::PARTIAL_CONTENT
+            && request.invalidates_stored_copy(status, reason)
+        {
+            Box::pin(self.inner.remove_outdated(request, known.head(), status)).await;
+        }
         // The origin has evaluated these conditions, so the edge must not evaluate them again.
         let has_preconditions = [IF_MATCH, IF_UNMODIFIED_SINCE]
             .iter()
@@ -129,16 +140,22 @@ impl Fetcher {
 }
 
 impl FetchRequest {
-    /// Whether a `304` gives a lifetime to a copy that was validated for each use (RFC 9111 section
-    /// 4.3.4). A `304` that sets a cookie must reach its client as it is.
-    fn gains_lifetime(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
+    /// Whether a `304` is stored with a copy that is validated for each use (RFC 9111 section
+    /// 4.3.4): it gives the copy a lifetime, or a part of `stale-if-error` has passed. A `304` that
+    /// sets a cookie must reach its client as it is.
+    fn should_renew(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
         let update = &classified.response.headers;
         let Some(headers) = conditional::merge_not_modified(&stored.headers, update) else {
             return false;
         };
         let (headers, rules) = (hop::from_stored(&headers), self.rules_of(stored));
+        let renewed = freshness(&headers, classified.times, &rules);
+        let now_ms = classified.times.response_ms;
+        let is_due = is_within_error_window(&renewed, now_ms)
+            && is_for_outages(&headers, &rules, true)
+            && stored.freshness.age_ms(now_ms) > renewed.stale_if_error_ms / RENEWALS_PER_WINDOW;
         !update.contains_key(SET_COOKIE)
-            && is_ever_fresh(&freshness(&headers, classified.times, &rules))
+            && (is_ever_fresh(&renewed) || is_due)
             && self.may_store(classified.facts(StatusCode::OK, &headers, stored.length)).is_ok()
     }
 }

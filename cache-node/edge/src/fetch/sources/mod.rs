@@ -14,7 +14,8 @@
 //! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |
 //! | `validate` | asks the origin whether an object is still current |
 //! | `individual` | requests that cannot share a response |
-//! | `failure` | what clients get while the origin fails or is slow |
+//! | `own_url` | fetches unshared responses with the parameters that the key ignores |
+//! | `failure` | ends a flight whose origin fails |
 //! | `fill_body` | moves a body from the origin into a growing object |
 //! | `resume_fill` | completes an object whose filler was lost |
 //! | `verify` | compares bodies with their digests |
@@ -30,6 +31,7 @@ pub(super) mod from_peers;
 pub(super) mod from_store;
 pub(super) mod guest_fill;
 pub(super) mod individual;
+pub(super) mod own_url;
 pub(super) mod resume_fill;
 pub(super) mod slow_peers;
 pub(super) mod stale_copies;

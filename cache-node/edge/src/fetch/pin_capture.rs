@@ -22,11 +22,12 @@ use shoal_proto::limits::LABELS_MAX;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
-use super::guests::{GuestProof, collect_body};
+use super::pinned::guests::GuestProof;
 use crate::clock;
 use crate::directory::PinnedObject;
 use crate::fetch::flights::flight::wait_for_outcome;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::guest::collect_body;
 use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::Fetched;
 use crate::fetch::sources::verify;

@@ -1,0 +1,69 @@
+//! Reads the response for a key, and gives it the form that the client wants: compressed, or
+//! assembled from parts.
+
+use super::Fetcher;
+use super::request::types::{ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Result};
+use super::response::fetched::Fetched;
+use super::response::found::LookupResult;
+use crate::origin::OriginError;
+
+impl Fetcher {
+    /// Reads the response for a key without checking permissions. Switches to a variant's key if
+    /// the URL's key holds another variant.
+    pub(crate) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
+        let (url, compresses) = (request.key, request.site.compress.is_enabled());
+        if compresses && let Some(copy) = Box::pin(self.find_named_copy(&request)).await {
+            return Ok(copy);
+        }
+        let mut attempts = 0..ATTEMPTS_MAX;
+        loop {
+            let found = match self.find(&mut request, &mut attempts).await? {
+                LookupResult::Object(found) => found,
+                LookupResult::Origin(response) => return Ok(Fetched::Pass(response)),
+            };
+            if compresses && let Some(copy) = Box::pin(self.find_compressed(&found, &request)).await
+            {
+                return Ok(copy);
+            }
+            if !found.is_outline() && request.is_within_reach(found.growing()).await {
+                // Damaged chunks may come from any source.
+                request.fallback = None;
+                return Ok(Fetched::Object(found.with_body(&self.inner, request, true)));
+            }
+            // Missing parts would need other ranges than the signed one.
+            if !found.is_outline() || request.has_signed_conditions() {
+                break;
+            }
+            let outline = found.wait_until_stored().await?;
+            match self.assemble(&found, &request.for_rest_of(found.head())).await {
+                Err(error @ FetchError::OtherVersion { .. }) => {
+                    tracing::info!(%error, "refetching an object that is stored in parts");
+                    // First try the parts of the new version, if any; then fetch the whole object.
+                    if request.avoid.is_some() {
+                        if matches!(request.extent, Extent::Whole) {
+                            break;
+                        }
+                        request.extent = Extent::Whole;
+                    }
+                    request.avoid = Some(outline.manifest_id());
+                    request.key = url;
+                }
+                // The origin rejected this node's range request; try the client's own request
+                // instead.
+                Err(FetchError::Origin(error))
+                    if !matches!(
+                        error,
+                        OriginError::Timeout { .. } | OriginError::Limited { .. }
+                    ) =>
+                {
+                    break;
+                }
+                answered => return answered,
+            }
+        }
+        if request.fallback.is_some() {
+            return Err(FetchError::NotCached);
+        }
+        self.pass_request(&request).await.map(Fetched::Pass)
+    }
+}

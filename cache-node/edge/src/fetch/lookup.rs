@@ -1,0 +1,226 @@
+//! Moves a request through its states until it has found the response for a key.
+//!
+//! A request looks in the store, joins its key's flight, and checks that the result is the right
+//! variant and fresh enough for its client. Responses that cannot be shared are validated or
+//! fetched for that request only.
+
+use std::ops::Range;
+
+use futures::future::OptionFuture;
+use http::{Method, StatusCode};
+use shoal_http::caching::conditional::allows_not_modified;
+use shoal_http::caching::serve;
+use shoal_http::rights::PermissionBasis;
+
+use super::Fetcher;
+use super::flights::flight::{FlightOutcome, wait_for_outcome};
+use super::flights::job::FlightJob;
+use super::flights::state::StaleCopy;
+use super::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
+use super::response::found::{FoundObject, LookupResult};
+use super::sources::from_store::LocalLookup;
+use crate::clock;
+use crate::metrics::ResponseSource;
+
+/// The state of a request.
+enum ReadState {
+    /// Look in the store.
+    LookUp,
+    /// Join the key's flight, or start it.
+    Join,
+    /// Check the object that was found: it may be another variant, or too old for the client.
+    Check(FoundObject),
+    /// The request waited for a response that turned out to be an error, or private to one user.
+    Unshared,
+    /// No shared response applies: ask the origin, which may confirm the object that was found.
+    Validate(Option<FoundObject>),
+    /// Pass the request to the origin unchanged, and do not store the response.
+    Pass,
+    /// The response is ready.
+    Answered(LookupResult),
+}
+
+/// Decides whether an object that the request selects may answer it. A flight may have begun under
+/// other settings of the site.
+fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
+    let Some(freshness) = request.judge(found.head()).freshness() else { return ReadState::Pass };
+    let found = found.with_freshness(freshness);
+    if serve::is_accepted(found.head(), (&request.client, &request.conditions), clock::unix_ms()) {
+        ReadState::Answered(LookupResult::Object(found))
+    } else {
+        ReadState::Pass
+    }
+}
+
+/// Answers with a response that a flight did not store.
+fn pass_own_response(response: OriginResponse, request: &FetchRequest) -> ReadState {
+    // A `304` may answer this node's conditions rather than the client's.
+    if response.status == StatusCode::NOT_MODIFIED && !allows_not_modified(&request.conditions) {
+        return ReadState::Validate(None);
+    }
+    ReadState::Answered(LookupResult::Origin(response))
+}
+
+impl Fetcher {
+    /// Finds the response as it is stored or fetched, without assembling parts. Sets the request's
+    /// key to that of the matching variant. `attempts` are the remaining attempts.
+    ///
+    /// # Errors
+    /// As [`Fetcher::get`].
+    pub(crate) async fn find(
+        &self,
+        request: &mut FetchRequest,
+        attempts: &mut Range<u32>,
+    ) -> Result<LookupResult> {
+        let (url, mut has_waited, mut joined) = (request.key, false, None);
+        let is_fallback = request.fallback_reason().is_some();
+        // Without a permission, the request's own attempt has not looked on other nodes.
+        let has_outage_grant =
+            request.grant().is_some_and(|it| it.basis == PermissionBasis::Outage);
+        let wants_origin = serve::wants_origin(&request.client);
+        let mut state = if wants_origin { ReadState::Pass } else { ReadState::LookUp };
+        loop {
+            state = match state {
+                ReadState::LookUp | ReadState::Join if attempts.next().is_none() => ReadState::Pass,
+                ReadState::Validate(_) | ReadState::Pass if is_fallback => {
+                    return Err(FetchError::NotCached);
+                }
+                ReadState::Join if is_fallback && !has_outage_grant => {
+                    return Err(FetchError::NotCached);
+                }
+                ReadState::LookUp => match self.find_stored(request).await {
+                    LocalLookup::Found(found) => ReadState::Check(found),
+                    LocalLookup::Stale(found) => {
+                        if !request.has_signed_conditions() {
+                            self.inner.start_flight("refresh", request.for_refresh(found.head()));
+                        }
+                        ReadState::Check(found)
+                    }
+                    _ if request.client.only_if_cached => return Err(FetchError::NotCached),
+                    _ if request.has_signed_conditions() => ReadState::Pass,
+                    LocalLookup::Unconfirmed(found) => ReadState::Validate(Some(found)),
+                    LocalLookup::Nothing if self.inner.is_unshared(request) => {
+                        ReadState::Validate(None)
+                    }
+                    LocalLookup::Nothing => ReadState::Join,
+                },
+                ReadState::Join => {
+                    if !self.inner.flights.has(&request.key) {
+                        request.charge_miss()?;
+                    }
+                    let is_first = joined.replace(request.key) != Some(request.key);
+                    self.join(request, is_first && request.wants_stale_copies()).await?
+                }
+                // After an error or a private response, the next response may be shareable.
+                ReadState::Unshared if !std::mem::replace(&mut has_waited, true) => {
+                    ReadState::LookUp
+                }
+                ReadState::Unshared => ReadState::Validate(None),
+                ReadState::Check(found) if self.inner.selects(found.head(), request) => {
+                    check_selected(found, request)
+                }
+                ReadState::Check(other) => {
+                    match self.inner.variant_key(&url, other.head(), request) {
+                        Some(variant) => {
+                            request.key = variant;
+                            ReadState::LookUp
+                        }
+                        None => ReadState::Pass,
+                    }
+                }
+                ReadState::Validate(known) => {
+                    ReadState::Answered(self.fetch_individually(request, known).await?)
+                }
+                ReadState::Pass => {
+                    ReadState::Answered(LookupResult::Origin(self.pass_request(request).await?))
+                }
+                ReadState::Answered(answer) => return Ok(answer),
+            };
+        }
+    }
+
+    /// Joins or starts the key's flight, and waits for its outcome. With `seeks_stale`, stale
+    /// copies on other nodes are also used.
+    async fn join(&self, request: &FetchRequest, seeks_stale: bool) -> Result<ReadState> {
+        let (flights, trusts_tier_reply) =
+            (&self.inner.flights, self.inner.directory.has_session_lease());
+        if request.method == Method::HEAD
+            && !flights.has(&request.key)
+            && self.inner.store.get(&request.key).await.is_none()
+            && !(seeks_stale && self.inner.find_holders(&request.site, request.key).await.is_some())
+        {
+            return Ok(ReadState::Pass);
+        }
+        let (mut outcome, flight) = flights.join(request.key, trusts_tier_reply);
+        let waited = matches!(*outcome.borrow(), FlightOutcome::Pending);
+        let mut own_response = flight.map(|flight| {
+            let mut job = FlightJob::new(&self.inner, request.clone(), flight);
+            *job.pending_response() = request.take_probe_response();
+            if seeks_stale && job.pending_response().is_none() {
+                job.peers.stale_copy = StaleCopy::Wanted;
+            }
+            let response = job.begin_serving();
+            job.spawn("flight");
+            response
+        });
+        let started_flight = own_response.is_some();
+        let landed = tokio::select! {
+            biased;
+            // The flight may go on as a guest after its client has been answered.
+            Some(Ok(response)) = OptionFuture::from(own_response.as_mut()) => {
+                return Ok(pass_own_response(response, request));
+            }
+            landed = wait_for_outcome(&mut outcome) => landed,
+        };
+        if let Some(Ok(response)) = own_response.as_mut().map(|response| response.try_recv()) {
+            return Ok(pass_own_response(response, request));
+        }
+        Ok(match landed {
+            FlightOutcome::Pending | FlightOutcome::Retry => ReadState::Join,
+            FlightOutcome::StoredStale => ReadState::LookUp,
+            // A purge may have arrived since the flight began, and then its object must not be
+            // served.
+            past if self.inner.is_purged(&past) => {
+                flights.abandon(&request.key, &outcome);
+                ReadState::Join
+            }
+            // A copy of the previous version is still under way. Another flight gets the new one.
+            FlightOutcome::Found(found)
+                if !started_flight && self.is_outdated_copy(&found, request) =>
+            {
+                flights.abandon(&request.key, &outcome);
+                ReadState::Join
+            }
+            // The object streams through memory for earlier readers, and its beginning has been
+            // discarded.
+            FlightOutcome::Found(found)
+                if found.growing().is_some_and(|live| !live.expect_reader()) =>
+            {
+                ReadState::Pass
+            }
+            // The request that started the flight always gets its response.
+            FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
+            FlightOutcome::Found(mut found) => {
+                if found.lookup == Lookup::Miss {
+                    found.lookup = Lookup::Collapsed;
+                }
+                match found.may_serve_other_requests(waited) {
+                    true => ReadState::Check(found),
+                    false => ReadState::Validate(Some(found)),
+                }
+            }
+            FlightOutcome::Failed(error) => return Err(error),
+            FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
+            FlightOutcome::Error | FlightOutcome::Personal => ReadState::Unshared,
+            FlightOutcome::Pass => ReadState::Validate(None),
+        })
+    }
+
+    /// Whether the origin has just confirmed another version to this client than that of a copy.
+    /// This node's own fills do not count: a second flight would fill under the same lease.
+    fn is_outdated_copy(&self, found: &FoundObject, request: &FetchRequest) -> bool {
+        !matches!(found.tier, ResponseSource::Origin)
+            && request.origin_confirmed_other_version(found.head())
+            && self.inner.selects(found.head(), request)
+    }
+}

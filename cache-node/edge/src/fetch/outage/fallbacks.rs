@@ -1,0 +1,181 @@
+//! The ordered list of what may replace the origin's response.
+//!
+//! Invariants: a fallback never has a wider audience than its content. Only a pin replaces a
+//! response by which the origin has decided about the client.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::ACCEPT_ENCODING;
+use shoal_http::caching::serve;
+use shoal_http::message::resume::is_transient;
+use shoal_http::rights::PermissionBasis;
+use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::rights::public::outage_period_ms;
+use shoal_http::upstream;
+use shoal_proto::Header;
+
+use super::challenges::BASIC_CHALLENGE;
+use super::lapse::{is_stale_after_error, read_status};
+use crate::clock;
+use crate::fetch::Fetcher;
+use crate::fetch::private::earlier::build_response;
+use crate::fetch::request::types::{FetchRequest, Lookup, Result, StaleReason};
+use crate::fetch::response::fetched::Fetched;
+
+/// How long a fallback looks for content on other nodes with a flight, which may go on to the origin.
+const FLIGHT_WAIT: Duration = Duration::from_secs(5);
+
+/// What may replace the origin's response.
+#[derive(Clone, Copy)]
+pub(super) enum Fallback {
+    /// A pinned answer. It comes first, since a tag's newer manifest may name layers that no node has.
+    Pin,
+    /// This node's copy, within `stale-if-error`.
+    StaleCopy,
+    /// What the origin has shown to a guest.
+    PublicRecord,
+    /// What the origin has shown to this client, if the site accepts that.
+    EarlierPermission,
+    /// A request for the password, with which the client may have an earlier permission.
+    Challenge,
+    /// The response to a client's test of its connection.
+    Ping,
+}
+
+/// The fallbacks in the order in which they are tried.
+pub(super) const FALLBACKS: [Fallback; 6] = [
+    Fallback::Pin,
+    Fallback::StaleCopy,
+    Fallback::PublicRecord,
+    Fallback::EarlierPermission,
+    Fallback::Challenge,
+    Fallback::Ping,
+];
+
+impl Fetcher {
+    /// Replaces the result of an attempt by a fallback, if one applies after this lapse.
+    pub(crate) async fn replace_result(
+        &self,
+        request: &FetchRequest,
+        lapse: OriginLapse,
+        fetched: Result<Fetched>,
+    ) -> Result<Fetched> {
+        let may_replace = |response| {
+            let route = self.inner.route_to_pin(request);
+            route.is_some_and(|route| route.may_replace(&request.site, lapse, response))
+        };
+        let fallbacks = match &fetched {
+            Ok(response) if is_stale_after_error(response) => &[Fallback::Pin][..],
+            _ if lapse.is_undecided() => &FALLBACKS,
+            Ok(response) if may_replace(response) => &[Fallback::Pin],
+            _ => return fetched,
+        };
+        self.fall_back(request, lapse, fallbacks).await.map_or(fetched, Ok)
+    }
+
+    /// The first of `fallbacks` that answers the request.
+    pub(super) async fn fall_back(
+        &self,
+        request: &FetchRequest,
+        lapse: OriginLapse,
+        fallbacks: &[Fallback],
+    ) -> Option<Fetched> {
+        if serve::wants_origin(&request.client) {
+            return None;
+        }
+        let reason = match lapse {
+            OriginLapse::Slow => StaleReason::OriginSlow,
+            _ => StaleReason::OriginError,
+        };
+        let request = FetchRequest { fallback: Some(reason), interims: None, ..request.clone() };
+        for fallback in fallbacks {
+            let read = Box::pin(self.read_fallback(&request, lapse, *fallback)).await;
+            if let Some(Fetched::Object(mut object)) = read.filter(is_usable) {
+                object.lookup = Lookup::Stale(reason);
+                return Some(Fetched::Object(object));
+            }
+        }
+        None
+    }
+
+    async fn read_fallback(
+        &self,
+        request: &FetchRequest,
+        lapse: OriginLapse,
+        fallback: Fallback,
+    ) -> Option<Fetched> {
+        let (inner, site) = (&self.inner, &request.site);
+        match fallback {
+            Fallback::Pin => {
+                let route = inner.route_to_pin(request)?;
+                Box::pin(self.read_pinned(request, &route, lapse)).await
+            }
+            Fallback::StaleCopy if site.origin_authorizes() => {
+                Box::pin(self.read_with_held_permission(request)).await
+            }
+            Fallback::StaleCopy => Box::pin(self.read(request.clone())).await.ok(),
+            Fallback::PublicRecord | Fallback::EarlierPermission => {
+                // The origin has named the content, and the request only waits for its bytes.
+                let is_settled = request.grant().is_some_and(|grant| {
+                    grant.basis == PermissionBasis::Current
+                        || grant.permission.covers_any(&request.policy)
+                });
+                if !site.origin_authorizes() || (is_settled && lapse == OriginLapse::Slow) {
+                    return None;
+                }
+                let read = Box::pin(self.read_earlier(request, fallback));
+                tokio::time::timeout(FLIGHT_WAIT, read).await.ok()?
+            }
+            Fallback::Challenge => inner.challenges.is_due(request).then(|| {
+                let headers =
+                    [("www-authenticate", BASIC_CHALLENGE), ("cache-control", "no-store")];
+                respond(request, StatusCode::UNAUTHORIZED, &headers)
+            }),
+            Fallback::Ping => {
+                let headers = upstream::ping_headers(site, &request.target)?;
+                (outage_period_ms(site).is_some() || inner.directory.has_site_pins(site.name()))
+                    .then(|| respond(request, StatusCode::OK, headers))
+            }
+        }
+    }
+
+    /// Reads what the origin has shown before. Origins that compress on the fly send weak
+    /// entity-tags, so often only the plain variant is stored.
+    async fn read_earlier(&self, request: &FetchRequest, fallback: Fallback) -> Option<Fetched> {
+        let read = async |request: &FetchRequest| {
+            if matches!(fallback, Fallback::PublicRecord) {
+                let record =
+                    self.inner.find_public(request, outage_period_ms(&request.site)?).await?;
+                return self.read_record(request, &record).await;
+            }
+            let permission = self.inner.find_earlier_permission(request)?;
+            self.read_by_permission(request, permission, clock::unix_ms()).await
+        };
+        let fetched = Box::pin(read(request)).await.filter(is_usable);
+        if fetched.is_some() || !request.headers.contains_key(ACCEPT_ENCODING) {
+            return fetched;
+        }
+        let mut plain = request.clone();
+        plain.headers.remove(ACCEPT_ENCODING);
+        Box::pin(read(&plain)).await
+    }
+}
+
+/// Whether a read has found something else than the origin's failure, passed on or cached.
+fn is_usable(read: &Fetched) -> bool {
+    matches!(read, Fetched::Object(_)) && !is_transient(read_status(read))
+}
+
+fn respond(
+    request: &FetchRequest,
+    status: StatusCode,
+    headers: &[(&str, &'static str)],
+) -> Fetched {
+    let header = |(name, value): &(&str, &'static str)| Header {
+        name: (*name).to_owned(),
+        value: Bytes::from_static(value.as_bytes()),
+    };
+    build_response(request, status, headers.iter().map(header).collect(), clock::unix_ms())
+}

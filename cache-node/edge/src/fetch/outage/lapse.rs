@@ -1,0 +1,29 @@
+//! Classifies the result of a request's attempt.
+
+use http::StatusCode;
+use shoal_http::rights::pinned::OriginLapse;
+
+use crate::fetch::request::types::{FetchError, Lookup, Result, StaleReason};
+use crate::fetch::response::fetched::Fetched;
+
+/// Why a fallback may replace a result, if at all.
+pub(crate) fn classify(fetched: &Result<Fetched>) -> Option<OriginLapse> {
+    match fetched {
+        Err(FetchError::Origin(_) | FetchError::OtherVersion { .. }) => Some(OriginLapse::Outage),
+        Err(FetchError::NotCached | FetchError::Closed) => None,
+        Ok(fetched) if is_stale_after_error(fetched) => Some(OriginLapse::Outage),
+        Ok(fetched) => OriginLapse::from_status(read_status(fetched)),
+    }
+}
+
+/// Whether a flight has already replaced the origin's failure by a stale copy.
+pub(super) fn is_stale_after_error(fetched: &Fetched) -> bool {
+    matches!(fetched, Fetched::Object(it) if it.lookup == Lookup::Stale(StaleReason::OriginError))
+}
+
+pub(super) fn read_status(fetched: &Fetched) -> StatusCode {
+    match fetched {
+        Fetched::Object(object) => StatusCode::from_u16(object.head.status).unwrap_or_default(),
+        Fetched::Pass(response) => response.status,
+    }
+}

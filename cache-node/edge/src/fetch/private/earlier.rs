@@ -1,0 +1,125 @@
+//! Reads what a public record, or the permission of an earlier request, identifies.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream;
+use http::{Method, StatusCode};
+use shoal_http::keys::key::object_key;
+use shoal_http::rights::Permission;
+use shoal_http::rights::public::{PublicRecord, fresh_period_ms};
+use shoal_http::upstream;
+use shoal_proto::manifest::chunk_size_for;
+use shoal_proto::{Freshness, Header, Labels, ObjectHead};
+
+use crate::fetch::request::types::{BodyStream, FetchRequest, Lookup};
+use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
+use crate::fetch::{Fetcher, FetcherState};
+use crate::metrics::ResponseSource;
+
+impl FetcherState {
+    /// The same client's request for another target of its site.
+    pub(crate) fn retarget(&self, request: &FetchRequest, target: String) -> FetchRequest {
+        let key = object_key(&self.secret, &request.site, &request.client_authority, &target);
+        let policy = upstream::classify(&request.site, &target, &request.headers).into();
+        FetchRequest { key, policy, target, ..request.clone() }
+    }
+
+    /// For the request of a tag: the request that names the permitted content by its digest.
+    pub(crate) fn retarget_to_digest(
+        &self,
+        request: &FetchRequest,
+        permission: &Permission,
+    ) -> Option<FetchRequest> {
+        let digest = permission.digest().filter(|_| permission.proves_scope())?;
+        let target = upstream::target_by_digest(&request.policy, &request.target, &digest)?;
+        Some(self.retarget(request, target))
+    }
+}
+
+impl Fetcher {
+    /// Serves the document in a record, or the content that it identifies.
+    pub(crate) async fn read_record(
+        &self,
+        request: &FetchRequest,
+        record: &PublicRecord,
+    ) -> Option<Fetched> {
+        let Some((headers, body)) = record.document() else {
+            return self.read_by_permission(request, record.permission(), record.at_ms).await;
+        };
+        let status = if record.is_missing { StatusCode::NOT_FOUND } else { StatusCode::OK };
+        let bare = bare_head(request, body.len() as u64, record.at_ms);
+        let head = ObjectHead { status: status.as_u16(), headers, ..bare };
+        Some(with_body(head, Bytes::copy_from_slice(body.as_bytes())))
+    }
+
+    /// Serves the content identified by a permission granted at `at_ms`, if the cluster has it.
+    pub(crate) async fn read_by_permission(
+        &self,
+        request: &FetchRequest,
+        permission: Arc<Permission>,
+        at_ms: u64,
+    ) -> Option<Fetched> {
+        let length = permission.described_length().filter(|_| request.method == Method::HEAD);
+        if let Some(length) = length {
+            let head =
+                permission.head(&request.policy, &bare_head(request, length, at_ms), Vec::new());
+            return Some(without_body(head));
+        }
+        // containerd resolves a tag by `HEAD`, so its manifest may be stored only under its digest.
+        if request.fallback.is_some()
+            && let Some(by_digest) = self.inner.retarget_to_digest(request, &permission)
+            && let Some(fetched) = self.read_if_known(&by_digest, Arc::clone(&permission)).await
+        {
+            return Some(fetched);
+        }
+        self.read_if_known(request, permission).await
+    }
+
+    async fn read_if_known(
+        &self,
+        request: &FetchRequest,
+        permission: Arc<Permission>,
+    ) -> Option<Fetched> {
+        let key = request.with_locator(&self.inner.secret, permission.locator(&request.policy)).key;
+        if !self.is_known(&request.site, key).await {
+            return None;
+        }
+        Box::pin(self.read_with_earlier_permission(request, permission)).await
+    }
+}
+
+/// A response without a body that this node makes itself.
+pub(crate) fn build_response(
+    request: &FetchRequest,
+    status: StatusCode,
+    headers: Vec<Header>,
+    now_ms: u64,
+) -> Fetched {
+    without_body(ObjectHead { status: status.as_u16(), headers, ..bare_head(request, 0, now_ms) })
+}
+
+fn bare_head(request: &FetchRequest, length: u64, at_ms: u64) -> ObjectHead {
+    let lifetime_ms = fresh_period_ms(&request.site);
+    ObjectHead {
+        key: request.key,
+        site: request.site.name().to_owned(),
+        status: StatusCode::OK.as_u16(),
+        headers: Vec::new(),
+        length: Some(length),
+        chunk_size: chunk_size_for(Some(length)),
+        freshness: Freshness { response_time_ms: at_ms, lifetime_ms, ..Freshness::default() },
+        fence_position: 0,
+        labels: Labels::default(),
+    }
+}
+
+fn with_body(head: ObjectHead, body: Bytes) -> Fetched {
+    let (tier, lookup, body) = (ResponseSource::Memory, Lookup::Hit, BodySource::Whole(body));
+    Fetched::Object(FetchedObject { head: head.into(), tier, lookup, body, parts: None })
+}
+
+fn without_body(head: ObjectHead) -> Fetched {
+    let empty = |_| Box::pin(stream::empty()) as BodyStream;
+    Fetched::Object(FetchedObject::new(head.into(), ResponseSource::Memory, Lookup::Hit, empty))
+}

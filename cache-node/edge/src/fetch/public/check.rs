@@ -1,0 +1,374 @@
+//! Applies what a client's response reveals to records and pins. If it raises a doubt, a guest's
+//! probe decides.
+//!
+//! Invariant: when the origin refuses a guest, the content's records, its pins' public access and
+//! this node's anonymous permissions all end. A login page instead of known content is a refusal,
+//! whatever its status.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::{OptionFuture, join_all};
+use http::{Method, StatusCode};
+use parking_lot::Mutex;
+use shoal_http::caching::version::ContentVersion;
+use shoal_http::message::hop::HeaderLookup;
+use shoal_http::rights::public::{PublicRecord, guest_headers};
+use shoal_http::upstream::throttling::is_anonymous_read;
+use shoal_proto::ObjectKey;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::records::{RecordKeys, RequestArrival};
+use crate::clock;
+use crate::directory::GuestAccess;
+use crate::fetch::Fetcher;
+use crate::fetch::request::guest::GuestResult;
+use crate::fetch::request::types::FetchRequest;
+use crate::generations::Generations;
+use crate::locks::Locks;
+
+/// Most checks that wait for their turn. Further ones are dropped.
+const CHECKS_MAX: usize = 1_024;
+/// Longest probe for which other checks wait.
+const PROBE_MAX: Duration = Duration::from_secs(10);
+/// How long the pins of a scope that has refused a guest are not probed for being public again.
+const REOPEN_PAUSE: Duration = Duration::from_secs(2);
+/// Maximum number of scopes that have refused a guest, per generation.
+const PRIVATE_SCOPES_MAX: usize = 4_096;
+
+/// The latest probe: when it began, the key of its URL, and its verdict.
+type LatestProbe = Option<(Instant, ObjectKey, GuestVerdict)>;
+
+/// This node's state for checks.
+pub(crate) struct PublicChecks {
+    permits: Arc<Semaphore>,
+    /// Locks that serialise checks per scope, or per URL if there is no scope.
+    locks: Locks<ObjectKey, LatestProbe>,
+    private_scopes: Mutex<Generations<ObjectKey, Instant, PRIVATE_SCOPES_MAX>>,
+}
+
+impl Default for PublicChecks {
+    fn default() -> Self {
+        let permits = Arc::new(Semaphore::new(CHECKS_MAX));
+        Self { permits, locks: Locks::default(), private_scopes: Mutex::default() }
+    }
+}
+
+/// What a client's response reveals about records.
+pub(super) enum Finding {
+    Content(PublicRecord),
+    /// A successful response that is not stored. It can only replace or end an existing record.
+    Unstored(PublicRecord),
+    /// A successful response for one client, or none in time. It says nothing about guests.
+    Unclear,
+    Refusal(StatusCode),
+}
+
+/// Why a client's response may change who may read a pin.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PinDoubt {
+    /// A registry asks a client without a token for one. Its token server may be down.
+    Challenge,
+    /// The client did not get content, or what may be a login page.
+    Refusal,
+    /// HTML is a login page unless the pin has HTML too.
+    Page,
+    /// A repository that refused guests may be public again.
+    Reopened,
+}
+
+/// What a probe means for the client whose response caused it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GuestVerdict {
+    /// The origin has decided about guests.
+    Decided,
+    /// A registry lacks pinned content, and shows its repository to guests.
+    Deleted,
+    /// The origin or its token server cannot decide.
+    Unavailable,
+}
+
+/// The records that the cluster has for a URL.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct KnownRecords {
+    pub(super) url: Option<PublicRecord>,
+    other_method: Option<PublicRecord>,
+    pub(super) scope: Option<PublicRecord>,
+}
+
+impl KnownRecords {
+    /// The records of the URL that a refusal with this status ends, with their keys.
+    fn list_ended(&self, keys: &RecordKeys, status: StatusCode) -> Vec<ObjectKey> {
+        let records = [(Some(keys.url), &self.url), (keys.other_method, &self.other_method)];
+        let is_ended = |it: &PublicRecord| !(it.is_missing && status == StatusCode::NOT_FOUND);
+        let ended = records.into_iter().filter(|(_, it)| it.as_ref().is_some_and(is_ended));
+        ended.filter_map(|(key, _)| key).collect()
+    }
+}
+
+/// Whether a guest's refusal with this status concerns the URL's whole scope. A missing or malformed
+/// tag says nothing about its repository.
+fn refuses_scope(status: StatusCode) -> bool {
+    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) || !status.is_client_error()
+}
+
+/// The check of one URL after a client's response.
+pub(super) struct PublicCheck {
+    pub(super) fetcher: Fetcher,
+    /// The client's request.
+    pub(super) request: FetchRequest,
+    pub(super) keys: Option<RecordKeys>,
+    pub(super) arrival: RequestArrival,
+    /// When the client's response was known. A later probe sees at least the same state.
+    began: Instant,
+}
+
+impl PublicCheck {
+    pub(super) fn new(fetcher: &Fetcher, request: &FetchRequest, arrival: RequestArrival) -> Self {
+        let keys = RecordKeys::new(&fetcher.inner, request);
+        let request =
+            FetchRequest { authorization: None, range: None, miss_gate: None, ..request.clone() };
+        let (fetcher, began) = (fetcher.clone(), clock::monotonic());
+        Self { fetcher, request: request.without_client(), keys, arrival, began }
+    }
+
+    /// Runs the check in a new task, if it has work. The receiver gets the verdict of its probe, if
+    /// it sent one.
+    pub(super) fn spawn(
+        self,
+        finding: Option<Finding>,
+        doubt: Option<PinDoubt>,
+    ) -> Option<oneshot::Receiver<Option<GuestVerdict>>> {
+        let finding = finding.filter(|finding| {
+            let is_refusal = matches!(finding, Finding::Refusal(_));
+            self.keys.is_some_and(|keys| keys.applies_to_client || is_refusal)
+        });
+        if finding.is_none() && doubt.is_none() {
+            return None;
+        }
+        let inner = Arc::clone(&self.fetcher.inner);
+        let permit = Arc::clone(&inner.checks.permits).try_acquire_owned().ok()?;
+        let (done, checked) = oneshot::channel();
+        let check = async move {
+            let is_content = matches!(finding, Some(Finding::Content(_)));
+            let lock = self.fetcher.inner.checks.locks.lock_for(self.scope_key());
+            let mut latest = lock.lock().await;
+            let verdict = Box::pin(self.run(finding, doubt, &mut latest)).await;
+            let _ = done.send(verdict);
+            if is_content {
+                let _ = tokio::time::timeout(PROBE_MAX, Box::pin(self.record_by_digest())).await;
+            }
+            drop(permit);
+        };
+        inner.tasks.spawn_until_stopped("public-check", check);
+        Some(checked)
+    }
+
+    /// Probes an origin that has not answered the client. That may take long, so no other check
+    /// waits for it.
+    pub(super) async fn run_after_timeout(&self) {
+        let known = self.find_known().await;
+        if self.is_anything_public(&known) {
+            let result = self.probe(&known).await;
+            self.apply(result, &known).await;
+        }
+    }
+
+    async fn run(
+        &self,
+        finding: Option<Finding>,
+        doubt: Option<PinDoubt>,
+        latest: &mut LatestProbe,
+    ) -> Option<GuestVerdict> {
+        let known = self.find_known().await;
+        let refusal =
+            if let Some(Finding::Refusal(status)) = finding { Some(status) } else { None };
+        let doubts_records = match finding {
+            Some(finding) => self.apply_finding(finding, &known).await,
+            None => false,
+        };
+        if !doubts_records && !self.doubts_pins(doubt).await {
+            return None;
+        }
+        if let Some((began, key, verdict)) = *latest
+            && (began >= self.began && key == self.request.key)
+            && verdict != GuestVerdict::Unavailable
+        {
+            return Some(verdict);
+        }
+        let began = clock::monotonic();
+        let probed = tokio::time::timeout(PROBE_MAX, self.probe(&known)).await;
+        let result = probed.unwrap_or_else(|late| GuestResult::Unavailable(late.to_string()));
+        // An origin that sees client addresses may trust the node's address more than the client's.
+        let is_overruled = !matches!(result, GuestResult::Unavailable(_))
+            && !self.request.site.forwarded.is_enabled();
+        let result = match refusal.filter(|status| self.is_refusal_of_guest(*status)) {
+            Some(status) if !is_overruled => GuestResult::from_refusal(status),
+            _ => result,
+        };
+        let verdict = self.apply(result, &known).await;
+        *latest = Some((began, self.request.key, verdict));
+        Some(verdict)
+    }
+
+    /// Records a finding. Returns whether a guest's probe has to decide.
+    async fn apply_finding(&self, finding: Finding, known: &KnownRecords) -> bool {
+        let Some(keys) = self.keys else { return false };
+        match finding {
+            Finding::Refusal(status) => {
+                !known.list_ended(&keys, status).is_empty() || known.scope.is_some()
+            }
+            Finding::Unclear => known.url.is_some() || known.other_method.is_some(),
+            // The client's own headers may have caused it.
+            Finding::Content(record) | Finding::Unstored(record)
+                if self.may_be_login_page(&record, known) =>
+            {
+                true
+            }
+            Finding::Unstored(_) if known.url.is_none() => false,
+            Finding::Content(record) | Finding::Unstored(record) if keys.is_anonymous => {
+                self.record_public(record, known).await;
+                false
+            }
+            Finding::Content(record) | Finding::Unstored(record) => {
+                self.record_if_public(record, known).await
+            }
+        }
+    }
+
+    async fn doubts_pins(&self, doubt: Option<PinDoubt>) -> bool {
+        let inner = &self.fetcher.inner;
+        match doubt {
+            None => false,
+            Some(PinDoubt::Challenge) => true,
+            Some(PinDoubt::Refusal) => inner.find_guest_access(&self.request) != GuestAccess::Never,
+            Some(PinDoubt::Page) => {
+                inner.find_public_head(&self.request).await.is_some_and(|head| !head.is_html())
+            }
+            Some(PinDoubt::Reopened) => !self.was_refused_within(REOPEN_PAUSE),
+        }
+    }
+
+    /// Probes with the client's `Accept` and `User-Agent`, which select the variant to record. They
+    /// may provoke a refusal, so only a probe without them ends public access.
+    async fn probe(&self, known: &KnownRecords) -> GuestResult {
+        let plain = self.request.for_guest(&self.request.target);
+        let headers = guest_headers(&self.request.site, &self.request.headers);
+        let result = self.probe_with(&FetchRequest { headers, ..plain.clone() }, known).await;
+        if matches!(result, GuestResult::Public(_) | GuestResult::Unavailable(_))
+            || !self.is_anything_public(known)
+        {
+            return result;
+        }
+        match self.probe_with(&plain, known).await {
+            // It may be another variant, so it must not be recorded.
+            GuestResult::Public(_) => GuestResult::Public(PublicRecord::default()),
+            GuestResult::Unavailable(_) => result,
+            refusal => refusal,
+        }
+    }
+
+    async fn probe_with(&self, guest: &FetchRequest, known: &KnownRecords) -> GuestResult {
+        let inner = &self.fetcher.inner;
+        let result = inner.probe_as_guest(guest).await;
+        let GuestResult::Public(shown) = &result else { return result };
+        let differs_from_pin = inner.find_public_head(&self.request).await.is_some_and(|head| {
+            let pinned = ContentVersion::from_stored(&head);
+            !shown.permission().may_be_content(&self.request.policy, &pinned)
+        });
+        if differs_from_pin || self.may_be_login_page(shown, known) {
+            return GuestResult::Refused(StatusCode::OK);
+        }
+        result
+    }
+
+    /// Applies the result of a probe to records and pins.
+    async fn apply(&self, result: GuestResult, known: &KnownRecords) -> GuestVerdict {
+        let (inner, request) = (&self.fetcher.inner, &self.request);
+        let lookups = inner.list_lookup_keys(request);
+        let mut verdict = GuestVerdict::Decided;
+        match result {
+            GuestResult::Unavailable(_) => return GuestVerdict::Unavailable,
+            GuestResult::Public(record) => {
+                if request.policy.scope.is_some() && record.permission().proves_scope() {
+                    inner.directory.note_guests(&lookups, false);
+                }
+                self.record_public(record, known).await;
+            }
+            GuestResult::Refused(status) => {
+                let count = if refuses_scope(status) { lookups.len() } else { 1 };
+                inner.directory.note_guests(&lookups[..count], true);
+                self.end_records(status, known).await;
+            }
+            GuestResult::Missing(status) => {
+                let is_pinned = inner.find_answer(request).is_some();
+                match OptionFuture::from(is_pinned.then(|| inner.shows_repository(request))).await {
+                    Some(Some(true)) => {
+                        inner.directory.note_guests(&lookups, false);
+                        verdict = GuestVerdict::Deleted;
+                    }
+                    Some(Some(false)) => inner.directory.note_guests(&lookups[..1], true),
+                    Some(None) | None => {}
+                }
+                self.end_records(status, known).await;
+            }
+        }
+        verdict
+    }
+
+    /// Ends the anonymous permissions and the records that a guest's refusal contradicts.
+    async fn end_records(&self, status: StatusCode, known: &KnownRecords) {
+        let (inner, request) = (&self.fetcher.inner, &self.request);
+        for method in [Method::GET, Method::HEAD] {
+            inner.permissions.revoke(&inner.claim_for_guest(request, &method), status);
+        }
+        if request.policy.scope.is_some() && refuses_scope(status) {
+            inner.checks.private_scopes.lock().insert(self.scope_key(), clock::monotonic());
+        }
+        let Some(keys) = self.keys else { return };
+        let mut ended = known.list_ended(&keys, status);
+        ended.extend(keys.scope.filter(|_| known.scope.is_some() && refuses_scope(status)));
+        join_all(ended.into_iter().map(|key| self.fetcher.invalidate(&request.site, key))).await;
+    }
+
+    async fn find_known(&self) -> KnownRecords {
+        let Some(keys) = self.keys else { return KnownRecords::default() };
+        let find = async |key: Option<ObjectKey>| {
+            self.fetcher.inner.find_record(&self.request.site, key?).await
+        };
+        let (url, other_method, scope) =
+            tokio::join!(find(Some(keys.url)), find(keys.other_method), find(keys.scope));
+        KnownRecords { url, other_method, scope }
+    }
+
+    fn is_anything_public(&self, known: &KnownRecords) -> bool {
+        *known != KnownRecords::default()
+            || self.fetcher.inner.find_guest_access(&self.request) == GuestAccess::Allowed
+    }
+
+    fn may_be_login_page(&self, response: &PublicRecord, known: &KnownRecords) -> bool {
+        let earlier = known.url.as_ref().or(known.other_method.as_ref());
+        earlier.is_some_and(|earlier| response.may_be_login_page(&self.request.policy, earlier))
+    }
+
+    /// Whether the client was itself a guest, and this status refused it. A registry also refuses a
+    /// client that has no token yet.
+    fn is_refusal_of_guest(&self, status: StatusCode) -> bool {
+        let FetchRequest { site, policy, method, headers, .. } = &self.request;
+        (refuses_scope(status) || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE))
+            && policy.scope.is_none()
+            && is_anonymous_read(site, method, self.request.own_target(), headers)
+    }
+
+    /// Identifies the request's scope, or its URL if it has none.
+    fn scope_key(&self) -> ObjectKey {
+        let claim = self.fetcher.inner.claim_for_guest(&self.request, &Method::GET);
+        ObjectKey::new(claim.scope.map_or(claim.own, |scope| scope.readers[1]))
+    }
+
+    /// Whether the request's scope has refused a guest within `period`.
+    pub(super) fn was_refused_within(&self, period: Duration) -> bool {
+        let (key, scopes) = (self.scope_key(), &self.fetcher.inner.checks.private_scopes);
+        scopes.lock().get(&key).is_some_and(|at| clock::since(*at) < period)
+    }
+}

@@ -1,0 +1,260 @@
+//! Finds out what a client's response reveals about public content, and starts the checks.
+//!
+//! Invariant: a fallback never overrides a refusal, except a registry's challenge for a token that
+//! its token server cannot issue, or if the pin allows it.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use http::{Method, StatusCode};
+use shoal_http::caching::parts;
+use shoal_http::caching::version::ContentVersion;
+use shoal_http::message::hop::{self, HeaderLookup};
+use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::rights::public::{
+    PublicRecord, RECORD_BYTES_MAX, is_recordable_document, outage_period_ms,
+};
+use shoal_http::rights::{PermissionBasis, ProbeResult};
+use shoal_http::upstream::throttling::is_anonymous_read;
+use shoal_http::uri::resource::ResourceKind;
+
+use super::check::{Finding, GuestVerdict, PinDoubt, PublicCheck};
+use super::recording::answers_from_record;
+use super::records::RequestArrival;
+use crate::directory::GuestAccess;
+use crate::fetch::Fetcher;
+use crate::fetch::pinned::answers::PinnedRoute;
+use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::response::fetched::{Fetched, FetchedObject};
+
+/// How long a response waits for its check, if the result or later requests depend on that.
+const CHECK_WAIT: Duration = Duration::from_secs(2);
+
+impl Fetcher {
+    /// Applies a response of the origin to records and pins. Returns the lapse that fallbacks
+    /// should assume, which a guest's probe may have changed.
+    pub(crate) async fn learn(
+        &self,
+        request: &FetchRequest,
+        arrival: RequestArrival,
+        fetched: Fetched,
+        lapse: Option<OriginLapse>,
+    ) -> (Fetched, Option<OriginLapse>) {
+        let keeps_records = outage_period_ms(&request.site).is_some();
+        let finding = keeps_records.then(|| read_finding(request, &fetched)).flatten();
+        let (route, doubt) = self.find_doubted_route(request, &fetched, lapse).unzip();
+        let pinned = self.follow_any_route(request, route).await;
+        let mut doubt = doubt.filter(|_| pinned.is_some());
+        let is_challenge = pinned.as_ref().unwrap_or(request).policy.scope.is_some()
+            && request.user().is_none()
+            && matches!(&fetched, Fetched::Pass(it) if it.status == StatusCode::UNAUTHORIZED);
+        if is_challenge {
+            doubt = doubt.and(Some(PinDoubt::Challenge));
+        }
+        let is_urgent = (pinned.is_some() && lapse.is_some())
+            || finding.as_ref().is_some_and(|finding| affects_next_request(request, finding));
+        // Pins may know the content by another URL than records, such as a branch's commit.
+        let other = pinned.as_ref().filter(|pinned| pinned.target != request.target);
+        let of_other = other.and_then(|it| PublicCheck::new(self, it, arrival).spawn(None, doubt));
+        let doubt = doubt.filter(|_| other.is_none());
+        let of_own = (finding.is_some() || doubt.is_some())
+            .then(|| PublicCheck::new(self, request, arrival).spawn(finding, doubt));
+        let mut verdict = None;
+        for checked in [of_own.flatten(), of_other].into_iter().flatten().filter(|_| is_urgent) {
+            let checked = tokio::time::timeout(CHECK_WAIT, checked).await;
+            verdict = checked.map_or(Some(GuestVerdict::Unavailable), |it| it.ok().flatten());
+        }
+        let lapse = match verdict {
+            // The client could not get a token either.
+            Some(GuestVerdict::Unavailable) if is_challenge => Some(OriginLapse::Outage),
+            // A client that comes back with a token must see a moved tag. But the token server of a
+            // deleted public repository may issue none.
+            _ if is_challenge => lapse.filter(|_| {
+                let answer = pinned.and_then(|pinned| self.inner.find_answer(&pinned));
+                answer.is_some_and(|answer| answer.guests == GuestAccess::Withdrawn)
+            }),
+            Some(GuestVerdict::Deleted) if lapse == Some(OriginLapse::Missing) => {
+                Some(OriginLapse::Deleted)
+            }
+            _ => lapse,
+        };
+        let fetched =
+            if keeps_records { self.record_document(request, arrival, fetched) } else { fetched };
+        (fetched, lapse)
+    }
+
+    /// Lets a guest's probe decide after the origin has not answered a client.
+    pub(crate) async fn check_after_timeout(
+        &self,
+        request: &FetchRequest,
+        arrival: RequestArrival,
+    ) {
+        let pinned = self.follow_any_route(request, self.inner.route_to_pin(request)).await;
+        let other = pinned.as_ref().filter(|pinned| pinned.target != request.target);
+        for request in std::iter::once(request).chain(other) {
+            PublicCheck::new(self, request, arrival).run_after_timeout().await;
+        }
+    }
+
+    async fn follow_any_route(
+        &self,
+        request: &FetchRequest,
+        route: Option<PinnedRoute>,
+    ) -> Option<FetchRequest> {
+        self.inner.follow_route(request, &route?).await
+    }
+
+    /// How pins concern the request, if the response raises a doubt about them.
+    fn find_doubted_route(
+        &self,
+        request: &FetchRequest,
+        fetched: &Fetched,
+        lapse: Option<OriginLapse>,
+    ) -> Option<(PinnedRoute, PinDoubt)> {
+        let route = self.inner.route_to_pin(request)?;
+        let doubt = match lapse {
+            Some(lapse) => {
+                route.may_replace(&request.site, lapse, fetched).then_some(PinDoubt::Refusal)
+            }
+            None => self.find_doubt(request, fetched),
+        }?;
+        Some((route, doubt))
+    }
+
+    /// Why a response that is no lapse may still change who may read a pin.
+    fn find_doubt(&self, request: &FetchRequest, fetched: &Fetched) -> Option<PinDoubt> {
+        // A redirect may lead to a login page, which identifies no content and is no document.
+        let may_refuse = |it: &OriginResponse| {
+            let is_named = ContentVersion::is_named_in(&it.headers) || it.headers.is_json();
+            (it.status.is_redirection() && it.status != StatusCode::NOT_MODIFIED)
+                || (it.status.is_success() && !is_named)
+        };
+        match fetched {
+            _ if !request.site.origin_authorizes() => None,
+            Fetched::Pass(it) if may_refuse(it) => Some(PinDoubt::Refusal),
+            Fetched::Pass(it) if it.headers.is_html() => Some(PinDoubt::Page),
+            Fetched::Object(it) if it.head.is_html() => Some(PinDoubt::Page),
+            _ => (request.policy.scope.is_some()
+                && self.inner.find_guest_access(request) == GuestAccess::Withdrawn)
+                .then_some(PinDoubt::Reopened),
+        }
+    }
+
+    /// Records a small document while it passes through to an anonymous client. A model hub's listings
+    /// have no strong entity-tag, and a download begins with them. Clients also request optional files,
+    /// and continue only after a `404`.
+    fn record_document(
+        &self,
+        request: &FetchRequest,
+        arrival: RequestArrival,
+        fetched: Fetched,
+    ) -> Fetched {
+        let Fetched::Pass(mut response) = fetched else { return fetched };
+        if !is_public_document(request, &response) {
+            return Fetched::Pass(response);
+        }
+        let has_body = request.method == Method::GET && response.length != Some(0);
+        let (check, status, answer) =
+            (PublicCheck::new(self, request, arrival), response.status, response.headers.clone());
+        let record = move |body: Vec<u8>| {
+            let record = PublicRecord::with_document(status, &answer, body);
+            drop(check.spawn(record.map(Finding::Content), None));
+        };
+        if has_body {
+            response.body = collect_while_sent(response.body, response.length, record);
+        } else {
+            record(Vec::new());
+        }
+        Fetched::Pass(response)
+    }
+}
+
+/// Whether the client's next request must see the effect of a finding.
+fn affects_next_request(request: &FetchRequest, finding: &Finding) -> bool {
+    let FetchRequest { site, policy, method, headers, .. } = request;
+    match finding {
+        Finding::Content(_) => answers_from_record(request) && request.user().is_none(),
+        Finding::Refusal(_) => {
+            policy.scope.is_some() || is_anonymous_read(site, method, request.own_target(), headers)
+        }
+        Finding::Unstored(_) | Finding::Unclear => false,
+    }
+}
+
+/// Whether a response is a small document for an anonymous client, which a record may contain.
+fn is_public_document(request: &FetchRequest, response: &OriginResponse) -> bool {
+    let FetchRequest { site, policy, method, headers, .. } = request;
+    (policy.resource, &policy.scope) == (ResourceKind::Content, &None)
+        && site.identity.is_anonymous(request.own_target(), headers)
+        && is_recordable_document(site, method, response.head())
+}
+
+/// Extracts the origin's decision about a request from its response, if there is one.
+fn read_finding(request: &FetchRequest, fetched: &Fetched) -> Option<Finding> {
+    let current = request
+        .grant()
+        .filter(|grant| grant.basis == PermissionBasis::Current && !grant.is_personal);
+    let current = current.map(|grant| grant.permission);
+    let record = match fetched {
+        Fetched::Object(FetchedObject { head, .. }) => {
+            let permission = current?;
+            let length = parts::total(head).or(head.length).or(permission.described_length());
+            PublicRecord::new(&hop::from_stored(&head.headers), length, permission.source())
+        }
+        Fetched::Pass(response) => match response.status {
+            StatusCode::OK
+                if request.method == Method::HEAD && !request.is_only_audience(response) =>
+            {
+                PublicRecord::new(&response.headers, response.length, response.source)
+            }
+            // It may be a login page, which ends a record. It must not replace one.
+            StatusCode::OK if request.is_only_audience(response) => return Some(Finding::Unclear),
+            StatusCode::OK if !is_public_document(request, response) => {
+                let passed = PublicRecord::new(&response.headers, response.length, response.source);
+                return Some(Finding::Unstored(passed));
+            }
+            // The first range of an object passes through while its parts are stored.
+            StatusCode::PARTIAL_CONTENT => {
+                let (_, total) = parts::received_range(&response.headers, response.length)?;
+                let headers = parts::whole_headers(&response.headers);
+                PublicRecord::new(&headers, Some(total), current?.source())
+            }
+            StatusCode::PRECONDITION_FAILED => return None,
+            status => {
+                let is_refused = ProbeResult::from_status(status) == ProbeResult::Refused;
+                return is_refused.then_some(Finding::Refusal(status));
+            }
+        },
+    };
+    Some(Finding::Content(record))
+}
+
+/// Passes a body on, and calls `done` with its bytes if it is complete and fits into a record.
+fn collect_while_sent(
+    body: BodyStream,
+    length: Option<u64>,
+    done: impl FnOnce(Vec<u8>) + Send + 'static,
+) -> BodyStream {
+    let mut pending = Some((Vec::new(), done));
+    let pieces = body.map(Some).chain(stream::iter([None]));
+    Box::pin(pieces.filter_map(move |piece| {
+        let is_complete = match (&piece, &mut pending) {
+            (Some(Ok(piece)), Some((bytes, _)))
+                if bytes.len() + piece.len() <= RECORD_BYTES_MAX =>
+            {
+                bytes.extend_from_slice(piece);
+                // The stream is not polled again after the last byte of a declared length.
+                length == Some(bytes.len() as u64)
+            }
+            (Some(_), pending) => {
+                *pending = None;
+                false
+            }
+            (None, _) => true,
+        };
+        if let Some((bytes, done)) = pending.take_if(|_| is_complete) {
+            done(bytes);
+        }
+        std::future::ready(piece)
+    }))
+}

@@ -1,0 +1,16 @@
+//! Finds out and records what *guests*, meaning clients without credentials, may read at a site whose
+//! origin authorises each client.
+//!
+//! Records and pins both keep that fact, because pins must outlast eviction. One check changes both.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `findings` | what a client's response reveals |
+//! | `check` | applies a finding, and probes as a guest if it raises a doubt |
+//! | `recording` | decides when a record is written |
+//! | `records` | finds and stores records |
+
+pub(super) mod check;
+mod findings;
+mod recording;
+pub(super) mod records;

@@ -1,0 +1,120 @@
+//! Decides when a record is written.
+
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use shoal_http::message::hop;
+use shoal_http::rights::public::{
+    PublicRecord, RECORD_BYTES_MAX, fresh_period_ms, outage_period_ms, renewal_period_ms,
+};
+use shoal_proto::ObjectKey;
+
+use super::check::{KnownRecords, PublicCheck};
+use super::records::RecordKeys;
+use crate::fetch::Fetched;
+use crate::fetch::request::guest::collect_body;
+use crate::fetch::request::types::{FetchRequest, StaleReason};
+
+/// How long a scope that has refused a guest is not probed for a record.
+const PRIVATE_PERIOD: Duration = Duration::from_secs(60);
+
+/// Whether the record of this URL also answers requests while the origin is up.
+pub(super) fn answers_from_record(request: &FetchRequest) -> bool {
+    request.policy.digest.is_none() && fresh_period_ms(&request.site) > 0
+}
+
+/// Whether `record` must be written although the cluster has the record `known`.
+fn is_due(request: &FetchRequest, record: &PublicRecord, known: Option<&PublicRecord>) -> bool {
+    let site = &request.site;
+    known.is_none_or(|known| match request.policy.digest {
+        // The headers of content with a digest vary between the servers of a blob store.
+        Some(_) => !known.is_within(renewal_period_ms(site), record.at_ms),
+        None if answers_from_record(request) => record.replaces(known, fresh_period_ms(site)),
+        None => record.replaces(known, renewal_period_ms(site)),
+    })
+}
+
+impl PublicCheck {
+    /// Records content that a client with credentials has read, if its scope is known to be public.
+    /// Returns whether a guest's probe has to decide.
+    pub(super) async fn record_if_public(
+        &self,
+        record: PublicRecord,
+        known: &KnownRecords,
+    ) -> bool {
+        let FetchRequest { site, policy, .. } = &self.request;
+        let Some(keys) = self.keys else { return false };
+        if record.permission().for_readers(policy).is_none()
+            || self.was_refused_within(PRIVATE_PERIOD)
+        {
+            return false;
+        }
+        let (remember_ms, at_ms) = (site.rights.remember_s * 1_000, self.arrival.at_ms);
+        let is_open = known.scope.as_ref().is_some_and(|it| it.is_within(remember_ms, at_ms));
+        let record = record.dated(at_ms, true);
+        let is_due = is_due(&self.request, &record, known.url.as_ref());
+        if !is_open || policy.digest.is_none() {
+            return known.scope.is_none() || is_due;
+        }
+        if is_due {
+            self.write(keys.url, &record).await;
+        }
+        false
+    }
+
+    /// Records content that was read without credentials.
+    pub(super) async fn record_public(&self, record: PublicRecord, known: &KnownRecords) {
+        let Some(keys) = self.keys.filter(|keys| keys.applies_to_client) else { return };
+        let permission = record.permission();
+        if !permission.covers_any(&self.request.policy) && record.document().is_none() {
+            return;
+        }
+        let opened = keys.scope.filter(|_| permission.proves_scope());
+        let record = record.dated(self.arrival.at_ms, opened.is_some() || known.scope.is_some());
+        if let Some(key) = opened {
+            let open = PublicRecord::default().dated(self.arrival.at_ms, false);
+            // Blobs are recorded only while this record is younger than `remember_s`.
+            let renewal_ms = self.request.site.rights.remember_s * 1_000 / 2;
+            if known.scope.as_ref().is_none_or(|scope| open.replaces(scope, renewal_ms)) {
+                self.write(key, &open).await;
+            }
+        }
+        if is_due(&self.request, &record, known.url.as_ref()) {
+            self.write(keys.url, &record).await;
+        }
+    }
+
+    /// Records a public manifest that was read by its tag under its digest too, by which other
+    /// clients request it. That record contains the manifest, because the tag may move.
+    pub(super) async fn record_by_digest(&self) -> Option<()> {
+        let (inner, request, site) = (&self.fetcher.inner, &self.request, &self.request.site);
+        let is_tag = request.policy.scope.is_some() && request.policy.digest.is_none();
+        let period_ms =
+            outage_period_ms(site).filter(|_| is_tag && request.method == Method::GET)?;
+        let of_tag = inner.find_public(request, period_ms).await?;
+        let by_digest = inner.retarget_to_digest(request, &of_tag.permission())?;
+        let key = RecordKeys::new(inner, &by_digest)?.url;
+        if let Some(known) = inner.find_record(site, key).await
+            && !is_due(&by_digest, &of_tag, Some(&known))
+            && (known.document().is_some() || self.fetcher.is_known(site, by_digest.key).await)
+        {
+            return None;
+        }
+        let read = FetchRequest { fallback: Some(StaleReason::OriginError), ..request.clone() };
+        let Fetched::Object(object) = self.fetcher.read_record(&read, &of_tag).await? else {
+            return None;
+        };
+        let body = collect_body(&mut object.body(None), RECORD_BYTES_MAX).await.ok()?;
+        if ring::digest::digest(&ring::digest::SHA256, &body).as_ref() != by_digest.policy.digest? {
+            return None;
+        }
+        let headers = hop::from_stored(&object.head.headers);
+        let record = PublicRecord::with_document(StatusCode::OK, &headers, body.into())?;
+        inner.write_record(&by_digest, self.arrival, key, &record.dated(of_tag.at_ms, true)).await;
+        Some(())
+    }
+
+    async fn write(&self, key: ObjectKey, record: &PublicRecord) {
+        self.fetcher.inner.write_record(&self.request, self.arrival, key, record).await;
+    }
+}

@@ -1,0 +1,196 @@
+//! Records which content an origin serves publicly. Records are small cached objects: all nodes can
+//! find them, they survive restarts, and purges cover them.
+//!
+//! Registry clients send a token even for public images. The node then repeats the probe as a
+//! guest, with an anonymous token, and a second record marks the whole scope as public.
+//!
+//! Remembered permissions would not bridge an outage: they live in one node's memory, and
+//! registries issue a new token for each pull. Records cost one index entry per URL and per
+//! repository, and an anonymous `HEAD` per manifest. Content that becomes private stays on record
+//! until the origin refuses a client.
+//!
+//! Invariants: a record is based on the origin's response to a request without credentials, for its
+//! URL or its scope. It stands in for the origin's permission for `ttl.min_s`, and for
+//! `ttl.stale_if_error_s` when the origin fails.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::stream;
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::serve;
+use shoal_http::rights::AccessClaim;
+use shoal_http::rights::public::{PublicRecord, fresh_period_ms, outage_period_ms, record_key};
+use shoal_http::site::Site;
+use shoal_proto::manifest::chunk_size_for;
+use shoal_proto::{Freshness, ObjectHead, ObjectKey};
+
+use crate::clock;
+use crate::directory::FenceVerdict;
+use crate::fetch::flights::holders::ObjectHolders;
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::types::FetchRequest;
+use crate::fetch::{Fetched, Fetcher, FetcherState};
+
+/// Most holders from which one record is requested.
+const HOLDERS_MAX: usize = 3;
+
+/// When a request arrived. Everything in its response is newer than this.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestArrival {
+    pub(super) at_ms: u64,
+    fence_position: u64,
+}
+
+/// The keys of the records of a request's URL.
+#[derive(Clone, Copy)]
+pub(super) struct RecordKeys {
+    pub(super) url: ObjectKey,
+    /// The record of `HEAD` for a `GET`, and the reverse. In a scope, both have one record.
+    pub(super) other_method: Option<ObjectKey>,
+    pub(super) scope: Option<ObjectKey>,
+    pub(super) is_anonymous: bool,
+    /// The client gets the same content as a guest, so the records apply to it.
+    pub(super) applies_to_client: bool,
+}
+
+impl RecordKeys {
+    /// Returns `None` if the site keeps no records, or the request is signed.
+    pub(super) fn new(inner: &FetcherState, request: &FetchRequest) -> Option<Self> {
+        let FetchRequest { site, policy, method, headers, .. } = request;
+        outage_period_ms(site).filter(|_| !policy.is_signed)?;
+        let is_anonymous = site.identity.is_anonymous(request.own_target(), headers);
+        // An origin that sees client addresses may trust the node's address more than the client's.
+        let has_guests = policy.scope.is_some() && !site.forwarded.is_enabled();
+        let claim = inner.claim_for_guest(request, method);
+        let scope = claim.scope.map(|scope| record_key(&inner.secret, &scope.readers[1]));
+        let other = if method == Method::HEAD { Method::GET } else { Method::HEAD };
+        let other_method =
+            || record_key(&inner.secret, &inner.claim_for_guest(request, &other).own);
+        Some(Self {
+            url: record_key(&inner.secret, &claim.own),
+            other_method: scope.is_none().then(other_method),
+            scope,
+            is_anonymous,
+            applies_to_client: is_anonymous || has_guests,
+        })
+    }
+}
+
+impl FetcherState {
+    /// The claim of an anonymous client for the request's URL.
+    pub(super) fn claim_for_guest(&self, request: &FetchRequest, method: &Method) -> AccessClaim {
+        let FetchRequest { site, policy, key, client_authority, target, .. } = request;
+        let sent = (method, target.as_str(), &HeaderMap::new());
+        AccessClaim::new(&self.secret, (site, policy), (key, client_authority), sent)
+    }
+
+    /// Notes the arrival of a request, before the origin gets it.
+    pub(crate) fn note_arrival(&self) -> RequestArrival {
+        RequestArrival { at_ms: clock::unix_ms(), fence_position: self.directory.fence_position() }
+    }
+
+    /// The record that applies to a request, if it is younger than `period_ms` and its scope is still
+    /// public.
+    pub(crate) async fn find_public(
+        &self,
+        request: &FetchRequest,
+        period_ms: u64,
+    ) -> Option<PublicRecord> {
+        let keys = RecordKeys::new(self, request).filter(|keys| keys.applies_to_client)?;
+        let site = &request.site;
+        let record = self.find_record(site, keys.url).await?;
+        let has_scope = !record.needs_scope || self.find_record(site, keys.scope?).await.is_some();
+        (has_scope && record.is_within(period_ms, clock::unix_ms())).then_some(record)
+    }
+
+    /// The newest record under a key, here or on another node.
+    pub(super) async fn find_record(&self, site: &Site, key: ObjectKey) -> Option<PublicRecord> {
+        let is_clear = |head: &ObjectHead| self.directory.verdict(head) == FenceVerdict::Clear;
+        let stored = self.store.get(&key).await.filter(|it| is_clear(it.manifest().head()));
+        let own = match &stored {
+            Some(stored) => stored.read_chunk(0).await.ok(),
+            None => None,
+        };
+        let own = own.and_then(|(bytes, _)| PublicRecord::decode(&bytes));
+        if own.as_ref().is_some_and(|own| own.is_within(fresh_period_ms(site), clock::unix_ms())) {
+            return own;
+        }
+        let Some((_, ObjectHolders { object, nodes, .. }, checked_position)) =
+            self.find_holders(site, key).await
+        else {
+            return own;
+        };
+        if own.is_some() && stored.is_some_and(|stored| stored.object_id() == object) {
+            return own;
+        }
+        for node in nodes.iter().take(HOLDERS_MAX) {
+            if let Ok((manifest, Some(body))) = self.peers.manifest(node, key, object).await
+                && is_clear(manifest.head())
+                && self
+                    .directory
+                    .fences(|fences| fences.admits(&manifest.head().into(), checked_position))
+            {
+                return own
+                    .into_iter()
+                    .chain(PublicRecord::decode(&body))
+                    .max_by_key(|it| it.at_ms);
+            }
+        }
+        own
+    }
+
+    /// Stores and publishes a record, and requests its copies.
+    pub(super) async fn write_record(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        arrival: RequestArrival,
+        key: ObjectKey,
+        record: &PublicRecord,
+    ) {
+        let FetchRequest { site, target, client_authority, .. } = request;
+        let Some(body) = record.encode().map(Bytes::from) else { return };
+        let (_, Some(flight)) = self.flights.join(key, true) else { return };
+        let plain = (Arc::clone(site), Arc::default());
+        let request = FetchRequest::new(plain, key, target.clone(), client_authority.clone());
+        let mut job = FlightJob::new(self, request, flight);
+        let length = Some(body.len() as u64);
+        let head = ObjectHead {
+            key,
+            site: site.name().to_owned(),
+            status: StatusCode::OK.as_u16(),
+            headers: Vec::new(),
+            length,
+            chunk_size: chunk_size_for(length),
+            freshness: Freshness {
+                response_time_ms: record.at_ms,
+                lifetime_ms: outage_period_ms(site).unwrap_or(0),
+                never_stale: true,
+                ..Freshness::default()
+            },
+            fence_position: arrival.fence_position,
+            labels: job.labels(&HeaderMap::new()),
+        };
+        let Ok(partial) = self.store.begin(head).await else { return };
+        Box::pin(job.store_body(partial, Box::pin(stream::iter([Ok(body)])))).await;
+        if let Some(stored) = self.store.get(&key).await {
+            job.request_copies(Some(stored.object_id()));
+        }
+    }
+}
+
+impl Fetcher {
+    /// Serves the request from a record that is younger than `ttl.min_s`. Content with a digest
+    /// needs none, since its permissions are remembered.
+    pub(crate) async fn read_by_fresh_record(&self, request: &FetchRequest) -> Option<Fetched> {
+        let period_ms = fresh_period_ms(&request.site);
+        if period_ms == 0
+            || request.policy.digest.is_some()
+            || serve::wants_origin(&request.client)
+            || !self.inner.directory.has_session_lease()
+        {
+            return None;
+        }
+        self.read_record(request, &self.inner.find_public(request, period_ms).await?).await
+    }
+}

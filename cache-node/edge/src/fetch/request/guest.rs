@@ -1,0 +1,126 @@
+//! The one probe that shows what an origin gives to a *guest*: a client without credentials. A
+//! registry's guest has an anonymous token.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::parts;
+use shoal_http::config::credentials::Credentials;
+use shoal_http::rights::public::PublicRecord;
+use shoal_http::rights::{AuthProbe, ProbeResult};
+use shoal_http::site::Site;
+use shoal_http::{names, upstream};
+
+use super::types::{BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::FetcherState;
+
+/// What a guest gets for a URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum GuestResult {
+    /// The content that this record describes. It may still be a login page.
+    Public(PublicRecord),
+    /// A refusal with this status. A response for one client alone counts as one.
+    Refused(StatusCode),
+    /// `404` or `410`.
+    Missing(StatusCode),
+    /// The origin or its token server cannot decide, for this reason.
+    Unavailable(String),
+}
+
+impl GuestResult {
+    /// Interprets a status that allows nothing.
+    pub(crate) fn from_refusal(status: StatusCode) -> Self {
+        match status {
+            StatusCode::NOT_FOUND | StatusCode::GONE => Self::Missing(status),
+            _ => Self::Refused(status),
+        }
+    }
+
+    fn from_response(guest: &FetchRequest, response: &OriginResponse) -> Self {
+        let (status, headers, length) = response.head();
+        match ProbeResult::from_status(status) {
+            ProbeResult::Unavailable => Self::Unavailable(format!("the origin answers {status}")),
+            ProbeResult::Allowed if !guest.is_only_audience(response) => {
+                let total = match status {
+                    StatusCode::PARTIAL_CONTENT => {
+                        parts::received_range(headers, length).map(|(_, total)| total)
+                    }
+                    _ => length,
+                };
+                Self::Public(PublicRecord::new(headers, total, response.source))
+            }
+            ProbeResult::Allowed | ProbeResult::Refused => Self::from_refusal(status),
+        }
+    }
+}
+
+impl FetchRequest {
+    /// A guest's request for `target`, which is this request's own or in its scope. It has none of
+    /// the client's headers, which could provoke a refusal.
+    pub(crate) fn for_guest(&self, target: &str) -> Self {
+        let Self { site, policy, key, client_authority, .. } = self;
+        let mut guest = Site::clone(site);
+        if policy.scope.is_some() {
+            guest.credentials = Credentials::for_guest(site);
+        } else if !site.credentials.is_open_to_all() {
+            guest.credentials = Credentials::default();
+        }
+        let headers = names::client_headers(site, target);
+        let settings = (Arc::new(guest), Arc::new(upstream::classify(site, target, &headers)));
+        let plain = Self::new(settings, *key, target.to_owned(), client_authority.clone());
+        Self { headers, is_probe: true, ..plain }.in_background()
+    }
+}
+
+impl FetcherState {
+    /// Probes the URL of a request that [`FetchRequest::for_guest`] has made.
+    pub(crate) async fn probe_as_guest(&self, guest: &FetchRequest) -> GuestResult {
+        let sent = (&Method::GET, guest.target.as_str(), &HeaderMap::new());
+        let mut result = GuestResult::Unavailable("the origin was not probed".to_owned());
+        for probe in AuthProbe::plan(&guest.policy, sent, None) {
+            let mut response = self.send_as_client(probe.method, guest, probe.conditions).await;
+            // An empty file has no first byte.
+            if response.as_ref().is_ok_and(|it| it.status == StatusCode::RANGE_NOT_SATISFIABLE) {
+                drop(response);
+                response = self.send_as_client(Method::GET, guest, HeaderMap::new()).await;
+            }
+            result = match response {
+                Ok(response) => GuestResult::from_response(guest, &response),
+                Err(error) => GuestResult::Unavailable(error.to_string()),
+            };
+            if matches!(result, GuestResult::Public(_) | GuestResult::Unavailable(_)) {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Sends a guest's request for a whole document.
+    ///
+    /// # Errors
+    /// When the origin or its token server cannot decide.
+    pub(crate) async fn get_as_guest(
+        &self,
+        guest: &FetchRequest,
+    ) -> Result<OriginResponse, String> {
+        let response = self.send_as_client(Method::GET, guest, HeaderMap::new()).await;
+        let response = response.map_err(|error| error.to_string())?;
+        if ProbeResult::from_status(response.status) == ProbeResult::Unavailable {
+            return Err(format!("the origin answers {}", response.status));
+        }
+        Ok(response)
+    }
+}
+
+/// Reads a body until it ends, or is longer than `bytes_max`.
+pub(crate) async fn collect_body(body: &mut BodyStream, bytes_max: usize) -> Result<Bytes, String> {
+    let mut collected = Vec::new();
+    while collected.len() <= bytes_max
+        && let Some(piece) = body.next().await
+    {
+        collected.extend_from_slice(&piece.map_err(|error| error.to_string())?);
+    }
+    Ok(collected.into())
+}

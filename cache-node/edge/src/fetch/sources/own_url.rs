@@ -1,0 +1,91 @@
+//! Fetches responses that are not shared with the client's own URL, including the parameters that
+//! the cache key ignores.
+//!
+//! Only the response shows whether it can be shared, so the first request for a key may use the
+//! wrong URL, and is then repeated with the other one. Requests try the key's URL first, so that a
+//! fill costs the origin one request. Only the page load of a link that may work only once tries
+//! its own URL first.
+//!
+//! Invariant: a response to the client's own URL is never stored and never grants a permission, so
+//! ignored parameters cannot change what other clients receive.
+
+use http::Method;
+
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::own_url::OwnUrl;
+use crate::fetch::request::sharing_history::Sharing;
+use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
+use crate::fetch::{Fetched, Fetcher};
+use crate::origin::OriginError;
+
+impl Fetcher {
+    /// Replaces a response for one client that was fetched with the key's URL.
+    pub(crate) async fn repeat_with_own_url(
+        &self,
+        request: &FetchRequest,
+        own: &OwnUrl,
+        fetched: Fetched,
+    ) -> Result<Fetched> {
+        match fetched {
+            Fetched::Pass(response)
+                if !own.is_answered() && request.is_for_one_client(&response) =>
+            {
+                // Release its budget permit before sending another request.
+                drop(response);
+                self.pass_request(request).await.map(Fetched::Pass)
+            }
+            fetched => Ok(fetched),
+        }
+    }
+
+    /// Sends the client's request with its own URL.
+    pub(crate) async fn pass_own_url(
+        &self,
+        request: &FetchRequest,
+        own: &OwnUrl,
+    ) -> Result<OriginResponse> {
+        own.set_answered(true);
+        let (sent, conditions) = (request.with_own_url(own), request.conditions.clone());
+        let answer = self.inner.fetch_as_client(sent.method.clone(), &sent, conditions).await?;
+        // The next request fills the key. An unshared response proves nothing about the key,
+        // since the parameters may have caused it.
+        if answer.sharing == Some(Sharing::Shared) {
+            self.inner.record_sharing(request, answer.response.status, answer.sharing);
+        }
+        Ok(answer.response)
+    }
+
+    /// Whether a request that waits for no other one is sent with its own URL at once.
+    pub(crate) fn prefers_own_url(&self, request: &FetchRequest, has_copy: bool) -> bool {
+        request
+            .usable_own_url()
+            .is_some_and(|own| (own.may_work_once && !has_copy) || self.inner.is_unshared(request))
+    }
+}
+
+impl FlightJob {
+    /// Requests a page with the URL of the client that started the flight. Returns the response if
+    /// it is for that client alone, and `None` if the key's URL is needed after all.
+    pub(crate) async fn try_own_url(&mut self) -> Option<Result<ClassifiedResponse>> {
+        let is_first =
+            self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
+        let own =
+            self.request.usable_own_url().filter(|own| is_first && own.may_work_once).cloned()?;
+        let sent = self.prioritised_request().with_own_url(&own);
+        let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
+        let answer = match answer {
+            Ok(answer) => answer,
+            // The parameters may have caused it, and other clients wait for this flight.
+            Err(FetchError::Origin(
+                OriginError::Unreachable { .. } | OriginError::Malformed { .. },
+            )) => return None,
+            Err(error) => return Some(Err(error)),
+        };
+        if !sent.is_for_one_client(&answer.response) {
+            return None;
+        }
+        own.set_answered(true);
+        Some(Ok(answer))
+    }
+}

@@ -1,0 +1,208 @@
+//! Tests the fallbacks together: pins, stale copies, public records and earlier permissions.
+
+use std::thread;
+
+use serde_json::{Value, json};
+
+use super::{
+    DEADLINE, GUEST, HANGS, IS_PRIVATE, PinnedUpstream, TAG, WORKS, answer_as_registry,
+    describe_image, sha256, start_cluster,
+};
+use crate::common::{Cluster, turn, until};
+
+const PASSWORD: &[(&str, &str)] = &[("authorization", "Basic YW5uOnB3")];
+const LAYER: &[u8] = b"a layer";
+
+#[test]
+fn fallbacks_serve_real_clients_and_close_at_a_refusal() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let cluster = start_cluster(folder.path());
+    let cases = [
+        a_refused_guest_closes_every_record_and_pin,
+        a_refusal_that_a_header_provoked_closes_nothing,
+        a_tag_and_its_digest_name_one_manifest,
+        a_client_is_asked_for_its_password,
+        a_public_page_without_a_lifetime_is_served_until_it_is_refused,
+        a_withdrawn_copy_leaves_every_node_but_not_its_pin,
+        an_audit_does_not_delay_an_installation,
+    ];
+    thread::scope(|scope| {
+        for case in cases {
+            let cluster = &cluster;
+            scope.spawn(move || case(cluster));
+        }
+    });
+}
+
+fn status_of(upstream: &PinnedUpstream, node: usize, method: &str, target: &str) -> u16 {
+    upstream.send(node, method, target, &[]).head.status
+}
+
+/// Files that guests may read, unless they call themselves `robot`.
+fn start_files(cluster: &Cluster, unreachable: &str) -> PinnedUpstream {
+    let site = json!({
+        "access": "origin", "rights": { "unreachable": unreachable, "remember_s": 0 },
+        "ttl": { "stale_if_error_s": 600 },
+    });
+    PinnedUpstream::start(cluster, site, |request, state| {
+        if state == IS_PRIVATE || request.head.contains("robot") {
+            return (403, "X-Why: private".to_owned(), Vec::new());
+        }
+        (200, "ETag: \"1\"".to_owned(), b"report".to_vec())
+    })
+}
+
+/// Reads a target on both nodes, until both serve it in an outage.
+fn publish(upstream: &PinnedUpstream, target: &str) {
+    let count_served = || {
+        let requests = [(0, "GET"), (1, "GET"), (0, "HEAD"), (1, "HEAD")].into_iter();
+        requests.filter(|(node, method)| status_of(upstream, *node, method, target) == 200).count()
+    };
+    until(&format!("{target} is public"), DEADLINE, || {
+        upstream.set(WORKS);
+        count_served();
+        upstream.set(503);
+        (count_served() == 4).then_some(())
+    });
+    upstream.set(WORKS);
+}
+
+fn a_refused_guest_closes_every_record_and_pin(cluster: &Cluster) {
+    for unreachable in ["public", "allow"] {
+        let files = start_files(cluster, unreachable);
+        files.pin(cluster, json!({ "name": format!("http://{}.test/pinned", files.site.name()) }));
+        let refused: [(_, _, &[_]); 4] = [
+            ("/get", "GET", &[]),
+            ("/head", "HEAD", &[]),
+            ("/link", "GET", &[("referer", "http://a.test/")]),
+            ("/pinned", "GET", &[("authorization", "Bearer stranger")]),
+        ];
+        publish(&files, "/untouched");
+        refused.iter().for_each(|(target, ..)| publish(&files, target));
+        files.set(IS_PRIVATE);
+        for (target, method, headers) in refused {
+            assert_eq!(files.send(0, method, target, headers).head.status, 403, "{target}");
+        }
+        files.set(503);
+        for (target, ..) in refused {
+            for (node, method) in [(0, "GET"), (1, "GET"), (0, "HEAD"), (1, "HEAD")] {
+                files.wait_for(node, (method, target, &[]), 503);
+            }
+        }
+        assert_eq!(status_of(&files, 1, "GET", "/untouched"), 200);
+    }
+}
+
+fn a_refusal_that_a_header_provoked_closes_nothing(cluster: &Cluster) {
+    let files = start_files(cluster, "public");
+    publish(&files, "/a");
+    assert_eq!(files.send(0, "GET", "/a", &[("user-agent", "robot")]).head.status, 403);
+    files.set(503);
+    assert_eq!([0, 1].map(|node| status_of(&files, node, "GET", "/a")), [200; 2]);
+}
+
+fn a_tag_and_its_digest_name_one_manifest(cluster: &Cluster) {
+    let manifest = describe_image(LAYER);
+    let by_digest = format!("/v2/open/app/manifests/sha256:{}", sha256(&manifest));
+    let containerd = [("HEAD", TAG), ("GET", &*by_digest)];
+    let podman = [("GET", TAG)];
+    for (first, second) in [(&containerd[..], &podman[..]), (&podman, &containerd)] {
+        let site = json!({ "preset": "registry", "follow": [], "registries": [] });
+        let registry = PinnedUpstream::start(cluster, site, |request, state| {
+            answer_as_registry(request, state, LAYER)
+        });
+        until("the other client gets the manifest", DEADLINE, || {
+            registry.set(WORKS);
+            first.iter().for_each(|(method, target)| drop(registry.send(0, method, target, GUEST)));
+            thread::sleep(DEADLINE / 60);
+            registry.set(503);
+            let mut replies = second.iter().map(|(method, it)| registry.send(1, method, it, &[]));
+            replies.next_back().filter(|reply| reply.body == manifest)
+        });
+        let other = by_digest.replace("open/app", "open/other");
+        assert_eq!(status_of(&registry, 1, "GET", &other), 503);
+    }
+}
+
+fn a_client_is_asked_for_its_password(cluster: &Cluster) {
+    for (unreachable, asked) in [("allow", 401), ("public", 503)] {
+        let site = json!({
+            "preset": "registry", "follow": [], "registries": [],
+            "rights": { "unreachable": unreachable, "remember_s": 0 },
+        });
+        let registry = PinnedUpstream::start(cluster, site, |request, _| {
+            if !request.head.contains("basic yw5uonb3") {
+                return (401, "WWW-Authenticate: Basic realm=\"r\"".to_owned(), Vec::new());
+            }
+            (200, format!("Docker-Content-Digest: sha256:{}", sha256(LAYER)), LAYER.to_vec())
+        });
+        assert_eq!(status_of(&registry, 0, "GET", "/v2/"), 401);
+        assert_eq!(registry.send(0, "GET", TAG, PASSWORD).body, LAYER);
+        registry.set(503);
+        let challenge = registry.send(0, "HEAD", TAG, &[]).head;
+        assert_eq!(challenge.status, asked);
+        let stranger = registry.send(0, "GET", TAG, &[("authorization", "Basic Ym9iOnB3")]);
+        assert_eq!(stranger.head.status, 503);
+        if asked == 401 {
+            assert!(challenge.header("www-authenticate").starts_with("Basic "));
+            assert_eq!(status_of(&registry, 0, "GET", "/v2/"), 401);
+            registry.expect(0, (TAG, PASSWORD), LAYER);
+        }
+    }
+}
+
+fn a_public_page_without_a_lifetime_is_served_until_it_is_refused(cluster: &Cluster) {
+    let site = json!({ "ttl": { "stale_if_error_s": 600 } });
+    let web = PinnedUpstream::start(cluster, site, |request, _| {
+        let directives = request.target[1..].replace('+', ", ");
+        (200, format!("ETag: \"1\"\r\nCache-Control: {directives}"), b"page".to_vec())
+    });
+    // The statuses for a guest and for a client with a cookie.
+    let cases = [
+        ("/max-age=0+public", [200, 200]),
+        ("/max-age=0+stale-if-error=600", [200, 503]),
+        ("/max-age=0", [503, 503]),
+        ("/max-age=0+public+must-revalidate", [503, 503]),
+        ("/no-cache+public", [503, 503]),
+    ];
+    for (target, statuses) in cases {
+        until(&format!("{target} gets {statuses:?}"), DEADLINE, || {
+            web.set(WORKS);
+            assert_eq!([0; 2].map(|node| status_of(&web, node, "GET", target)), [200; 2]);
+            web.set(503);
+            let clients = [&[][..], &[("cookie", "user=ann")]];
+            (clients.map(|it| web.send(0, "GET", target, it).head.status) == statuses).then_some(())
+        });
+    }
+    web.set(403);
+    assert_eq!(status_of(&web, 0, "GET", cases[0].0), 403);
+    web.set(503);
+    assert_eq!(status_of(&web, 0, "GET", cases[0].0), 503);
+}
+
+fn a_withdrawn_copy_leaves_every_node_but_not_its_pin(cluster: &Cluster) {
+    let web = PinnedUpstream::start(cluster, json!({}), |_, _| {
+        let lines = "ETag: \"1\"\r\nCache-Control: max-age=1, stale-if-error=600";
+        (200, lines.to_owned(), b"page".to_vec())
+    });
+    let pin = web.pin(cluster, json!({ "name": format!("http://{}.test/kept", web.site.name()) }));
+    ["/page", "/kept"].into_iter().for_each(|target| publish(&web, target));
+    thread::sleep(DEADLINE / 30);
+    web.set(403);
+    web.wait_for(0, ("GET", "/page", &[]), 403);
+    web.set(404);
+    web.expect(0, ("/kept", &[]), b"page");
+    web.set(503);
+    web.wait_for(1, ("GET", "/page", &[]), 503);
+    (0..2).for_each(|node| web.expect(node, ("/kept", &[]), b"page"));
+    assert_eq!(cluster.call("node-0", ("GET", &pin), &Value::Null)["state"], "ready");
+}
+
+fn an_audit_does_not_delay_an_installation(cluster: &Cluster) {
+    let site = json!({ "preset": "npm", "links": [], "first_byte_timeout_ms": 120_000 });
+    let npm =
+        PinnedUpstream::start(cluster, site, |_, _| (200, "X-For: npm".to_owned(), Vec::new()));
+    npm.set(HANGS);
+    let audit = "/-/npm/v1/security/advisories/bulk";
+    assert_eq!(npm.send(0, "POST", audit, &[("npm-command", "install")]).head.status, 504);
+}
