@@ -167,6 +167,8 @@ enum ResumeReply {
     WrongOffset,
     /// With fewer bytes than it declares.
     Short,
+    /// With the requested range of a body that does not have its stated digest.
+    WrongDigest,
 }
 
 const LENGTH: usize = 10 * CHUNK;
@@ -176,7 +178,11 @@ impl ResumeReply {
         let changed = matches!(self, Self::OtherVersion | Self::OtherRange);
         let version = if changed && request.earlier_requests > 0 { 2 } else { 1 };
         if request.earlier_requests == 0 {
-            out.write_all(format!("{}\r\n", head("200 OK", 1, LENGTH)).as_bytes())?;
+            out.write_all(head("200 OK", 1, LENGTH).as_bytes())?;
+            if self == Self::WrongDigest {
+                write!(out, "docker-content-digest: sha256:{}\r\n", "0".repeat(64))?;
+            }
+            out.write_all(b"\r\n")?;
             out.write_all(&body(1, LENGTH)[..6 * CHUNK])?;
             // Blocks until the filling node is killed.
             return out.read_exact(&mut [0]).map(|()| AfterReply::Close);
@@ -225,7 +231,8 @@ fn check_takeovers(replies: &'static [ResumeReply], completes: bool) {
         replies[request.target[1..].parse::<usize>().unwrap()].answer(request, out)
     });
     let folder = tempfile::tempdir().unwrap();
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
+    let cluster = setup.flags(&["--site", "digests=true"]).start();
     let halfway = AtomicUsize::new(0);
     let check_follower = |number: usize, resume: ResumeReply| {
         let target = format!("/{number}");
@@ -252,7 +259,7 @@ fn check_takeovers(replies: &'static [ResumeReply], completes: bool) {
     for (number, resume) in replies.iter().enumerate() {
         // A new client gets the origin's current version.
         let version = match resume {
-            ResumeReply::Short => continue,
+            ResumeReply::Short | ResumeReply::WrongDigest => continue,
             ResumeReply::OtherVersion | ResumeReply::OtherRange => 2,
             ResumeReply::Correct | ResumeReply::FromTheStart | ResumeReply::WrongOffset => 1,
         };
@@ -263,8 +270,10 @@ fn check_takeovers(replies: &'static [ResumeReply], completes: bool) {
 
 #[test]
 fn a_lost_fill_is_resumed_with_correct_bytes_or_fails() {
-    use ResumeReply::{Correct, FromTheStart, OtherRange, OtherVersion, Short, WrongOffset};
+    use ResumeReply::{
+        Correct, FromTheStart, OtherRange, OtherVersion, Short, WrongDigest, WrongOffset,
+    };
     let _turn = turn();
     check_takeovers(&[Correct, FromTheStart], true);
-    check_takeovers(&[OtherVersion, OtherRange, WrongOffset, Short], false);
+    check_takeovers(&[OtherVersion, OtherRange, WrongOffset, Short, WrongDigest], false);
 }

@@ -63,6 +63,10 @@ fn adapt_example(line: &str, cluster: &Cluster) -> String {
         ("team/app:1.4", "app:1"),
         ("Qwen/Qwen3-0.6B", "o/m@v1"),
         ("s3://models/llama/", "s3://b/small/"),
+        (
+            "5f0c2a9be1d47c38",
+            "$(shoal prefetch --list --json | grep -om1 '[0-9a-f]\\{16\\}' | sed -n 1p)",
+        ),
         ("--expect 7", &format!("--expect {revision}")),
     ] {
         line = line.replace(theirs, ours);

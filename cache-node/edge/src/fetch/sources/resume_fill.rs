@@ -37,13 +37,9 @@ impl FlightJob {
         let known = u64::from(live.known_in_order()) * u64::from(live.head().chunk_size);
         let known = known.min(end);
         self.entry.live(live.clone());
-        let (body_end, holes_filled) =
-            futures::join!(self.fetch_range(&live, known..end), self.fill_holes(&live, known));
-        let verified = match holes_filled.and(body_end) {
-            Ok(length) => self.verify(&live, length).await.map(|()| length),
-            Err(reason) => Err(reason),
-        };
-        self.finish_fill(&live, verified).await
+        let fetched =
+            futures::try_join!(self.fetch_range(&live, known..end), self.fill_holes(&live, known));
+        self.finish_fill(&live, fetched.map(|(length, ())| length)).await
     }
 
     /// Fetches the bytes after the leading chunks that this node has. They pass through memory
@@ -78,6 +74,10 @@ impl FlightJob {
         if range.is_empty() {
             return Ok(range.end);
         }
+        // Readers must not get the last bytes before the whole object is verified.
+        let length = live.head().length.unwrap_or(u64::MAX);
+        let beginning = self.hash_beginning(live, if range.end < length { 0 } else { range.start });
+        let beginning = beginning.await?;
         let (continues, response) =
             self.remaining_range(live, range.clone()).request_with_retries().await?;
         let from = match continues {
@@ -87,7 +87,11 @@ impl FlightJob {
                 return Err("the origin has another version of the object now".to_owned());
             }
         };
-        let body = self.remaining_range(live, from.clone()).resumable(response.body, Some(live));
+        let mut body =
+            self.remaining_range(live, from.clone()).resumable(response.body, Some(live));
+        if from.end >= length {
+            body = self.verify_rest(live.head(), from.start, beginning, body);
+        }
         self.write_body(live, body, from).await
     }
 }

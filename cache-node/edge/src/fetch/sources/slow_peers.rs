@@ -158,6 +158,10 @@ impl FlightJob {
         let SlowHolders::Left(holders) = before else { return self.resume(live).await };
         let end = live.head().length.unwrap_or(u64::MAX);
         let stored_bytes = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
+        let beginning = match self.hash_beginning(&live, stored_bytes.min(end)).await {
+            Ok(beginning) => beginning,
+            Err(reason) => return self.finish_fill(&live, Err(reason)).await,
+        };
         let rest = self.remaining_range(&live, stored_bytes.min(end)..end);
         let result = tokio::time::timeout(ORIGIN_DEADLINE, rest.request()).await;
         let (from, body) = match result {
@@ -174,10 +178,8 @@ impl FlightJob {
         live.take_over(self.origin.lease.map(|lease| lease.id));
         self.entry.live(live.clone());
         let body = self.remaining_range(&live, from.clone()).resumable(body, Some(&live));
-        let body_end = match self.write_body(&live, body, from).await {
-            Ok(length) => self.verify(&live, length).await.map(|()| length),
-            Err(reason) => Err(reason),
-        };
+        let body = self.verify_rest(live.head(), from.start, beginning, body);
+        let body_end = self.write_body(&live, body, from).await;
         self.finish_fill(&live, body_end).await
     }
 }

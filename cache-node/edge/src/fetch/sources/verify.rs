@@ -48,10 +48,21 @@ fn expected_digests(policy: &RequestPolicy, status: u16, head: &impl HeaderLooku
 
 /// Wraps a whole body so that it fails before its end if it does not match `digests`.
 fn verified(site: &Site, digests: Vec<Sha256>, body: BodyStream, left: Option<u64>) -> BodyStream {
+    verified_after(Context::new(&SHA256), site, digests, body, left)
+}
+
+/// The same for the rest of a body, whose beginning is in `hash`.
+fn verified_after(
+    hash: Context,
+    site: &Site,
+    digests: Vec<Sha256>,
+    body: BodyStream,
+    left: Option<u64>,
+) -> BodyStream {
     if digests.is_empty() {
         return body;
     }
-    let (site, hash) = (site.name().to_owned(), Some(Context::new(&SHA256)));
+    let (site, hash) = (site.name().to_owned(), Some(hash));
     let verified = VerifyingBody { body, digests, site, hash, left, held: None };
     Box::pin(stream::try_unfold(verified, |mut verified| async move {
         Ok(verified.next().await?.map(|piece| (piece, verified)))
@@ -147,18 +158,34 @@ fn check(digests: &[Sha256], site: &str, hash: Context) -> Result<(), BodyError>
 }
 
 impl FlightJob {
-    /// Verifies a growing object that came from several sources.
-    pub(crate) async fn verify(&self, live: &Arc<Live>, length: u64) -> Result<(), String> {
-        let digests = self.request.digests(live.head());
-        if digests.is_empty() {
-            return Ok(());
-        }
+    /// Hashes the bytes of a growing object before `end`, if it has a digest. Waits for missing ones.
+    pub(crate) async fn hash_beginning(
+        &self,
+        live: &Arc<Live>,
+        end: u64,
+    ) -> Result<Context, String> {
         let mut hash = Context::new(&SHA256);
-        let mut body = body::stream_growing(Arc::clone(live), Some(0..length));
-        while let Some(piece) = body.next().await {
-            hash.update(&piece.map_err(|error| error.to_string())?);
+        if end > 0 && !self.request.digests(live.head()).is_empty() {
+            let mut body = body::stream_growing(Arc::clone(live), Some(0..end));
+            while let Some(piece) = body.next().await {
+                hash.update(&piece.map_err(|error| error.to_string())?);
+            }
         }
-        check(&digests, self.request.site.name(), hash).map_err(|error| error.to_string())
+        Ok(hash)
+    }
+
+    /// Wraps the bytes of a growing object from `start` on, so that they fail before their end if the
+    /// whole object does not match its digests. `beginning` is the hash of the bytes before them.
+    pub(crate) fn verify_rest(
+        &self,
+        head: &ObjectHead,
+        start: u64,
+        beginning: Context,
+        body: BodyStream,
+    ) -> BodyStream {
+        let hash = if start == 0 { Context::new(&SHA256) } else { beginning };
+        let left = head.length.map(|length| length.saturating_sub(start));
+        verified_after(hash, &self.request.site, self.request.digests(head), body, left)
     }
 }
 
