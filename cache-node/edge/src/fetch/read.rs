@@ -99,7 +99,7 @@ impl Fetcher {
         fetched: Result<Fetched>,
     ) -> (Result<Fetched>, Option<OriginLapse>) {
         let lapse = classify(&fetched);
-        let has_guests = request.site.origin_authorizes() || self.inner.uses_pins(request);
+        let has_guests = request.site.origin_authorizes() || self.inner.directory.has_pins();
         match fetched {
             Ok(fetched) if has_guests && !lapse.is_some_and(OriginLapse::is_undecided) => {
                 self.inner.challenges.note(request, &fetched);

@@ -24,9 +24,7 @@ use shoal_http::site::Site;
 use shoal_http::upstream::{AdaptedRequest, ProbeMethod, packages};
 use shoal_http::uri::resource::ResourceKind;
 
-use super::{
-    OriginClient, OriginError, OriginRequest, OriginResponse, OriginResult, Result, Slowness,
-};
+use super::{OriginClient, OriginError, OriginRequest, OriginResponse, OriginResult, Result};
 
 impl OriginClient {
     /// Sends a request like [`OriginClient::send`], and applies its policy. With `follows`,
@@ -90,11 +88,6 @@ impl OriginClient {
     ) -> OriginResult {
         let sent = tokio::time::timeout(limit, self.exchange(site, request, false)).await;
         sent.unwrap_or_else(|_| {
-            // Such requests alone must not keep the mark from expiring.
-            let late = Slowness::late(site);
-            if !self.slow.has(&late) {
-                self.slow.mark(late);
-            }
             Err(OriginError::Timeout { origin: site.origin(), waited_ms: limit.as_millis() as u64 })
         })
     }

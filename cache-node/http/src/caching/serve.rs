@@ -118,12 +118,10 @@ pub fn is_within_error_window(stored: &Freshness, now_ms: u64) -> bool {
     !stored.never_stale && staleness_ms(stored, now_ms) < stored.stale_if_error_ms
 }
 
-/// Whether `stale-if-error` applies to a client although the response is never fresh. Only a guest's
-/// request stores such a response. The origin must have marked it as `public`; for another guest,
-/// the origin's own `stale-if-error` is enough.
-pub fn is_for_outages(headers: &HeaderMap, rules: &CachingRules, is_guest: bool) -> bool {
-    let stated = ResponseDirectives::stated(headers, rules);
-    stated.allows_authorized || (is_guest && stated.stale_if_error.is_some())
+/// Whether `stale-if-error` applies to a response that is never fresh. Only a guest's request stores
+/// such a response, and the origin must have marked it as `public`.
+pub fn is_for_outages(headers: &HeaderMap, rules: &CachingRules) -> bool {
+    ResponseDirectives::stated(headers, rules).allows_authorized
 }
 
 #[cfg(test)]

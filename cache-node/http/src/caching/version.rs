@@ -38,7 +38,7 @@ impl ContentVersion {
     }
 
     /// Whether these headers identify the body by a strong entity-tag or a digest.
-    pub fn is_named_in(headers: &HeaderMap) -> bool {
+    pub fn is_named_in(headers: &impl HeaderLookup) -> bool {
         Self::new(headers, None).is_named()
     }
 

@@ -165,7 +165,7 @@ impl PublicRecord {
         // Servers weaken the entity-tag of content that they compress.
         let is_compressed_copy = self.find_weak_tag().is_some_and(|tag| known.has_tag(tag));
         !(known.is_missing
-            || self.document.is_some()
+            || self.is_missing
             || is_compressed_copy
             || self.permission().may_be_content(policy, &known.permission().version))
     }

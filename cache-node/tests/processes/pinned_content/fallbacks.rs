@@ -5,8 +5,8 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::{
-    DEADLINE, GUEST, HANGS, IS_PRIVATE, PinnedUpstream, TAG, WORKS, answer_as_registry,
-    describe_image, sha256, start_cluster,
+    DEADLINE, GUEST, HANGS, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, SHOWS_LOGIN_TEXT, TAG, WORKS,
+    answer_as_registry, describe_image, sha256, start_cluster,
 };
 use crate::common::{Cluster, turn, until};
 
@@ -20,6 +20,8 @@ fn fallbacks_serve_real_clients_and_close_at_a_refusal() {
     let cases = [
         a_refused_guest_closes_every_record_and_pin,
         a_refusal_that_a_header_provoked_closes_nothing,
+        a_json_refusal_closes_records_and_pins,
+        a_hidden_repository_closes_with_what_was_added_to_it,
         a_tag_and_its_digest_name_one_manifest,
         a_client_is_asked_for_its_password,
         a_public_page_without_a_lifetime_is_served_until_it_is_refused,
@@ -47,6 +49,9 @@ fn start_files(cluster: &Cluster, unreachable: &str) -> PinnedUpstream {
     PinnedUpstream::start(cluster, site, |request, state| {
         if state == IS_PRIVATE || request.head.contains("robot") {
             return (403, "X-Why: private".to_owned(), Vec::new());
+        }
+        if state == SHOWS_LOGIN_TEXT {
+            return (200, "Content-Type: application/json".to_owned(), b"{}".to_vec());
         }
         (200, "ETag: \"1\"".to_owned(), b"report".to_vec())
     })
@@ -101,6 +106,61 @@ fn a_refusal_that_a_header_provoked_closes_nothing(cluster: &Cluster) {
     assert_eq!([0, 1].map(|node| status_of(&files, node, "GET", "/a")), [200; 2]);
 }
 
+fn a_json_refusal_closes_records_and_pins(cluster: &Cluster) {
+    let files = start_files(cluster, "public");
+    files.pin(cluster, json!({ "name": format!("http://{}.test/pinned", files.site.name()) }));
+    for target in ["/pinned", "/file"] {
+        publish(&files, target);
+        files.set(SHOWS_LOGIN_TEXT);
+        until(&format!("{target} is closed"), DEADLINE, || {
+            files.set(SHOWS_LOGIN_TEXT);
+            assert_eq!(files.send(0, "GET", target, &[]).body, b"{}");
+            thread::sleep(DEADLINE / 60);
+            files.set(503);
+            (status_of(&files, 1, "HEAD", target) == 503).then_some(())
+        });
+        assert_ne!(files.send(1, "GET", target, &[]).body, b"report");
+    }
+}
+
+fn a_hidden_repository_closes_with_what_was_added_to_it(cluster: &Cluster) {
+    let site = json!({
+        "preset": "registry", "follow": [], "registries": [], "ttl": { "min_s": 0 },
+        "rights": { "remember_s": 600 },
+    });
+    let registry = PinnedUpstream::start(cluster, site, |request, state| {
+        let body = if request.target.contains(&sha256(b"secret")) { &b"secret"[..] } else { LAYER };
+        match state {
+            _ if request.head.contains("basic yw5uonb3") => {}
+            IS_PRIVATE => return (401, "X-Why: private".to_owned(), Vec::new()),
+            LACKS_IMAGES => return (404, "X-Why: hidden".to_owned(), Vec::new()),
+            _ => {}
+        }
+        (200, format!("Docker-Content-Digest: sha256:{}", sha256(body)), body.to_vec())
+    });
+    let blob = |name: &str, body: &[u8]| format!("/v2/{name}/blobs/sha256:{}", sha256(body));
+    let show = |name: &str| {
+        until("the layer is public", DEADLINE, || {
+            registry.set(WORKS);
+            registry.send(0, "GET", &format!("/v2/{name}/manifests/1"), &[]);
+            registry.send(0, "GET", &blob(name, LAYER), &[]);
+            registry.set(503);
+            (status_of(&registry, 1, "GET", &blob(name, LAYER)) == 200).then_some(())
+        });
+    };
+    show("closed");
+    registry.set(IS_PRIVATE);
+    registry.expect(0, (&blob("closed", b"secret"), PASSWORD), b"secret");
+    thread::sleep(DEADLINE / 30);
+    registry.set(503);
+    assert_eq!(status_of(&registry, 1, "GET", &blob("closed", b"secret")), 503);
+    show("hidden");
+    registry.set(LACKS_IMAGES);
+    registry.wait_for(1, ("GET", "/v2/hidden/manifests/1", &[]), 404);
+    registry.set(503);
+    registry.wait_for(1, ("GET", &blob("hidden", LAYER), &[]), 503);
+}
+
 fn a_tag_and_its_digest_name_one_manifest(cluster: &Cluster) {
     let manifest = describe_image(LAYER);
     let by_digest = format!("/v2/open/app/manifests/sha256:{}", sha256(&manifest));
@@ -153,14 +213,18 @@ fn a_client_is_asked_for_its_password(cluster: &Cluster) {
 
 fn a_public_page_without_a_lifetime_is_served_until_it_is_refused(cluster: &Cluster) {
     let site = json!({ "ttl": { "stale_if_error_s": 600 } });
-    let web = PinnedUpstream::start(cluster, site, |request, _| {
+    let web = PinnedUpstream::start(cluster, site, |request, state| {
+        if state == IS_PRIVATE {
+            return (304, "ETag: \"1\"\r\nCache-Control: private".to_owned(), Vec::new());
+        }
         let directives = request.target[1..].replace('+', ", ");
         (200, format!("ETag: \"1\"\r\nCache-Control: {directives}"), b"page".to_vec())
     });
     // The statuses for a guest and for a client with a cookie.
     let cases = [
         ("/max-age=0+public", [200, 200]),
-        ("/max-age=0+stale-if-error=600", [200, 503]),
+        ("/public+max-age=0", [200, 200]),
+        ("/max-age=0+stale-if-error=600", [503, 503]),
         ("/max-age=0", [503, 503]),
         ("/max-age=0+public+must-revalidate", [503, 503]),
         ("/no-cache+public", [503, 503]),
@@ -174,10 +238,12 @@ fn a_public_page_without_a_lifetime_is_served_until_it_is_refused(cluster: &Clus
             (clients.map(|it| web.send(0, "GET", target, it).head.status) == statuses).then_some(())
         });
     }
-    web.set(403);
-    assert_eq!(status_of(&web, 0, "GET", cases[0].0), 403);
-    web.set(503);
-    assert_eq!(status_of(&web, 0, "GET", cases[0].0), 503);
+    for (state, status, target) in [(403, 403, cases[0].0), (IS_PRIVATE, 200, cases[1].0)] {
+        web.set(state);
+        assert_eq!(status_of(&web, 0, "GET", target), status);
+        web.set(503);
+        assert_eq!(status_of(&web, 0, "GET", target), 503, "{target}");
+    }
 }
 
 fn a_withdrawn_copy_leaves_every_node_but_not_its_pin(cluster: &Cluster) {

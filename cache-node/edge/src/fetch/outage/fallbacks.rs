@@ -3,6 +3,7 @@
 //! Invariants: a fallback never has a wider audience than its content. Only a pin replaces a
 //! response by which the origin has decided about the client.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use crate::fetch::response::fetched::Fetched;
 const FLIGHT_WAIT: Duration = Duration::from_secs(5);
 
 /// What may replace the origin's response.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fallback {
     /// A pinned answer. It comes first, since a tag's newer manifest may name layers that no node has.
     Pin,
@@ -93,6 +94,12 @@ impl Fetcher {
         for fallback in fallbacks {
             let read = Box::pin(self.read_fallback(&request, lapse, *fallback)).await;
             if let Some(Fetched::Object(mut object)) = read.filter(is_usable) {
+                let (head, is_public) =
+                    (Arc::clone(&object.head), *fallback == Fallback::PublicRecord);
+                let conflict = self.inner.contradicts_pinned_model(&request, &head, is_public);
+                if *fallback != Fallback::Pin && Box::pin(conflict).await {
+                    continue;
+                }
                 object.lookup = Lookup::Stale(reason);
                 return Some(Fetched::Object(object));
             }
@@ -109,7 +116,7 @@ impl Fetcher {
         let (inner, site) = (&self.inner, &request.site);
         match fallback {
             Fallback::Pin => {
-                let route = inner.route_to_pin(request)?;
+                let route = inner.route_to_pin(request).filter(|_| inner.uses_pins(request))?;
                 Box::pin(self.read_pinned(request, &route, lapse)).await
             }
             Fallback::StaleCopy if site.origin_authorizes() => {
@@ -145,7 +152,7 @@ impl Fetcher {
     /// entity-tags, so often only the plain variant is stored.
     async fn read_earlier(&self, request: &FetchRequest, fallback: Fallback) -> Option<Fetched> {
         let read = async |request: &FetchRequest| {
-            if matches!(fallback, Fallback::PublicRecord) {
+            if fallback == Fallback::PublicRecord {
                 let record =
                     self.inner.find_public(request, outage_period_ms(&request.site)?).await?;
                 return self.read_record(request, &record).await;

@@ -12,7 +12,7 @@ use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
 use shoal_http::site::Site;
 use shoal_http::upstream::pinned::{BranchTarget, is_missing_entry, split_branch};
-use shoal_proto::ObjectKey;
+use shoal_proto::{ObjectHead, ObjectKey};
 
 use super::readers::AnswerReaders;
 use crate::directory::{GuestAccess, PinnedMatch};
@@ -63,7 +63,7 @@ impl FetcherState {
     }
 
     pub(crate) fn route_to_pin(&self, request: &FetchRequest) -> Option<PinnedRoute> {
-        if !self.uses_pins(request) {
+        if !self.directory.has_pins() {
             return None;
         }
         if self.find_answer(request).is_some() {
@@ -89,6 +89,27 @@ impl FetcherState {
     ) -> Option<FetchRequest> {
         let request = self.resolve_branch(request, route).await?;
         Some(self.find_notes(&request).map_or(request, |notes| notes.subject))
+    }
+
+    /// Whether a model's pin rules out another fallback with this head. A hub grants access per
+    /// repository, so a closed pin closes all of its files. A branch must not mix two commits.
+    pub(crate) async fn contradicts_pinned_model(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        head: &ObjectHead,
+        is_public: bool,
+    ) -> bool {
+        let Some(route) = self.route_to_pin(request).filter(|_| request.site.model_hub) else {
+            return false;
+        };
+        let Some(pinned) = self.resolve_branch(request, &route).await else { return false };
+        let is_other_commit = matches!(&route, PinnedRoute::Branch(_, branch)
+            if branch.for_commit_of(head).is_some_and(|target| target != pinned.target));
+        let subject = self.find_notes(&pinned).map_or(pinned, |notes| notes.subject);
+        match self.find_guest_access(&subject) {
+            GuestAccess::Withdrawn => is_public,
+            GuestAccess::Allowed | GuestAccess::Never => is_other_commit,
+        }
     }
 
     /// The request under which pins know the content: a branch's file is pinned by its commit.

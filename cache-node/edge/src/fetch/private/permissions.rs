@@ -59,9 +59,13 @@ impl Permissions {
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
+        // A refusal of any URL in the scope has ended them all.
+        if claim.scope.is_some() && !self.is_reader(claim, period, now) {
+            return None;
+        }
         self.get(&claim.own, period, now).or_else(|| {
             let present = self.get(claim.scope.as_ref()?.presence.as_ref()?, period, now)?;
-            present.for_readers(policy).filter(|_| self.is_reader(claim, period, now)).map(Arc::new)
+            present.for_readers(policy).map(Arc::new)
         })
     }
 
@@ -203,6 +207,9 @@ mod tests {
         assert!(!has(&permissions, &claim(1, 1), later));
         assert_eq!([had(1, 1), had(1, 5), had(1, 6)], [true, true, false]);
         assert_eq!([had(2, 1), had(2, 5)], [false, false], "only a guest has read these");
+        permissions.grant(&claim(1, 5), &digest, (later, MINUTE), day);
+        permissions.revoke(&claim(1, 1), StatusCode::UNAUTHORIZED);
+        assert!(!had(1, 5), "the password was refused");
     }
 
     #[test]

@@ -8,12 +8,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::{OptionFuture, join_all};
+use futures::future::join_all;
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rights::public::{PublicRecord, guest_headers};
+use shoal_http::rights::{AccessClaim, PermissionKey};
 use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_proto::ObjectKey;
 use tokio::sync::{Semaphore, oneshot};
@@ -36,15 +37,15 @@ const REOPEN_PAUSE: Duration = Duration::from_secs(2);
 /// Maximum number of scopes that have refused a guest, per generation.
 const PRIVATE_SCOPES_MAX: usize = 4_096;
 
-/// The latest probe: when it began, the key of its URL, and its verdict.
-type LatestProbe = Option<(Instant, ObjectKey, GuestVerdict)>;
+/// The latest probe: when it began, and its verdict.
+type LatestProbe = Option<(Instant, GuestVerdict)>;
 
 /// This node's state for checks.
 pub(crate) struct PublicChecks {
     permits: Arc<Semaphore>,
-    /// Locks that serialise checks per scope, or per URL if there is no scope.
-    locks: Locks<ObjectKey, LatestProbe>,
-    private_scopes: Mutex<Generations<ObjectKey, Instant, PRIVATE_SCOPES_MAX>>,
+    /// Locks that serialise checks per URL.
+    locks: Locks<PermissionKey, LatestProbe>,
+    private_scopes: Mutex<Generations<PermissionKey, Instant, PRIVATE_SCOPES_MAX>>,
 }
 
 impl Default for PublicChecks {
@@ -73,6 +74,8 @@ pub(super) enum PinDoubt {
     Refusal,
     /// HTML is a login page unless the pin has HTML too.
     Page,
+    /// A document without a version is a refusal if the pin has a version.
+    Document,
     /// A repository that refused guests may be public again.
     Reopened,
 }
@@ -151,7 +154,7 @@ impl PublicCheck {
         let (done, checked) = oneshot::channel();
         let check = async move {
             let is_content = matches!(finding, Some(Finding::Content(_)));
-            let lock = self.fetcher.inner.checks.locks.lock_for(self.scope_key());
+            let lock = self.fetcher.inner.checks.locks.lock_for(self.claim().own);
             let mut latest = lock.lock().await;
             let verdict = Box::pin(self.run(finding, doubt, &mut latest)).await;
             let _ = done.send(verdict);
@@ -190,8 +193,8 @@ impl PublicCheck {
         if !doubts_records && !self.doubts_pins(doubt).await {
             return None;
         }
-        if let Some((began, key, verdict)) = *latest
-            && (began >= self.began && key == self.request.key)
+        if let Some((began, verdict)) = *latest
+            && began >= self.began
             && verdict != GuestVerdict::Unavailable
         {
             return Some(verdict);
@@ -207,7 +210,7 @@ impl PublicCheck {
             _ => result,
         };
         let verdict = self.apply(result, &known).await;
-        *latest = Some((began, self.request.key, verdict));
+        *latest = Some((began, verdict));
         Some(verdict)
     }
 
@@ -231,7 +234,7 @@ impl PublicCheck {
                 false
             }
             Finding::Content(record) | Finding::Unstored(record) => {
-                self.record_if_public(record, known).await
+                self.may_become_public(record, known)
             }
         }
     }
@@ -244,6 +247,10 @@ impl PublicCheck {
             Some(PinDoubt::Refusal) => inner.find_guest_access(&self.request) != GuestAccess::Never,
             Some(PinDoubt::Page) => {
                 inner.find_public_head(&self.request).await.is_some_and(|head| !head.is_html())
+            }
+            Some(PinDoubt::Document) => {
+                let head = inner.find_public_head(&self.request).await;
+                head.is_some_and(|head| ContentVersion::is_named_in(&head))
             }
             Some(PinDoubt::Reopened) => !self.was_refused_within(REOPEN_PAUSE),
         }
@@ -286,48 +293,52 @@ impl PublicCheck {
     async fn apply(&self, result: GuestResult, known: &KnownRecords) -> GuestVerdict {
         let (inner, request) = (&self.fetcher.inner, &self.request);
         let lookups = inner.list_lookup_keys(request);
-        let mut verdict = GuestVerdict::Decided;
-        match result {
+        let (status, is_for_scope) = match result {
             GuestResult::Unavailable(_) => return GuestVerdict::Unavailable,
             GuestResult::Public(record) => {
                 if request.policy.scope.is_some() && record.permission().proves_scope() {
                     inner.directory.note_guests(&lookups, false);
                 }
                 self.record_public(record, known).await;
+                return GuestVerdict::Decided;
             }
-            GuestResult::Refused(status) => {
-                let count = if refuses_scope(status) { lookups.len() } else { 1 };
-                inner.directory.note_guests(&lookups[..count], true);
-                self.end_records(status, known).await;
+            GuestResult::Refused(status) => (status, refuses_scope(status)),
+            GuestResult::Missing(status)
+                if known.url.is_none() && inner.find_answer(request).is_none() =>
+            {
+                (status, false)
             }
-            GuestResult::Missing(status) => {
-                let is_pinned = inner.find_answer(request).is_some();
-                match OptionFuture::from(is_pinned.then(|| inner.shows_repository(request))).await {
-                    Some(Some(true)) => {
-                        inner.directory.note_guests(&lookups, false);
-                        verdict = GuestVerdict::Deleted;
+            // Known content is deleted, or the origin hides it and its scope.
+            GuestResult::Missing(status) => match inner.shows_repository(request).await {
+                Some(false) => (status, true),
+                is_shown => {
+                    self.end_records(status, false, known).await;
+                    if is_shown.is_none() {
+                        return GuestVerdict::Decided;
                     }
-                    Some(Some(false)) => inner.directory.note_guests(&lookups[..1], true),
-                    Some(None) | None => {}
+                    inner.directory.note_guests(&lookups, false);
+                    return GuestVerdict::Deleted;
                 }
-                self.end_records(status, known).await;
-            }
-        }
-        verdict
+            },
+        };
+        inner.directory.note_guests(if is_for_scope { &lookups } else { &lookups[..1] }, true);
+        self.end_records(status, is_for_scope, known).await;
+        GuestVerdict::Decided
     }
 
     /// Ends the anonymous permissions and the records that a guest's refusal contradicts.
-    async fn end_records(&self, status: StatusCode, known: &KnownRecords) {
+    async fn end_records(&self, status: StatusCode, is_for_scope: bool, known: &KnownRecords) {
         let (inner, request) = (&self.fetcher.inner, &self.request);
+        let revoking = if is_for_scope { StatusCode::FORBIDDEN } else { StatusCode::NOT_FOUND };
         for method in [Method::GET, Method::HEAD] {
-            inner.permissions.revoke(&inner.claim_for_guest(request, &method), status);
+            inner.permissions.revoke(&inner.claim_for_guest(request, &method), revoking);
         }
-        if request.policy.scope.is_some() && refuses_scope(status) {
-            inner.checks.private_scopes.lock().insert(self.scope_key(), clock::monotonic());
+        if let Some(scope) = self.claim().scope.filter(|_| is_for_scope) {
+            inner.checks.private_scopes.lock().insert(scope.readers[1], clock::monotonic());
         }
         let Some(keys) = self.keys else { return };
         let mut ended = known.list_ended(&keys, status);
-        ended.extend(keys.scope.filter(|_| known.scope.is_some() && refuses_scope(status)));
+        ended.extend(keys.scope.filter(|_| known.scope.is_some() && is_for_scope));
         join_all(ended.into_iter().map(|key| self.fetcher.invalidate(&request.site, key))).await;
     }
 
@@ -360,15 +371,14 @@ impl PublicCheck {
             && is_anonymous_read(site, method, self.request.own_target(), headers)
     }
 
-    /// Identifies the request's scope, or its URL if it has none.
-    fn scope_key(&self) -> ObjectKey {
-        let claim = self.fetcher.inner.claim_for_guest(&self.request, &Method::GET);
-        ObjectKey::new(claim.scope.map_or(claim.own, |scope| scope.readers[1]))
+    fn claim(&self) -> AccessClaim {
+        self.fetcher.inner.claim_for_guest(&self.request, &Method::GET)
     }
 
     /// Whether the request's scope has refused a guest within `period`.
     pub(super) fn was_refused_within(&self, period: Duration) -> bool {
-        let (key, scopes) = (self.scope_key(), &self.fetcher.inner.checks.private_scopes);
-        scopes.lock().get(&key).is_some_and(|at| clock::since(*at) < period)
+        let scopes = &self.fetcher.inner.checks.private_scopes;
+        let at = self.claim().scope.and_then(|scope| scopes.lock().get(&scope.readers[1]).copied());
+        at.is_some_and(|at| clock::since(at) < period)
     }
 }

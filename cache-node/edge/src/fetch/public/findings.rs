@@ -123,15 +123,19 @@ impl Fetcher {
 
     /// Why a response that is no lapse may still change who may read a pin.
     fn find_doubt(&self, request: &FetchRequest, fetched: &Fetched) -> Option<PinDoubt> {
-        // A redirect may lead to a login page, which identifies no content and is no document.
-        let may_refuse = |it: &OriginResponse| {
-            let is_named = ContentVersion::is_named_in(&it.headers) || it.headers.is_json();
-            (it.status.is_redirection() && it.status != StatusCode::NOT_MODIFIED)
-                || (it.status.is_success() && !is_named)
+        let is_redirect = |it: StatusCode| it.is_redirection() && it != StatusCode::NOT_MODIFIED;
+        let has_no_version = |it: &OriginResponse| {
+            it.status.is_success() && !ContentVersion::is_named_in(&it.headers)
         };
         match fetched {
             _ if !request.site.origin_authorizes() => None,
-            Fetched::Pass(it) if may_refuse(it) => Some(PinDoubt::Refusal),
+            Fetched::Pass(it) if has_no_version(it) && it.headers.is_json() => {
+                Some(PinDoubt::Document)
+            }
+            // Both may be a login page, or lead to one.
+            Fetched::Pass(it) if has_no_version(it) || is_redirect(it.status) => {
+                Some(PinDoubt::Refusal)
+            }
             Fetched::Pass(it) if it.headers.is_html() => Some(PinDoubt::Page),
             Fetched::Object(it) if it.head.is_html() => Some(PinDoubt::Page),
             _ => (request.policy.scope.is_some()

@@ -35,31 +35,14 @@ fn is_due(request: &FetchRequest, record: &PublicRecord, known: Option<&PublicRe
 }
 
 impl PublicCheck {
-    /// Records content that a client with credentials has read, if its scope is known to be public.
-    /// Returns whether a guest's probe has to decide.
-    pub(super) async fn record_if_public(
-        &self,
-        record: PublicRecord,
-        known: &KnownRecords,
-    ) -> bool {
-        let FetchRequest { site, policy, .. } = &self.request;
-        let Some(keys) = self.keys else { return false };
-        if record.permission().for_readers(policy).is_none()
-            || self.was_refused_within(PRIVATE_PERIOD)
-        {
-            return false;
-        }
-        let (remember_ms, at_ms) = (site.rights.remember_s * 1_000, self.arrival.at_ms);
-        let is_open = known.scope.as_ref().is_some_and(|it| it.is_within(remember_ms, at_ms));
-        let record = record.dated(at_ms, true);
-        let is_due = is_due(&self.request, &record, known.url.as_ref());
-        if !is_open || policy.digest.is_none() {
-            return known.scope.is_none() || is_due;
-        }
-        if is_due {
-            self.write(keys.url, &record).await;
-        }
-        false
+    /// Whether content that a client with credentials has read needs a guest's probe for its record.
+    /// A public scope proves nothing: it may have turned private before this content was added.
+    pub(super) fn may_become_public(&self, record: PublicRecord, known: &KnownRecords) -> bool {
+        let is_content = record.permission().for_readers(&self.request.policy).is_some();
+        let record = record.dated(self.arrival.at_ms, true);
+        is_content
+            && !self.was_refused_within(PRIVATE_PERIOD)
+            && (known.scope.is_none() || is_due(&self.request, &record, known.url.as_ref()))
     }
 
     /// Records content that was read without credentials.
@@ -73,8 +56,7 @@ impl PublicCheck {
         let record = record.dated(self.arrival.at_ms, opened.is_some() || known.scope.is_some());
         if let Some(key) = opened {
             let open = PublicRecord::default().dated(self.arrival.at_ms, false);
-            // Blobs are recorded only while this record is younger than `remember_s`.
-            let renewal_ms = self.request.site.rights.remember_s * 1_000 / 2;
+            let renewal_ms = renewal_period_ms(&self.request.site);
             if known.scope.as_ref().is_none_or(|scope| open.replaces(scope, renewal_ms)) {
                 self.write(key, &open).await;
             }

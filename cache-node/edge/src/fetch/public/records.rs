@@ -6,7 +6,7 @@
 //!
 //! Remembered permissions would not bridge an outage: they live in one node's memory, and
 //! registries issue a new token for each pull. Records cost one index entry per URL and per
-//! repository, and an anonymous `HEAD` per manifest. Content that becomes private stays on record
+//! repository, and an anonymous `HEAD` per manifest and blob. Content that becomes private stays on record
 //! until the origin refuses a client.
 //!
 //! Invariants: a record is based on the origin's response to a request without credentials, for its

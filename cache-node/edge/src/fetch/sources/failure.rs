@@ -37,20 +37,13 @@ fn is_failure(head: &ObjectHead) -> bool {
 }
 
 impl FetcherState {
-    /// Removes a copy that the origin's response with this status has outdated. If the origin has
-    /// refused a guest, no other node may serve its copy in a later outage either.
-    pub(crate) async fn remove_outdated(
-        &self,
-        request: &FetchRequest,
-        head: &ObjectHead,
-        status: StatusCode,
-    ) {
+    /// Removes a copy that the origin's unstored response has outdated. If that was a guest's
+    /// response, no other node may serve its copy in a later outage either.
+    pub(crate) async fn remove_outdated(&self, request: &FetchRequest, head: &ObjectHead) {
         let (key, freshness, site) = (head.key, head.freshness, &request.site);
         self.remove(key, move |head| head.freshness == freshness).await;
-        let is_withdrawn = (status.is_client_error() || status.is_redirection())
-            && status != StatusCode::NOT_MODIFIED
-            && request.user().is_none()
-            && is_within_error_window(&freshness, clock::unix_ms());
+        let is_withdrawn =
+            request.user().is_none() && is_within_error_window(&freshness, clock::unix_ms());
         // Pins protect content with a digest under this key.
         if !is_withdrawn || site.origin_authorizes() || request.policy.digest.is_some() {
             return;

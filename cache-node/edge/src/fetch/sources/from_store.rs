@@ -143,15 +143,11 @@ impl FetchRequest {
         }
     }
 
-    /// Whether a stored response with this `freshness` may replace the origin's for this client.
-    fn may_fall_back_to(&self, head: &ObjectHead, freshness: &Freshness) -> bool {
-        let is_for_client = || {
-            let (headers, is_guest) = (hop::from_stored(&head.headers), self.user().is_none());
-            !self.site.origin_authorizes()
-                && is_for_outages(&headers, &self.rules_of(head), is_guest)
-        };
+    /// Whether a stored response with this `freshness` may replace the origin's.
+    pub(crate) fn may_fall_back_to(&self, head: &ObjectHead, freshness: &Freshness) -> bool {
+        let is_public = || is_for_outages(&hop::from_stored(&head.headers), &self.rules_of(head));
         is_within_error_window(freshness, clock::unix_ms())
-            && (is_ever_fresh(freshness) || is_for_client())
+            && (is_ever_fresh(freshness) || (!self.site.origin_authorizes() && is_public()))
     }
 
     /// Whether the stored response may be served although its validation failed.

@@ -192,7 +192,7 @@ impl FlightJob {
         let reason = classified.storable.err();
         drop(classified);
         if reason.is_some_and(|reason| self.request.invalidates_stored_copy(status, reason)) {
-            self.remove_stale(status).await;
+            self.remove_stale().await;
         }
         // The client's next attempt sends its own request. A failure says nothing about the next one.
         let personal = client.user().filter(|_| !is_transient(status)).map(Sharing::Personal);

@@ -64,6 +64,9 @@ impl Fetcher {
                 {
                     return self.store(request, Some(known), classified, flight).await;
                 }
+                if request.user().is_none() && request.ends_outage_use(&head, &classified) {
+                    Box::pin(self.inner.remove_outdated(request, known.head())).await;
+                }
                 let head = confirmed_head(&known, head, &classified, request);
                 Ok(LookupResult::Object(known.confirmed(head)))
             }
@@ -93,7 +96,7 @@ impl Fetcher {
             && status != StatusCode::PARTIAL_CONTENT
             && request.invalidates_stored_copy(status, reason)
         {
-            Box::pin(self.inner.remove_outdated(request, known.head(), status)).await;
+            Box::pin(self.inner.remove_outdated(request, known.head())).await;
         }
         // The origin has evaluated these conditions, so the edge must not evaluate them again.
         let has_preconditions = [IF_MATCH, IF_UNMODIFIED_SINCE]
@@ -140,6 +143,19 @@ impl Fetcher {
 }
 
 impl FetchRequest {
+    /// Whether a `304` forbids what the stored copy allows: to serve it in an outage.
+    fn ends_outage_use(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
+        let merged = conditional::merge_not_modified(&stored.headers, &classified.response.headers);
+        merged.filter(|_| self.may_fall_back_to(stored, &stored.freshness)).is_some_and(|merged| {
+            let headers = hop::from_stored(&merged);
+            let renewed = freshness(&headers, classified.times, &self.rules_of(stored));
+            !self.may_fall_back_to(&ObjectHead { headers: merged, ..stored.clone() }, &renewed)
+                || self
+                    .may_store(classified.facts(StatusCode::OK, &headers, stored.length))
+                    .is_err()
+        })
+    }
+
     /// Whether a `304` is stored with a copy that is validated for each use (RFC 9111 section
     /// 4.3.4): it gives the copy a lifetime, or a part of `stale-if-error` has passed. A `304` that
     /// sets a cookie must reach its client as it is.
@@ -152,7 +168,7 @@ impl FetchRequest {
         let renewed = freshness(&headers, classified.times, &rules);
         let now_ms = classified.times.response_ms;
         let is_due = is_within_error_window(&renewed, now_ms)
-            && is_for_outages(&headers, &rules, true)
+            && is_for_outages(&headers, &rules)
             && stored.freshness.age_ms(now_ms) > renewed.stale_if_error_ms / RENEWALS_PER_WINDOW;
         !update.contains_key(SET_COOKIE)
             && (is_ever_fresh(&renewed) || is_due)

@@ -285,7 +285,7 @@ impl FlightJob {
         let found = FoundObject::stored(stale.clone(), Lookup::Revalidated);
         if self.request.user().is_none() {
             self.stale = Some(stale);
-            self.remove_stale(StatusCode::NOT_MODIFIED).await;
+            self.remove_stale().await;
         }
         FlightEnd::found(found).into_step()
     }
@@ -299,8 +299,8 @@ impl FlightJob {
 
     /// Removes the stale object, which the origin's newer response supersedes even though that
     /// response is not stored.
-    pub(crate) async fn remove_stale(&mut self, status: StatusCode) {
+    pub(crate) async fn remove_stale(&mut self) {
         let Some(stale) = self.stale.take() else { return };
-        self.inner.remove_outdated(&self.request, stale.manifest().head(), status).await;
+        self.inner.remove_outdated(&self.request, stale.manifest().head()).await;
     }
 }
