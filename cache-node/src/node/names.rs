@@ -149,9 +149,11 @@ impl ContentCalls {
         }
         let mut requests = Vec::new();
         for expansion in expansions {
-            let by_branch =
-                expansion.requests.iter().filter_map(|it| names::branch_url(&expansion, it));
-            let allowed = by_branch.filter(|url| authorize_url(url, call).is_ok());
+            let respell = |it| {
+                names::branch_url(&expansion, it).or_else(|| names::direct_url(&expansion, it))
+            };
+            let spellings = expansion.requests.iter().filter_map(respell);
+            let allowed = spellings.filter(|url| authorize_url(url, call).is_ok());
             requests.extend(allowed.map(NamedRequest::new));
             requests.extend(expansion.requests);
         }

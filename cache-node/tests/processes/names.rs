@@ -157,6 +157,27 @@ fn an_image_is_listed_prefetched_and_purged_by_name() {
 }
 
 #[test]
+fn a_purge_covers_a_tag_with_and_without_its_registry_in_the_query() {
+    let cluster = share_cluster(2);
+    let registry = start_registry(false, Arc::default());
+    let site = add_mirror(&cluster, &registry);
+    let tag = "/v2/app/manifests/1";
+    let headers =
+        [("authorization", "Bearer reader"), ("accept", "application/vnd.oci.image.index.v1+json")];
+    let is_stored = |query: &str| {
+        let before = count_downloads(&registry, tag);
+        let reply = site.edge(0).request("GET", &format!("{tag}{query}"), &headers).unwrap();
+        assert_eq!(reply.head.status, 200);
+        count_downloads(&registry, tag) == before
+    };
+    for query in ["", "?ns=own.test"] {
+        until("the tag is stored", DEADLINE, || is_stored(query).then_some(()));
+        run_for(&cluster, &site, &["purge", "image:own.test/app:1"]).unwrap();
+        assert!(!is_stored(query), "{query:?}");
+    }
+}
+
+#[test]
 fn a_login_fetches_a_private_image_that_stays_private() {
     let (cluster, folder) = (share_cluster(2), tempfile::tempdir().unwrap());
     let registry = start_registry(true, Arc::default());

@@ -2,14 +2,17 @@
 //! selected platform. A pin also has their attestations, and the metadata of all other platforms.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
 use super::base::lists_registry;
 use super::expander::{DocumentKind, Expander};
-use super::grammar::{ImageReference, is_digest, is_word};
-use super::{NamedRequest, ReadDocument, RequestRole, encode_component, format_digest, name_error};
+use super::grammar::{ContentName, ImageReference, is_digest, is_word};
+use super::{
+    Expansion, NamedRequest, ReadDocument, RequestRole, encode_component, format_digest, name_error,
+};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 
 /// Selects every platform of an index.
@@ -94,6 +97,18 @@ fn own_platform() -> String {
         other => other,
     };
     format!("linux/{architecture}")
+}
+
+/// The URL of an image's request without `ns`, if that selects the same registry: the site's origin.
+/// Clients other than containerd request it, and a tag has another cache key there.
+pub fn direct_url(expansion: &Expansion, request: &NamedRequest) -> Option<ResolvedUrl> {
+    let is_image = matches!(ContentName::parse(&expansion.name), Ok(ContentName::Image(_)));
+    if !is_image || request.url.site.origin() != expansion.site.origin() {
+        return None;
+    }
+    let target = request.url.target.split_once("?ns=")?.0.to_owned();
+    let site = Arc::clone(&expansion.site).for_target(&target);
+    Some(ResolvedUrl { site, target, ..request.url.clone() })
 }
 
 impl Expander {

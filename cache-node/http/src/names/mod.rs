@@ -51,6 +51,7 @@ pub use grammar::{
     BucketPrefix, ContentName, HubRepository, ImageReference, NAME_PREFIXES, is_name,
 };
 pub use hub::branch_url;
+pub use image::direct_url;
 pub use login::{CallerLogin, LoginForm, LoginRecipient};
 pub use shown::{redact_message, redact_name};
 pub use version::VersionQuery;
