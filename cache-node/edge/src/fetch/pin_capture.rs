@@ -20,7 +20,7 @@ use shoal_http::site::Site;
 use shoal_http::upstream::hub_pins::{COMMIT_HEADER, read_commit};
 use shoal_proto::limits::LABELS_MAX;
 use shoal_proto::manifest::chunk_size_for;
-use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
+use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectId, ObjectKey};
 
 use super::pinned::guests::GuestProof;
 use crate::clock;
@@ -36,7 +36,7 @@ use crate::store::StoredObject;
 
 /// The lifetime of an answer, in milliseconds: a century.
 const ANSWER_LIFETIME_MS: u64 = 100 * 365 * 24 * 3_600 * 1_000;
-/// Most attempts to store an answer that another pin stores at the same time.
+/// Most attempts to store a body, or an answer that another pin stores at the same time.
 const STORE_ATTEMPTS_MAX: u32 = 3;
 /// Longest manifest of a tag, or other document that is examined in memory, in bytes.
 const DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -120,12 +120,20 @@ impl Fetcher {
     ) -> Result<CapturedRequest, String> {
         let fence_position = self.inner.directory.fence_position();
         let url = named.source.as_deref().unwrap_or(&named.url);
-        let (sent, fetched) = Box::pin(self.send_named(url, login, Method::GET)).await?;
-        // The site of `sent` may have the caller's credentials.
-        let request = FetchRequest { site: Arc::clone(&url.site), authorization: None, ..sent };
-        let mut response = self.inner.accept_response(&request, fetched)?;
-        response.check_version(named, resolved).await?;
-        let body = self.store_by_digest(&request, &mut response).await?;
+        let mut attempts = 1..STORE_ATTEMPTS_MAX;
+        let (request, mut response, body) = loop {
+            let (sent, fetched) = Box::pin(self.send_named(url, login, Method::GET)).await?;
+            // The site of `sent` may have the caller's credentials.
+            let request = FetchRequest { site: Arc::clone(&url.site), authorization: None, ..sent };
+            let mut response = self.inner.accept_response(&request, fetched)?;
+            response.check_version(named, resolved).await?;
+            match self.store_by_digest(&request, &mut response).await {
+                Ok(body) => break (request, response, body),
+                // A response can be complete although its object is not in the store.
+                Err(_) if attempts.next().is_some() => {}
+                Err(error) => return Err(error),
+            }
+        };
         let proof = match response.is_document {
             false => GuestProof::SameVersion,
             true if login.is_none() && !request.fills_as_site() => GuestProof::AnyDocument,
@@ -175,15 +183,7 @@ impl Fetcher {
             object: stored.object_id(),
             bytes: stored.manifest().length(),
         };
-        // A refusal of any of its tags must find the pins of a repository.
-        let is_manifest = request.target.contains("/manifests/");
-        let repository = self.inner.repository_key(&request).filter(|_| is_manifest);
-        let body = body.map(|(key, object, bytes)| PinnedObject {
-            lookup: repository.unwrap_or(key),
-            key,
-            object,
-            bytes,
-        });
+        let body = body.map(|body| self.inner.list_body(&request, body));
         let objects = std::iter::once(answer).chain(body).chain(notes).collect();
         Ok(CapturedRequest { objects, is_public })
     }
@@ -269,6 +269,15 @@ impl FetcherState {
             200 => Ok(response),
             status => Err(format!("the origin answers {status}")),
         }
+    }
+
+    /// The entry of the object that has an answer's body, given its key, id and length.
+    fn list_body(&self, request: &FetchRequest, body: (ObjectKey, ObjectId, u64)) -> PinnedObject {
+        let (key, object, bytes) = body;
+        // A refusal of any of its tags must find the pins of a repository.
+        let is_manifest = request.target.contains("/manifests/");
+        let repository = self.repository_key(request).filter(|_| is_manifest);
+        PinnedObject { lookup: repository.unwrap_or(key), key, object, bytes }
     }
 
     /// Stores notes like an answer of their own, which every purge of their subject covers.
