@@ -8,7 +8,7 @@ SHELL := bash
 CARGO = . ci/env.sh && cargo
 WORKSPACE = --workspace --all-targets --locked
 
-.PHONY: help deps build man run demo test charts live clients packages images e2e conformance sim model fmt lint docs pictures
+.PHONY: help deps build man run demo test charts live clients packages images e2e conformance sim model survival fmt lint docs pictures
 
 help: ## Show this list
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -114,6 +114,10 @@ sim: deps ## Simulate a cluster through faults: SEEDS=10000, or SEED=123 to repl
 model: deps ## Test the edge against generated origins and sites: SEEDS=5000, or SEED=123 to replay one
 	@. ci/env.sh && export SHOAL_MODEL_SEEDS=$(SEEDS) SHOAL_MODEL_FROM=$(FROM) SHOAL_MODEL_SEED=$(SEED) \
 		&& cargo test --workspace --locked --test model -- --nocapture every_response
+
+survival: deps ## Test pins under generated outages, restarts, purges and damage: SEEDS=100, or SEED=7 to replay one
+	@. ci/env.sh && export SHOAL_MODEL_SURVIVAL_SEEDS=$(SEEDS) SHOAL_MODEL_FROM=$(FROM) SHOAL_MODEL_SEED=$(SEED) \
+		&& cargo test --workspace --locked --test model -- --nocapture a_ready_pin_survives
 
 fmt: ## Format the sources
 	$(CARGO) fmt --all

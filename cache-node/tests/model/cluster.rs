@@ -20,16 +20,16 @@ use crate::guards::list_key_files;
 use crate::wire::{WireRequest, WireResponse};
 
 const MEMBERS: [&str; 3] = ["node-0", "node-1", "super-0"];
-const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
+pub(crate) const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
 /// The deadline for members to become ready and for a control call to succeed. It allows for a busy
 /// machine.
 const CONTROL_DEADLINE: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The first ports of the edge, admin and cluster listeners. They lie below the ports of the
 /// process tests and of outgoing connections.
-const EDGE_PORT: u16 = 17_080;
-const ADMIN_PORT: u16 = 17_090;
-const CLUSTER_PORT: u16 = 17_100;
+pub(crate) const EDGE_PORT: u16 = 17_080;
+pub(crate) const ADMIN_PORT: u16 = 17_090;
+pub(crate) const CLUSTER_PORT: u16 = 17_100;
 /// The addresses of load balancers that use the PROXY protocol.
 const RELAYS: &str = "127.131.0.0/16";
 /// The maximum number of forbidden log lines that a failure prints.
@@ -250,7 +250,7 @@ fn select_binary() -> String {
 }
 
 /// The binary under test, without the settings in this process's environment.
-fn prepare_command() -> Command {
+pub(crate) fn prepare_command() -> Command {
     let mut command = Command::new(select_binary());
     let inherited = std::env::vars_os().map(|(name, _)| name);
     for name in inherited.filter(|name| name.to_string_lossy().starts_with("SHOAL_")) {
@@ -259,7 +259,7 @@ fn prepare_command() -> Command {
     command
 }
 
-fn write_private(path: &Path, text: &str) {
+pub(crate) fn write_private(path: &Path, text: &str) {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path);
     file.unwrap().write_all(text.as_bytes()).unwrap();
 }

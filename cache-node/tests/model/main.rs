@@ -10,6 +10,8 @@
 //! | upstreams | registries, hubs, buckets and their quirks; ranges, conditions, time and failures | `generate.rs`, `catalogue/`, `oracle/` |
 //! | sites | every key of a site; spellings of paths, hosts, headers and cookies; proxies and chains | `sites/` |
 //!
+//! `survival/` is a third test, with a cluster per seed: pins under outages, restarts and damage.
+//!
 //! To add a behaviour of upstreams, add a `Quirk`, implement it in `world.rs`, and use it in
 //! `catalogue/`. The oracle calls the same world, so it needs a change only for a new rule. A new
 //! site option needs values in `sites/values.rs`, unless it is a boolean or an enumeration.
@@ -18,6 +20,8 @@
 //! |---|---|
 //! | `SHOAL_MODEL_SEEDS`, `SHOAL_MODEL_FROM` | the number of seeds, and the first |
 //! | `SHOAL_MODEL_PIN_SEEDS` | the number of upstreams that also run with pins; default: 3 % |
+//! | `SHOAL_MODEL_SURVIVAL_SEEDS`, `SHOAL_MODEL_CLUSTERS` | the seeds of `survival/`, by default three quick ones, and how many run at a time, by default 4 |
+//! | `SHOAL_MODEL_REQUESTS` | if set, the histories of `survival/` include the upstreams' requests |
 //! | `SHOAL_MODEL_SEED` | runs only this seed, and prints its history |
 //! | `SHOAL_MODEL_REPORTS` | the number of failures to shrink before the test stops; default 1 |
 //! | `SHOAL_MODEL_SHRINK_S` | the time for shrinking one failure; default 45 |
@@ -53,6 +57,7 @@ mod run;
 mod scenario;
 mod shrink;
 mod sites;
+mod survival;
 mod wire;
 mod world;
 
@@ -102,4 +107,9 @@ async fn every_response_of_a_generated_site_is_for_its_client() {
     GeneratedSites::write_secrets(&cluster);
     run_seeds::<GeneratedSites>(&cluster).await;
     cluster.assert_clean_logs();
+}
+
+#[tokio::test]
+async fn a_ready_pin_survives_what_a_cluster_meets() {
+    survival::run_survival_seeds().await;
 }
