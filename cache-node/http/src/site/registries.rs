@@ -126,6 +126,15 @@ impl Site {
         Some(Arc::new(site.with_stamp().with_digests()))
     }
 
+    /// The targets by which clients request `path` from the registry at `origin`: without `ns` if it
+    /// is the site's own, and with each of its listed names.
+    pub fn spell_for_registry(&self, origin: &str, path: &str) -> Vec<String> {
+        let is_there = |site: &Self| site.origin() == origin;
+        let listed = self.by_registry.iter().filter(|it| it.site.as_deref().is_some_and(is_there));
+        let named = listed.map(|it| format!("{path}?ns={}", it.listed.pattern.replace(':', "%3A")));
+        is_there(self).then(|| path.to_owned()).into_iter().chain(named).collect()
+    }
+
     /// Whether this is one of the site's origins.
     pub fn is_own_origin(&self, origin: &OriginUrl) -> bool {
         self.origins().any(|own| own == origin)

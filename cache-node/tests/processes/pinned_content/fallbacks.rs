@@ -23,6 +23,7 @@ fn fallbacks_serve_real_clients_and_close_at_a_refusal() {
         a_json_refusal_closes_records_and_pins,
         a_hidden_repository_closes_with_what_was_added_to_it,
         a_tag_and_its_digest_name_one_manifest,
+        every_name_of_a_registry_opens_and_closes_together,
         a_client_is_asked_for_its_password,
         a_public_page_without_a_lifetime_is_served_until_it_is_refused,
         a_withdrawn_copy_leaves_every_node_but_not_its_pin,
@@ -181,6 +182,30 @@ fn a_tag_and_its_digest_name_one_manifest(cluster: &Cluster) {
         });
         let other = by_digest.replace("open/app", "open/other");
         assert_eq!(status_of(&registry, 1, "GET", &other), 503);
+    }
+}
+
+fn every_name_of_a_registry_opens_and_closes_together(cluster: &Cluster) {
+    let site =
+        json!({ "preset": "registry", "follow": [], "registries": [], "ttl": { "min_s": 0 } });
+    let registry = PinnedUpstream::start(cluster, site, |request, state| {
+        answer_as_registry(request, state, LAYER)
+    });
+    let listed = format!("registries=[\"own.test={}\"]", registry.origin.url());
+    let changed = cluster.control("node-0", &["site", "set", registry.site.name(), &listed]);
+    assert_eq!(changed.code, Some(0), "{}", changed.errors);
+    let named = format!("{TAG}?ns=own.test");
+    until("a client without ns gets the tag", DEADLINE, || {
+        registry.set(WORKS);
+        registry.send(0, "GET", &named, GUEST);
+        registry.set(503);
+        (status_of(&registry, 1, "GET", TAG) == 200).then_some(())
+    });
+    registry.set(IS_PRIVATE);
+    registry.wait_for(1, ("HEAD", TAG, &[]), 401);
+    registry.set(503);
+    for target in [TAG, &named] {
+        registry.wait_for(1, ("GET", target, &[]), 503);
     }
 }
 

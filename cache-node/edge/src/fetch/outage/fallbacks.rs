@@ -160,13 +160,20 @@ impl Fetcher {
             let permission = self.inner.find_earlier_permission(request)?;
             self.read_by_permission(request, permission, clock::unix_ms()).await
         };
-        let fetched = Box::pin(read(request)).await.filter(is_usable);
-        if fetched.is_some() || !request.headers.contains_key(ACCEPT_ENCODING) {
-            return fetched;
+        let (mut plain, mut candidates) = (request.clone(), vec![request.clone()]);
+        if plain.headers.remove(ACCEPT_ENCODING).is_some() {
+            candidates.push(plain);
         }
-        let mut plain = request.clone();
-        plain.headers.remove(ACCEPT_ENCODING);
-        Box::pin(read(&plain)).await
+        // containerd names the registry in its query, and podman may not.
+        if fallback == Fallback::PublicRecord && request.policy.scope.is_some() {
+            candidates.extend(self.inner.list_equivalents(request));
+        }
+        for candidate in &candidates {
+            if let Some(fetched) = Box::pin(read(candidate)).await.filter(is_usable) {
+                return Some(fetched);
+            }
+        }
+        None
     }
 }
 

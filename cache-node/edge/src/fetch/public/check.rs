@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use shoal_http::caching::version::ContentVersion;
@@ -92,20 +92,21 @@ pub(super) enum GuestVerdict {
 }
 
 /// The records that the cluster has for a URL.
-#[derive(Default, PartialEq, Eq)]
+#[derive(Default)]
 pub(super) struct KnownRecords {
+    /// The request's own records.
     pub(super) url: Option<PublicRecord>,
-    other_method: Option<PublicRecord>,
     pub(super) scope: Option<PublicRecord>,
+    /// Those of the request and of its equivalents, with their keys.
+    all_urls: Vec<(ObjectKey, PublicRecord)>,
+    all_scopes: Vec<ObjectKey>,
 }
 
 impl KnownRecords {
-    /// The records of the URL that a refusal with this status ends, with their keys.
-    fn list_ended(&self, keys: &RecordKeys, status: StatusCode) -> Vec<ObjectKey> {
-        let records = [(Some(keys.url), &self.url), (keys.other_method, &self.other_method)];
+    /// The keys of the URL's records that a refusal with this status ends.
+    fn list_ended(&self, status: StatusCode) -> Vec<ObjectKey> {
         let is_ended = |it: &PublicRecord| !(it.is_missing && status == StatusCode::NOT_FOUND);
-        let ended = records.into_iter().filter(|(_, it)| it.as_ref().is_some_and(is_ended));
-        ended.filter_map(|(key, _)| key).collect()
+        self.all_urls.iter().filter(|(_, it)| is_ended(it)).map(|(key, _)| *key).collect()
     }
 }
 
@@ -219,9 +220,9 @@ impl PublicCheck {
         let Some(keys) = self.keys else { return false };
         match finding {
             Finding::Refusal(status) => {
-                !known.list_ended(&keys, status).is_empty() || known.scope.is_some()
+                !known.list_ended(status).is_empty() || !known.all_scopes.is_empty()
             }
-            Finding::Unclear => known.url.is_some() || known.other_method.is_some(),
+            Finding::Unclear => !known.all_urls.is_empty(),
             // The client's own headers may have caused it.
             Finding::Content(record) | Finding::Unstored(record)
                 if self.may_be_login_page(&record, known) =>
@@ -304,7 +305,7 @@ impl PublicCheck {
             }
             GuestResult::Refused(status) => (status, refuses_scope(status)),
             GuestResult::Missing(status)
-                if known.url.is_none() && inner.find_answer(request).is_none() =>
+                if known.all_urls.is_empty() && inner.find_answer(request).is_none() =>
             {
                 (status, false)
             }
@@ -330,36 +331,51 @@ impl PublicCheck {
     async fn end_records(&self, status: StatusCode, is_for_scope: bool, known: &KnownRecords) {
         let (inner, request) = (&self.fetcher.inner, &self.request);
         let revoking = if is_for_scope { StatusCode::FORBIDDEN } else { StatusCode::NOT_FOUND };
-        for method in [Method::GET, Method::HEAD] {
-            inner.permissions.revoke(&inner.claim_for_guest(request, &method), revoking);
+        for request in inner.list_equivalents(request).iter().chain([request]) {
+            let claim = inner.claim_for_guest(request, &request.method);
+            inner.permissions.revoke(&claim, revoking);
+            if let Some(scope) = claim.scope.filter(|_| is_for_scope) {
+                inner.checks.private_scopes.lock().insert(scope.readers[1], clock::monotonic());
+            }
         }
-        if let Some(scope) = self.claim().scope.filter(|_| is_for_scope) {
-            inner.checks.private_scopes.lock().insert(scope.readers[1], clock::monotonic());
-        }
-        let Some(keys) = self.keys else { return };
-        let mut ended = known.list_ended(&keys, status);
-        ended.extend(keys.scope.filter(|_| known.scope.is_some() && is_for_scope));
+        let mut ended = known.list_ended(status);
+        ended.extend(known.all_scopes.iter().filter(|_| is_for_scope));
         join_all(ended.into_iter().map(|key| self.fetcher.invalidate(&request.site, key))).await;
     }
 
     async fn find_known(&self) -> KnownRecords {
-        let Some(keys) = self.keys else { return KnownRecords::default() };
-        let find = async |key: Option<ObjectKey>| {
-            self.fetcher.inner.find_record(&self.request.site, key?).await
+        let (inner, mut known) = (&self.fetcher.inner, KnownRecords::default());
+        let Some(own) = self.keys else { return known };
+        let others = inner.list_equivalents(&self.request);
+        let others = others.iter().filter_map(|other| RecordKeys::new(inner, other));
+        let find = async |key| inner.find_record(&self.request.site, key).await;
+        let find_both = async |keys: RecordKeys| {
+            let (url, scope) =
+                tokio::join!(find(keys.url), OptionFuture::from(keys.scope.map(&find)));
+            (keys, url, scope.flatten())
         };
-        let (url, other_method, scope) =
-            tokio::join!(find(Some(keys.url)), find(keys.other_method), find(keys.scope));
-        KnownRecords { url, other_method, scope }
+        let all: Vec<_> = std::iter::once(own).chain(others).map(&find_both).collect();
+        for (keys, url, scope) in join_all(all).await {
+            known.all_urls.extend(url.clone().map(|record| (keys.url, record)));
+            known.all_scopes.extend(keys.scope.filter(|_| scope.is_some()));
+            if keys.url == own.url {
+                (known.url, known.scope) = (url, scope);
+            }
+        }
+        known
     }
 
     fn is_anything_public(&self, known: &KnownRecords) -> bool {
-        *known != KnownRecords::default()
+        !known.all_urls.is_empty()
+            || !known.all_scopes.is_empty()
             || self.fetcher.inner.find_guest_access(&self.request) == GuestAccess::Allowed
     }
 
     fn may_be_login_page(&self, response: &PublicRecord, known: &KnownRecords) -> bool {
-        let earlier = known.url.as_ref().or(known.other_method.as_ref());
-        earlier.is_some_and(|earlier| response.may_be_login_page(&self.request.policy, earlier))
+        known
+            .all_urls
+            .first()
+            .is_some_and(|(_, earlier)| response.may_be_login_page(&self.request.policy, earlier))
     }
 
     /// Whether the client was itself a guest, and this status refused it. A registry also refuses a

@@ -46,8 +46,6 @@ pub(crate) struct RequestArrival {
 #[derive(Clone, Copy)]
 pub(super) struct RecordKeys {
     pub(super) url: ObjectKey,
-    /// The record of `HEAD` for a `GET`, and the reverse. In a scope, both have one record.
-    pub(super) other_method: Option<ObjectKey>,
     pub(super) scope: Option<ObjectKey>,
     pub(super) is_anonymous: bool,
     /// The client gets the same content as a guest, so the records apply to it.
@@ -64,12 +62,8 @@ impl RecordKeys {
         let has_guests = policy.scope.is_some() && !site.forwarded.is_enabled();
         let claim = inner.claim_for_guest(request, method);
         let scope = claim.scope.map(|scope| record_key(&inner.secret, &scope.readers[1]));
-        let other = if method == Method::HEAD { Method::GET } else { Method::HEAD };
-        let other_method =
-            || record_key(&inner.secret, &inner.claim_for_guest(request, &other).own);
         Some(Self {
             url: record_key(&inner.secret, &claim.own),
-            other_method: scope.is_none().then(other_method),
             scope,
             is_anonymous,
             applies_to_client: is_anonymous || has_guests,
@@ -78,6 +72,25 @@ impl RecordKeys {
 }
 
 impl FetcherState {
+    /// The other requests for the same content, which have records of their own: `HEAD` for a `GET`
+    /// and the reverse, or in a registry, the other ways to name that registry.
+    pub(crate) fn list_equivalents(&self, request: &FetchRequest) -> Vec<FetchRequest> {
+        let FetchRequest { site, policy, method, target, .. } = request;
+        if policy.scope.is_none() {
+            let method = if method == Method::HEAD { Method::GET } else { Method::HEAD };
+            return vec![FetchRequest { method, ..request.clone() }];
+        }
+        let Some(base) = self.sites.with(|sites| sites.get(site.name())) else { return Vec::new() };
+        let path = target.split_once('?').map_or(&**target, |(path, _)| path);
+        let respell = |other: String| {
+            let site = Arc::clone(&base).for_target(&other);
+            self.retarget(&FetchRequest { site, ..request.clone() }, other)
+        };
+        let others = base.spell_for_registry(&site.origin(), path).into_iter();
+        let is_same = |other: &FetchRequest| self.lookup_key(other) == self.lookup_key(request);
+        others.filter(|other| other != target).map(respell).filter(is_same).collect()
+    }
+
     /// The claim of an anonymous client for the request's URL.
     pub(super) fn claim_for_guest(&self, request: &FetchRequest, method: &Method) -> AccessClaim {
         let FetchRequest { site, policy, key, client_authority, target, .. } = request;
