@@ -145,6 +145,11 @@ pub trait ReadPath: Send + Sync + 'static {
     /// Invalidates the URL's object and its variants on all nodes, after a successful unsafe
     /// request.
     fn invalidate(&self, site: &Site, key: ObjectKey) -> impl Future<Output = ()> + Send;
+
+    /// The same for a URL that the response to such a request names.
+    fn invalidate_named(&self, site: &Site, key: ObjectKey) -> impl Future<Output = ()> + Send {
+        self.invalidate(site, key)
+    }
 }
 
 impl ReadPath for Fetcher {
@@ -179,6 +184,10 @@ impl ReadPath for Fetcher {
 
     async fn invalidate(&self, site: &Site, key: ObjectKey) {
         Self::invalidate(self, site, key).await;
+    }
+
+    async fn invalidate_named(&self, site: &Site, key: ObjectKey) {
+        Self::invalidate_named(self, site, key).await;
     }
 }
 

@@ -379,6 +379,10 @@ async fn invalidate<R: ReadPath>(
     let write = ClientWrite { method, client_authority: authority, target };
     for target in invalidate::targets(site, write, status, headers) {
         let keys = request.purged_keys(edge, &target).into_iter();
-        join_all(keys.map(|key| edge.read_path.invalidate(site, key))).await;
+        if *target == *request.target {
+            join_all(keys.map(|key| edge.read_path.invalidate(site, key))).await;
+        } else {
+            join_all(keys.map(|key| edge.read_path.invalidate_named(site, key))).await;
+        }
     }
 }

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use shoal_http::keys::label;
+use shoal_http::rights::pinned;
 use shoal_http::site::Site;
+use shoal_http::upstream::RequestPolicy;
 use shoal_proto::wire::v1::PurgeReply;
 use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -286,6 +288,19 @@ impl Fetcher {
         if let Err(error) =
             self.inner.directory.invalidate(self.inner.purge_target(site, key)).await
         {
+            tracing::warn!(%error, "an invalidation did not reach the tier");
+        }
+    }
+
+    /// Invalidates a URL that the response to an unsafe request only names, as a form's redirect
+    /// does. Any visitor can cause that, so a pinned URL gets a soft purge, which spares its pin.
+    pub async fn invalidate_named(&self, site: &Site, key: ObjectKey) {
+        let by_key = (site, &RequestPolicy::default());
+        let lookup = pinned::lookup_key(&self.inner.secret, by_key, (&key, "", ""));
+        if self.inner.directory.find_pinned(&lookup).is_none() {
+            return self.invalidate(site, key).await;
+        }
+        if let Err(error) = self.purge(site, key, true).await {
             tracing::warn!(%error, "an invalidation did not reach the tier");
         }
     }

@@ -151,6 +151,7 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
         (&suffix, "/a;b/c.jpg", true),
         (&suffix.replace("jpg", "php"), "/a.php/b%23.php", true),
         (&format!("{suffix}\n{rule}"), "/staff/a.php/b.jpg", true),
+        (&format!("{suffix}\n{rule}"), "/staff/Photo%20%231.jpg", false),
     ] {
         assert_eq!(route(keys, target).refuses_path(target), is_refused, "{keys} {target}");
     }

@@ -16,12 +16,18 @@ pub(super) struct PageSettings<'a> {
 
 impl<'a> PageSettings<'a> {
     /// The path that selects the rule; empty if none applies. Some origins end a path at an encoded
-    /// `?` or `#`, so a rule for `*.css` must not apply to `/account%23.css`.
+    /// `?` or `#`, so a rule for `*.css` must not apply to `/account%23.css`. The rule of its
+    /// folder still does, or any client could escape that rule.
     fn select_path(self) -> &'a str {
         let ends = ["%3F", "%23", "%EF%BC%9F"].into_iter().filter_map(|it| self.path.find(it));
         let cut = &self.path[..ends.min().unwrap_or(self.path.len())];
         let site = SiteRules(self.site);
-        if site.find_rule(cut) == site.find_rule(self.path) { self.path } else { "" }
+        let is_suffix = |rule: &Value| rule["glob"].as_str().is_some_and(|it| it.starts_with('*'));
+        match site.find_rule(self.path) {
+            rule if rule == site.find_rule(cut) => self.path,
+            Some(rule) if is_suffix(rule) => cut,
+            _ => "",
+        }
     }
 
     fn rule(self) -> &'a Value {

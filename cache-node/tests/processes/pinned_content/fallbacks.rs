@@ -5,8 +5,8 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::{
-    DEADLINE, GUEST, HANGS, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, SHOWS_LOGIN_TEXT, TAG, WORKS,
-    answer_as_registry, describe_image, sha256, start_cluster,
+    CHANGED, DEADLINE, GUEST, HANGS, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, SHOWS_LOGIN_TEXT,
+    TAG, WORKS, answer_as_registry, describe_image, sha256, start_cluster,
 };
 use crate::common::{Cluster, turn, until};
 
@@ -27,6 +27,7 @@ fn fallbacks_serve_real_clients_and_close_at_a_refusal() {
         a_client_is_asked_for_its_password,
         a_public_page_without_a_lifetime_is_served_until_it_is_refused,
         a_withdrawn_copy_leaves_every_node_but_not_its_pin,
+        a_form_does_not_purge_the_pin_to_which_it_redirects,
         an_audit_does_not_delay_an_installation,
     ];
     thread::scope(|scope| {
@@ -198,6 +199,7 @@ fn every_name_of_a_registry_opens_and_closes_together(cluster: &Cluster) {
     until("a client without ns gets the tag", DEADLINE, || {
         registry.set(WORKS);
         registry.send(0, "GET", &named, GUEST);
+        thread::sleep(DEADLINE / 60);
         registry.set(503);
         (status_of(&registry, 1, "GET", TAG) == 200).then_some(())
     });
@@ -287,6 +289,28 @@ fn a_withdrawn_copy_leaves_every_node_but_not_its_pin(cluster: &Cluster) {
     web.wait_for(1, ("GET", "/page", &[]), 503);
     (0..2).for_each(|node| web.expect(node, ("/kept", &[]), b"page"));
     assert_eq!(cluster.call("node-0", ("GET", &pin), &Value::Null)["state"], "ready");
+}
+
+fn a_form_does_not_purge_the_pin_to_which_it_redirects(cluster: &Cluster) {
+    let web = PinnedUpstream::start(cluster, json!({}), |request, state| {
+        if request.head.starts_with("post ") {
+            return (303, "Location: /home".to_owned(), Vec::new());
+        }
+        (200, "Cache-Control: max-age=600".to_owned(), state.to_string().into_bytes())
+    });
+    web.pin(cluster, json!({ "name": format!("http://{}.test/home", web.site.name()) }));
+    web.set(503);
+    web.expect(0, ("/home", &[("cache-control", "max-age=0")]), b"200");
+    web.set(CHANGED);
+    assert_eq!(status_of(&web, 0, "POST", "/contact"), 303);
+    web.expect(0, ("/home", &[]), b"1");
+    assert_eq!(status_of(&web, 0, "POST", "/contact"), 303);
+    web.set(503);
+    (0..2).for_each(|node| web.expect(node, ("/home", &[]), b"200"));
+    web.set(WORKS);
+    assert_eq!(status_of(&web, 0, "POST", "/home"), 303);
+    web.set(503);
+    web.wait_for(1, ("GET", "/home", &[]), 503);
 }
 
 fn an_audit_does_not_delay_an_installation(cluster: &Cluster) {

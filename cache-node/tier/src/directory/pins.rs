@@ -40,7 +40,7 @@ pub(super) struct KnownPins {
     /// The position and serial of the last record that was read. Locked during an update.
     pub(super) cursor: tokio::sync::Mutex<(u64, u64)>,
     /// The positions of the purges that removed protected objects, until their pins are marked.
-    purged: Mutex<HashMap<ObjectKey, u64>>,
+    pub(super) purged: Mutex<HashMap<ObjectKey, u64>>,
     /// The mirror has the marks of all purges up to this position.
     checked_position: AtomicU64,
     pub(super) file: PinsFile,
@@ -124,6 +124,9 @@ impl Directory {
     /// # Errors
     /// When the tier could not commit it in time; the remaining pins are marked by the next call.
     pub async fn report_purged_pins(&self) -> Result<(), RpcError> {
+        if self.find_inheritance().is_some_and(|it| !it.is_settled) {
+            return Ok(());
+        }
         let purged = self.pins.purged.lock().clone();
         for serial in self.read_pins(|pins| pins.find_purged_pins(&purged)) {
             let change = Some(v1::change_pin::Change::Purged(v1::PinMark {}));

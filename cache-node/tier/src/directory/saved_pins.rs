@@ -116,6 +116,8 @@ impl Directory {
     pub async fn settle_inheritance(&self) {
         let mut cursor = self.pins.cursor.lock().await;
         *cursor = (0, 0);
+        // Purges of the new index have preceded the restored pins, and cover them nevertheless.
+        self.pins.purged.lock().values_mut().for_each(|position| *position = u64::MAX);
         self.adopt_followed_history();
     }
 

@@ -75,7 +75,11 @@ pub(crate) fn decode_file(file: &[u8]) -> Option<(PinMirror, SavedPins)> {
     for page in std::mem::take(&mut saved.pages) {
         mirror.add_page(page.serial, page.number, decode_page(&page.objects).ok()?);
     }
-    std::mem::take(&mut saved.records).into_iter().for_each(|record| mirror.put_record(record));
+    for record in std::mem::take(&mut saved.records) {
+        // The index may not have learnt of the refusal yet.
+        mirror.unreported_refusals.extend(record.is_refused.then_some((record.serial, true)));
+        mirror.put_record(record);
+    }
     Some((mirror, saved))
 }
 
@@ -141,6 +145,7 @@ mod tests {
         assert_eq!(read.find_answer(&pinned(1).key).unwrap().guests, GuestAccess::Withdrawn);
         assert!(read.digest() == mirror.digest() && read.digest() != before);
         assert!(!read.is_unpinned(&pinned(9).key, pinned(9).object), "the index may have more");
+        assert_eq!(read.unreported_refusals.get(&1), Some(&true), "it is reported after a restart");
         file[40] ^= 1;
         assert!(decode_file(&file).is_none() && decode_file(b"").is_none());
     }

@@ -96,7 +96,7 @@ impl Fetcher {
             if let Some(Fetched::Object(mut object)) = read.filter(is_usable) {
                 let (head, is_public) =
                     (Arc::clone(&object.head), *fallback == Fallback::PublicRecord);
-                let conflict = self.inner.contradicts_pinned_model(&request, &head, is_public);
+                let conflict = self.inner.contradicts_pins(&request, &head, is_public);
                 if *fallback != Fallback::Pin && Box::pin(conflict).await {
                     continue;
                 }

@@ -91,14 +91,17 @@ impl FetcherState {
         Some(self.find_notes(&request).map_or(request, |notes| notes.subject))
     }
 
-    /// Whether a model's pin rules out another fallback with this head. A hub grants access per
-    /// repository, so a closed pin closes all of its files. A branch must not mix two commits.
-    pub(crate) async fn contradicts_pinned_model(
+    /// Whether pins rule out another fallback with this head. Registries and hubs grant access per
+    /// repository, so a closed pin closes all of it. A model's branch must not mix two commits.
+    pub(crate) async fn contradicts_pins(
         self: &Arc<Self>,
         request: &FetchRequest,
         head: &ObjectHead,
         is_public: bool,
     ) -> bool {
+        if request.policy.scope.is_some() {
+            return is_public && self.find_guest_access(request) == GuestAccess::Withdrawn;
+        }
         let Some(route) = self.route_to_pin(request).filter(|_| request.site.model_hub) else {
             return false;
         };
@@ -106,10 +109,9 @@ impl FetcherState {
         let is_other_commit = matches!(&route, PinnedRoute::Branch(_, branch)
             if branch.for_commit_of(head).is_some_and(|target| target != pinned.target));
         let subject = self.find_notes(&pinned).map_or(pinned, |notes| notes.subject);
-        match self.find_guest_access(&subject) {
-            GuestAccess::Withdrawn => is_public,
-            GuestAccess::Allowed | GuestAccess::Never => is_other_commit,
-        }
+        let is_closed =
+            self.find_answer(&subject).is_some_and(|it| it.guests != GuestAccess::Allowed);
+        if is_closed { is_public } else { is_other_commit }
     }
 
     /// The request under which pins know the content: a branch's file is pinned by its commit.

@@ -16,6 +16,7 @@ use shoal_http::rights::public::EARLIER_PERMISSION_S;
 use shoal_http::rights::{
     AccessClaim, AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
+use shoal_http::upstream::throttling::is_anonymous_read;
 
 use crate::clock;
 use crate::fetch::FetcherState;
@@ -115,6 +116,15 @@ impl FetcherState {
             StatusCode::PRECONDITION_FAILED => {}
             status if ProbeResult::from_status(status) == ProbeResult::Refused => {
                 self.permissions.revoke(&authorization.claim, status);
+                // A guest's refusal concerns every guest, whatever its method or `Referer`.
+                let FetchRequest { site, policy, method, headers, .. } = request;
+                if policy.scope.is_none()
+                    && is_anonymous_read(site, method, request.own_target(), headers)
+                {
+                    for method in [Method::GET, Method::HEAD] {
+                        self.permissions.forget(&self.claim_for_guest(request, &method));
+                    }
+                }
             }
             _ => {}
         }

@@ -19,7 +19,6 @@ use bytes::Bytes;
 use futures::stream;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::serve;
-use shoal_http::rights::AccessClaim;
 use shoal_http::rights::public::{PublicRecord, fresh_period_ms, outage_period_ms, record_key};
 use shoal_http::site::Site;
 use shoal_proto::manifest::chunk_size_for;
@@ -89,13 +88,6 @@ impl FetcherState {
         let others = base.spell_for_registry(&site.origin(), path).into_iter();
         let is_same = |other: &FetchRequest| self.lookup_key(other) == self.lookup_key(request);
         others.filter(|other| other != target).map(respell).filter(is_same).collect()
-    }
-
-    /// The claim of an anonymous client for the request's URL.
-    pub(super) fn claim_for_guest(&self, request: &FetchRequest, method: &Method) -> AccessClaim {
-        let FetchRequest { site, policy, key, client_authority, target, .. } = request;
-        let sent = (method, target.as_str(), &HeaderMap::new());
-        AccessClaim::new(&self.secret, (site, policy), (key, client_authority), sent)
     }
 
     /// Notes the arrival of a request, before the origin gets it.
