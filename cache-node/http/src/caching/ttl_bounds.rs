@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::audience::{ClientCredentials, sets_personal_cookie};
 use super::directives::ResponseDirectives;
-use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness};
+use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness, is_confirmed_per_use};
 use super::vary::LOGIN_HEADERS;
 use crate::config::rules::CachingRules;
 use crate::message::cookies::split_cookies;
@@ -82,6 +82,9 @@ impl LifetimeBounds {
         }
         let rules = site.rules.for_status(if is_update { StatusCode::OK } else { status });
         let facts = freshness(headers, ON_ARRIVAL, &rules);
+        if is_confirmed_per_use(&facts) {
+            return;
+        }
         let left_s = facts.fresh_until_ms() / 1_000;
         let is_site_default = stated_ms.is_none() && left_s > 0;
         let max_s = self.max_s.filter(|_| !is_site_default && !stated.immutable);

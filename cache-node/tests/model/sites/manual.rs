@@ -22,7 +22,7 @@ impl<'a> PageSettings<'a> {
         let ends = ["%3F", "%23", "%EF%BC%9F"].into_iter().filter_map(|it| self.path.find(it));
         let cut = &self.path[..ends.min().unwrap_or(self.path.len())];
         let site = SiteRules(self.site);
-        let is_suffix = |rule: &Value| rule["glob"].as_str().is_some_and(|it| it.starts_with('*'));
+        let is_suffix = |rule: &Value| rule["glob"].as_str().is_some_and(|it| !it.ends_with('*'));
         match site.find_rule(self.path) {
             rule if rule == site.find_rule(cut) => self.path,
             Some(rule) if is_suffix(rule) => cut,
