@@ -147,6 +147,13 @@ mod tests {
     }
 
     #[test]
+    fn a_response_that_is_confirmed_per_use_gets_no_lifetime() {
+        let (keys, sent) =
+            (format!("access = \"origin\"\n{INDEX}"), "etag: \"1\" | cache-control: max-age=0");
+        assert_eq!(bound(&keys, "", 200, sent), headers(sent));
+    }
+
+    #[test]
     fn other_caches_learn_the_key_of_a_response_that_gets_the_sites_lifetime() {
         let keys = format!("{INDEX}\nkey.headers = [\"x-token\"]");
         let expected = "cache-control: max-age=10 | vary: x-token | vary: Authorization, Cookie";

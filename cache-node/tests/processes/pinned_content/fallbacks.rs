@@ -28,6 +28,7 @@ fn fallbacks_serve_real_clients_and_close_at_a_refusal() {
         a_public_page_without_a_lifetime_is_served_until_it_is_refused,
         a_withdrawn_copy_leaves_every_node_but_not_its_pin,
         a_form_does_not_purge_the_pin_to_which_it_redirects,
+        a_slow_origin_does_not_hide_a_users_page_for_good,
         an_audit_does_not_delay_an_installation,
     ];
     thread::scope(|scope| {
@@ -311,6 +312,20 @@ fn a_form_does_not_purge_the_pin_to_which_it_redirects(cluster: &Cluster) {
     assert_eq!(status_of(&web, 0, "POST", "/home"), 303);
     web.set(503);
     web.wait_for(1, ("GET", "/home", &[]), 503);
+}
+
+fn a_slow_origin_does_not_hide_a_users_page_for_good(cluster: &Cluster) {
+    let site = json!({ "ttl": { "stale_if_error_s": 600, "stale_after_ms": 200 } });
+    let web = PinnedUpstream::start(cluster, site, |request, _| {
+        if request.head.contains("cookie") {
+            thread::sleep(DEADLINE / 60);
+            return (200, "Cache-Control: private".to_owned(), b"ann".to_vec());
+        }
+        (200, "Cache-Control: public, max-age=1".to_owned(), b"guest".to_vec())
+    });
+    web.expect(0, ("/", &[]), b"guest");
+    thread::sleep(DEADLINE / 30);
+    web.expect(0, ("/", &[("cookie", "user=ann")]), b"ann");
 }
 
 fn an_audit_does_not_delay_an_installation(cluster: &Cluster) {

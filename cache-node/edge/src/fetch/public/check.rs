@@ -159,6 +159,11 @@ impl PublicCheck {
             let mut latest = lock.lock().await;
             let verdict = Box::pin(self.run(finding, doubt, &mut latest)).await;
             let _ = done.send(verdict);
+            drop(latest);
+            // A slow registry needs several responses for one probe.
+            if verdict == Some(GuestVerdict::Unavailable) && clock::since(self.began) >= PROBE_MAX {
+                Box::pin(self.run_after_timeout()).await;
+            }
             if is_content {
                 let _ = tokio::time::timeout(PROBE_MAX, Box::pin(self.record_by_digest())).await;
             }

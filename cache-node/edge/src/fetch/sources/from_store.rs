@@ -99,6 +99,8 @@ impl Fetcher {
         }
         if let Some(reason) = request.fallback_reason()
             && request.may_fall_back_to(head, &freshness)
+            // A slow origin would otherwise hide a user's own page for good.
+            && !(reason == StaleReason::OriginSlow && self.inner.is_unshared(request))
         {
             return LocalLookup::Found(FoundObject::stored(stored, Lookup::Stale(reason)));
         }
