@@ -214,6 +214,8 @@ fn responses_continue_past_damage_that_they_find() {
     let _other = site.cluster.restart_with("node-0", "store", "pin_percent = 0");
     site.pin(LARGE, "2");
     site.fail_origin();
+    // The pin answers only once the ordinary copy has expired.
+    std::thread::sleep(Duration::from_millis(1_100));
     // A restart empties the memory cache. The verification that follows it takes milliseconds.
     let keepers = ["node-1", "node-2"];
     let _keepers = keepers.map(|node| site.cluster.restart_with(node, "store", "pin_percent = 50"));

@@ -34,12 +34,13 @@ impl Site {
         let pattern = literal.map(|at| &self.paths[at].paths);
         let is_cut_name = pattern.is_some_and(|it| readings.is_cut_name(it));
         // A name that may lose its suffix still belongs to the rule of its folder.
-        let folder =
-            rivals[0].filter(|at| is_cut_name && readings.stays_in_folder(&self.paths[*at].paths));
+        let has_script = pattern.is_some_and(|it| readings.find_script_outside(it).is_some());
+        let folder = rivals[0].filter(|at| {
+            is_cut_name && !has_script && readings.stays_in_folder(&self.paths[*at].paths)
+        });
         let has_one_rival = is_cut_name && rivals.iter().all(|it| *it == folder);
         let chosen = variant(route.or(folder.filter(|_| has_one_rival)));
-        let has_one_reading = readings.others().is_some_and(<[_]>::is_empty)
-            && pattern.is_none_or(|it| readings.find_script_outside(it).is_none());
+        let has_one_reading = readings.others().is_some_and(<[_]>::is_empty) && !has_script;
         let is_ordinary = has_one_reading || has_one_rival;
         let rules: Vec<_> = rivals.into_iter().chain([literal]).collect();
         let candidates: Vec<&Self> = rules.iter().map(|it| &**variant(*it)).collect();

@@ -59,8 +59,9 @@ impl Permissions {
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
-        // A refusal of any URL in the scope has ended them all.
-        if claim.scope.is_some() && !self.is_reader(claim, period, now) {
+        // Clients resolve a tag first, so its refusal must end their permissions for digests.
+        let is_digest = claim.scope.as_ref().is_some_and(|scope| scope.presence.is_some());
+        if is_digest && !self.is_reader(claim, period, now) {
             return None;
         }
         self.get(&claim.own, period, now).or_else(|| {
