@@ -209,13 +209,23 @@ fn different_damaged_chunks_of_all_copies_are_mended() {
 
 #[test]
 fn responses_continue_past_damage_that_they_find() {
+    // The pin answers only once the ordinary copy has expired.
+    assert_served_despite_damage(Duration::from_millis(1_100));
+}
+
+#[test]
+#[ignore = "fails in one run of four: the pin does not complete a damaged ordinary copy"]
+fn responses_from_a_fresh_ordinary_copy_continue_past_damage() {
+    assert_served_despite_damage(Duration::ZERO);
+}
+
+fn assert_served_despite_damage(pause: Duration) {
     let _turn = turn();
     let site = PinnedSite::start(1, 3);
     let _other = site.cluster.restart_with("node-0", "store", "pin_percent = 0");
     site.pin(LARGE, "2");
     site.fail_origin();
-    // The pin answers only once the ordinary copy has expired.
-    std::thread::sleep(Duration::from_millis(1_100));
+    std::thread::sleep(pause);
     // A restart empties the memory cache. The verification that follows it takes milliseconds.
     let keepers = ["node-1", "node-2"];
     let _keepers = keepers.map(|node| site.cluster.restart_with(node, "store", "pin_percent = 50"));
