@@ -14,7 +14,7 @@ use crate::uri::glob::glob_matches;
 
 /// The characters that a backslash makes literal in a path pattern. Others are percent-encoded,
 /// since URLs treat both of their spellings alike.
-const ESCAPED: &str = "()[]$+:;,\\";
+const ESCAPED: &str = "()[]$+:;,=\\";
 /// Parts of a path pattern that are syntax elsewhere: groups, repetition, parameters and lists.
 const PATH_SYNTAX: [&str; 14] =
     ["/(", ".(", "(/", "*(", ".+", "/:", " /", ",/", ",*", ", *", " *.", "*;/", "/;/", ";*."];
@@ -22,9 +22,9 @@ const PATH_SYNTAX: [&str; 14] =
 const NAME_SYNTAX: [&str; 11] =
     [".+", "[^", "]+", "0-9]", "a-z]", "A-Z]", "$arg_", "$args", "$cookie_", "$http_", "req.http."];
 
-const WRITE_PATH: &str = "only '*' in a glob is special, and matches any text: write one entry per \
+const WRITE_PATH: &str = "only '*' in a glob is special, and matches any text of the path: write one entry per \
                           alternative, and '/a/*' for '/a/.*'. For the characters themselves, write \
-                          '.**' for a dot before '*', a backslash before any of ()[]$+:;,\\ and \
+                          '.**' for a dot before '*', a backslash before any of ()[]$+:;,=\\ and \
                           percent-encode others, as %7B for '{'";
 const WRITE_UNSIGNED: &str = "write one plain prefix per alternative, not a pattern; percent-encode \
                               special characters, as %7B for '{'";
@@ -95,6 +95,10 @@ fn is_foreign_path(pattern: &str) -> bool {
         || pattern.ends_with(['$', ';', ','])
         || pattern.ends_with(char::is_whitespace)
         || pattern.ends_with("/...")
+        // Elsewhere this also matches no folder at all.
+        || pattern.contains("/**/")
+        // Patterns do not see the query.
+        || (pattern.contains('=') && !pattern.contains('/'))
         || PATH_SYNTAX.iter().any(|syntax| pattern.contains(syntax))
         || has_dot_star(pattern)
 }
@@ -170,7 +174,7 @@ mod tests {
     fn foreign_syntax_is_found_in_every_list_of_paths() {
         let patterns = r"/(admin|account)/* /{a,b}/* /admin/.* /admin.* /.*.php /*/a/.* /a/.+ /a$
             /[Aa]dmin/ /a/\d+ *\.php /(admin)/ /a(/b) /users/:id/ /users/<id>/ /a/; /a/*,/b/* /^a
-            /a/*;/b/* /a/;/b/ *.php;*.do /a/...";
+            /a/*;/b/* /a/;/b/ *.php;*.do /a/... /**/admin/* *preview=true*";
         for pattern in patterns.split_whitespace().chain(["/a/ /b/", "*.css, *.js", "/a/ "]) {
             for (setting, field) in [
                 ("path = [{ glob = '_' }]", "path"),
