@@ -33,7 +33,7 @@ pub enum PinState {
     Ready,
     /// Some object has too few copies.
     Degraded,
-    /// No live node has some object.
+    /// No live node has some object, or a changed site no longer serves the pin.
     Lost,
     /// A purge has removed some of the content. The rest is kept.
     Purged,
@@ -103,7 +103,8 @@ pub struct PinStatus {
     pub upstream: Option<UpstreamVersion>,
     /// The progress of the pin or of its replacement; null unless one is being built.
     pub building: Option<PinProgress>,
-    /// Why the last attempt to build the pin failed; kept for an hour.
+    /// Why the last attempt to build the pin failed; kept for an hour. Otherwise why its site no
+    /// longer serves it.
     pub error: Option<String>,
     /// Why the last attempt to fetch the pin's missing content failed. The cluster repeats it.
     #[serde(default)]

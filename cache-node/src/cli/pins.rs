@@ -212,6 +212,7 @@ fn format_comparison(pin: &PinStatus) -> Option<String> {
 /// Describes what the table does not show of a pin.
 fn format_note(pin: &PinStatus) -> Option<String> {
     let note = match (&pin.error, pin.building, pin.missing_objects) {
+        (Some(error), _, 1..) if pin.copies_present > 0 => error.clone(),
         (Some(error), ..) => format!("the last attempt failed: {error}"),
         (_, Some(progress), _) => format_progress(progress),
         _ if let Some(error) = &pin.refetch_error => {

@@ -262,6 +262,7 @@ impl CacheNode {
         };
         let tier = TierCalls::Node(self.directory.clone());
         let pins = PinCalls { keeper: self.pins.clone(), content: content.clone() };
+        groups.session.spawn_until_stopped("pins-sites", pins.clone().keep_checking_sites());
         groups.session.spawn_until_stopped("pins-refetch", pins.clone().keep_refetching());
         let node = (self.drain.clone(), content);
         let control = calls::build_router(&may_stop, Some(&node), members.as_ref(), &tier);

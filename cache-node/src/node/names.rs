@@ -119,6 +119,14 @@ impl ContentCalls {
         self.run_expander(expander, DocumentSource::Upstream(None, DOCUMENT_WAIT), None).await
     }
 
+    /// Completes an expansion from the documents that pins have.
+    pub(super) async fn expand_from_pins(
+        &self,
+        expander: Expander,
+    ) -> Result<Expansion, ControlError> {
+        self.run_expander(expander, DocumentSource::Pinned, None).await
+    }
+
     /// The requests that a purge of a name covers: those of the stored version, the pinned one,
     /// and the one that the upstream has now. One of them suffices.
     pub(super) async fn expand_for_purge(

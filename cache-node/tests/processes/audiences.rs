@@ -33,6 +33,14 @@ fn start_origin() -> ScriptedOrigin {
         let is_conditional = request.head.contains("if-none-match");
         let (status, line) = match kind {
             "members" if user == "guest" => (401, ""),
+            "hidden" if user == "guest" => (404, ""),
+            "dropped" if user == "guest" => return Ok(AfterReply::Close),
+            "greeting" if is_conditional && user != "guest" => {
+                (304, "ETag: \"1\"\r\nX-Name: ann\r\n")
+            }
+            "greeting" if is_conditional => (304, "ETag: \"1\"\r\n"),
+            "greeting" => (200, "ETag: \"1\"\r\nCache-Control: max-age=2\r\n"),
+            "expired" => (200, "ETag: \"1\"\r\nCache-Control: max-age=60\r\nAge: 90\r\n"),
             "moved" if user == "guest" => (401, ""),
             "moved" => (301, "Location: /public/file\r\n"),
             "account" if user != "guest" => (200, "Cache-Control: private\r\n"),
@@ -320,4 +328,44 @@ fn a_guests_response_with_a_cookie_is_neither_remembered_nor_public() {
             assert_eq!(get(&site, node, target, &[("x-request-id", "outage")]).0, 502, "{target}");
         }
     }
+}
+
+#[test]
+fn a_guests_404_does_not_hide_a_package_from_a_token() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "min_s": 600 } }));
+    assert_eq!(until_hit(&site, 0, "/hidden/a", &[]), "guest");
+    for node in [0, 1] {
+        assert_eq!(get(&site, node, "/hidden/a", &[("private-token", "ann")]), (200, "ann".into()));
+    }
+}
+
+#[test]
+fn a_member_is_served_if_the_origin_drops_guests() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "forced_s": 600 } }));
+    assert_eq!(get(&site, 0, "/dropped/a", ANN), (200, "session=ann".into()));
+    assert_eq!(get(&site, 0, "/dropped/a", &[]).0, 502);
+}
+
+#[test]
+fn the_headers_of_a_members_304_stay_out_of_the_shared_copy() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({}));
+    until_hit(&site, 0, "/greeting/a", &[]);
+    until("the member has validated the copy", DEADLINE, || {
+        get(&site, 0, "/greeting/a", ANN);
+        origin.requests_for("/greeting/a").iter().any(|it| find_user(it) != "guest").then_some(())
+    });
+    assert_eq!(site.edge(0).get("/greeting/a").unwrap().head.header("x-name"), "");
+}
+
+#[test]
+fn a_forced_lifetime_does_not_make_private_content_fresh_for_other_caches() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster
+        .add_site_with(origin.url(), json!({ "access": "origin", "ttl": { "forced_s": 30 } }));
+    until_hit(&site, 0, "/expired/a", ANN);
+    let head = site.edge(0).request("GET", "/expired/a", ANN).unwrap().head;
+    assert!(head.header("age").parse::<u64>().unwrap() >= 90);
 }

@@ -214,7 +214,6 @@ fn responses_continue_past_damage_that_they_find() {
 }
 
 #[test]
-#[ignore = "fails in one run of four: the pin does not complete a damaged ordinary copy"]
 fn responses_from_a_fresh_ordinary_copy_continue_past_damage() {
     assert_served_despite_damage(Duration::ZERO);
 }

@@ -1,6 +1,9 @@
 //! Pinned content while its upstream fails, hangs, or has changed or deleted it.
 
+mod closing;
+mod models;
 mod refetched;
+mod site_changes;
 mod whole_names;
 
 use std::io::Write;

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use futures::future::OptionFuture;
 use http::{Method, StatusCode};
+use shoal_http::caching::audience::is_error_for_guests;
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::serve;
 use shoal_http::rights::PermissionBasis;
@@ -45,6 +46,12 @@ enum ReadState {
 fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
     let Some(freshness) = request.judge(found.head()).freshness() else { return ReadState::Pass };
     let found = found.with_freshness(freshness);
+    if request.fallback.is_none()
+        && !found.is_stale()
+        && is_error_for_guests(&request.site, found.head(), &request.headers)
+    {
+        return ReadState::Pass;
+    }
     if serve::is_accepted(found.head(), (&request.client, &request.conditions), clock::unix_ms()) {
         ReadState::Answered(LookupResult::Object(found))
     } else {
@@ -122,7 +129,7 @@ impl Fetcher {
                 ReadState::Check(other) => {
                     match self.inner.variant_key(&url, other.head(), request) {
                         Some(variant) => {
-                            request.key = variant;
+                            (request.key, request.variant_of) = (variant, Some(url));
                             ReadState::LookUp
                         }
                         None => ReadState::Pass,

@@ -10,6 +10,8 @@ use futures::{StreamExt, stream};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::directives::ResponseDirectives;
 use shoal_http::caching::{parts, vary};
+use shoal_http::keys::key::keys_of_all_versions;
+use shoal_http::keys::label;
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::message::{digest, resume};
@@ -120,20 +122,7 @@ impl Fetcher {
     ) -> Result<CapturedRequest, String> {
         let fence_position = self.inner.directory.fence_position();
         let url = named.source.as_deref().unwrap_or(&named.url);
-        let mut attempts = 1..STORE_ATTEMPTS_MAX;
-        let (request, mut response, body) = loop {
-            let (sent, fetched) = Box::pin(self.send_named(url, login, Method::GET)).await?;
-            // The site of `sent` may have the caller's credentials.
-            let request = FetchRequest { site: Arc::clone(&url.site), authorization: None, ..sent };
-            let mut response = self.inner.accept_response(&request, fetched)?;
-            response.check_version(named, resolved).await?;
-            match self.store_by_digest(&request, &mut response).await {
-                Ok(body) => break (request, response, body),
-                // A response can be complete although its object is not in the store.
-                Err(_) if attempts.next().is_some() => {}
-                Err(error) => return Err(error),
-            }
-        };
+        let (request, mut response, body) = self.fetch_for_pin(named, resolved, login).await?;
         let proof = match response.is_document {
             false => GuestProof::SameVersion,
             true if login.is_none() && !request.fills_as_site() => GuestProof::AnyDocument,
@@ -150,7 +139,12 @@ impl Fetcher {
             request
         };
         let body = body.map(|it| (head.key, it.object_id(), it.manifest().length()));
-        let version = if body.is_some() { Vec::new() } else { identify_body(&head, is_document)? };
+        let mut version =
+            if body.is_some() { Vec::new() } else { identify_body(&head, is_document)? };
+        if let Some(target) = &named.branch_target {
+            version.extend(target.as_bytes());
+            head.labels = merge_labels(self.inner.label_target(&request, target), &head.labels);
+        }
         let headers = AnswerMark { body }.add_to(&request.site, head.headers, is_document);
         let lookup = self.inner.lookup_key(&request);
         let length = if body.is_some() { Some(0) } else { head.length };
@@ -186,6 +180,30 @@ impl Fetcher {
         let body = body.map(|body| self.inner.list_body(&request, body));
         let objects = std::iter::once(answer).chain(body).chain(notes).collect();
         Ok(CapturedRequest { objects, is_public })
+    }
+
+    /// Returns the request, its response, and the body's object if that is stored under its digest.
+    async fn fetch_for_pin(
+        &self,
+        named: &NamedRequest,
+        resolved: Option<&str>,
+        login: Option<&CallerLogin>,
+    ) -> Result<(FetchRequest, CapturedResponse, Option<Arc<StoredObject>>), String> {
+        let url = named.source.as_deref().unwrap_or(&named.url);
+        let mut attempts = 1..STORE_ATTEMPTS_MAX;
+        loop {
+            let (sent, fetched) = Box::pin(self.send_named(url, login, Method::GET)).await?;
+            // The site of `sent` may have the caller's credentials.
+            let request = FetchRequest { site: Arc::clone(&url.site), authorization: None, ..sent };
+            let mut response = self.inner.accept_response(&request, fetched)?;
+            response.check_version(named, resolved).await?;
+            match self.store_by_digest(&request, &mut response).await {
+                Ok(body) => return Ok((request, response, body)),
+                // A response can be complete although its object is not in the store.
+                Err(_) if attempts.next().is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// If the response is stored under its digest, reads its body, and returns the whole object.
@@ -269,6 +287,14 @@ impl FetcherState {
             200 => Ok(response),
             status => Err(format!("the origin answers {status}")),
         }
+    }
+
+    /// The labels by which purges of another target of the request's site match an object.
+    fn label_target(&self, request: &FetchRequest, target: &str) -> Labels {
+        let FetchRequest { site, client_authority, .. } = request;
+        let labels = label::labels(&self.secret, site.name(), target, (&HeaderMap::new(), &[]));
+        let urls = keys_of_all_versions(&self.secret, site, client_authority, target);
+        label::add_aliases(labels, &self.secret, site.name(), (target, &urls))
     }
 
     /// The entry of the object that has an answer's body, given its key, id and length.

@@ -4,13 +4,17 @@
 //! credentials. Neither a site's lifetime nor `set_cookie = "strip"` says anything about the
 //! audience. A response that sets a cookie is one client's, unless `set_cookie` says otherwise.
 
-use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE, VARY};
-use http::{HeaderMap, HeaderName};
+use http::header::{
+    AGE, AUTHORIZATION, CACHE_CONTROL, COOKIE, DATE, ETAG, EXPIRES, LAST_MODIFIED, SET_COOKIE, VARY,
+};
+use http::{HeaderMap, HeaderName, StatusCode};
+use shoal_proto::ObjectHead;
 
 use super::directives::ResponseDirectives;
 use super::freshness::freshness;
 use super::serve::is_ever_fresh;
 use super::storable::{NotStorable, ResponseFacts};
+use super::vary::LOGIN_HEADERS;
 use crate::config::options::SetCookie;
 use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::hash::add_part;
@@ -159,6 +163,34 @@ pub fn decide_audience(
     } else {
         Audience::Client(NotStorable::Authorization)
     }
+}
+
+/// Whether a stored error has only the lifetime of `ttl.min_s`, and the client may know more than the
+/// guest who got it. Its `Vary` cannot name all headers that carry logins.
+pub fn is_error_for_guests(site: &Site, stored: &ObjectHead, request: &HeaderMap) -> bool {
+    stored.status >= StatusCode::BAD_REQUEST.as_u16()
+        && stored.headers.iter().any(|it| it.name == "vary" && it.value == LOGIN_HEADERS)
+        && !site.credentials.is_open_to_all()
+        && !ClientCredentials::find(site, request).is_empty()
+}
+
+/// The headers of a `304` that may update a shared response. If it answers a request with credentials
+/// and does not address everybody itself, these are only the ones about caching.
+pub fn select_shared_update(
+    site: &Site,
+    credentials: &ClientCredentials,
+    update: ResponseFacts<'_>,
+) -> HeaderMap {
+    let mut headers = update.headers.clone();
+    if !credentials.is_empty()
+        && matches!(decide_audience(site, credentials, update), Audience::Client(_))
+    {
+        let caching = [AGE, CACHE_CONTROL, DATE, ETAG, EXPIRES, LAST_MODIFIED, SET_COOKIE, VARY];
+        hop::retain(&mut headers, |name| {
+            caching.contains(name) || site.rules.targeted.contains(name)
+        });
+    }
+    headers
 }
 
 /// Whether the lifetime of a response comes from the site, given the rules for its status.

@@ -54,6 +54,7 @@ pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
         let headers = hop::from_stored(&head.headers);
         ResponseDirectives::from_headers(&headers, &site.rules).forbids_sharing()
             || sets_personal_cookie(site, &headers)
+            || site.stamp.may_hide_cookie(head)
     };
     has_other_requester(site, head) || (!site.origin_authorizes() && is_forbidden())
 }

@@ -40,14 +40,25 @@ pub struct ExchangeTimes {
 pub fn freshness(headers: &HeaderMap, times: ExchangeTimes, rules: &CachingRules) -> Freshness {
     let directives = ResponseDirectives::from_headers(headers, rules);
     let window = |seconds: Option<u64>| seconds.unwrap_or(0).saturating_mul(SECOND_MS);
+    let age_ms = initial_age_ms(headers, times, rules.unclear_age);
+    // A lifetime that the site sets starts when the response is received. Private content keeps its age,
+    // or a cache in front could share a response that had expired.
+    let (initial_age_ms, extension_ms) = match (directives.is_site_ttl, rules.lifetimes) {
+        (false, _) => (age_ms, 0),
+        (true, LifetimeMode::Confirmed)
+            if headers.contains_key(AGE) && rules.forced_ttl_s.is_some_and(|it| it > 0) =>
+        {
+            let whole_ms = age_ms.min(IMMUTABLE_LIFETIME_MS) / SECOND_MS * SECOND_MS;
+            (whole_ms, whole_ms)
+        }
+        (true, _) => (0, 0),
+    };
     let stated = Freshness {
         response_time_ms: times.response_ms,
-        // A lifetime that the site sets starts when the response is received.
-        initial_age_ms: match directives.is_site_ttl {
-            true => 0,
-            false => initial_age_ms(headers, times, rules.unclear_age),
-        },
-        lifetime_ms: explicit_lifetime_ms(headers, times, rules).unwrap_or(0),
+        initial_age_ms,
+        lifetime_ms: explicit_lifetime_ms(headers, times, rules)
+            .unwrap_or(0)
+            .saturating_add(extension_ms),
         validate_always: directives.no_cache,
         // RFC 9111 sections 4.2.4, 5.2.2.2, 5.2.2.8 and 5.2.2.10.
         never_stale: directives.must_revalidate

@@ -13,8 +13,8 @@ use crate::upstream::registry_pins::{
     AttachmentTarget, ManifestNotes, REFERRERS, Referrer, TAG_SUFFIXES,
 };
 
-/// The level of the last attachments that are pinned, such as the signature of an attestation.
-const LEVEL_MAX: u8 = 2;
+/// The level of the last attachments that are pinned. The signature of an attestation has level 2.
+const LEVEL_MAX: u8 = 8;
 
 #[derive(Deserialize)]
 struct ReferrersPage {

@@ -128,6 +128,8 @@ impl Expander {
         let entries: Vec<TreeEntry> = serde_json::from_slice(document.body)
             .map_err(|_| self.invalid_document(url, "a list of files"))?;
         let folder = repository.files_path() + self.resolved.as_deref().unwrap_or_default();
+        let branch = Some(repository.files_path() + &repository.encoded_revision())
+            .filter(|branch| self.is_for_pin() && *branch != folder);
         if self.is_for_pin() && self.tree_notes.len() <= NOTED_ENTRIES_MAX {
             self.tree_notes.extend_from_slice(&entries);
         }
@@ -140,7 +142,13 @@ impl Expander {
             }
             let file = self.base.url(format!("{folder}/{}", encode_path(&path)))?;
             let sha256 = lfs.and_then(|lfs| read_hex(&lfs.oid?));
-            self.add_request(NamedRequest { bytes: size, sha256, ..NamedRequest::new(file) })?;
+            let branch_target = branch.as_ref().map(|it| format!("{it}/{}", encode_path(&path)));
+            self.add_request(NamedRequest {
+                bytes: size,
+                sha256,
+                branch_target,
+                ..NamedRequest::new(file)
+            })?;
         }
         let Some(link) = find_next_page(document) else { return Ok(()) };
         // The page is requested from the site, whichever host the link names.

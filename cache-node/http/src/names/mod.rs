@@ -135,6 +135,8 @@ pub struct NamedRequest {
     pub notes: Option<Bytes>,
     /// The URL by digest or commit that is fetched instead, since the tag or branch may have moved.
     pub source: Option<Box<ResolvedUrl>>,
+    /// The target by a branch that a pin answers with this response too, so its purges must cover it.
+    pub branch_target: Option<String>,
 }
 
 impl NamedRequest {
@@ -147,6 +149,7 @@ impl NamedRequest {
             sha256: None,
             notes: None,
             source: None,
+            branch_target: None,
         }
     }
 

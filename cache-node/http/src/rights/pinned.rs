@@ -169,7 +169,7 @@ impl OriginLapse {
 pub fn may_everybody_read(site: &Site, lapse: OriginLapse, is_public: bool) -> bool {
     match lapse {
         OriginLapse::Refused => false,
-        _ if !site.origin_authorizes() => true,
+        _ if !site.origin_authorizes() => is_public,
         OriginLapse::Missing => false,
         OriginLapse::Deleted => is_public,
         OriginLapse::Outage | OriginLapse::Slow => {

@@ -6,15 +6,18 @@
 
 use std::sync::Arc;
 
-use http::header::{ACCEPT, CONTENT_ENCODING, LINK, USER_AGENT, VARY};
+use http::header::{
+    ACCEPT, ACCEPT_LANGUAGE, CONTENT_ENCODING, LINK, ORIGIN, REFERER, USER_AGENT, VARY,
+};
 use http::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
-use shoal_proto::{Header, ObjectKey};
+use shoal_proto::{Header, ObjectHead, ObjectKey};
 
 use super::{Permission, PermissionKey, headers};
 use crate::caching::audience::sets_personal_cookie;
 use crate::caching::directives::ResponseDirectives;
+use crate::caching::vary;
 use crate::config::access::OutagePolicy;
 use crate::hash::to_key;
 use crate::message::hop::{self, HeaderLookup};
@@ -64,6 +67,16 @@ pub fn guest_headers(site: &Site, client: &HeaderMap) -> HeaderMap {
     hop::retain(&mut headers, |name| name == ACCEPT || name == USER_AGENT);
     site.identity.remove_headers(&mut headers);
     headers
+}
+
+/// Removes the headers by which origins refuse some guests, such as robots and links from other sites.
+/// Those that select the `stored` response stay.
+pub fn remove_client_traits(site: &Site, stored: &ObjectHead, headers: &mut HeaderMap) {
+    for name in [ACCEPT, ACCEPT_LANGUAGE, ORIGIN, REFERER, USER_AGENT] {
+        if !site.key.headers.contains(&name) && !vary::varies_by(stored, &name) {
+            headers.remove(name);
+        }
+    }
 }
 
 /// Records that a URL's content, or a whole scope, is publicly readable.
@@ -168,6 +181,11 @@ impl PublicRecord {
             || self.is_missing
             || is_compressed_copy
             || self.permission().may_be_content(policy, &known.permission().version))
+    }
+
+    /// Whether the response is a page.
+    pub fn is_html(&self) -> bool {
+        self.permission().version.is_html
     }
 
     fn find_weak_tag(&self) -> Option<&str> {

@@ -256,6 +256,11 @@ impl Site {
             false => self.host_for(client_authority),
         }
     }
+
+    /// Whether cache keys contain the host that the client used.
+    pub fn has_client_host_in_keys(&self) -> bool {
+        self.host_in_keys("a") != self.host_in_keys("b")
+    }
 }
 
 fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Site> {

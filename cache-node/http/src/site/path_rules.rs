@@ -103,6 +103,15 @@ impl Site {
             || self.request_headers.list_differences(&other.request_headers).next().is_some()
     }
 
+    /// Whether some path rule changes where requests go, or which of them share a response.
+    pub fn has_rules_for_requests(&self) -> bool {
+        self.paths.iter().any(|rule| {
+            rule.protection == RuleProtection::Requests
+                || rule.site.origin != self.origin
+                || rule.site.routing != self.routing
+        })
+    }
+
     /// The response headers that restrict browsers, as far as `other` does not set them alike.
     fn list_restrictions(&self, other: &Self) -> impl Iterator<Item = &(HeaderName, HeaderValue)> {
         let restricts = |(name, value): &(HeaderName, HeaderValue)| {

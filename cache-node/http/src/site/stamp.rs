@@ -22,6 +22,8 @@ use crate::message::hop::VARIANT_HEADER;
 
 /// How a stamp begins. The marks of variants are hexadecimal.
 const START: &str = "site";
+/// How a stamp ends if a response was shared even if it set a cookie.
+const SHARES_COOKIES: &str = ".c";
 /// Hexadecimal digits per group of settings.
 const DIGITS: usize = 8;
 
@@ -61,6 +63,9 @@ impl SiteStamp {
         ] {
             let _ = write!(text, ".{}", &hash_parts(&parts).to_hex()[..DIGITS]);
         }
+        if site.rules.set_cookie != SetCookie::Pass {
+            text.push_str(SHARES_COOKIES);
+        }
         let mut probes = describe_request_edits(site);
         probes.extend(list("client_cert", site.tls.client_cert.as_deref()));
         probes.extend(describe_credentials(site));
@@ -90,6 +95,12 @@ impl SiteStamp {
     pub(crate) fn has_changed(&self, group: SettingGroup, head: &ObjectHead) -> Option<bool> {
         let find_hash = |text| <[u8]>::split(text, |byte| *byte == b'.').nth(group as usize + 1);
         Some(find_hash(find_stamp(head)?) != find_hash(&self.text))
+    }
+
+    /// Whether the response may have set a cookie, which these settings would not have shared.
+    pub(crate) fn may_hide_cookie(&self, head: &ObjectHead) -> bool {
+        let shares = |text: &Bytes| text.ends_with(SHARES_COOKIES.as_bytes());
+        !shares(&self.text) && find_stamp(head).is_some_and(shares)
     }
 
     /// Whether the site neither logs in itself nor has headers or cookies in its key.

@@ -102,9 +102,10 @@ fn describe_missing(name: &str, status: StatusCode) -> NotedResponse {
     NotedResponse::new(status, "application/json", body.to_string())
 }
 
-/// The referrers that a target selects; `None` if it wants a page.
+/// The referrers that a target selects; `None` if it wants a later page.
 fn list_referrers(target: &str, mut referrers: Vec<Referrer>) -> Option<NotedResponse> {
-    let mut filters = list_parameters(target).filter(|(name, _)| *name != "ns");
+    // A registry may ignore `n`, the size of a page.
+    let mut filters = list_parameters(target).filter(|(name, _)| !matches!(*name, "ns" | "n"));
     let wanted = match (filters.next(), filters.next()) {
         (None | Some(("artifactType", "")), None) => None,
         (Some(("artifactType", kind)), None) => Some(percent_decode_str(kind).decode_utf8().ok()?),
@@ -132,6 +133,7 @@ mod tests {
             ("referrers/sha256:@", Some((200, 2))),
             ("referrers/sha256%3A@?ns=r.test&artifactType=a%2Fb%2Bjson", Some((200, 1))),
             ("referrers/sha256:@?artifactType=other", Some((200, 0))),
+            ("referrers/sha256:@?n=1", Some((200, 2))),
             ("referrers/sha256:@?last=d", None),
             ("manifests/sha256-@.att", Some((404, 0))),
             ("manifests/sha256-@.sig", None),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use shoal_http::names::redact_name;
 
 use super::PendingPurge;
 use crate::admin::ControlError;
@@ -87,7 +88,7 @@ impl PurgeResults {
     pub(super) fn text(&self) -> String {
         let Self { purges, failed, took_ms } = self;
         let columns: &[Column<'_, PurgeResult>] = &[
-            ("purged", &|purged| purged.target.clone()),
+            ("purged", &|purged| redact_name(&purged.target, &[])),
             ("by", &|purged| purged.matcher.clone()),
             ("site", &|purged| purged.site.clone()),
             (">position", &|purged| or_dash(purged.position)),
@@ -104,8 +105,10 @@ impl PurgeResults {
         let sum = format!("{done} purged, {failed} failed, {took_ms:.1} ms in total\n");
         // Purging a URL that has no object has no effect, which may surprise the user.
         let absent = purges.iter().filter(|purged| purged.found == Some(false));
-        let absent = match list_first(absent.map(|purged| format!("\n  {}", purged.target)), "\n  ")
-        {
+        let absent = match list_first(
+            absent.map(|purged| format!("\n  {}", redact_name(&purged.target, &[]))),
+            "\n  ",
+        ) {
             named if named.is_empty() => named,
             named => format!(
                 "\nNo node had an object for:{named}\nGive the URL as clients request it, with its \
@@ -131,7 +134,7 @@ impl PurgeResults {
     pub(super) fn failures(&self) -> String {
         let failures = self.purges.iter().filter_map(|PurgeResult { target, error, .. }| {
             let ControlError { message, remedy, .. } = error.as_ref()?;
-            Some(format!("\n{target}: {message}\n{remedy}"))
+            Some(format!("\n{}: {message}\n{remedy}", redact_name(target, &[])))
         });
         format!(
             "{} of {} purges failed{}",

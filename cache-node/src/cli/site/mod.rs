@@ -201,6 +201,9 @@ impl SetArgs {
         }
         // The expected revision keeps concurrent changes from being overwritten.
         let expect = self.expect.map_or(revision, |expect| expect.to_string());
+        for key in ["access", "preset"] {
+            given.extend(keys.get(key).map(|value| (key.to_owned(), value.clone())));
+        }
         change(control, Method::PUT, (name, Some(expect)), keys.into()).await?;
         self.warn(&[given.into()]).await;
         Ok(())
@@ -228,6 +231,10 @@ impl SetArgs {
     /// Warns of probable mistakes in the keys that the user has just given, by site.
     async fn warn(&self, given: &[Value]) {
         given.iter().flat_map(warnings::find_variables).for_each(|warning| print_note(&warning));
+        given
+            .iter()
+            .filter_map(warnings::find_idle_rights)
+            .for_each(|warning| print_note(&warning));
         self.check.warn(given.iter().flat_map(warnings::list_origins).collect()).await;
     }
 

@@ -30,6 +30,14 @@ pub(super) fn find_variables(keys: &Value) -> Vec<String> {
     warnings
 }
 
+/// A warning if a site has keys that need `access = "origin"` without it. Presets set both.
+pub(super) fn find_idle_rights(site: &Value) -> Option<String> {
+    let policy = site["rights"]["unreachable"].as_str().filter(|policy| *policy != "refuse")?;
+    (site["access"] != "origin" && site["preset"].is_null()).then(|| {
+format!("warning: rights.unreachable = {policy:?} has no effect without access = \"origin\"; for shared content in an outage, set ttl.stale_if_error_s")
+})
+}
+
 fn with_path_rules(keys: &Value) -> impl Iterator<Item = &Value> {
     [keys].into_iter().chain(keys["path"].as_array().into_iter().flatten())
 }
@@ -47,6 +55,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_outage_policy_needs_an_origin_that_authorises() {
+        let site = |access| json!({ "access": access, "rights": { "unreachable": "public" } });
+        assert!(find_idle_rights(&site("shared")).unwrap().contains("stale_if_error_s"));
+        assert_eq!(find_idle_rights(&site("origin")), None);
+    }
 
     #[test]
     fn path_rules_are_checked_like_their_site() {

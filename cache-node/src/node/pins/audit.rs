@@ -16,6 +16,7 @@ use shoal_proto::{NodeId, RpcError};
 use shoal_tier::pins::PinnedObject;
 use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, select_targets};
 
+use super::states::is_disconnected;
 use super::{PinKeeper, TICK, sealing_key};
 use crate::clock;
 
@@ -97,8 +98,14 @@ impl PinKeeper {
         self.audit_page(page, candidates, &mut results).await?;
         let (mut has_changed, mut short_pins) = (false, 0_usize);
         for record in &records {
-            let result = results.get(&record.serial).copied();
-            let Some(health) = result.filter(|_| result != record.health) else { continue };
+            let Some(mut health) = results.get(&record.serial).copied() else { continue };
+            let checked = self.disconnected.lock().get(&record.serial).copied();
+            if checked.unwrap_or_else(|| is_disconnected(record)) {
+                health.missing_objects = record.objects;
+            }
+            if record.health == Some(health) {
+                continue;
+            }
             short_pins += usize::from(health.copies_present < record.copies && !record.is_purged);
             self.change(record.serial, 0, Change::Health(health)).await?;
             has_changed = true;

@@ -15,7 +15,8 @@ use shoal_tier::pins::records::charged_bytes;
 
 use super::build::PinBuild;
 use super::quota::{PinQuota, QUOTA_REMEDY};
-use super::states::{PinGroup, derive_state, group_by_id};
+use super::site_changes::{SITE_CHANGED, choose_sample};
+use super::states::{PinGroup, derive_state, group_by_id, is_disconnected};
 use super::{PinKeeper, open_description, redact_pin_name, sealing_key};
 use crate::admin::pins::{
     ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinState, PinStatus, SELECTOR_PREFIX,
@@ -104,6 +105,7 @@ impl PinCalls {
         quota.check_pin(&sizes, copies)?;
         let (serial, quota_bytes) = (registration.serial, quota.total_bytes());
         description.resolved = expansion.resolved.clone().unwrap_or_default();
+        description.sample_target = choose_sample(&description, &expansion);
         let sealer = &self.keeper.parts.sealer;
         let record = PinRecord {
             id_hash: self.hash_id(&id).to_vec().into(),
@@ -292,6 +294,9 @@ impl PinCalls {
         });
         let is_automatic = attempt.is_some_and(|it| self.open_description(it).is_automatic);
         let (error, refetch_error) = if is_automatic { (None, error) } else { (error, None) };
+        let error = error.or_else(|| is_disconnected(shown).then(|| SITE_CHANGED.to_owned()));
+        let site = self.content.sites.get().get(&shown.site);
+        let is_shared = site.is_some_and(|site| !site.origin_authorizes());
         let health = shown.health.unwrap_or_default();
         PinStatus {
             id,
@@ -305,7 +310,9 @@ impl PinCalls {
             copies_present: health.copies_present,
             missing_objects: health.missing_objects,
             outage_readers: if shown.is_open { OutageReaders::Anyone } else { OutageReaders::Site },
-            is_closed_to_guests: shown.is_public && shown.is_refused && !shown.is_open,
+            is_closed_to_guests: (shown.is_public || is_shared)
+                && shown.is_refused
+                && !shown.is_open,
             upstream: None,
             building,
             error,

@@ -12,6 +12,7 @@
 //! | `verify` | verifies and mends this node's copies on disk |
 //! | `relist` | replaces a pin by one of the same version |
 //! | `refetch` | fetches what a pin has lost from its upstream |
+//! | `site_changes` | finds the pins that a changed site no longer serves |
 //! | `restore` | adds the pins of a lost index to its successor |
 //! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
 //! | `roster` | PURE: the nodes that may keep objects |
@@ -31,6 +32,7 @@ mod relist;
 mod restore;
 mod roster;
 mod service;
+mod site_changes;
 mod states;
 mod verify;
 mod versions;
@@ -123,6 +125,8 @@ pub(super) struct PinKeeper {
     needs_audit: AtomicBool,
     /// This node drains, and the last pass found every kept object on other nodes.
     is_handed_off: AtomicBool,
+    /// Per pin that this node audits and has checked: whether its site no longer serves it.
+    disconnected: Mutex<HashMap<u64, bool>>,
     counts: Mutex<PinCounts>,
 }
 
@@ -140,6 +144,7 @@ impl PinKeeper {
             needs_sweep: AtomicBool::new(false),
             needs_audit: AtomicBool::new(false),
             is_handed_off: AtomicBool::new(false),
+            disconnected: Mutex::default(),
             counts: Mutex::default(),
         });
         tasks.spawn_until_stopped("pins-follow", keeper.clone().follow_index());
@@ -191,6 +196,10 @@ impl PinKeeper {
             let fingerprint = directory.pins_fingerprint();
             if std::mem::replace(&mut counted_fingerprint, fingerprint) != fingerprint {
                 *self.counts.lock() = directory.read_pins(|pins| states::count(pins.records()));
+                let is_uncounted = |it: &Arc<PinRecord>| it.health == Some(states::UNCOUNTED);
+                if directory.read_pins(|pins| pins.records().iter().any(is_uncounted)) {
+                    self.needs_audit.store(true, Ordering::Relaxed);
+                }
             }
             self.export_metrics();
         }

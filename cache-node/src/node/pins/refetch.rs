@@ -16,7 +16,7 @@ use shoal_tier::pins::PinnedObject;
 
 use super::build::CaptureContext;
 use super::relist::PinRelisting;
-use super::states::derive_state;
+use super::states::{derive_state, is_disconnected};
 use super::{PinCalls, open_description};
 use crate::admin::pins::PinState;
 use crate::clock;
@@ -53,8 +53,9 @@ impl PinCalls {
     /// Completes the damaged pins that this node audits, one at a time.
     pub(in crate::node) async fn keep_refetching(self) {
         let mut retries: HashMap<u64, RefetchRetry> = HashMap::new();
-        let is_damaged =
-            |it: &Arc<PinRecord>| matches!(derive_state(it), PinState::Lost | PinState::Purged);
+        let is_damaged = |it: &Arc<PinRecord>| {
+            matches!(derive_state(it), PinState::Lost | PinState::Purged) && !is_disconnected(it)
+        };
         loop {
             tokio::time::sleep(SEARCH_INTERVAL).await;
             let directory = &self.content.directory;
@@ -109,6 +110,11 @@ impl PinCalls {
             if let Some(guard) = guard.filter(|guard| !plan.intact.contains(guard)) {
                 plan.intact.insert(0, guard);
             }
+            keeper.list_objects(&mut relisting, &plan.intact).await?;
+            // An earlier purge has not marked the replacement, and a request could fetch the guard again.
+            if guard.is_some() && !self.is_kept(guard, record).await {
+                return Err("the name was purged meanwhile".to_owned());
+            }
             self.fetch_missing(&mut relisting, context, &plan, &requests).await
         };
         let listed = listed.await;
@@ -124,7 +130,11 @@ impl PinCalls {
     }
 
     /// An expansion that has at least the pin's requests; `None` if no site serves the name any more.
-    fn prepare_expander(&self, record: &PinRecord, pin: &PinDescription) -> Option<Expander> {
+    pub(super) fn prepare_expander(
+        &self,
+        record: &PinRecord,
+        pin: &PinDescription,
+    ) -> Option<Expander> {
         let selection: NameSpec = serde_json::from_str(&pin.selection).unwrap_or_default();
         let site = selection.site.or_else(|| Some(record.site.clone()));
         let mut spec = NameSpec { name: pin.name.clone(), site, ..selection };
@@ -158,7 +168,7 @@ impl PinCalls {
         Ok((plan, fetched))
     }
 
-    /// Lists all objects of the replacement. Those of one request stay together.
+    /// Lists the objects of the replacement that are not intact. Those of one request stay together.
     async fn fetch_missing(
         &self,
         relisting: &mut PinRelisting,
@@ -167,7 +177,7 @@ impl PinCalls {
         mut requests: &[NamedRequest],
     ) -> Result<(), String> {
         let keeper = &self.keeper;
-        keeper.list_objects(relisting, &plan.intact).await?;
+
         let mut listed: HashSet<_> = plan.intact.iter().copied().collect();
         while !requests.is_empty() {
             let captured = keeper.capture_batch(context, requests).await?;

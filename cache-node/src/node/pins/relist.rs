@@ -191,6 +191,9 @@ impl PinKeeper {
         }
         let completion = v1::PinCompletion { is_public: wanted.is_public && !old.is_refused };
         self.change_or_explain(serial, Change::Complete(completion)).await?;
+        if old.is_refused {
+            self.change_or_explain(serial, Change::GuestsRefused(true)).await?;
+        }
         if fewest < wanted.copies {
             let health = v1::PinHealth { copies_present: fewest, missing_objects: 0 };
             self.change_or_explain(serial, Change::Health(health)).await?;

@@ -16,6 +16,7 @@ use shoal_tier::pins::mirror::PinMirror;
 use shoal_tier::pins::saved::{InheritanceStep, MirroredPin, decide_inheritance};
 
 use super::build::BuildRegistration;
+use super::states::UNCOUNTED;
 use super::{PinKeeper, TICK, open_description};
 use crate::clock;
 
@@ -144,9 +145,9 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) 
         }
         let is_public = record.is_public && !record.is_refused;
         changes.push(Change::Complete(v1::PinCompletion { is_public }));
-    } else if record.is_refused {
-        changes.push(Change::GuestsRefused(true));
+        changes.push(Change::Health(UNCOUNTED));
     }
+    changes.extend(record.is_refused.then_some(Change::GuestsRefused(true)));
     changes.extend(record.is_purged.then_some(Change::Purged(v1::PinMark {})));
     changes
 }
@@ -174,6 +175,10 @@ mod tests {
         assert_eq!(plan(PinRecord { serial: 2, began_position: 6, ..plain.clone() }), []);
         let closed = Change::Complete(v1::PinCompletion { is_public: false });
         let older = PinRecord { serial: 2, began_position: 4, ..plain };
-        assert_eq!(plan(older), [Change::Begin(record.clone()), closed, purged]);
+        let (uncounted, refused) = (Change::Health(UNCOUNTED), Change::GuestsRefused(true));
+        assert_eq!(
+            plan(older),
+            [Change::Begin(record.clone()), closed, uncounted, refused, purged]
+        );
     }
 }

@@ -2,10 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use shoal_proto::wire::v1::{PinPhase, PinRecord};
+use shoal_proto::wire::v1::{PinHealth, PinPhase, PinRecord};
 use shoal_tier::pins::records::PinRecords;
 
 use crate::admin::pins::{PinCounts, PinState};
+
+/// The health of a restored pin until its first audit. No audit has this result.
+pub(super) const UNCOUNTED: PinHealth = PinHealth { copies_present: 0, missing_objects: 0 };
+
+/// Whether a pin has its objects, but its site has changed so that they answer no request. Earlier
+/// releases must apply the same log, so this has no field of its own.
+pub(super) fn is_disconnected(record: &PinRecord) -> bool {
+    record.health.is_some_and(|health| health.copies_present > 0 && health.missing_objects > 0)
+}
 
 /// The records of one id.
 #[derive(Clone, Copy, Debug)]

@@ -151,7 +151,7 @@ impl Directory {
         })
     }
 
-    /// Notes whether the origin refuses guests, for the public pins that have one of the lookup
+    /// Notes whether the origin refuses guests, for the pins that have one of the lookup
     /// keys. It applies on this node at once, and on others after [`Directory::report_guests`].
     pub fn note_guests(&self, lookups: &[ObjectKey], is_refused: bool) {
         self.pins.mirror.write().note_guests(lookups, is_refused);

@@ -21,6 +21,8 @@ pub struct PinnedMatch {
     pub is_open: bool,
     /// What is known about the content of that newest pin.
     pub guests: GuestAccess,
+    /// The origin has refused a guest since that pin was built.
+    pub is_refused: bool,
 }
 
 /// Whether the origin shows a pin's content to *guests*: clients without credentials.
@@ -101,7 +103,8 @@ impl PinMirror {
         let answers = || self.find_answers(lookup);
         let (newest, pinned) = answers().max_by_key(|(record, _)| record.began_position)?;
         let is_open = answers().any(|(record, other)| record.is_open && other == pinned);
-        Some(PinnedMatch { pinned: *pinned, is_open, guests: self.guest_access(newest) })
+        let (guests, is_refused) = (self.guest_access(newest), self.is_refused(newest));
+        Some(PinnedMatch { pinned: *pinned, is_open, guests, is_refused })
     }
 
     /// Returns the highest [`GuestAccess`] of the complete pins that have one of the lookup keys.
@@ -110,21 +113,23 @@ impl PinMirror {
         answers.map(|(record, _)| self.guest_access(record)).max().unwrap_or(GuestAccess::Never)
     }
 
-    /// Notes whether the origin refuses guests, for the public pins that have one of the lookup
-    /// keys.
+    /// Notes whether the origin refuses guests, for the pins that have one of the lookup keys.
     pub(crate) fn note_guests(&mut self, lookups: &[ObjectKey], is_refused: bool) {
-        let before = if is_refused { GuestAccess::Allowed } else { GuestAccess::Withdrawn };
         let changed: Vec<_> = lookups
             .iter()
             .flat_map(|lookup| self.find_answers(lookup))
-            .filter(|(record, _)| self.guest_access(record) == before)
+            .filter(|(record, _)| self.is_refused(record) != is_refused)
             .map(|(record, _)| (record.serial, is_refused))
             .collect();
         self.unreported_refusals.extend(changed);
     }
 
-    pub(super) fn guest_access(&self, record: &PinRecord) -> GuestAccess {
-        match self.unreported_refusals.get(&record.serial).unwrap_or(&record.is_refused) {
+    pub(super) fn is_refused(&self, record: &PinRecord) -> bool {
+        *self.unreported_refusals.get(&record.serial).unwrap_or(&record.is_refused)
+    }
+
+    fn guest_access(&self, record: &PinRecord) -> GuestAccess {
+        match self.is_refused(record) {
             _ if !record.is_public => GuestAccess::Never,
             false => GuestAccess::Allowed,
             true => GuestAccess::Withdrawn,

@@ -9,7 +9,7 @@ use shoal_proto::NodeId;
 use shoal_proto::id::HASH_BYTES;
 use shoal_proto::wire::v1::{self, PinInheritance, PinPhase, PinRecord, PinsVersion, SavedPins};
 
-use super::mirror::{GuestAccess, PinMirror};
+use super::mirror::PinMirror;
 use super::{PinnedObject, decode_page, encode_page, hash_pair};
 
 /// A complete pin with its objects.
@@ -94,7 +94,7 @@ impl PinMirror {
         let hash = |record: &PinRecord| {
             hash_pair(
                 record.serial,
-                1 + self.guest_access(record) as u64 + 4 * u64::from(record.is_purged),
+                1 + u64::from(self.is_refused(record)) + 4 * u64::from(record.is_purged),
             )
         };
         self.complete_records().map(hash).fold(0, |digest, hash| digest ^ hash)
@@ -103,7 +103,7 @@ impl PinMirror {
     /// Copies the complete pins, oldest first.
     pub fn list_complete(&self) -> Vec<MirroredPin> {
         let copy = |record: &PinRecord| {
-            let is_refused = self.guest_access(record) == GuestAccess::Withdrawn;
+            let is_refused = self.is_refused(record);
             let pages = self.list_pages(record.serial);
             MirroredPin { record: PinRecord { is_refused, ..record.clone() }, pages }
         };

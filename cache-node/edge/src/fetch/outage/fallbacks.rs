@@ -24,6 +24,7 @@ use crate::fetch::Fetcher;
 use crate::fetch::private::earlier::build_response;
 use crate::fetch::request::types::{FetchRequest, Lookup, Result, StaleReason};
 use crate::fetch::response::fetched::Fetched;
+use crate::origin::OriginError;
 
 /// How long a fallback looks for content on other nodes with a flight, which may go on to the origin.
 const FLIGHT_WAIT: Duration = Duration::from_secs(5);
@@ -73,7 +74,20 @@ impl Fetcher {
             Ok(response) if may_replace(response) => &[Fallback::Pin],
             _ => return fetched,
         };
-        self.fall_back(request, lapse, fallbacks).await.map_or(fetched, Ok)
+        if let Some(fallback) = self.fall_back(request, lapse, fallbacks).await {
+            return Ok(fallback);
+        }
+        let stale = match &fetched {
+            Ok(it @ Fetched::Object(object)) if is_stale_after_error(it) => {
+                Arc::clone(&object.head)
+            }
+            _ => return fetched,
+        };
+        if Box::pin(self.inner.contradicts_pins(request, &stale, false)).await {
+            let reason = "it fails, and the stored copy is not of the pinned commit".to_owned();
+            return Err(OriginError::Unreachable { origin: request.site.origin(), reason }.into());
+        }
+        fetched
     }
 
     /// The first of `fallbacks` that answers the request.
@@ -156,6 +170,11 @@ impl Fetcher {
                 let record =
                     self.inner.find_public(request, outage_period_ms(&request.site)?).await?;
                 return self.read_record(request, &record).await;
+            }
+            if let Some(document) = self.inner.find_earlier_document(request) {
+                // Purges do not reach this node's memory, so the pin stands in for the document.
+                Box::pin(self.read_pinned_subject(request)).await?;
+                return self.read_record(request, &document).await;
             }
             let permission = self.inner.find_earlier_permission(request)?;
             self.read_by_permission(request, permission, clock::unix_ms()).await

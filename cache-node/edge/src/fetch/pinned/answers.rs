@@ -8,7 +8,6 @@ use std::sync::Arc;
 use futures::stream;
 use http::Method;
 use shoal_http::caching::changed_site::is_pin_closed;
-use shoal_http::message::resume::strong_tag;
 use shoal_http::rights::pinned::{self, AnswerMark, OriginLapse};
 use shoal_http::site::Site;
 use shoal_http::upstream::pinned::{BranchTarget, is_missing_entry, split_branch};
@@ -16,8 +15,8 @@ use shoal_proto::{ObjectHead, ObjectKey};
 
 use super::readers::AnswerReaders;
 use crate::directory::{GuestAccess, PinnedMatch};
-use crate::fetch::request::types::{BodyStream, FetchRequest, Lookup, Result};
-use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
+use crate::fetch::request::types::{BodyStream, FetchRequest};
+use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::{Fetcher, FetcherState};
 
 /// How pins concern a request.
@@ -130,8 +129,8 @@ impl FetcherState {
 }
 
 impl Fetcher {
-    /// Reads the pinned answer to a request. No permission is checked, so it may only be used to
-    /// find what a purge covers.
+    /// Reads the pinned answer to a request. No permission is checked, so a client may get only
+    /// bytes that it may read anyway.
     pub(crate) async fn read_pinned_unchecked(
         &self,
         request: &FetchRequest,
@@ -139,29 +138,21 @@ impl Fetcher {
         self.read_answer(request, self.inner.find_answer(request)?, AnswerReaders::Everybody).await
     }
 
-    /// Takes the body of a response in parts from the pin, if that has the same version. Some parts
-    /// may have been evicted, and the origin may fail when they are needed.
-    pub(crate) async fn complete_from_pin(
+    /// Like [`Fetcher::read_pinned_unchecked`], after [`FetcherState::follow_route`].
+    pub(crate) async fn read_pinned_subject(
         &self,
         request: &FetchRequest,
-        fetched: Result<Fetched>,
-    ) -> Result<Fetched> {
-        let Ok(Fetched::Object(mut object)) = fetched else { return fetched };
-        let may_lack_bytes = matches!(object.body, BodySource::Streams(_))
-            || self.inner.store.holding(&object.head.key).is_some_and(|(_, held)| held.is_some());
-        if may_lack_bytes
-            && object.lookup == Lookup::Hit
-            && request.method == Method::GET
-            && !request.site.origin_authorizes()
-            && object.head.header("content-encoding").is_none()
-            && let Some(tag) = strong_tag(&object.head)
-            && let Some(answer) = self.inner.find_answer(request)
-            && let Some(pinned) = self.read_answer(request, answer, AnswerReaders::Everybody).await
-            && (strong_tag(&pinned.head), pinned.head.length) == (Some(tag), object.head.length)
-        {
-            object.body = pinned.body;
+    ) -> Option<FetchedObject> {
+        let route = self.inner.route_to_pin(request)?;
+        self.read_pinned_unchecked(&self.inner.follow_route(request, &route).await?).await
+    }
+
+    /// Whether a site with these settings serves the answer under `key`; `None` if no node sends its head.
+    pub async fn is_answer_served(&self, site: &Site, key: ObjectKey) -> Option<bool> {
+        if site.bypass || site.origin_authorizes() {
+            return Some(!site.bypass);
         }
-        Ok(Fetched::Object(object))
+        Some(!is_pin_closed(site, &*self.inner.find_head(site, key).await?))
     }
 
     /// Reads the answer that replaces the origin's response, if the client may get one.

@@ -44,6 +44,14 @@ impl FetcherState {
 
     /// What is known about the pins of a request's URL and repository.
     pub(crate) fn find_guest_access(&self, request: &FetchRequest) -> GuestAccess {
+        if !request.site.origin_authorizes() {
+            // A refusal of the site's own secret says nothing about guests.
+            return match self.find_answer(request) {
+                Some(answer) if answer.is_refused => GuestAccess::Withdrawn,
+                Some(_) if !request.uses_open_secret(&request.target) => GuestAccess::Allowed,
+                _ => GuestAccess::Never,
+            };
+        }
         let lookups = self.list_lookup_keys(request);
         self.directory.read_pins(|pins| pins.find_guest_access(&lookups))
     }

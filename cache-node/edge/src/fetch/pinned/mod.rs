@@ -3,6 +3,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `completion` | completes an ordinary copy from its pin |
 //! | `answers` | finds and reads the answer to a request |
 //! | `notes` | derives answers that no pin can list, such as the 404 of a missing file |
 //! | `readers` | decides who may read an answer |
@@ -10,6 +11,7 @@
 //! | `transfer` | gets pinned objects from other nodes |
 
 pub(super) mod answers;
+mod completion;
 pub(super) mod guests;
 mod notes;
 mod readers;

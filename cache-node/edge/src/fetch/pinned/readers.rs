@@ -40,7 +40,11 @@ impl FetcherState {
         answer: PinnedMatch,
         lapse: OriginLapse,
     ) -> Option<AnswerReaders> {
-        let is_public = answer.guests == GuestAccess::Allowed;
+        let is_public = if request.site.origin_authorizes() {
+            answer.guests == GuestAccess::Allowed
+        } else {
+            !answer.is_refused
+        };
         if answer.is_open || pinned::may_everybody_read(&request.site, lapse, is_public) {
             return Some(AnswerReaders::Everybody);
         }

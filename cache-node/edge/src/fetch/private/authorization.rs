@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::config::access::OutagePolicy;
-use shoal_http::rights::public::EARLIER_PERMISSION_S;
+use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord};
 use shoal_http::rights::{
     AccessClaim, AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
@@ -184,6 +184,15 @@ impl FetcherState {
         earlier.filter(|earlier| earlier.covers_any(&request.policy))
     }
 
+    /// The document that the client itself got before an outage, if the site accepts that.
+    pub(crate) fn find_earlier_document(
+        &self,
+        request: &FetchRequest,
+    ) -> Option<Arc<PublicRecord>> {
+        let document = self.permissions.find_document(&self.find_earlier_claim(request)?)?;
+        document.is_within(EARLIER_PERMISSION_S * 1_000, clock::unix_ms()).then_some(document)
+    }
+
     /// Whether the client could read the request's whole scope before an outage, if the site
     /// accepts that.
     pub(crate) fn was_reader_of_scope(&self, request: &FetchRequest) -> bool {
@@ -192,7 +201,7 @@ impl FetcherState {
     }
 
     /// What guests may read is in the records, which a refusal ends on all nodes.
-    fn find_earlier_claim(&self, request: &FetchRequest) -> Option<AccessClaim> {
+    pub(crate) fn find_earlier_claim(&self, request: &FetchRequest) -> Option<AccessClaim> {
         let site = &request.site;
         let applies = site.rights.unreachable == OutagePolicy::Allow
             && !site.identity.is_anonymous(request.own_target(), &request.headers);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use parking_lot::Mutex;
+use shoal_http::rights::public::PublicRecord;
 use shoal_http::rights::{AccessClaim, Permission, PermissionKey};
 use shoal_http::upstream::RequestPolicy;
 
@@ -17,6 +18,8 @@ use crate::generations::Generations;
 
 /// Maximum number of permissions per generation. A typical one takes less than a kilobyte.
 const PERMISSIONS_MAX: usize = 32_768;
+/// Maximum number of documents per generation. Each has at most 64 KiB.
+const DOCUMENTS_MAX: usize = 256;
 /// A permission with more bytes of headers is not remembered.
 const HEADER_BYTES_MAX: usize = 4_096;
 
@@ -25,7 +28,11 @@ type PermissionEntry = (Instant, Arc<Permission>, Duration);
 
 /// The remembered permissions.
 #[derive(Default)]
-pub(crate) struct Permissions(Mutex<Generations<PermissionKey, PermissionEntry, PERMISSIONS_MAX>>);
+pub(crate) struct Permissions {
+    granted: Mutex<Generations<PermissionKey, PermissionEntry, PERMISSIONS_MAX>>,
+    /// Responses that name no version, and so cannot permit a pin's copy. Each is its own client's.
+    documents: Mutex<Generations<PermissionKey, Arc<PublicRecord>, DOCUMENTS_MAX>>,
+}
 
 impl Permissions {
     /// Finds a permission for the claim that is younger than `period`.
@@ -35,7 +42,7 @@ impl Permissions {
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
-        let granted = self.0.lock();
+        let granted = self.granted.lock();
         let valid = |key: &PermissionKey| {
             let (at, permission, _) = granted.get(key)?;
             (now.saturating_duration_since(*at) < period).then_some(permission)
@@ -76,7 +83,7 @@ impl Permissions {
     }
 
     fn get(&self, key: &PermissionKey, period: Duration, now: Instant) -> Option<Arc<Permission>> {
-        let granted = self.0.lock();
+        let granted = self.granted.lock();
         let (at, permission, _) = granted.get(key)?;
         (now.saturating_duration_since(*at) < period).then(|| Arc::clone(permission))
     }
@@ -90,7 +97,8 @@ impl Permissions {
         (sent, period): (Instant, Duration),
         kept: Duration,
     ) {
-        let mut granted = self.0.lock();
+        self.documents.lock().remove(&claim.own);
+        let mut granted = self.granted.lock();
         if permission.header_bytes() > HEADER_BYTES_MAX {
             return granted.remove(&claim.own);
         }
@@ -108,15 +116,26 @@ impl Permissions {
         }
     }
 
+    /// Remembers the document that a client has got, until the origin answers that client again.
+    pub(crate) fn keep_document(&self, claim: &AccessClaim, document: PublicRecord) {
+        self.documents.lock().insert(claim.own, Arc::new(document));
+    }
+
+    pub(crate) fn find_document(&self, claim: &AccessClaim) -> Option<Arc<PublicRecord>> {
+        self.documents.lock().get(&claim.own).cloned()
+    }
+
     /// Removes the client's permission for its URL.
     pub(crate) fn forget(&self, claim: &AccessClaim) {
-        self.0.lock().remove(&claim.own);
+        self.documents.lock().remove(&claim.own);
+        self.granted.lock().remove(&claim.own);
     }
 
     /// Removes every permission that would let the client read, after the origin refused it with
     /// `status`.
     pub(crate) fn revoke(&self, claim: &AccessClaim, status: StatusCode) {
-        let mut granted = self.0.lock();
+        self.documents.lock().remove(&claim.own);
+        let mut granted = self.granted.lock();
         granted.remove(&claim.own);
         let Some(scope) = &claim.scope else { return };
         // A missing tag says nothing about the permission for its repository.

@@ -144,8 +144,8 @@ impl PublicCheck {
         doubt: Option<PinDoubt>,
     ) -> Option<oneshot::Receiver<Option<GuestVerdict>>> {
         let finding = finding.filter(|finding| {
-            let is_refusal = matches!(finding, Finding::Refusal(_));
-            self.keys.is_some_and(|keys| keys.applies_to_client || is_refusal)
+            let may_be_refusal = !matches!(finding, Finding::Content(_));
+            self.keys.is_some_and(|keys| keys.applies_to_client || may_be_refusal)
         });
         if finding.is_none() && doubt.is_none() {
             return None;
@@ -155,15 +155,7 @@ impl PublicCheck {
         let (done, checked) = oneshot::channel();
         let check = async move {
             let is_content = matches!(finding, Some(Finding::Content(_)));
-            let lock = self.fetcher.inner.checks.locks.lock_for(self.claim().own);
-            let mut latest = lock.lock().await;
-            let verdict = Box::pin(self.run(finding, doubt, &mut latest)).await;
-            let _ = done.send(verdict);
-            drop(latest);
-            // A slow registry needs several responses for one probe.
-            if verdict == Some(GuestVerdict::Unavailable) && clock::since(self.began) >= PROBE_MAX {
-                Box::pin(self.run_after_timeout()).await;
-            }
+            let _ = done.send(Box::pin(self.run(finding, doubt)).await);
             if is_content {
                 let _ = tokio::time::timeout(PROBE_MAX, Box::pin(self.record_by_digest())).await;
             }
@@ -183,12 +175,9 @@ impl PublicCheck {
         }
     }
 
-    async fn run(
-        &self,
-        finding: Option<Finding>,
-        doubt: Option<PinDoubt>,
-        latest: &mut LatestProbe,
-    ) -> Option<GuestVerdict> {
+    async fn run(&self, finding: Option<Finding>, doubt: Option<PinDoubt>) -> Option<GuestVerdict> {
+        let lock = self.fetcher.inner.checks.locks.lock_for(self.claim().own);
+        let mut latest = lock.lock().await;
         let known = self.find_known().await;
         let refusal =
             if let Some(Finding::Refusal(status)) = finding { Some(status) } else { None };
@@ -206,7 +195,9 @@ impl PublicCheck {
             return Some(verdict);
         }
         let began = clock::monotonic();
-        let probed = tokio::time::timeout(PROBE_MAX, self.probe(&known)).await;
+        let mut probe = Box::pin(self.probe(&known));
+        let probed = tokio::time::timeout(PROBE_MAX, &mut probe).await;
+        let is_late = probed.is_err();
         let result = probed.unwrap_or_else(|late| GuestResult::Unavailable(late.to_string()));
         // An origin that sees client addresses may trust the node's address more than the client's.
         let is_overruled = !matches!(result, GuestResult::Unavailable(_))
@@ -217,6 +208,11 @@ impl PublicCheck {
         };
         let verdict = self.apply(result, &known).await;
         *latest = Some((began, verdict));
+        drop(latest);
+        // A slow registry needs several responses for one probe.
+        if is_late && verdict == GuestVerdict::Unavailable && self.is_anything_public(&known) {
+            return Some(self.apply(probe.await, &known).await);
+        }
         Some(verdict)
     }
 
@@ -234,7 +230,7 @@ impl PublicCheck {
             {
                 true
             }
-            Finding::Unstored(_) if known.url.is_none() => false,
+            Finding::Unstored(_) if known.url.is_none() || !keys.applies_to_client => false,
             Finding::Content(record) | Finding::Unstored(record) if keys.is_anonymous => {
                 self.record_public(record, known).await;
                 false
@@ -250,6 +246,9 @@ impl PublicCheck {
         match doubt {
             None => false,
             Some(PinDoubt::Challenge) => true,
+            Some(PinDoubt::Refusal) if !self.request.site.origin_authorizes() => {
+                inner.find_guest_access(&self.request) == GuestAccess::Allowed
+            }
             Some(PinDoubt::Refusal) => inner.find_guest_access(&self.request) != GuestAccess::Never,
             Some(PinDoubt::Page) => {
                 inner.find_public_head(&self.request).await.is_some_and(|head| !head.is_html())
@@ -268,7 +267,11 @@ impl PublicCheck {
         let plain = self.request.for_guest(&self.request.target);
         let headers = guest_headers(&self.request.site, &self.request.headers);
         let result = self.probe_with(&FetchRequest { headers, ..plain.clone() }, known).await;
+        // A registry's 401 is about the token.
+        let is_certain = plain.policy.scope.is_some()
+            && result == GuestResult::Refused(StatusCode::UNAUTHORIZED);
         if matches!(result, GuestResult::Public(_) | GuestResult::Unavailable(_))
+            || is_certain
             || !self.is_anything_public(known)
         {
             return result;
@@ -301,6 +304,10 @@ impl PublicCheck {
         let lookups = inner.list_lookup_keys(request);
         let (status, is_for_scope) = match result {
             GuestResult::Unavailable(_) => return GuestVerdict::Unavailable,
+            // Pins of other sites outlast a deletion, and a login page looks like a new version.
+            _ if !request.site.origin_authorizes() && !result.is_denied() => {
+                return GuestVerdict::Decided;
+            }
             GuestResult::Public(record) => {
                 if request.policy.scope.is_some() && record.permission().proves_scope() {
                     inner.directory.note_guests(&lookups, false);

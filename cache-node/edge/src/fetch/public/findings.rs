@@ -113,6 +113,7 @@ impl Fetcher {
     ) -> Option<(PinnedRoute, PinDoubt)> {
         let route = self.inner.route_to_pin(request)?;
         let doubt = match lapse {
+            Some(OriginLapse::Missing) if !request.site.origin_authorizes() => None,
             Some(lapse) => {
                 route.may_replace(&request.site, lapse, fetched).then_some(PinDoubt::Refusal)
             }
@@ -146,7 +147,7 @@ impl Fetcher {
 
     /// Records a small document while it passes through to an anonymous client. A model hub's listings
     /// have no strong entity-tag, and a download begins with them. Clients also request optional files,
-    /// and continue only after a `404`.
+    /// and continue only after a `404`. For a pinned name, other clients' documents are kept for them alone.
     fn record_document(
         &self,
         request: &FetchRequest,
@@ -154,7 +155,12 @@ impl Fetcher {
         fetched: Fetched,
     ) -> Fetched {
         let Fetched::Pass(mut response) = fetched else { return fetched };
-        if !is_public_document(request, &response) {
+        let own = self.inner.find_earlier_claim(request).filter(|_| {
+            request.policy.scope.is_none()
+                && is_recordable_document(&request.site, &request.method, response.head())
+                && self.inner.route_to_pin(request).is_some()
+        });
+        if own.is_none() && !is_public_document(request, &response) {
             return Fetched::Pass(response);
         }
         let has_body = request.method == Method::GET && response.length != Some(0);
@@ -162,7 +168,14 @@ impl Fetcher {
             (PublicCheck::new(self, request, arrival), response.status, response.headers.clone());
         let record = move |body: Vec<u8>| {
             let record = PublicRecord::with_document(status, &answer, body);
-            drop(check.spawn(record.map(Finding::Content), None));
+            match (own, record) {
+                (Some(claim), Some(it)) => check
+                    .fetcher
+                    .inner
+                    .permissions
+                    .keep_document(&claim, it.dated(arrival.at_ms, false)),
+                (_, record) => drop(check.spawn(record.map(Finding::Content), None)),
+            }
         };
         if has_body {
             response.body = collect_while_sent(response.body, response.length, record);

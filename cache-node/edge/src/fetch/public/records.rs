@@ -52,10 +52,10 @@ pub(super) struct RecordKeys {
 }
 
 impl RecordKeys {
-    /// Returns `None` if the site keeps no records, or the request is signed.
+    /// Returns `None` if the site keeps no records.
     pub(super) fn new(inner: &FetcherState, request: &FetchRequest) -> Option<Self> {
         let FetchRequest { site, policy, method, headers, .. } = request;
-        outage_period_ms(site).filter(|_| !policy.is_signed)?;
+        outage_period_ms(site)?;
         let is_anonymous = site.identity.is_anonymous(request.own_target(), headers);
         // An origin that sees client addresses may trust the node's address more than the client's.
         let has_guests = policy.scope.is_some() && !site.forwarded.is_enabled();
@@ -65,7 +65,7 @@ impl RecordKeys {
             url: record_key(&inner.secret, &claim.own),
             scope,
             is_anonymous,
-            applies_to_client: is_anonymous || has_guests,
+            applies_to_client: (is_anonymous || has_guests) && !policy.is_signed,
         })
     }
 }

@@ -38,6 +38,11 @@ impl GuestResult {
         }
     }
 
+    /// Whether the status is `401` or `403`.
+    pub(crate) fn is_denied(&self) -> bool {
+        matches!(*self, Self::Refused(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
+    }
+
     fn from_response(guest: &FetchRequest, response: &OriginResponse) -> Self {
         let (status, headers, length) = response.head();
         match ProbeResult::from_status(status) {

@@ -35,6 +35,8 @@ pub struct FetchRequest {
     pub policy: Arc<RequestPolicy>,
     /// The key.
     pub key: ObjectKey,
+    /// The key of the URL, if `key` is that of one of its variants.
+    pub(crate) variant_of: Option<ObjectKey>,
     /// `GET` or `HEAD`.
     pub method: Method,
     /// Path and query as the client spelled them, without the parameters that the key ignores.
@@ -113,6 +115,7 @@ impl FetchRequest {
             site,
             policy,
             key,
+            variant_of: None,
             method: Method::GET,
             target,
             client_authority,

@@ -4,13 +4,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, stream};
 use shoal_proto::ObjectHead;
 
 use super::body::StoredBody;
 use crate::fetch::request::types::Lookup;
 use crate::metrics::ResponseSource;
-use crate::origin::{BodyStream, OriginResponse};
+use crate::origin::{BodyError, BodyStream, OriginResponse};
 use crate::splice::PartQueue;
 use crate::store::Hit;
 
@@ -36,9 +36,14 @@ pub struct FetchedObject {
     pub(crate) parts: Option<PartQueue>,
 }
 
+/// Streams a range that another source has failed to send, or repeats that source's error.
+pub(crate) type BodyRest = Arc<dyn Fn(Range<u64>, BodyError) -> BodyStream + Send + Sync>;
+
 pub(crate) enum BodySource {
     Whole(Bytes),
     Stored(Arc<StoredBody>),
+    /// A body with its length, and the source of its rest if it breaks.
+    Continued(Box<Self>, u64, BodyRest),
     Streams(Box<dyn Fn(Option<Range<u64>>) -> BodyStream + Send + Sync>),
 }
 
@@ -64,14 +69,44 @@ impl FetchedObject {
     /// The body, or the bytes of `range` (half open, within the length). A stream that ends early
     /// always ends in an error: the client's connection is then cut.
     pub fn body(&self, range: Option<Range<u64>>) -> BodyStream {
-        match &self.body {
-            BodySource::Streams(body) => body(range),
-            BodySource::Stored(body) => Arc::clone(body).stream(range, self.parts.clone()),
-            BodySource::Whole(whole) => {
+        self.body.stream(range, self.parts.clone())
+    }
+
+    /// The same object, whose body continues with `rest` after an error. Needs a known length.
+    pub(crate) fn continued_by(self, rest: BodyRest) -> Self {
+        let Some(length) = self.head.length else { return self };
+        Self { body: BodySource::Continued(Box::new(self.body), length, rest), ..self }
+    }
+}
+
+impl BodySource {
+    fn stream(&self, range: Option<Range<u64>>, parts: Option<PartQueue>) -> BodyStream {
+        match self {
+            Self::Continued(first, length, rest) => {
+                let wanted = range.clone().unwrap_or(0..*length);
+                continue_after_error(first.stream(range, parts), wanted, Arc::clone(rest))
+            }
+            Self::Streams(body) => body(range),
+            Self::Stored(body) => Arc::clone(body).stream(range, parts),
+            Self::Whole(whole) => {
                 let range = range.unwrap_or(0..whole.len() as u64);
                 let part = whole.slice(range.start as usize..range.end as usize);
                 Box::pin(stream::iter([Ok(part)]))
             }
         }
     }
+}
+
+fn continue_after_error(first: BodyStream, range: Range<u64>, rest: BodyRest) -> BodyStream {
+    Box::pin(stream::unfold((first, range, Some(rest)), |(mut body, mut range, mut rest)| async {
+        let mut piece = body.next().await?;
+        if let Err(error) = &piece
+            && let Some(rest) = rest.take().filter(|_| !range.is_empty())
+        {
+            body = rest(range.clone(), error.clone());
+            piece = body.next().await?;
+        }
+        range.start += piece.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        Some((piece, (body, range, rest)))
+    }))
 }

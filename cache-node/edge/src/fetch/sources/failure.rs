@@ -5,21 +5,16 @@
 //! content, so it never removes or replaces a stored copy. A cacheable error is stored next to that
 //! copy, under its own key. Stale copies are served only within `stale-if-error`.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use http::StatusCode;
-use shoal_http::caching::serve::{OriginFailure, is_within_error_window};
+use shoal_http::caching::serve::OriginFailure;
 use shoal_http::keys::key::error_key;
-use shoal_http::keys::label::variants_label;
 use shoal_http::message::resume::is_transient;
 use shoal_proto::ObjectHead;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use tokio::sync::oneshot;
 
 use super::from_origin::pass_response;
 use crate::clock;
-use crate::directory::{FenceVerdict, UrlPurge};
+use crate::directory::FenceVerdict;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
@@ -29,38 +24,11 @@ use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, StaleReason
 use crate::fetch::response::found::FoundObject;
 use crate::origin::OriginError;
 
-/// How long a refusal waits until other nodes have dropped their copies.
-const WITHDRAWAL_WAIT: Duration = Duration::from_secs(1);
-
 fn is_failure(head: &ObjectHead) -> bool {
     StatusCode::from_u16(head.status).is_ok_and(is_transient)
 }
 
 impl FetcherState {
-    /// Removes a copy that the origin's unstored response has outdated. If that was a guest's
-    /// response, no other node may serve its copy in a later outage either.
-    pub(crate) async fn remove_outdated(&self, request: &FetchRequest, head: &ObjectHead) {
-        let (key, freshness, site) = (head.key, head.freshness, &request.site);
-        self.remove(key, move |head| head.freshness == freshness).await;
-        let is_withdrawn =
-            request.user().is_none() && is_within_error_window(&freshness, clock::unix_ms());
-        // Pins protect content with a digest under this key.
-        if !is_withdrawn || site.origin_authorizes() || request.policy.digest.is_some() {
-            return;
-        }
-        // Pinned answers have the label of the URL's variants, so the fence gets one that nothing has.
-        let variants = variants_label(&self.secret, site.name(), &error_key(&self.secret, &key));
-        let purge = UrlPurge { key, site: site.name().to_owned(), variants };
-        let (directory, (done, written)) = (Arc::clone(&self.directory), oneshot::channel());
-        self.tasks.spawn_until_stopped("withdraw", async move {
-            if let Err(error) = directory.invalidate(purge).await {
-                tracing::warn!(%error, "other nodes may keep a copy that the origin has withdrawn");
-            }
-            let _ = done.send(());
-        });
-        let _ = tokio::time::timeout(WITHDRAWAL_WAIT, written).await;
-    }
-
     /// Finds the fresh cached error that is stored next to the object.
     pub(crate) async fn find_error(&self, request: &FetchRequest) -> Option<FoundObject> {
         let stored = self.store.get(&error_key(&self.secret, &request.key)).await?;

@@ -126,7 +126,7 @@ impl FlightJob {
         self.inner.record_sharing(&self.request, status, classified.sharing);
         if let Err(reason) = classified.storable {
             if self.request.invalidates_stored_copy(status, reason) {
-                self.remove_stale().await;
+                self.remove_stale(status).await;
             }
             return pass_response(classified.response, classified.sharing, &reason.to_string());
         }

@@ -7,6 +7,7 @@
 use std::cell::Cell;
 
 use http::{HeaderMap, StatusCode};
+use shoal_http::caching::audience::is_error_for_guests;
 use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
 use shoal_http::caching::serve::{
     OnHit, OriginFailure, is_accepted, is_ever_fresh, is_for_outages, is_within_error_window,
@@ -175,6 +176,7 @@ impl FetcherState {
             && is_accepted(head, (client, headers), now_ms)
             && judge_stored(query.site, head) == SiteVerdict::Usable(head.freshness)
             && parts::total(head).is_none()
+&& !is_error_for_guests(query.site, head, headers)
             // A pin may replace a cached error.
             && (head.status < StatusCode::BAD_REQUEST.as_u16() || !self.directory.has_pins())
             && self.directory.verdict(head) == FenceVerdict::Clear

@@ -27,7 +27,8 @@ use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
-use crate::fetch::request::types::OriginResponse;
+use crate::fetch::request::types::{FetchError, OriginResponse};
+use crate::origin::OriginError;
 
 /// A client's own response of more bytes waits for the guest's, and is dropped if that is the same, so
 /// that the origin sends the body only once.
@@ -163,8 +164,16 @@ impl FlightJob {
                 Ok(Err(_)) | Err(_) => return Err(leave_to_client(own)),
             }
         } else {
-            let answer = self.request_first_response().await;
-            answer.map_err(|error| self.end_with_origin_error(error))?
+            match self.request_first_response().await {
+                Ok(classified) => classified,
+                // Some origins close the connections of guests, such as nginx with `return 444`.
+                Err(FetchError::Origin(OriginError::Unreachable { .. }))
+                    if self.stale.is_none() =>
+                {
+                    return Err(leave_to_client(None));
+                }
+                Err(error) => return Err(self.end_with_origin_error(error)),
+            }
         };
         let (status, headers, _) = classified.response.head();
         if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
@@ -192,7 +201,7 @@ impl FlightJob {
         let reason = classified.storable.err();
         drop(classified);
         if reason.is_some_and(|reason| self.request.invalidates_stored_copy(status, reason)) {
-            self.remove_stale().await;
+            self.remove_stale(status).await;
         }
         // The client's next attempt sends its own request. A failure says nothing about the next one.
         let personal = client.user().filter(|_| !is_transient(status)).map(Sharing::Personal);

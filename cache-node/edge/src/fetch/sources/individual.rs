@@ -53,7 +53,9 @@ impl Fetcher {
             Some(answer) => answer,
             None => self.inner.fetch_as_client(request.method.clone(), request, headers).await?,
         };
-        let (Some(head), StatusCode::NOT_MODIFIED) = (head, classified.response.status) else {
+        let status = classified.response.status;
+        self.inner.note_status(request, status).await;
+        let (Some(head), StatusCode::NOT_MODIFIED) = (head, status) else {
             return self.store_or_pass(request, known, classified).await;
         };
         match (validation.confirms(&head, &classified.response.headers), known) {
@@ -65,7 +67,7 @@ impl Fetcher {
                     return self.store(request, Some(known), classified, flight).await;
                 }
                 if request.user().is_none() && request.ends_outage_use(&head, &classified) {
-                    Box::pin(self.inner.remove_outdated(request, known.head())).await;
+                    Box::pin(self.inner.remove_outdated(request, status, known.head())).await;
                 }
                 let head = confirmed_head(&known, head, &classified, request);
                 Ok(LookupResult::Object(known.confirmed(head)))
@@ -96,7 +98,7 @@ impl Fetcher {
             && status != StatusCode::PARTIAL_CONTENT
             && request.invalidates_stored_copy(status, reason)
         {
-            Box::pin(self.inner.remove_outdated(request, known.head())).await;
+            Box::pin(self.inner.remove_outdated(request, status, known.head())).await;
         }
         // The origin has evaluated these conditions, so the edge must not evaluate them again.
         let has_preconditions = [IF_MATCH, IF_UNMODIFIED_SINCE]
@@ -138,7 +140,10 @@ impl Fetcher {
         if let Some(own) = request.usable_own_url() {
             return Box::pin(self.pass_own_url(request, own)).await;
         }
-        self.inner.send_as_client(request.method.clone(), request, request.conditions.clone()).await
+        let (method, conditions) = (request.method.clone(), request.conditions.clone());
+        let response = self.inner.send_as_client(method, request, conditions).await?;
+        self.inner.note_status(request, response.status).await;
+        Ok(response)
     }
 }
 

@@ -16,6 +16,7 @@
 //! | `individual` | requests that cannot share a response |
 //! | `own_url` | fetches unshared responses with the parameters that the key ignores |
 //! | `failure` | ends a flight whose origin fails |
+//! | `withdrawal` | removes all copies of what guests no longer get |
 //! | `fill_body` | moves a body from the origin into a growing object |
 //! | `resume_fill` | completes an object whose filler was lost |
 //! | `verify` | compares bodies with their digests |
@@ -37,3 +38,4 @@ pub(super) mod slow_peers;
 pub(super) mod stale_copies;
 pub(super) mod validate;
 pub(super) mod verify;
+mod withdrawal;

@@ -5,6 +5,8 @@
 //! Invariant: this module serves no request from the copy. Waiting requests look in the store
 //! again.
 
+use std::sync::Arc;
+
 use shoal_http::caching::serve::{OriginFailure, may_serve_stale_on_error};
 use shoal_http::site::Site;
 use shoal_proto::wire::v1::IndexHead;
@@ -38,9 +40,34 @@ impl FetchRequest {
 }
 
 impl FetcherState {
+    /// The head of a key's object, here or on another node, unless a purge covers it.
+    pub(crate) async fn find_head(&self, site: &Site, key: ObjectKey) -> Option<Arc<ObjectHead>> {
+        let is_kept = |head: &Arc<ObjectHead>| !self.directory.is_purged(head);
+        let own = self.store.get(&key).await.map(|it| it.manifest().shared_head()).filter(is_kept);
+        if own.is_some() {
+            return own;
+        }
+        let (_, holders, _) = self.find_any_holders(site, key).await?;
+        for node in &holders.nodes {
+            if let Ok((manifest, _)) = self.peers.manifest(node, key, holders.object).await {
+                return Some(manifest.shared_head()).filter(is_kept);
+            }
+        }
+        None
+    }
+
+    /// Like [`FetcherState::find_any_holders`], for an object that is worth pulling.
+    pub(crate) async fn find_holders(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+    ) -> Option<(IndexHead, ObjectHolders, u64)> {
+        self.find_any_holders(site, key).await.filter(|(head, ..)| head.length <= COPY_BYTES_MAX)
+    }
+
     /// The other nodes that hold a key's object, fresh or not, and the position up to which the index
     /// has checked it.
-    pub(crate) async fn find_holders(
+    async fn find_any_holders(
         &self,
         site: &Site,
         key: ObjectKey,
@@ -54,7 +81,7 @@ impl FetcherState {
             return None;
         };
         let holders = ObjectHolders::new(&head, holders)?;
-        (head.length <= COPY_BYTES_MAX).then_some((head, holders, fence_position))
+        Some((head, holders, fence_position))
     }
 }
 

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, StatusCode};
+use shoal_http::caching::audience::select_shared_update;
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::OriginFailure;
 use shoal_http::caching::storable::NotStorable;
@@ -102,7 +103,9 @@ impl FlightJob {
             self.flight.unregister();
         }
         let request = self.prioritised_request();
-        self.inner.fetch_for_fill(&request, extra).await
+        let classified = self.inner.fetch_for_fill(&request, extra).await?;
+        self.inner.note_status(&request, classified.response.status).await;
+        Ok(classified)
     }
 
     /// Checks whether an object is current, using the pending origin response or a new one.
@@ -180,9 +183,7 @@ impl FlightJob {
             Validity::Unknown(error) => return Err(FlightEnd::failed(error).into_step()),
         };
         let headers = match answer.response.status {
-            StatusCode::NOT_MODIFIED => {
-                conditional::merge_not_modified(&head.headers, &answer.response.headers)
-            }
+            StatusCode::NOT_MODIFIED => self.merge_update(&head, &answer),
             _ => Some(hop::to_stored(&answer.response.headers)),
         };
         Ok(headers.map(|headers| match self.may_store_renewed(&head, &headers, &answer) {
@@ -190,6 +191,14 @@ impl FlightJob {
             // The origin has confirmed it, but with headers for this client alone.
             Err(_) => manifest,
         }))
+    }
+
+    /// The headers of a shared object after a `304`; `None` if that is about another version.
+    fn merge_update(&self, head: &ObjectHead, answer: &ClassifiedResponse) -> Option<Vec<Header>> {
+        conditional::merge_not_modified(&head.headers, &answer.response.headers)?;
+        let facts = answer.facts(StatusCode::OK, &answer.response.headers, head.length);
+        let update = select_shared_update(&self.request.site, &self.request.credentials(), facts);
+        conditional::merge_not_modified(&head.headers, &update)
     }
 
     /// Whether a confirmed object may be stored with its updated `headers`.
@@ -246,7 +255,7 @@ impl FlightJob {
         let Some(stale) = self.stale.take() else { return FlightStep::NextSource };
         let manifest = stale.manifest();
         let head = manifest.head();
-        let headers = conditional::merge_not_modified(&head.headers, &classified.response.headers);
+        let headers = self.merge_update(head, &classified);
         let Some(headers) = headers else {
             return self.continue_without_stale("the origin validated another version");
         };
@@ -285,7 +294,7 @@ impl FlightJob {
         let found = FoundObject::stored(stale.clone(), Lookup::Revalidated);
         if self.request.user().is_none() {
             self.stale = Some(stale);
-            self.remove_stale().await;
+            self.remove_stale(StatusCode::NOT_MODIFIED).await;
         }
         FlightEnd::found(found).into_step()
     }
@@ -299,8 +308,8 @@ impl FlightJob {
 
     /// Removes the stale object, which the origin's newer response supersedes even though that
     /// response is not stored.
-    pub(crate) async fn remove_stale(&mut self) {
+    pub(crate) async fn remove_stale(&mut self, status: StatusCode) {
         let Some(stale) = self.stale.take() else { return };
-        self.inner.remove_outdated(&self.request, stale.manifest().head()).await;
+        self.inner.remove_outdated(&self.request, status, stale.manifest().head()).await;
     }
 }

@@ -1,0 +1,66 @@
+//! Completes the body of an ordinary copy from a pin of the same version. That copy may be damaged or
+//! partly evicted, and the origin may fail when the missing bytes are needed.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::{FutureExt, TryFutureExt};
+use http::Method;
+use shoal_http::message::resume::strong_tag;
+use shoal_proto::ObjectHead;
+
+use crate::fetch::Fetcher;
+use crate::fetch::request::types::{BodyError, BodyStream, FetchRequest, Lookup, Result};
+use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
+
+impl Fetcher {
+    /// Lets a pin supply the bytes that the response's own object lacks.
+    pub(crate) async fn complete_from_pin(
+        &self,
+        request: &FetchRequest,
+        fetched: Result<Fetched>,
+    ) -> Result<Fetched> {
+        let Ok(Fetched::Object(mut object)) = fetched else { return fetched };
+        // Content with a digest is pinned in place, and tags behind redirects cannot be compared.
+        let is_copied = !request.site.origin_authorizes()
+            || (request.policy.digest.is_none() && object.head.key == request.key);
+        if !is_copied
+            || request.method != Method::GET
+            || object.head.header("content-encoding").is_some()
+            || self.inner.find_answer(request).is_none()
+        {
+            return Ok(Fetched::Object(object));
+        }
+        let lacks_bytes = matches!(object.body, BodySource::Streams(_))
+            || self.inner.store.holding(&object.head.key).is_some_and(|(_, held)| held.is_some());
+        // An origin that hangs would delay each missing part.
+        if lacks_bytes
+            && object.lookup == Lookup::Hit
+            && let Some(pinned) = self.read_same_version(request, &object.head).await
+        {
+            object.body = pinned.body;
+            return Ok(Fetched::Object(object));
+        }
+        let state =
+            Arc::new((self.clone(), request.clone().without_client(), Arc::clone(&object.head)));
+        let rest = move |range: Range<u64>, error: BodyError| -> BodyStream {
+            let state = Arc::clone(&state);
+            let read = async move {
+                let (fetcher, request, head) = &*state;
+                Ok(fetcher.read_same_version(request, head).await.ok_or(error)?.body(Some(range)))
+            };
+            Box::pin(read.boxed().try_flatten_stream())
+        };
+        Ok(Fetched::Object(object.continued_by(Arc::new(rest))))
+    }
+
+    async fn read_same_version(
+        &self,
+        request: &FetchRequest,
+        head: &ObjectHead,
+    ) -> Option<FetchedObject> {
+        let version = (Some(strong_tag(head)?), head.length);
+        let pinned = self.read_pinned_unchecked(request).await?;
+        ((strong_tag(&pinned.head), pinned.head.length) == version).then_some(pinned)
+    }
+}

@@ -1,0 +1,127 @@
+//! Removes the copies of a shared response from all nodes once guests no longer get it. They would
+//! otherwise return in the next outage.
+//!
+//! Invariants: it does not matter which node sees the refusal. A refusal that the client's own headers
+//! have provoked removes nothing from other nodes. Pins keep their objects.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use http::StatusCode;
+use shoal_http::caching::serve::is_within_error_window;
+use shoal_http::keys::key::error_key;
+use shoal_http::keys::label::variants_label;
+use shoal_http::message::hop::HeaderLookup;
+use shoal_http::rights::public::remove_client_traits;
+use shoal_proto::{ObjectHead, ObjectKey};
+use tokio::sync::oneshot;
+
+use crate::clock;
+use crate::directory::UrlPurge;
+use crate::fetch::FetcherState;
+use crate::fetch::request::guest::GuestResult;
+use crate::fetch::request::types::FetchRequest;
+
+/// How long a response waits until other nodes have dropped their copies.
+const WITHDRAWAL_WAIT: Duration = Duration::from_secs(1);
+/// After this long without a response to the probe, the client's own refusal counts.
+const PROBE_WAIT: Duration = Duration::from_secs(10);
+
+/// Whether a status denies or hides content, or may lead to a login page.
+fn is_refusal(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 302 | 303 | 307 | 401 | 403 | 404 | 410 | 451)
+}
+
+impl FetchRequest {
+    /// Whether the response to this request shows what all guests get.
+    fn speaks_for_guests(&self) -> bool {
+        // Pins protect content with a digest under the request's key.
+        !self.site.origin_authorizes()
+            && self.policy.digest.is_none()
+            && self.part().is_none()
+            && self.user().is_none()
+    }
+}
+
+impl FetcherState {
+    /// Withdraws the cluster's copies if the origin has answered a guest with a refusal. Must be
+    /// called before that response is stored, since it then replaces them in the index.
+    pub(crate) async fn note_status(self: &Arc<Self>, request: &FetchRequest, status: StatusCode) {
+        if is_refusal(status) && request.speaks_for_guests() {
+            self.wait_briefly(Arc::clone(self).check_refusal(request.clone()).boxed()).await;
+        }
+    }
+
+    /// Removes a copy that an unstored response with this status has outdated.
+    pub(crate) async fn remove_outdated(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        status: StatusCode,
+        head: &ObjectHead,
+    ) {
+        let freshness = head.freshness;
+        self.remove(head.key, move |head| head.freshness == freshness).await;
+        // `note_status` has decided about a refusal.
+        if !is_refusal(status)
+            && request.speaks_for_guests()
+            && is_within_error_window(&freshness, clock::unix_ms())
+        {
+            let (inner, request) = (Arc::clone(self), request.clone());
+            self.wait_briefly(async move { inner.withdraw(&request).await }.boxed()).await;
+        }
+    }
+
+    async fn wait_briefly(&self, work: BoxFuture<'static, ()>) {
+        let (done, finished) = oneshot::channel::<()>();
+        self.tasks.spawn_until_stopped("withdraw", work.map(|()| drop(done)));
+        let _ = tokio::time::timeout(WITHDRAWAL_WAIT, finished).await;
+    }
+
+    async fn check_refusal(self: Arc<Self>, request: FetchRequest) {
+        let Some(copy) = self.find_outage_copy(&request).await else { return };
+        let mut guest = FetchRequest { is_probe: true, ..request.for_refresh(&copy) };
+        guest.client_target = None;
+        remove_client_traits(&request.site, &copy, &mut guest.headers);
+        if guest.headers != request.headers || request.own_target() != request.target {
+            let probed = tokio::time::timeout(PROBE_WAIT, self.probe_as_guest(&guest)).await;
+            if matches!(probed, Ok(GuestResult::Public(it)) if it.is_html() == copy.is_html()) {
+                return;
+            }
+        }
+        self.withdraw(&request).await;
+    }
+
+    /// The head of content that some node would serve for the request's URL in an outage.
+    async fn find_outage_copy(&self, request: &FetchRequest) -> Option<Arc<ObjectHead>> {
+        let is_for_outages = |head: &Arc<ObjectHead>| {
+            let freshness = request.judge(head).freshness();
+            head.status < StatusCode::MULTIPLE_CHOICES.as_u16()
+                && freshness.is_some_and(|it| request.may_fall_back_to(head, &it))
+        };
+        for key in list_keys(request) {
+            if let Some(head) = self.find_head(&request.site, key).await.filter(is_for_outages) {
+                return Some(head);
+            }
+        }
+        None
+    }
+
+    async fn withdraw(&self, request: &FetchRequest) {
+        let site = request.site.name();
+        let purges = list_keys(request).map(|key| {
+            // Pinned answers have the label of the URL's variants, so the fence gets one that nothing has.
+            let variants = variants_label(&self.secret, site, &error_key(&self.secret, &key));
+            self.directory.invalidate(UrlPurge { key, site: site.to_owned(), variants })
+        });
+        for error in join_all(purges).await.into_iter().filter_map(Result::err) {
+            tracing::warn!(%error, "other nodes may keep a copy that the origin has withdrawn");
+        }
+    }
+}
+
+/// The request's key and that of its URL. Other variants are found only through the URL's object.
+fn list_keys(request: &FetchRequest) -> impl Iterator<Item = ObjectKey> + use<> {
+    std::iter::once(request.key).chain(request.variant_of)
+}

@@ -1,0 +1,43 @@
+//! A pin is `ready` only while its site serves it.
+
+use serde_json::{Value, json};
+
+use super::{DEADLINE, PinnedUpstream, start_cluster};
+use crate::common::{turn, until};
+
+#[test]
+fn a_pin_is_lost_while_its_changed_site_does_not_serve_it() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let cluster = start_cluster(folder.path());
+    let web = PinnedUpstream::start(&cluster, json!({ "set_cookie": "strip" }), |request, _| {
+        let list = "#EXTM3U\n#EXTINF:1,\nparts/a.ts\n#EXT-X-ENDLIST\n";
+        let body = if request.target == "/list.m3u8" { list } else { "film" };
+        (200, "ETag: \"1\"\r\nCache-Control: no-cache\r\nSet-Cookie: a=1".to_owned(), body.into())
+    });
+    let pin = web
+        .pin(&cluster, json!({ "name": format!("hls:http://{}.test/list.m3u8", web.site.name()) }));
+    web.set(503);
+    let change = |setting: &str, state: &str| {
+        let changed = cluster.control("node-0", &["site", "set", web.site.name(), setting]);
+        assert_eq!(changed.code, Some(0), "{}", changed.errors);
+        until(&format!("the pin is {state} after {setting}"), DEADLINE, || {
+            Some(cluster.call("node-0", ("GET", &pin), &Value::Null))
+                .filter(|it| it["state"] == state)
+        })
+    };
+    for (breaking, mending) in [
+        ("access=origin", "access=shared"),
+        ("key.headers=[\"x-team\"]", "key.headers=[]"),
+        ("set_cookie=pass", "set_cookie=strip"),
+        (
+            "path=[{ prefix = \"/parts/\", bypass = true }]",
+            "path=[{ prefix = \"/other/\", bypass = true }]",
+        ),
+    ] {
+        let lost = change(breaking, "lost");
+        assert!(lost["error"].as_str().unwrap().contains("pin the name again"), "{lost}");
+        web.wait_for(1, ("GET", "/parts/a.ts", &[]), 503);
+        assert_eq!(change(mending, "ready")["error"], Value::Null);
+        web.expect(1, ("/parts/a.ts", &[]), b"film");
+    }
+}
