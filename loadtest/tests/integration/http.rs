@@ -12,6 +12,17 @@ use crate::{
     support::{loadtest, start, wait_for_exit},
 };
 
+/// The CSV columns that only `--only offload` fills.
+const OFFLOAD_COLUMNS: [&str; 7] = [
+    "content",
+    "servers",
+    "system",
+    "origin_bytes_pct",
+    "written_per_byte",
+    "rss_peak_bytes",
+    "disk_mean_bytes",
+];
+
 /// Whether this machine can run the benchmark; if not, the test is skipped.
 fn can_run_with(programs: &[&str]) -> bool {
     let folders = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
@@ -68,7 +79,9 @@ async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
 
     let mut found = BTreeSet::new();
     collect_keys(&report, "", &mut found);
-    let lines = files.check(&found, &["results.runs[]", "results.workload_runs[]"]);
+    found.extend(OFFLOAD_COLUMNS.map(|column| format!("results.offload[].{column}")));
+    let lines =
+        files.check(&found, &["results.runs[]", "results.workload_runs[]", "results.offload[]"]);
     assert_eq!(lines, runs.len() + workloads.len(), "one round of each");
 
     // Saved for inspection: ci/artefacts.sh collects it.
@@ -93,6 +106,42 @@ fn check_workloads(rows: &[serde_json::Value]) {
         assert_eq!(row["logged_pct"].as_f64().unwrap() > 0.0, is_logged, "{row}");
         assert_eq!(row["ratio"].is_number(), is_shoal, "{row}");
     }
+}
+
+#[tokio::test]
+async fn both_clusters_fetch_each_object_of_a_trace_once() {
+    if !can_run_with(&["nginx"]) {
+        return;
+    }
+    // The first half requests 50 objects twice. The second repeats them, and adds 50 larger ones.
+    let objects = (0..50).chain(0..50).chain(0..100);
+    let lines = objects.map(|id| format!("{id},{}\n", if id < 50 { 1_000 } else { 3_000 }));
+    let trace = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&trace, format!("id,size\n{}", lines.collect::<String>())).unwrap();
+    let line = "http --only offload --servers 2 --systems nginx-lazy,shoal --json --trace";
+    let output = loadtest(&format!("{line} {}", trace.path().display())).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let results = &output.json()["results"];
+    for run in [&results["offload"][0], &results["offload"][1]] {
+        assert!(run["origin_pct"] == 50.0 && run["origin_bytes_pct"] == 75.0, "{run}");
+        assert_eq!(run["super_node_cpu_us_per_request"].is_number(), run["system"] == "shoal");
+        assert!(OFFLOAD_COLUMNS.iter().all(|column| !run[column].is_null()), "{run}");
+    }
+    assert_eq!(results["offload_ratios"][0]["origin_requests"], 1.0, "{results}");
+}
+
+#[tokio::test]
+async fn sharded_nginx_evicts_during_a_short_run_at_length() {
+    if !can_run_with(&["nginx"]) {
+        return;
+    }
+    let line = "http --only offload --content web --servers 2 --systems nginx --disk 32MiB \
+                --requests 5000 --json";
+    let output = loadtest(line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let run = &output.json()["results"]["offload"][0];
+    // Without eviction, the caches would hold about 140 MiB.
+    assert!((24 << 20..80 << 20).contains(&run["disk_peak_bytes"].as_u64().unwrap()), "{run}");
 }
 
 /// Processes whose command line names the folder.

@@ -96,7 +96,8 @@ pub(super) fn cache(folder: &Path, addresses: &ServerAddresses, options: &CacheO
     nginx(folder, *workers, &server)
 }
 
-fn nginx(folder: &Path, workers: usize, servers: &str) -> String {
+/// A whole configuration file, with `servers` in its `http` block.
+pub(super) fn nginx(folder: &Path, workers: usize, servers: &str) -> String {
     let at = folder.display();
     let temp_paths: String = ["client_body", "proxy", "fastcgi", "scgi", "uwsgi"]
         .iter()

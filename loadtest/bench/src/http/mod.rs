@@ -8,12 +8,14 @@
 //! | `clients`, `parse`, `pace` | the load generators and their output |
 //! | `first_download` | first downloads of a large object |
 //! | `workloads` | many objects, access logs, disk and misses, against nginx |
+//! | `offload` | a cluster with full disks, against sharded nginx |
 //! | `results` | the measured figures |
 //! | `targets` | the performance targets |
 
 mod clients;
 mod configs;
 mod first_download;
+pub mod offload;
 mod pace;
 mod parse;
 mod report;
@@ -72,6 +74,9 @@ pub async fn bench(scenario: &HttpScenario, stop: &CancellationToken) -> Result<
 
 async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResults) -> Result<()> {
     raise_open_files();
+    if scenario.only == Some(HttpPart::Offload) {
+        return offload::measure(scenario, folder, &mut results.offload).await;
+    }
     let hashes = write_files(scenario, &folder.join("files"))?;
     write_certificate(folder)?;
     let lab = HttpTestbed::start(scenario, folder, PROBE_PATH).await?;

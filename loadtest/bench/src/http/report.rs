@@ -15,6 +15,7 @@ use shoal_load::units::{show_bytes, show_duration, show_number};
 use shoal_proto::limits::OBJECT_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
 
+use super::offload::{self, flags::OffloadFlags};
 use super::results::{HttpResults, HttpRun, Protocol, Server};
 use super::workloads::results::WorkloadMedians;
 use super::workloads::{self, Workload};
@@ -31,6 +32,8 @@ pub enum HttpPart {
     HotObjects,
     /// The workloads, against nginx.
     Workloads,
+    /// A cluster with more content than disk, against sharded nginx.
+    Offload,
 }
 
 /// Flags of `http`.
@@ -39,12 +42,15 @@ pub enum HttpPart {
 One node, configured as by `shoal up`, and the competitors run in front of the same nginx origin, on loopback.
 All servers get the same processors; the clients (wrk and h2load) get the remaining ones. Debian packages:
 nginx-light, varnish, wrk, nghttp2-client, util-linux; `ci/deps.sh http` installs them. Build with --release
-for meaningful figures. The mixed workload needs 10 GB in the temporary directory.")]
+for meaningful figures. The mixed workload needs 10 GB in the temporary directory.
+
+--only offload compares whole clusters instead, once each and on all processors. It needs only nginx, and uses
+the flags marked Offload, --shrink, --shoal and --enforce.")]
 pub struct HttpScenario {
     /// Servers to compare with.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',', default_value = "nginx,varnish")]
     pub against: Vec<Server>,
-    /// Run only this part [default: both].
+    /// Run only this part [default: hot-objects and workloads].
     #[arg(long, value_name = "PART")]
     pub only: Option<HttpPart>,
     /// Workloads to measure, with access logs and a browser's headers [default: all].
@@ -84,6 +90,9 @@ pub struct HttpScenario {
     /// Also measure the first download of the largest object, with and without a copy on a second node.
     #[arg(long)]
     pub first_download: bool,
+    /// The flags of `--only offload`.
+    #[command(flatten)]
+    pub offload: OffloadFlags,
     /// The `shoal` binary [default: next to this program, else on PATH].
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
@@ -128,7 +137,8 @@ impl Benchmark for HttpScenario {
     type Measurements = HttpComparison;
 
     const COLUMNS: &'static str = "server,protocol,object_bytes,requests_per_s,gb_per_s,p50_us,p99_us,busy_cores,\
-         cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes,workload,origin_pct,logged_pct";
+         cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes,workload,origin_pct,logged_pct,\
+         content,servers,system,origin_bytes_pct,written_per_byte,rss_peak_bytes,disk_mean_bytes";
 
     fn enforces(&self) -> bool {
         self.enforce
@@ -137,6 +147,18 @@ impl Benchmark for HttpScenario {
     fn check(&mut self) -> Result<(), UsageError> {
         self.against.sort_unstable();
         self.against.dedup();
+        if self.only == Some(HttpPart::Offload) {
+            if !self.workloads.is_empty() {
+                return Err(UsageError::new("--only offload excludes --workloads; use --content"));
+            }
+            return self.offload.check();
+        }
+        if self.offload != OffloadFlags::default() {
+            return Err(UsageError::new(
+                "--content, --systems, --servers, --disk, --requests, --seed and --trace apply to \
+                 one part; add --only offload",
+            ));
+        }
         match (self.only, self.workloads.is_empty()) {
             (Some(HttpPart::HotObjects), false) => {
                 let conflict = "--only hot-objects excludes --workloads; remove one of them";
@@ -163,11 +185,14 @@ impl Benchmark for HttpScenario {
     ) -> anyhow::Result<BenchOutcome<HttpComparison>> {
         let results = super::bench(self, stop).await?;
         let (mut targets, interrupted) = (Vec::new(), results.interrupted);
-        if self.only != Some(HttpPart::Workloads) {
+        if matches!(self.only, None | Some(HttpPart::HotObjects)) {
             targets.extend(super::targets::evaluate(&results));
         }
-        if self.only != Some(HttpPart::HotObjects) {
+        if matches!(self.only, None | Some(HttpPart::Workloads)) {
             targets.extend(workloads::results::evaluate(&results.workloads));
+        }
+        if self.only == Some(HttpPart::Offload) {
+            targets.extend(offload::results::evaluate(&results.offload_ratios));
         }
         let found = HttpComparison { ratios: ratios(&results), results };
         Ok(BenchOutcome { results: found, targets, interrupted, failed: false })
@@ -175,6 +200,9 @@ impl Benchmark for HttpScenario {
 
     fn sheet(report: &BenchReport<Self, HttpComparison>) -> Sheet<'_> {
         let (scenario, found) = (&report.scenario, &report.found);
+        if scenario.only == Some(HttpPart::Offload) {
+            return build_offload_sheet(report);
+        }
         let setting = format!(
             "{} connections, {} per object, median of {} rounds; servers on {} of {} processors, clients \
              on the others",
@@ -195,8 +223,19 @@ impl Benchmark for HttpScenario {
     }
 
     fn csv_rows(found: &HttpComparison) -> Vec<Value> {
-        [to_json_rows(&found.results.runs), to_json_rows(&found.results.workload_runs)].concat()
+        let HttpResults { runs, workload_runs, offload, .. } = &found.results;
+        [to_json_rows(runs), to_json_rows(workload_runs), to_json_rows(offload)].concat()
     }
+}
+
+fn build_offload_sheet(report: &BenchReport<HttpScenario, HttpComparison>) -> Sheet<'_> {
+    let HttpResults { offload: runs, offload_ratios, .. } = &report.found.results;
+    let (seed, cores) = (report.scenario.offload.seed.unwrap_or_default(), report.cores);
+    let setting = format!("seed {seed}; servers, clients and origin share {cores} processors");
+    let mut sheet = report.base_sheet("A cluster compared with sharded nginx", setting);
+    sheet.problems.extend(offload::results::list_warnings(runs));
+    sheet.sections.extend(offload::results::build_sections(runs, offload_ratios));
+    sheet
 }
 
 fn bar_of(run: &HttpRun) -> Bar {
@@ -310,6 +349,12 @@ mod tests {
             ("--workloads large", "--workloads"),
             ("--only hot-objects --workloads disk", "--workloads"),
             ("--only workloads --against varnish", "--against"),
+            ("--servers 3", "--only offload"),
+            ("--only offload --workloads disk", "--content"),
+            ("--only offload --servers 3,51", "--servers"),
+            ("--only offload --disk 100MiB", "--disk"),
+            ("--only offload --content trace", "--trace"),
+            ("--only offload --content web --trace file", "--content"),
         ]);
     }
 }

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 
+use super::offload::results::{OffloadRatio, OffloadRun, compute_ratios};
 use super::workloads::results::{WorkloadMedians, WorkloadRun, summarize};
 use crate::runner::medians;
 
@@ -157,6 +158,10 @@ pub struct HttpResults {
     pub workloads: Vec<WorkloadMedians>,
     /// Every round of the workloads, in order.
     pub workload_runs: Vec<WorkloadRun>,
+    /// With `--only offload`: every cluster's run, in order.
+    pub offload: Vec<OffloadRun>,
+    /// Shoal's runs in `offload` relative to nginx's.
+    pub offload_ratios: Vec<OffloadRatio>,
     /// True when a signal ended it early.
     pub interrupted: bool,
 }
@@ -171,6 +176,7 @@ impl HttpResults {
         let all = firsts.map(|(_, first)| self.runs.iter().filter(move |it| key(it) == key(first)));
         self.medians = all.filter_map(medians).collect();
         self.workloads = summarize(&self.workload_runs);
+        self.offload_ratios = compute_ratios(&self.offload);
     }
 
     /// The median run of a server.

@@ -19,6 +19,8 @@ pub struct ResourceUsage {
     pub rss_anonymous_bytes: u64,
     /// File-backed resident memory, in bytes. The kernel can reclaim it.
     pub rss_file_bytes: u64,
+    /// Bytes written to disk, counted in pages when they become dirty; zero if unknown.
+    pub written_bytes: u64,
 }
 
 /// The usage of process `pid`; zero if the process does not exist.
@@ -37,6 +39,7 @@ fn try_read(pid: u32) -> ProcResult<ResourceUsage> {
         rss_anonymous_bytes: bytes(status.rssanon),
         // Files on a tmpfs count as shared memory.
         rss_file_bytes: bytes(status.rssfile) + bytes(status.rssshmem),
+        written_bytes: process.io().map_or(0, |io| io.write_bytes),
     })
 }
 
@@ -50,6 +53,7 @@ pub fn read_process_tree(pid: u32) -> ResourceUsage {
         sum.cpu += usage.cpu + reaped_children_cpu(pid);
         sum.rss_bytes += usage.rss_bytes;
         sum.rss_peak_bytes += usage.rss_peak_bytes;
+        sum.written_bytes += usage.written_bytes;
         let threads = Process::new(pid as i32).and_then(|process| process.tasks());
         let threads = threads.into_iter().flatten().flatten();
         pending.extend(threads.filter_map(|thread| thread.children().ok()).flatten());

@@ -5,7 +5,7 @@
 //! includes the work that follows its last response, such as copies and index updates.
 
 mod deployment;
-mod plan;
+pub(super) mod plan;
 pub mod results;
 
 use std::collections::BTreeSet;

@@ -17,10 +17,10 @@ const MEMORY_BYTES_MIN: u64 = 1 << 20;
 pub(super) const BODIES_PER_SIZE: usize = 61;
 /// Sizes of a web site's objects in bytes, each with its percentage: a median of 4 KiB, and a mean
 /// of 24 KiB.
-const WEB_SIZES: &[(u64, usize)] =
+pub(in crate::http) const WEB_SIZES: &[(u64, usize)] =
     &[(1 << 10, 30), (4 << 10, 25), (12 << 10, 22), (40 << 10, 15), (120 << 10, 7), (600 << 10, 1)];
 /// The exponent of the mixed workload's popularity.
-const ZIPF_EXPONENT: f64 = 0.9;
+pub(in crate::http) const ZIPF_EXPONENT: f64 = 0.9;
 
 /// A way in which people use a cache.
 #[derive(
@@ -129,17 +129,21 @@ impl Workload {
     }
 }
 
+/// An object's size. Every 100 consecutive objects have the exact mix, in a scattered order, so
+/// that size does not depend on popularity.
+pub(in crate::http) fn pick_size(sizes: &[(u64, usize)], object: usize) -> u64 {
+    let repeated = sizes.iter().flat_map(|(bytes, pct)| std::iter::repeat_n(*bytes, *pct));
+    repeated.cycle().nth(object * 37 % 100).unwrap_or_default()
+}
+
 impl WorkloadPlan {
     /// The size of all objects that are cached before the first round.
     pub(super) fn cached_bytes(&self) -> u64 {
         (0..self.objects).map(|object| self.size_bytes(object)).sum()
     }
 
-    /// An object's size. Every 100 consecutive objects have the exact mix, in a scattered order, so
-    /// that size does not depend on popularity.
     fn size_bytes(&self, object: usize) -> u64 {
-        let repeated = self.sizes.iter().flat_map(|(bytes, pct)| std::iter::repeat_n(*bytes, *pct));
-        repeated.cycle().nth(object * 37 % 100).unwrap_or_default()
+        pick_size(self.sizes, object)
     }
 
     /// An object's path, which tells the origin the file to send.

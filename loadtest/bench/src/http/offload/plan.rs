@@ -1,0 +1,178 @@
+//! The disk size and the requests of one comparison (PURE). All systems get the same plan.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use shoal_load::workload::trace::TraceRequest;
+use shoal_load::workload::zipf::Zipf;
+use shoal_origin::content::OBJECT_PREFIX;
+use shoal_origin::rng::Xoshiro256;
+
+use super::flags::{OffloadContent, OffloadFlags};
+use crate::http::workloads::plan::{WEB_SIZES, ZIPF_EXPONENT, pick_size};
+
+const WEB_OBJECTS: usize = 40_000;
+const WEB_REQUESTS: usize = 90_000;
+const WEB_DISK_BYTES: u64 = 480 << 20;
+/// Sizes of image layers in MiB, each with its percentage: a mean of 16 MiB.
+const LAYER_SIZES_MIB: &[(u64, usize)] =
+    &[(1, 35), (3, 22), (8, 18), (24, 13), (60, 8), (120, 3), (200, 1)];
+/// Room for three of the largest layers.
+const LAYER_DISK_BYTES_PER_SERVER: u64 = 600 << 20;
+/// With fewer measured requests, single misses would decide the result.
+const LAYER_REQUESTS_MIN: usize = 600;
+/// Connections to the whole cluster, rounded up so that all servers have equally many.
+const CONNECTIONS_MIN: usize = 12;
+
+/// One kind of content at one size of cluster.
+#[derive(Debug)]
+pub(super) struct OffloadPlan {
+    pub(super) content: OffloadContent,
+    pub(super) servers: u16,
+    pub(super) seed: u64,
+    /// The disk of the whole cluster.
+    pub(super) disk_bytes: u64,
+    pub(super) warm_up: Vec<TraceRequest>,
+    pub(super) measured: Vec<TraceRequest>,
+}
+
+/// What all plans of a run have in common.
+pub(super) struct OffloadPlanner<'a> {
+    pub(super) flags: &'a OffloadFlags,
+    /// Divides the web objects and their requests, the layers' sizes, and the disks of both.
+    pub(super) shrink: usize,
+    /// The requests of `--trace` that are replayed.
+    pub(super) trace: &'a [TraceRequest],
+}
+
+impl OffloadPlanner<'_> {
+    pub(super) fn plan(&self, content: OffloadContent, servers: u16) -> OffloadPlan {
+        let default_bytes = self.default_disk_bytes(content, servers);
+        let disk_bytes =
+            self.flags.disk_bytes.unwrap_or(default_bytes.max(self.flags.disk_bytes_min()));
+        let mut warm_up = match content {
+            OffloadContent::Web => {
+                let sizes = (0..WEB_OBJECTS / self.shrink).map(|it| pick_size(WEB_SIZES, it));
+                self.draw_requests(&sizes.collect::<Vec<_>>(), WEB_REQUESTS / self.shrink)
+            }
+            OffloadContent::Layers => {
+                let sizes = self.list_layer_sizes(2 * disk_bytes);
+                // So many requests touch about half of the objects, which fills the disks.
+                self.draw_requests(&sizes, LAYER_REQUESTS_MIN.max(sizes.len() * 3 / 2))
+            }
+            OffloadContent::Trace => self.trace.to_vec(),
+        };
+        let measured = warm_up.split_off(warm_up.len() / 2);
+        let seed = self.flags.seed.unwrap_or_default();
+        OffloadPlan { content, servers, seed, disk_bytes, warm_up, measured }
+    }
+
+    fn default_disk_bytes(&self, content: OffloadContent, servers: u16) -> u64 {
+        let shrink = self.shrink as u64;
+        match content {
+            OffloadContent::Web => WEB_DISK_BYTES / shrink,
+            OffloadContent::Layers => LAYER_DISK_BYTES_PER_SERVER * u64::from(servers) / shrink,
+            OffloadContent::Trace => {
+                let mut seen = HashSet::new();
+                let distinct = self.trace.iter().filter(|it| seen.insert((it.object, it.bytes)));
+                distinct.map(|request| request.bytes).sum::<u64>() / 4
+            }
+        }
+    }
+
+    fn list_layer_sizes(&self, total_bytes: u64) -> Vec<u64> {
+        let (mut sizes, mut sum) = (Vec::new(), 0);
+        while sum < total_bytes {
+            let bytes = (pick_size(LAYER_SIZES_MIB, sizes.len()) << 20) / self.shrink as u64;
+            sizes.push(bytes);
+            sum += bytes;
+        }
+        sizes
+    }
+
+    /// Draws the requests of both the warm-up and the measurement.
+    fn draw_requests(&self, sizes: &[u64], default_requests: usize) -> Vec<TraceRequest> {
+        let zipf = Zipf::new(sizes.len(), ZIPF_EXPONENT);
+        let mut rng = Xoshiro256::new(self.flags.seed.unwrap_or_default(), 0);
+        let draw = |_| {
+            let object = zipf.pick(rng.unit());
+            TraceRequest { object: object as u32, bytes: sizes[object] }
+        };
+        (0..2 * self.flags.requests.unwrap_or(default_requests)).map(draw).collect()
+    }
+}
+
+impl OffloadPlan {
+    pub(super) fn connections(&self) -> usize {
+        CONNECTIONS_MIN.next_multiple_of(self.servers.into())
+    }
+
+    pub(super) fn server_disk_bytes(&self) -> u64 {
+        self.disk_bytes / u64::from(self.servers)
+    }
+
+    /// The path contains the size, so a trace's object that changes its size is a new object.
+    pub(super) fn path(&self, request: &TraceRequest) -> String {
+        format!("{OBJECT_PREFIX}{}/{}-{}.bin", request.bytes, self.seed, request.object)
+    }
+
+    /// The percentage of measured requests that one LRU cache of the cluster's size would miss.
+    pub(super) fn simulate_lru_pct(&self) -> f64 {
+        let (mut last_use, mut by_age) = (HashMap::new(), BTreeMap::new());
+        let (mut used_bytes, mut misses) = (0, 0);
+        for (now, request) in self.warm_up.iter().chain(&self.measured).enumerate() {
+            let previous = last_use.insert((request.object, request.bytes), now);
+            if previous.and_then(|time| by_age.remove(&time)).is_none() {
+                used_bytes += request.bytes;
+                misses += usize::from(now >= self.warm_up.len());
+            }
+            by_age.insert(now, request.bytes);
+            while used_bytes > self.disk_bytes {
+                let Some((_, bytes)) = by_age.pop_first() else { break };
+                used_bytes -= bytes;
+            }
+        }
+        100.0 * misses as f64 / self.measured.len() as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planner(flags: &OffloadFlags) -> OffloadPlanner<'_> {
+        OffloadPlanner { flags, shrink: 1, trace: &[] }
+    }
+
+    #[test]
+    fn web_requests_depend_on_the_seed_but_not_on_the_servers() {
+        let plan = |seed, servers| {
+            let flags = OffloadFlags { seed: Some(seed), ..OffloadFlags::default() };
+            planner(&flags).plan(OffloadContent::Web, servers)
+        };
+        let (three, five) = (plan(1, 3), plan(1, 5));
+        assert_eq!((three.warm_up.len(), three.measured.len()), (90_000, 90_000));
+        assert_eq!((three.server_disk_bytes(), five.server_disk_bytes()), (160 << 20, 96 << 20));
+        assert_eq!((three.connections(), five.connections()), (12, 15));
+        assert!(three.measured == five.measured && three.measured != plan(2, 3).measured);
+    }
+
+    #[test]
+    fn warm_up_of_layers_nearly_fills_the_disks() {
+        for servers in [3, 12] {
+            let plan = planner(&OffloadFlags::default()).plan(OffloadContent::Layers, servers);
+            let sizes: HashMap<_, _> =
+                plan.warm_up.iter().map(|it| (it.object, it.bytes)).collect();
+            let filled = sizes.values().sum::<u64>() as f64 / plan.disk_bytes as f64;
+            assert!((0.85..2.0).contains(&filled), "{servers} servers: {filled}");
+            assert_eq!(sizes.values().max(), Some(&(200 << 20)));
+        }
+    }
+
+    #[test]
+    fn lru_counts_the_misses_in_the_second_half_of_a_trace() {
+        let trace = [0, 1, 0, 2, 0, 2, 1, 2].map(|object| TraceRequest { object, bytes: 10 });
+        let flags = OffloadFlags { disk_bytes: Some(20), ..OffloadFlags::default() };
+        let planner = OffloadPlanner { trace: &trace, ..planner(&flags) };
+        assert_eq!(planner.plan(OffloadContent::Trace, 1).simulate_lru_pct(), 25.0);
+    }
+}
