@@ -22,6 +22,8 @@ pub const UNKNOWN_LENGTH_BYTES_MAX: u64 = CHUNKS_MAX as u64 * CHUNK_BYTES_MIN as
 
 /// Longest body that is sent together with its manifest, in bytes.
 pub const INLINE_BODY_BYTES_MAX: u32 = 64 * 1024;
+/// Longest body of a *small* object, which travels in one message and may be kept in memory only.
+pub const SMALL_OBJECT_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Longest response header block that is stored, in bytes of names and values.
 pub const HEADER_BLOCK_BYTES_MAX: usize = 64 * 1024;
@@ -70,6 +72,8 @@ pub const LOCATE_OBJECTS_MAX: usize = 1_024;
 pub const RENEW_LEASES_MAX: usize = 4_096;
 /// Maximum number of object heads in one publication.
 pub const PUBLISH_HEADS_MAX: usize = 128;
+/// Most requests of one `Leases` stream that are queued, and that are answered at the same time.
+pub const LEASE_CALLS_AT_ONCE_MAX: usize = 256;
 /// Maximum number of fences that are kept and sent; older ones are merged into one fence for their
 /// site.
 pub const FENCES_MAX: usize = 8_192;

@@ -24,7 +24,7 @@ use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Response, Status};
 use tower_layer::{Identity, Stack};
 
-pub use lane::{LANE, Lane, LaneCaller, LaneConnector, LaneEnd, ServesLanes};
+pub use lane::{LANE, Lane, LaneCaller, LaneConnector, LaneEnd, OBJECT_LANE, ServesLanes};
 pub use lane_socket::{LaneSocket, ReceiveWatermark};
 pub use listener::{ClusterListener, serve_at};
 pub use probe::probe_certificate_refusal;

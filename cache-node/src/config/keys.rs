@@ -81,7 +81,7 @@ keys! {
     "cluster.tls.key", "tls-key", "SHOAL_TLS_KEY", "FILE", "";
     /// Use plain text between members, without authentication: for experiments
     "cluster.insecure", "insecure", "SHOAL_INSECURE", "true|false", "false";
-    /// Copies of each object, 1 to 8; a busy node copies a small object only at its second request
+    /// Copies of each object, 1 to 8; a full cluster keeps one copy of cold content
     "cluster.copies", "copies", "SHOAL_COPIES", "COUNT", "2";
     /// How long a node may be unreachable before its copies are re-created, 1s to 24h; 0s: never
     "cluster.repair_after", "repair-after", "SHOAL_REPAIR_AFTER", "DURATION", "2m";

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use shoal_http::message::chain::ChainId;
 use shoal_proto::wire::v1;
-use shoal_swarm::{CopyQueues, Fills, Lanes, PeerService, Peers, Sealer};
+use shoal_swarm::{CopyQueues, ExchangeService, Fills, Lanes, PeerService, Peers, Sealer};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
@@ -14,6 +14,7 @@ use super::auto::AutoRole;
 use super::calls::{self, TierCalls};
 use super::content::ContentCalls;
 use super::drain::{self, DrainHandle};
+use super::duplicates::mark_duplicates;
 use super::figures::NodeCounters;
 use super::handoff::HandoffRunner;
 use super::listing::ListingService;
@@ -280,6 +281,8 @@ impl CacheNode {
         groups: &TaskGroups,
     ) {
         let (peers, lanes) = service.into_servers();
+        let view = self.directory.watch_view();
+        let lanes = ExchangeService::new(self.fetcher.clone(), lanes, self.peers.clone(), view);
         let mut server = rpc::server(running.refusals.clone());
         let router = server.add_service(peers).add_service(self.directory.home_service());
         let listing = ListingService {
@@ -292,7 +295,7 @@ impl CacheNode {
         };
         groups.session.spawn_until_stopped("name-records", listing.clone().sweep_names());
         let router = router.add_service(listing.into_server());
-        let router = router.add_service(self.pins.service());
+        let router = router.add_service(self.pins.service()).add_service(lanes.to_server());
         let router = match &self.auto {
             None => router,
             Some(auto) => auto.add_to(router, self.directory.watch_view(), &groups.tier),
@@ -306,7 +309,10 @@ impl CacheNode {
     fn keep_copies(&self, running: &RunningMember, session: &Tasks) -> Result<(), NodeError> {
         let (store, directory) = (&self.counters.store, &self.directory);
         holdings::report(store, directory, session);
-        session.spawn_until_stopped("reused-copies", self.fetcher.clone().copy_reused_objects());
+        session
+            .spawn_until_stopped("duplicates", mark_duplicates(store.clone(), directory.clone()));
+        session.spawn_until_stopped("borrowed-uses", self.fetcher.clone().report_borrowed_uses());
+        session.spawn_until_stopped("idle-lanes", self.fetcher.clone().close_idle_lanes());
         let handoff = HandoffRunner::new(store.clone(), directory.clone(), self.fetcher.clone());
         let metrics = RepairMetrics::new(&running.metrics)?;
         let cluster = &running.config.cluster;

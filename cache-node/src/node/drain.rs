@@ -172,7 +172,7 @@ impl DrainWorker {
             self.wait_for_pins().await;
             if stored == store.stored() {
                 self.status_sender.send_modify(|status| {
-                    let why = "every object is on a remaining node: this one may be stopped";
+                    let why = "every object has reached a remaining node: this one may be stopped";
                     "drained".clone_into(&mut status.state);
                     why.clone_into(&mut status.why);
                     (status.objects_left, status.stalled) = (0, false);

@@ -15,6 +15,7 @@ use crate::clock;
 use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
 use crate::fetch::{Fetcher, HandoffResult};
 use crate::membership::handoff::{HandOff, HandOffStep};
+use crate::membership::owners::CopyTarget;
 use crate::store::Store;
 
 /// Most nodes that are asked to take copies at the same time.
@@ -77,11 +78,13 @@ pub(super) struct HandoffRunner {
     progress: Instant,
     /// Objects taken by others.
     taken: u64,
+    /// Other nodes take the copies only if they have spare room.
+    pub(super) is_spare: bool,
 }
 
 impl HandoffRunner {
     pub(super) fn new(store: Arc<Store>, directory: Arc<Directory>, fetcher: Fetcher) -> Self {
-        Self { store, directory, fetcher, progress: clock::monotonic(), taken: 0 }
+        Self { store, directory, fetcher, progress: clock::monotonic(), taken: 0, is_spare: false }
     }
 
     /// Resets the idle timer.
@@ -197,9 +200,9 @@ impl HandoffRunner {
         &self,
         requests: Vec<(KeyedObject, NodeId)>,
     ) -> Vec<(ObjectKey, HandoffResult)> {
-        let fetcher = &self.fetcher;
+        let (fetcher, is_spare) = (&self.fetcher, self.is_spare);
         let calls = futures::stream::iter(requests).map(|((key, object), node)| async move {
-            (key, fetcher.hand_off_copy(key, object, node).await)
+            (key, fetcher.hand_off_copy(key, object, CopyTarget { node, is_spare }).await)
         });
         calls.buffer_unordered(CONCURRENT_COPIES_MAX).collect().await
     }

@@ -1,17 +1,15 @@
 //! Reports which objects this node holds. The tier gets all objects on request, evictions as they
 //! happen, and the changes that it missed during an interruption. Home nodes get them while no
-//! super-node answers. The store also learns how many other nodes hold its next victims.
+//! super-node answers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use shoal_proto::{NodeId, ObjectHead, ObjectId, ObjectKey};
+use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::directory::{
-    BacklogBatch, Directory, HoldingChange, OTHERS_OBJECTS_MAX, OtherHolders, PendingChange,
-};
+use crate::directory::{BacklogBatch, Directory, HoldingChange, PendingChange};
 use crate::store::Store;
 use crate::tasks::Tasks;
 
@@ -30,8 +28,6 @@ const HOMES_INVENTORY_INTERVAL: Duration = Duration::from_secs(300);
 /// Interval between two checks whether the tier is unreachable. It is shorter than the time that
 /// misses wait after the session lease has expired, so the inventory starts no later than they do.
 const TIER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
-/// Interval between two checks for last copies that are about to be evicted.
-const LAST_COPIES_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports the store's contents to the directory.
 #[derive(Clone)]
@@ -47,7 +43,6 @@ pub(super) fn report(store: &Arc<Store>, directory: &Arc<Directory>, tasks: &Tas
     tasks.spawn_until_stopped("evictions", holdings().announce_evictions());
     tasks.spawn_until_stopped("owed", holdings().replay_backlog());
     tasks.spawn_until_stopped("home-inventory", holdings().announce_to_home_nodes());
-    tasks.spawn_until_stopped("last-copies", holdings().find_last_copies());
 }
 
 /// All objects of the store, page by page.
@@ -164,8 +159,10 @@ impl HoldingsReporter {
     }
 
     async fn publish(&self, key: ObjectKey) -> bool {
-        let Some(stored) = self.store.get(&key).await else { return true };
-        match self.directory.publish(None, stored.manifest()).await {
+        let Some(stored) = self.store.get(&key).await.filter(|it| !it.is_borrowed()) else {
+            return true;
+        };
+        match self.directory.publish(None, None, stored.manifest()).await {
             // The publisher of an object is assumed to have all of it.
             Ok(true) if !stored.is_whole() => self.announce(key, stored.object_id()).await,
             Ok(true) => {}
@@ -210,36 +207,6 @@ impl HoldingsReporter {
                 }
             };
             let _ = tokio::time::timeout(HOMES_INVENTORY_INTERVAL, session).await;
-        }
-    }
-
-    /// While objects are being evicted, tells the store which of the next victims no other node
-    /// holds.
-    async fn find_last_copies(self) {
-        let mut evicted = self.store.evicted();
-        loop {
-            tokio::time::sleep(LAST_COPIES_INTERVAL).await;
-            let before = std::mem::replace(&mut evicted, self.store.evicted());
-            if before == evicted || !self.directory.has_session_lease() {
-                continue;
-            }
-            // Takes about the same number of the oldest objects from each queue.
-            let mut victims = self.store.victims_without_holder_count(OTHERS_OBJECTS_MAX / 2);
-            victims.truncate(OTHERS_OBJECTS_MAX);
-            let others = match self.directory.find_other_holders(&victims).await {
-                Ok(others) => others,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot query holders of eviction victims");
-                    continue;
-                }
-            };
-            let view = self.directory.view();
-            let stays = |id: &&NodeId| view.member(**id).is_none_or(|member| !member.draining);
-            let count = |others: OtherHolders| others.iter().filter(stays).count();
-            let known = victims.into_iter().zip(others).map(|((key, id), others)| {
-                (key, id, u32::try_from(count(others)).unwrap_or(u32::MAX))
-            });
-            self.store.note_others(&known.collect::<Vec<_>>());
         }
     }
 }

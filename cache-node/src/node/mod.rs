@@ -21,6 +21,7 @@
 //! | `drain` | hands off last copies before the node stops |
 //! | `repair` | re-creates copies that were lost with a node |
 //! | `handoff` | copies objects to other nodes, for drain and repair |
+//! | `duplicates` | finds the objects that the store evicts first |
 //! | `holdings` | reports to others what the node holds |
 //! | `capability`, `selection` | the measurements for choosing super-nodes; the choice, for the status |
 //! | `figures`, `ready`, `mode` | counters, the readiness of a caching node, and the member's mode |
@@ -37,6 +38,7 @@ mod certificates;
 mod content;
 mod disk;
 mod drain;
+mod duplicates;
 mod explain;
 mod figures;
 mod handoff;

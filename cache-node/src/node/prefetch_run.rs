@@ -19,6 +19,7 @@ use crate::admin::ControlError;
 use crate::admin::prefetches::PrefetchFailure;
 use crate::clock;
 use crate::fetch::{HandoffResult, NamedObject};
+use crate::membership::owners::CopyTarget;
 use crate::membership::{ClusterView, Member, placement};
 
 /// Most objects per prefetch that are fetched at the same time.
@@ -258,7 +259,11 @@ impl ContentCalls {
                 Some((held, _, true)) if held > progress.0 => progress = (held, clock::monotonic()),
                 Some((_, _, true)) => {}
                 // A node refuses the copy of an object that it has.
-                _ => match self.fetcher.hand_off_copy(key, object, node.id).await {
+                _ => match self
+                    .fetcher
+                    .hand_off_copy(key, object, CopyTarget::required(node.id))
+                    .await
+                {
                     HandoffResult::Taken(length) => bytes = length,
                     HandoffResult::Gone => return Err(gone()),
                     HandoffResult::Refused if self.is_complete(key, chunks) => return Ok(bytes),

@@ -31,6 +31,8 @@ pub(super) async fn repair(
     after: Duration,
     metrics: RepairMetrics,
 ) {
+    // In a full cluster, a second copy would displace the only one of another object.
+    handoff.is_spare = true;
     let me = directory.node_id();
     let leaves = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);
     let (begun, mut losses, mut due) = (clock::monotonic(), LossDetector::new(after), false);

@@ -71,7 +71,7 @@ impl Store {
         let hash = described.manifest.hash(0)?;
         let object = StoredObject::from_lookup(Arc::clone(shared), Arc::clone(&described), found);
         let (body, source) = object.read_cached_chunk(0, hash)?;
-        read(&shared.table).on_use(key, &shared.reused);
+        read(&shared.table).on_use(key);
         Some(Hit { described, body, source })
     }
 }

@@ -8,7 +8,7 @@
 //! without scanning all files. In the same way, files are noted in which chunks are being added or
 //! evicted. Writes reach the operating system before they return, so a killed process loses
 //! nothing. The log is synced once per [`SYNC_BYTES`] of bodies; after a power failure, at most that
-//! many of the newest objects are missing, and none is incomplete. This module does not know body
+//! many of the newest objects are missing. This module does not know body
 //! files, the budget or the memory cache.
 
 use std::path::{Path, PathBuf};

@@ -33,6 +33,8 @@ const LOG_BUFFERS_MAX: u64 = 4;
 const TABLE_FILES_OPEN_MAX: i32 = 128;
 const BACKGROUND_JOBS_MAX: i32 = 2;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
+/// The share of a write buffer for its Bloom filter, which saves most lookups the search of the buffer.
+const WRITE_BUFFER_FILTER_SHARE: f64 = 0.02;
 const INFO_LOG_BYTES_MAX: usize = 1024 * 1024;
 const INFO_LOGS_MAX: usize = 2;
 
@@ -134,6 +136,8 @@ fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
         options.set_block_based_table_factory(&table);
         options.set_write_buffer_size(write_buffer_bytes);
         options.set_compression_type(compression);
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(WRITE_BUFFER_FILTER_SHARE);
         ColumnFamilyDescriptor::new(name, options)
     };
     let families = vec![

@@ -14,7 +14,7 @@
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
 //! | [`finish_queue`] | finishes small objects in batches |
 //! | [`file_ids`] | numbers the bodies |
-//! | [`reuse`] | reports the next request for an object |
+//! | [`borrowed`] | small objects that are only in memory |
 //! | [`catalog`], [`bodies`], [`body`] | the data on disk |
 //! | [`database`], [`health`] | the catalog's RocksDB; recovery after a failed write |
 //! | [`memory`], [`slices`] | the memory cache; limits on what readers hold of it |
@@ -29,9 +29,9 @@
 //! Invariants:
 //! - A chunk is readable only after it was verified: by the caller before it is written, and by the
 //!   store whenever it is read from disk.
-//! - An object can be found only after its data is on disk (`fdatasync`, then the catalog). A
-//!   killed process loses no finished object, and a power failure at most the newest 64 MiB.
-//!   Neither leaves an incomplete one.
+//! - An object can be found only after its data is written, and then the catalog. A killed process
+//!   loses no finished object. Large and protected objects are synced first; the kernel writes the files
+//!   of small ones in groups. A power failure may lose the newest 64 MiB, and damage those files.
 //! - Everything that objects need (bodies, manifests, records) stays within the budget, also while
 //!   they are filled, or read after their removal. Only protected objects may exceed a budget that
 //!   was reduced.
@@ -39,8 +39,8 @@
 //! - All work that may wait for the disk runs on the blocking pool. Lookups in memory never wait.
 //! - An operation completes even if its future is dropped.
 //!
-//! This crate does not know the index, peers, HTTP or freshness. [`Store::note_others`] reports how
-//! many other nodes hold an object, so that last copies of requested objects are evicted last.
+//! This crate does not know the index, peers, HTTP or freshness. [`Store::set_duplicates`] names the
+//! objects that other nodes keep, which are evicted first.
 //!
 //! An object may be present in part: only the requested chunks ([`Store::outline`]), or those that
 //! remained after others were evicted. Missing chunks can be added one by one.
@@ -48,6 +48,7 @@
 mod absent;
 mod bodies;
 mod body;
+mod borrowed;
 mod budget;
 mod cached_read;
 mod catalog;
@@ -71,7 +72,6 @@ mod protection;
 mod record;
 mod recover;
 mod removal;
-mod reuse;
 mod room;
 mod scrub;
 mod shared;
@@ -91,7 +91,7 @@ use std::sync::{RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use shoal_base::{clock, metrics, tasks};
-use shoal_proto::{Manifest, ObjectHead, ObjectId, ObjectKey, Refresh};
+use shoal_proto::{Manifest, ObjectHead, ObjectId, ObjectKey};
 use tokio::sync::{broadcast, watch};
 
 pub use cut::CUT_FROM_BYTES;
@@ -192,7 +192,7 @@ impl Store {
     /// manifest is not in memory. A damaged object is dropped and not returned.
     pub async fn get(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
         for _ in 0..LOOKUPS_MAX {
-            let found = self.shared.find_wanted(key)?;
+            let Some(found) = self.shared.find_wanted(key) else { return self.find_borrowed(key) };
             let mut described = self.shared.find_cached_manifest(key, &found);
             if described.is_none() {
                 let (key, found) = (*key, found.clone());
@@ -213,13 +213,14 @@ impl Store {
     /// accepts its head. Counts a use only in that case. Never blocks, not even other callers.
     pub fn hit(&self, key: &ObjectKey, wanted: impl FnOnce(&ObjectHead) -> bool) -> Option<Hit> {
         let table = read(&self.shared.table);
-        let file = table.get(key).filter(|entry| entry.absent.is_none())?.file;
+        let Some(entry) = table.get(key) else { return self.hit_borrowed(key, wanted) };
+        let file = entry.absent.is_none().then_some(entry.file)?;
         let memory = &self.shared.disk.memory;
         let (described, body) = memory.whole(file)?;
         if !wanted(described.manifest.head()) {
             return None;
         }
-        table.on_use(key, &self.shared.reused);
+        table.on_use(key);
         memory.on_use_of_whole(file);
         Some(Hit { described, body, source: metrics::ResponseSource::Memory })
     }
@@ -264,9 +265,7 @@ impl Store {
         };
         let growth_bytes = read(&self.shared.table).get(&head.key).map_or(0, more);
         let growth = self.shared.reserve(growth_bytes).await?;
-        let ObjectHead { mut headers, freshness, fence_position, labels, .. } = head.clone();
-        memory::copy_header_values(&mut headers);
-        let manifest = manifest.refreshed(Refresh { headers, freshness, fence_position, labels });
+        let manifest = borrowed::detach_headers(&manifest);
         let renew = move |shared: &Arc<StoreState>| {
             let described = CachedManifest::new(manifest);
             let found = shared.renew(&described, growth)?;
@@ -332,19 +331,26 @@ impl Store {
         self.shared.losses.subscribe()
     }
 
-    /// Returns requested objects among the next `limit` victims for which the number of other
-    /// holders is unknown.
-    pub fn victims_without_holder_count(&self, limit: usize) -> Vec<(ObjectKey, ObjectId)> {
-        read(&self.shared.table).victims_without_holder_count(limit.min(LIST_MAX))
+    /// Replaces the list of objects that other nodes keep. Those that were not used recently are evicted
+    /// before all other objects.
+    pub fn set_duplicates(&self, mut duplicates: Vec<(ObjectKey, ObjectId)>) {
+        duplicates.sort_by_cached_key(|(key, _)| read(&self.shared.table).find_last_use(key));
+        write(&self.shared.table).set_duplicates(duplicates);
     }
 
-    /// Sets the numbers of other holders. Requested objects without other holders are spared by
-    /// evictions, a limited number of times.
-    pub fn note_others(&self, others: &[(ObjectKey, ObjectId, u32)]) {
-        let mut table = write(&self.shared.table);
-        for (key, object_id, others) in others {
-            table.note_others(key, *object_id, *others);
-        }
+    /// Whether an object has been used often enough to outlast new ones.
+    pub fn is_popular(&self, key: &ObjectKey) -> bool {
+        read(&self.shared.table).is_popular(key)
+    }
+
+    /// Treats an object as popular, and as no duplicate until a whole budget of others was stored.
+    pub fn expect_use(&self, key: &ObjectKey) {
+        read(&self.shared.table).expect_use(key, self.shared.budget.limit());
+    }
+
+    /// A counter that grows by the size of everything that is stored.
+    pub fn written_bytes(&self) -> u64 {
+        read(&self.shared.table).written_bytes()
     }
 
     /// Number of objects stored since the start.

@@ -3,7 +3,7 @@
 //!
 //! Invariants: the charged bytes never exceed the limit. Entries are identified by file number,
 //! which is never reused, so versions cannot be confused. All contents were verified. This module
-//! knows neither keys nor the disk.
+//! does not know the disk.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -13,11 +13,13 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use bytes::Bytes;
 use prometheus::IntGauge;
 use shoal_kernel::Pages;
-use shoal_proto::{Header, Manifest, ManifestId, ObjectId};
+use shoal_proto::{Header, Manifest, ManifestId, ObjectId, ObjectKey};
 
+use super::borrowed::BorrowedObject;
 use super::eviction::S3Fifo;
 use super::pages::Pager;
 use super::slices::Buffers;
+use super::table::key_prefix;
 use super::{FileId, lock, read, write};
 
 /// Overhead of an entry besides its data, in bytes: map, queue and allocation.
@@ -75,9 +77,15 @@ pub(super) fn copy_header_values(headers: &mut [Header]) {
 enum CachePart {
     Manifest,
     Chunk(u32),
+    /// A whole borrowed object. The beginning of its key stands in for the file number.
+    Borrowed,
 }
 
 type CacheSlot = (FileId, CachePart);
+
+fn slot_for_key(key: &ObjectKey) -> CacheSlot {
+    (FileId(key_prefix(key)), CachePart::Borrowed)
+}
 
 #[derive(Clone, Debug)]
 enum CachedValue {
@@ -86,6 +94,7 @@ enum CachedValue {
     /// A chunk of a large body that plain HTTP/1 clients read, and the range of chunks that were
     /// moved together with it.
     Pages(Pages, Range<u32>),
+    Borrowed(BorrowedObject),
 }
 
 #[derive(Debug)]
@@ -144,7 +153,7 @@ impl MemoryCache {
         match self.get((file, CachePart::Chunk(index)))? {
             CachedValue::Chunk(chunk) => Some(chunk),
             CachedValue::Pages(pages, _) => Some(pages.bytes().clone()),
-            CachedValue::Manifest(_) => None,
+            CachedValue::Manifest(_) | CachedValue::Borrowed(_) => None,
         }
     }
 
@@ -175,7 +184,7 @@ impl MemoryCache {
             let chunks = group.clone().map(|index| {
                 match state.held.get(&(file, CachePart::Chunk(index)))? {
                     CachedValue::Chunk(chunk) => Some(chunk.clone()),
-                    CachedValue::Manifest(_) | CachedValue::Pages(..) => None,
+                    _ => None,
                 }
             });
             Some((group, chunks.collect::<Option<Vec<_>>>()?))
@@ -209,7 +218,7 @@ impl MemoryCache {
     pub(super) fn manifest(&self, file: FileId) -> Option<Arc<CachedManifest>> {
         match self.get((file, CachePart::Manifest))? {
             CachedValue::Manifest(described) => Some(described),
-            CachedValue::Chunk(_) | CachedValue::Pages(..) => None,
+            _ => None,
         }
     }
 
@@ -265,6 +274,34 @@ impl MemoryCache {
     pub(super) fn put_manifest(&self, file: FileId, described: Arc<CachedManifest>) {
         let bytes = described.bytes();
         self.put((file, CachePart::Manifest), CachedValue::Manifest(described), bytes);
+    }
+
+    /// Returns a borrowed object and counts a use.
+    pub(super) fn borrowed(&self, key: &ObjectKey) -> Option<BorrowedObject> {
+        let CachedValue::Borrowed(object) = self.get(slot_for_key(key))? else { return None };
+        (object.head().key == *key).then_some(object)
+    }
+
+    pub(super) fn put_borrowed(&self, object: BorrowedObject) {
+        let bytes = object.described.bytes() + object.described.manifest.length();
+        self.put(slot_for_key(&object.head().key), CachedValue::Borrowed(object), bytes);
+    }
+
+    pub(super) fn forget_borrowed(&self, key: &ObjectKey) {
+        self.remove(&[slot_for_key(key)]);
+    }
+
+    /// Whether the key's borrowed object was evicted recently.
+    pub(super) fn was_borrowed(&self, key: &ObjectKey) -> bool {
+        read(&self.state).eviction.was_evicted(&slot_for_key(key))
+    }
+
+    pub(super) fn list_borrowed(&self) -> Vec<BorrowedObject> {
+        let describe = |held: &CachedValue| match held {
+            CachedValue::Borrowed(object) => Some(object.clone()),
+            _ => None,
+        };
+        read(&self.state).held.values().filter_map(describe).collect()
     }
 
     /// Removes everything that belongs to a file with this many chunks.
@@ -333,117 +370,5 @@ impl MemoryCache {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::pages;
-    use super::*;
-
-    fn memory(limit_bytes: u64) -> MemoryCache {
-        MemoryCache::new(
-            limit_bytes,
-            IntGauge::new("memory", "memory").unwrap(),
-            Buffers::default(),
-        )
-    }
-
-    fn chunk(bytes: usize) -> Bytes {
-        Bytes::from(vec![7; bytes])
-    }
-
-    #[test]
-    fn cache_stays_within_its_limit() {
-        let memory = memory(10_000);
-        for index in 0..100 {
-            memory.put_chunk(FileId(1), index, chunk(1000));
-            assert!(memory.bytes() <= 10_000);
-            assert_eq!(memory.gauge.get() as u64, memory.bytes());
-        }
-        assert_eq!((0..100).filter(|index| memory.has_chunk(FileId(1), *index)).count(), 8);
-    }
-
-    #[test]
-    fn chunk_larger_than_the_cache_is_not_cached() {
-        let memory = memory(1000);
-        memory.put_chunk(FileId(1), 0, chunk(500));
-        memory.put_chunk(FileId(1), 1, chunk(1000));
-        assert!(memory.has_chunk(FileId(1), 0));
-        assert!(!memory.has_chunk(FileId(1), 1));
-        memory.put_chunk(FileId(1), 0, chunk(1000));
-        assert_eq!(memory.chunk(FileId(1), 0), None, "replaced by what does not fit");
-        assert_eq!(memory.bytes(), 0);
-    }
-
-    #[test]
-    fn offered_chunk_evicts_others_only_at_its_second_offer() {
-        let memory = memory(10_000);
-        let cached = || (0..100).filter(|at| memory.has_chunk(FileId(1), *at)).collect::<Vec<_>>();
-        for index in (0..100).chain(8..100) {
-            memory.offer_chunk(FileId(1), index, &chunk(1000));
-        }
-        assert_eq!(cached(), [0, 1, 2, 3, 4, 5, 6, 7], "a scan only takes the free room");
-        memory.offer_chunk(FileId(1), 99, &chunk(1000));
-        assert!(cached().contains(&99) && memory.bytes() <= 10_000);
-    }
-
-    #[test]
-    fn zero_limit_caches_nothing() {
-        let memory = memory(0);
-        memory.put_chunk(FileId(1), 0, chunk(0));
-        assert_eq!(memory.chunk(FileId(1), 0), None);
-    }
-
-    #[test]
-    fn forgets_one_file_and_keeps_the_other() {
-        let memory = memory(10_000_000);
-        for index in 0..1000 {
-            memory.put_chunk(FileId(1), index, chunk(10));
-            memory.put_chunk(FileId(2), index, chunk(10));
-        }
-        memory.forget(FileId(1), 1000);
-        assert!((0..1000).all(|index| memory.chunk(FileId(1), index).is_none()));
-        assert!((0..1000).all(|index| memory.chunk(FileId(2), index).is_some()));
-        assert_eq!(memory.bytes(), 1000 * (10 + ENTRY_BYTES));
-    }
-
-    #[test]
-    fn chunk_is_unchanged_after_moving_to_pages() {
-        let memory = memory(10_000);
-        (0..3).for_each(|index| memory.put_chunk(FileId(1), index, chunk(1000)));
-        let bytes = memory.bytes();
-        assert!(memory.pages(FileId(1), 0).is_none());
-        assert_eq!(memory.move_to_pages(FileId(1), 1, 0..2).unwrap().bytes(), &chunk(1000));
-        assert!(memory.pages(FileId(1), 0).is_some(), "it moves with its group");
-        assert_eq!((memory.chunk(FileId(1), 0), memory.bytes()), (Some(chunk(1000)), bytes));
-        memory.move_to_pages(FileId(1), 2, 2..4).unwrap();
-        assert!(memory.pages(FileId(1), 2).is_some(), "it moves alone if the others are missing");
-        assert!(memory.move_to_pages(FileId(1), 3, 2..4).is_none());
-    }
-
-    #[test]
-    fn chunks_that_share_memory_are_evicted_together() {
-        let buffers = Buffers::default();
-        let gauge = IntGauge::new("memory", "memory").unwrap();
-        let memory = MemoryCache::new(10_000, gauge, buffers.clone());
-        (0..4).for_each(|index| memory.copy_chunk(FileId(1), index, &chunk(1000)));
-        memory.move_to_pages(FileId(1), 0, 0..2).unwrap();
-        assert_eq!(buffers.bytes(), 4000);
-        memory.forget_chunks(FileId(1), 1..2);
-        assert_eq!((memory.chunk(FileId(1), 0), buffers.bytes()), (None, 2000));
-        assert_eq!(memory.bytes(), 2 * (1000 + ENTRY_BYTES));
-        for index in 10..100 {
-            memory.copy_chunk(FileId(2), index, &chunk(1000));
-            memory.move_to_pages(FileId(2), index, pages::group(index, 1024 * 1024));
-            assert!(buffers.bytes() <= memory.bytes());
-        }
-    }
-
-    #[test]
-    fn a_chunk_put_again_is_charged_once() {
-        let memory = memory(10_000);
-        memory.put_chunk(FileId(1), 0, chunk(100));
-        memory.put_chunk(FileId(1), 0, chunk(300));
-        assert_eq!(memory.bytes(), 300 + ENTRY_BYTES);
-        memory.put_chunk(FileId(1), 1, chunk(9000));
-        memory.put_chunk(FileId(1), 1, chunk(9000));
-        assert!(memory.has_chunk(FileId(1), 0), "replacing a chunk evicts no other chunk");
-    }
-}
+#[path = "tests/memory.rs"]
+mod tests;

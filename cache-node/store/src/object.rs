@@ -29,6 +29,8 @@ pub struct StoredObject {
     pub(super) body: Arc<Body>,
     /// The missing chunks; `None` if no chunk was ever missing.
     pub(super) absent: Option<Arc<Absent>>,
+    /// All chunks, if the object is [borrowed](super::borrowed).
+    pub(super) borrowed: Option<Arc<[Bytes]>>,
 }
 
 /// An object that is entirely in memory. It may be evicted while this exists.
@@ -80,7 +82,24 @@ impl StoredObject {
         described: Arc<CachedManifest>,
         found: ObjectLookup,
     ) -> Arc<Self> {
-        Arc::new(Self { shared, described, body: found.body, absent: found.absent })
+        Arc::new(Self { shared, described, body: found.body, absent: found.absent, borrowed: None })
+    }
+
+    /// Whether this node has the object only in memory.
+    pub fn is_borrowed(&self) -> bool {
+        self.borrowed.is_some()
+    }
+
+    /// Reads all chunks of a small object.
+    ///
+    /// # Errors
+    /// As [`StoredObject::read_chunk`].
+    pub async fn read_all_chunks(&self) -> Result<Vec<Bytes>> {
+        let mut chunks = Vec::new();
+        for index in 0..self.manifest().chunk_count() {
+            chunks.push(self.read_chunk(index).await?.0);
+        }
+        Ok(chunks)
     }
 
     /// Whether all chunks are present.
@@ -119,7 +138,7 @@ impl StoredObject {
     pub fn tier(&self) -> ResponseSource {
         let memory = &self.shared.disk.memory;
         let empty = self.described.manifest.chunk_count() == 0;
-        if empty || memory.has_chunk(self.body.id(), 0) {
+        if empty || self.is_borrowed() || memory.has_chunk(self.body.id(), 0) {
             ResponseSource::Memory
         } else {
             ResponseSource::Disk
@@ -137,6 +156,9 @@ impl StoredObject {
         let Some(hash) = manifest.hash(index).filter(|_| self.has_chunk(index)) else {
             return Err(StoreError::NoChunk { key: manifest.head().key, chunk: index });
         };
+        if let Some(chunk) = self.borrowed.as_ref().and_then(|all| all.get(index as usize)) {
+            return Ok((chunk.clone(), ResponseSource::Memory));
+        }
         if let Some(cached) = self.read_cached_chunk(index, hash) {
             return Ok(cached);
         }

@@ -1,15 +1,17 @@
 //! An object being filled by one writer while any number of readers follow.
 //!
 //! Invariants: a chunk is readable only after it was written. The object appears in the catalog
-//! only after all its data is on disk. All bytes on disk are reserved first. If the object is
+//! only after all its data is written. All bytes on disk are reserved first. If the object is
 //! dropped without [`PartialObject::finish`], its space is freed. Data that a failed sync may have
 //! lost is never reported as stored, even if a later sync succeeds. Memory use is bounded: hashes,
 //! and bodies small enough for the catalog.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{ChunkHash, Manifest, ObjectHead};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -51,6 +53,8 @@ struct PartialState {
     reservation: Reservation,
     /// The whole body, if it is small enough for the catalog.
     inline: Option<Bytes>,
+    /// The chunks so far, if the object will be borrowed.
+    borrowed: Option<BTreeMap<u32, Bytes>>,
     /// A chunk that could not be read or synced.
     damaged: Option<u32>,
     done: Option<Arc<StoredObject>>,
@@ -93,6 +97,34 @@ impl Store {
         PartialObject::new(shared, head, written, reservation, Some(permit))
     }
 
+    /// Begins to receive an object for which [`Store::should_borrow`] is true.
+    ///
+    /// # Errors
+    /// As [`Store::begin`].
+    pub fn begin_borrowed(&self, head: ObjectHead) -> Result<Arc<PartialObject>> {
+        let (written, nothing) =
+            (WrittenChunks::new(&head)?, self.shared.budget.empty_reservation());
+        let partial = PartialObject::new(&self.shared, head, written, nothing, None)?;
+        lock(&partial.state).borrowed = Some(BTreeMap::new());
+        Ok(partial)
+    }
+
+    /// Stores a small object whose `chunks` the caller has verified.
+    ///
+    /// # Errors
+    /// As [`Store::begin`] and [`PartialObject::finish`].
+    pub async fn put_whole(
+        &self,
+        manifest: &Manifest,
+        chunks: &[Bytes],
+    ) -> Result<Arc<StoredObject>> {
+        let partial = self.begin(manifest.head().clone()).await?;
+        for ((index, chunk), hash) in (0..).zip(chunks).zip(manifest.hashes()) {
+            partial.put_chunk(index, chunk.clone(), *hash).await?;
+        }
+        partial.finish(manifest.length()).await
+    }
+
     /// Begins to receive an object that cannot be stored because of `error`: it passes through
     /// memory.
     ///
@@ -121,7 +153,14 @@ impl PartialObject {
     ) -> Result<Arc<Self>> {
         copy_header_values(&mut head.headers);
         let body = shared.new_body(reservation.bytes())?;
-        let state = PartialState { written, reservation, inline: None, damaged: None, done: None };
+        let state = PartialState {
+            written,
+            reservation,
+            inline: None,
+            borrowed: None,
+            damaged: None,
+            done: None,
+        };
         Ok(Arc::new(Self {
             shared: Arc::clone(shared),
             head: Arc::new(head),
@@ -212,6 +251,11 @@ impl PartialObject {
             Some(_) => self.shared.budget.empty_reservation(),
             None => self.shared.reserve(charge::for_chunk(index, bytes)).await?,
         };
+        let keep =
+            |chunks: &mut BTreeMap<_, _>| chunks.insert(index, self.shared.copy_counted(&data));
+        if lock(&self.state).borrowed.as_mut().map(keep).is_some() {
+            return Ok(self.record(index, data.len(), hash, growth));
+        }
         // `lacks` has ensured that a first chunk this short is the whole body.
         if index == 0 && BodyLocation::for_length(bytes) == BodyLocation::Inline {
             // Copied, since it may be a slice of a much larger buffer.
@@ -246,7 +290,8 @@ impl PartialObject {
     pub async fn read_chunk(self: &Arc<Self>, index: u32) -> Result<Bytes> {
         let (inline, done) = {
             let state = lock(&self.state);
-            (state.inline.clone().filter(|_| index == 0), state.done.clone())
+            let borrowed = state.borrowed.as_ref().and_then(|chunks| chunks.get(&index));
+            (borrowed.or(state.inline.as_ref().filter(|_| index == 0)).cloned(), state.done.clone())
         };
         if let Some(held) = inline.or_else(|| self.passing.chunk(index)) {
             return Ok(held);
@@ -280,6 +325,10 @@ impl PartialObject {
     pub async fn finish(self: &Arc<Self>, length: u64) -> Result<Arc<StoredObject>> {
         if let Some(reason) = self.passing.reason() {
             return Err(StoreError::NotStored { key: self.head.key, reason });
+        }
+        let borrowed = lock(&self.state).borrowed.as_ref().map(|it| it.values().cloned().collect());
+        if let Some(chunks) = borrowed {
+            return Ok(self.shared.keep_borrowed(self.manifest(length)?, chunks));
         }
         match self.finish_once(length).await {
             Err(error) if error.is_disk_full() && lock(&self.state).damaged.is_none() => {
@@ -397,7 +446,9 @@ impl PartialObject {
         if space == DiskSpace::Unknown {
             shared.check_disk(inline.as_ref().map_or(0, |body| body.len() as u64))?;
         }
-        if inline.is_none() {
+        let is_protected =
+            crate::read(&shared.table).get(&self.head.key).is_some_and(|it| it.is_protected);
+        if inline.is_none() && (length > SMALL_OBJECT_BYTES_MAX || is_protected) {
             self.sync()?;
         }
         let mut reservation = lock(&self.state).reservation.take();
@@ -409,7 +460,8 @@ impl PartialObject {
         if let Some(inline) = inline.filter(|body| !body.is_empty()) {
             shared.disk.memory.put_chunk(body.id(), 0, inline);
         }
-        let object = Arc::new(StoredObject { shared, described, body, absent: None });
+        let object =
+            Arc::new(StoredObject { shared, described, body, absent: None, borrowed: None });
         state.done = Some(Arc::clone(&object));
         Ok(object)
     }

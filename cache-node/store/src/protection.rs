@@ -10,6 +10,7 @@ use std::sync::Arc;
 use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 
 use super::error::{Fault, Result, StoreError};
+use super::record::BodyLocation;
 use super::shared::StoreState;
 use super::{Store, StoredObject, read, write};
 
@@ -21,6 +22,7 @@ impl Store {
     /// When the disk write fails; some objects may have been protected.
     pub async fn protect(&self, objects: Vec<(ObjectKey, ObjectId)>) -> Result<Vec<bool>> {
         let protect = move |shared: &Arc<StoreState>| {
+            objects.iter().try_for_each(|(key, _)| shared.sync_file(key))?;
             let set = |(key, object): &(_, _)| shared.set_protected(key, *object, true);
             let protected = objects.iter().map(set).collect::<Result<Vec<_>>>()?;
             // Other nodes give up their copies once this node confirms its own.
@@ -118,6 +120,15 @@ impl Store {
 }
 
 impl StoreState {
+    /// Syncs an object's file, which a fill of a small object leaves to the kernel. Blocks.
+    fn sync_file(&self, key: &ObjectKey) -> Result<()> {
+        let found = read(&self.table)
+            .get(key)
+            .filter(|entry| !entry.is_protected && entry.body().place == BodyLocation::File)
+            .map(|entry| entry.open(&self.disk, &self.budget));
+        found.map_or(Ok(()), |found| found.body.file.sync())
+    }
+
     /// Opens an object with the manifest from disk, without counting a use. Blocks.
     fn open_unused(self: &Arc<Self>, key: &ObjectKey) -> Result<Option<Arc<StoredObject>>> {
         let found = read(&self.table).get(key).map(|entry| entry.open(&self.disk, &self.budget));

@@ -96,7 +96,7 @@ pub(super) fn open(
         losses: broadcast::channel(LOSSES_MAX).0,
         file_ids: Default::default(),
         finish_queue: Default::default(),
-        reused: Default::default(),
+        full_at_bytes: u64::MAX.into(),
         damaged: Mutex::default(),
         partials: Arc::new(Semaphore::new(PARTIALS_MAX)),
         table: RwLock::new(table),

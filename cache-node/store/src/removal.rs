@@ -20,6 +20,7 @@ impl Store {
     /// When the disk refuses the removal. The object can no longer be found until the process
     /// restarts.
     pub async fn remove(&self, key: &ObjectKey) -> Result<bool> {
+        self.forget_borrowed(key);
         let key = *key;
         self.shared.run("store-remove", move |shared| shared.remove(&key, |_| true)).await
     }
@@ -37,6 +38,12 @@ impl Store {
         which: impl Fn(&ObjectHead) -> bool + Send + 'static,
     ) -> Result<u64> {
         let remove = move |shared: &Arc<StoreState>| {
+            let memory = &shared.disk.memory;
+            for key in
+                keys.iter().filter(|key| memory.borrowed(key).is_some_and(|it| which(it.head())))
+            {
+                memory.forget_borrowed(key);
+            }
             let select = |keys: Vec<ObjectKey>| -> Result<Vec<ObjectKey>> {
                 let manifests = shared.disk.catalog.manifests(&keys)?;
                 let found = keys.into_iter().zip(manifests);

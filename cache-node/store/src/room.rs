@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::Store;
 use super::budget::Reservation;
 use super::error::{Full, Result};
 use super::record::BodyLocation;
@@ -26,6 +27,8 @@ const DISK_RESERVE_PART: u64 = 6;
 const FLUSH_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// The flush reserve is at most the file system's size divided by this number.
 const FLUSH_RESERVE_PART: u64 = 3;
+/// A store has no spare room once less than its size divided by this number is free.
+const SPARE_MARGIN_PART: u64 = 16;
 /// Interval between checks of the free space. A kubelet checks every 10 s.
 const KEEP_FREE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -61,6 +64,15 @@ pub(super) fn spawn_keep_free(shared: &Arc<StoreState>) {
             }
         }
     });
+}
+
+impl Store {
+    /// Whether `bytes` more would leave the store well below the level at which it evicts.
+    pub fn has_spare_room(&self, bytes: u64) -> bool {
+        let StoreState { budget, full_at_bytes, .. } = &*self.shared;
+        let limit = budget.limit().min(full_at_bytes.load(Ordering::Relaxed));
+        budget.used().saturating_add(bytes) <= limit - limit / SPARE_MARGIN_PART
+    }
 }
 
 impl StoreState {
@@ -141,6 +153,11 @@ impl StoreState {
         self.run("store-evict", work).await
     }
 
+    pub(super) fn note_full(&self, needed_bytes: u64) {
+        self.full_at_bytes
+            .store(self.budget.used().saturating_add(needed_bytes), Ordering::Relaxed);
+    }
+
     fn make_room(&self, bytes: u64) -> Result<Reservation> {
         self.disk.reclaim_waiting();
         loop {
@@ -159,6 +176,7 @@ impl StoreState {
     /// they were in a file; `None` if nothing can be evicted.
     fn evict_next(&self, victims: Victims, bytes: u64) -> Result<Option<(u64, bool)>> {
         let turn = self.commit_turn();
+        self.note_full(bytes);
         let cut_from_bytes = match self.cannot_cut.load(Ordering::Relaxed) {
             true => u64::MAX,
             false => self.cut_from_bytes,

@@ -4,7 +4,7 @@
 //! is never held during disk work, so lookups never wait for the disk.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
 
 use shoal_proto::{Manifest, ObjectId, ObjectKey};
@@ -19,7 +19,6 @@ use super::file_ids::FileIds;
 use super::finish_queue::FinishQueue;
 use super::memory::CachedManifest;
 use super::record::ObjectRecord;
-use super::reuse::ReusedObjects;
 use super::table::{ObjectLookup, ObjectTable, TableEntry, Victims};
 use super::{lock, read, write};
 use crate::metrics::StoreMetrics;
@@ -40,7 +39,8 @@ pub(super) struct StoreState {
     pub(super) losses: broadcast::Sender<(ObjectKey, ObjectId)>,
     pub(super) file_ids: FileIds,
     pub(super) finish_queue: FinishQueue,
-    pub(super) reused: ReusedObjects,
+    /// The bytes that the store needed at its last eviction. The disk may be full below the budget.
+    pub(super) full_at_bytes: AtomicU64,
     /// Locked after the table.
     pub(super) damaged: DamagedChunks,
     pub(super) partials: Arc<Semaphore>,
@@ -76,7 +76,7 @@ impl StoreState {
 
     /// Finds an object for a reader, which then uses it. Never waits for the disk.
     pub(super) fn find(&self, key: &ObjectKey) -> Option<ObjectLookup> {
-        read(&self.table).find(key, &self.disk, &self.budget, &self.reused)
+        read(&self.table).find(key, &self.disk, &self.budget)
     }
 
     /// Like [`StoreState::find`], but also counts misses that a larger store would have avoided.
@@ -134,6 +134,7 @@ impl StoreState {
         let mut table = write(&self.table);
         self.disk.memory.put_manifest(record.file, Arc::clone(described));
         let replaced = table.insert(key, entry);
+        self.disk.memory.forget_borrowed(&key);
         self.metrics.stored.inc();
         self.metrics.objects.set(table.len() as i64);
         drop(table);
@@ -156,7 +157,9 @@ impl StoreState {
         if table.len() < self.objects_max || table.get(key).is_some() {
             return Ok(());
         }
-        let victim = table.take_victim(Victims::Any);
+        self.note_full(0);
+        let victim =
+            table.take_duplicate(Victims::Any, 0).or_else(|| table.take_victim(Victims::Any));
         drop(table);
         let full = Full::Objects { objects_max: self.objects_max };
         let (key, entry) = victim.ok_or_else(|| self.full(0, full))?;

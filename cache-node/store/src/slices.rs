@@ -145,7 +145,7 @@ impl Slices {
 impl StoredObject {
     /// Whether readers should use [`StoredObject::read_slice`].
     pub fn is_memory_short(&self) -> bool {
-        self.shared.is_memory_short()
+        !self.is_borrowed() && self.shared.is_memory_short()
     }
 
     /// Returns the data of chunk `index` after `from`: all of it, or one slice if memory is short.

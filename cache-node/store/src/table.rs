@@ -6,9 +6,9 @@
 //! keys with their charges. This module does not access the disk, and its callers hold its lock for
 //! lookups only.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, Range};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use shoal_proto::manifest::chunk_length;
@@ -19,15 +19,16 @@ use super::body::{Body, Disk, Reclaim};
 use super::budget::{Budget, Reservation};
 use super::eviction::{Ghost, S3Fifo};
 use super::record::{BodyLocation, BodyRow, ObjectRecord};
-use super::reuse::ReusedObjects;
 use super::{FileId, charge, cut, lock};
 use crate::metrics::StoreMetrics;
 
 /// Most small objects that are skipped in one search for a file.
 const PASSED_MAX: usize = 10_000;
 
-/// How often a last copy is spared after its last use.
-const SPARES_MAX: u8 = 2;
+/// A duplicate is cold once the budget divided by this number was stored since its last use.
+const COLD_AFTER_PART: u64 = 32;
+/// Most duplicates that are skipped in one search for a cold one.
+const WARM_DUPLICATES_MAX: usize = 16;
 
 /// Which objects may be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,14 +79,8 @@ pub(super) struct TableEntry {
     reservation: Reservation,
     /// The body, if it is in use.
     reader: Mutex<Weak<Body>>,
-    /// Whether the object was requested after it was stored.
-    wanted: AtomicBool,
-    /// Whether its next request is reported to [`ReusedObjects`].
-    pub(super) is_watched: AtomicBool,
-    /// How often it was spared as a last copy since its last use.
-    spares: AtomicU8,
-    /// Number of other holders, if reported since the object was last spared.
-    others: Option<u32>,
+    /// [`ObjectTable::written_bytes`] at its last use.
+    used_at_bytes: AtomicU64,
 }
 
 impl TableEntry {
@@ -101,10 +96,7 @@ impl TableEntry {
             generation: 0,
             reservation,
             reader: Mutex::new(reader),
-            wanted: AtomicBool::new(false),
-            is_watched: AtomicBool::new(false),
-            spares: AtomicU8::new(0),
-            others: None,
+            used_at_bytes: AtomicU64::new(0),
         }
     }
 
@@ -163,26 +155,11 @@ impl TableEntry {
         lock(&self.reader).strong_count() > 0
     }
 
-    fn on_use(&self) {
+    fn on_use(&self, written_bytes: u64) {
         // Written only if it changes, since readers on all cores share the cache line.
-        if !self.wanted.load(Ordering::Relaxed) {
-            self.wanted.store(true, Ordering::Relaxed);
+        if self.used_at_bytes.load(Ordering::Relaxed) < written_bytes {
+            self.used_at_bytes.store(written_bytes, Ordering::Relaxed);
         }
-        if self.spares.load(Ordering::Relaxed) > 0 {
-            self.spares.store(0, Ordering::Relaxed);
-        }
-    }
-
-    /// Decides whether to spare this victim, because it is the last copy of a requested object.
-    fn spare(&mut self) -> bool {
-        let spares = *self.spares.get_mut();
-        let spared = *self.wanted.get_mut() && self.others == Some(0) && spares < SPARES_MAX;
-        if spared {
-            *self.spares.get_mut() = spares + 1;
-            // The number of holders may change before the object is a victim again.
-            self.others = None;
-        }
-        spared
     }
 
     /// Returns the body if it is in use, and the release of its space.
@@ -208,7 +185,7 @@ pub(super) struct ObjectLookup {
 /// later than it should.
 type KeyPrefix = u64;
 
-fn key_prefix(key: &ObjectKey) -> KeyPrefix {
+pub(super) fn key_prefix(key: &ObjectKey) -> KeyPrefix {
     let mut first = [0; size_of::<KeyPrefix>()];
     first.copy_from_slice(&key.as_bytes()[..size_of::<KeyPrefix>()]);
     KeyPrefix::from_be_bytes(first)
@@ -239,6 +216,11 @@ pub(super) struct ObjectTable {
     eviction: S3Fifo<KeyPrefix>,
     /// The evicted objects that a store with 50 percent more budget would still contain.
     departed: Ghost,
+    /// The objects that a node of higher rank holds too, least recently used first.
+    duplicates: VecDeque<(ObjectKey, ObjectId)>,
+    /// The charges of all objects that were inserted, plus `cold_after_bytes`: the clock for duplicates.
+    written_bytes: u64,
+    cold_after_bytes: u64,
     /// The keys that are in no eviction queue, and the sum of their charges.
     protected: BTreeSet<ObjectKey>,
     protected_bytes: u64,
@@ -269,6 +251,9 @@ impl ObjectTable {
             entries: objects.into_iter().collect(),
             eviction,
             departed,
+            duplicates: VecDeque::new(),
+            written_bytes: budget_bytes / COLD_AFTER_PART,
+            cold_after_bytes: budget_bytes / COLD_AFTER_PART,
             protected,
             protected_bytes,
             metrics,
@@ -289,17 +274,15 @@ impl ObjectTable {
         key: &ObjectKey,
         disk: &Arc<Disk>,
         budget: &Arc<Budget>,
-        reused: &ReusedObjects,
     ) -> Option<ObjectLookup> {
-        Some(self.on_use(key, reused)?.open(disk, budget))
+        Some(self.on_use(key)?.open(disk, budget))
     }
 
     /// Counts a use of an object.
-    pub(super) fn on_use(&self, key: &ObjectKey, reused: &ReusedObjects) -> Option<&TableEntry> {
+    pub(super) fn on_use(&self, key: &ObjectKey) -> Option<&TableEntry> {
         let entry = self.entries.get(key)?;
         self.eviction.on_use(&key_prefix(key));
-        entry.on_use();
-        reused.record(&entry.is_watched, key, &entry.object_id);
+        entry.on_use(self.written_bytes);
         Some(entry)
     }
 
@@ -314,6 +297,8 @@ impl ObjectTable {
 
     /// Inserts an object and returns the one that it replaces.
     pub(super) fn insert(&mut self, key: ObjectKey, entry: TableEntry) -> Option<TableEntry> {
+        self.written_bytes += entry.bytes();
+        entry.on_use(self.written_bytes);
         self.departed.recall(&key);
         if entry.is_protected {
             let replaced = self.take(&key);
@@ -355,6 +340,7 @@ impl ObjectTable {
         if let Some(entry) = self.entries.get_mut(key) {
             let growth_bytes = growth.bytes();
             entry.reservation.merge(growth);
+            self.written_bytes += growth_bytes;
             match entry.is_protected {
                 true => self.protected_bytes += growth_bytes,
                 false => self.eviction.on_insert(key_prefix(key), entry.bytes()),
@@ -362,22 +348,60 @@ impl ObjectTable {
         }
     }
 
-    /// Requested objects among the next `limit` victims for which the number of other holders is
-    /// unknown.
-    pub(super) fn victims_without_holder_count(&self, limit: usize) -> Vec<(ObjectKey, ObjectId)> {
-        let without_count = |shortened: KeyPrefix| {
-            let (key, entry) = self.entries.range(lowest(shortened)..).next()?;
-            let is_wanted = key_prefix(key) == shortened && entry.wanted.load(Ordering::Relaxed);
-            (is_wanted && entry.others.is_none()).then_some((*key, entry.object_id))
-        };
-        self.eviction.next_victims(limit).filter_map(without_count).collect()
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 
-    /// Sets the number of other holders of an object.
-    pub(super) fn note_others(&mut self, key: &ObjectKey, object_id: ObjectId, others: u32) {
-        if let Some(entry) = self.entries.get_mut(key).filter(|e| e.object_id == object_id) {
-            entry.others = Some(others);
+    /// The value of [`ObjectTable::written_bytes`] at an object's last use.
+    pub(super) fn find_last_use(&self, key: &ObjectKey) -> Option<u64> {
+        Some(self.get(key)?.used_at_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Keeps an object warm until `bytes` more were stored.
+    pub(super) fn expect_use(&self, key: &ObjectKey, bytes: u64) {
+        if let Some(entry) = self.get(key) {
+            self.eviction.mark_popular(&key_prefix(key));
+            entry.on_use(self.written_bytes.saturating_add(bytes));
         }
+    }
+
+    pub(super) fn is_popular(&self, key: &ObjectKey) -> bool {
+        self.eviction.is_popular(&key_prefix(key))
+    }
+
+    #[cfg(test)]
+    pub(super) fn count_uses(&self, key: &ObjectKey) -> u8 {
+        self.eviction.count_uses(&key_prefix(key))
+    }
+
+    pub(super) fn set_duplicates(&mut self, duplicates: Vec<(ObjectKey, ObjectId)>) {
+        self.duplicates = duplicates.into();
+    }
+
+    /// Removes a duplicate that is cold once `needed_bytes` are stored.
+    pub(super) fn take_duplicate(
+        &mut self,
+        victims: Victims,
+        needed_bytes: u64,
+    ) -> Option<(ObjectKey, TableEntry)> {
+        let cold_until = self.written_bytes.saturating_add(needed_bytes) - self.cold_after_bytes;
+        let mut skipped = 0;
+        while skipped < WARM_DUPLICATES_MAX.min(self.duplicates.len()) {
+            let (key, object) = self.duplicates.pop_front()?;
+            let entry = self.get(&key).filter(|it| it.object_id == object && !it.is_protected);
+            let Some(entry) = entry else { continue };
+            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
+            if entry.used_at_bytes.load(Ordering::Relaxed) <= cold_until
+                && !is_small
+                && !entry.is_held()
+            {
+                self.metrics.last_copies_spared.inc();
+                return Some((key, self.take(&key)?));
+            }
+            self.duplicates.push_back((key, object));
+            skipped += 1;
+        }
+        None
     }
 
     /// Removes an object.
@@ -398,6 +422,9 @@ impl ObjectTable {
         needed_bytes: u64,
         cut_from_bytes: u64,
     ) -> Option<Victim> {
+        if let Some((key, entry)) = self.take_duplicate(victims, needed_bytes) {
+            return Some(Victim::Whole(key, entry));
+        }
         let (key, mut entry) = self.take_victim(victims)?;
         let Some(cut) = cut::plan(&entry, needed_bytes, cut_from_bytes) else {
             return Some(Victim::Whole(key, entry));
@@ -425,13 +452,9 @@ impl ObjectTable {
     pub(super) fn take_victim(&mut self, victims: Victims) -> Option<(ObjectKey, TableEntry)> {
         let Self { entries, eviction, departed, metrics, .. } = self;
         let (promoted, mut passed) = (eviction.promoted(), 0);
-        let victim = eviction.victim_sparing(|shortened, is_next| {
+        let victim = eviction.victim(|shortened| {
             let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };
-            if is_next {
-                let spared = entry.spare();
-                metrics.last_copies_spared.inc_by(spared.into());
-                return spared;
-            }
+
             let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
             passed += usize::from(is_small);
             entry.is_held() || (is_small && passed <= PASSED_MAX)

@@ -21,6 +21,7 @@
 
 mod availability;
 mod client;
+mod exchange;
 mod follow;
 mod gather;
 mod lane;
@@ -41,6 +42,7 @@ use shoal_base::{clock, membership, metrics, rpc, tasks, tls, trace};
 use shoal_store as store;
 
 pub use client::{ChunkTarget, FillEvent, InlineBody, Peers};
+pub use exchange::{ExchangeClient, ExchangeService, ObjectOwner, SmallObject};
 pub use follow::FOLLOWED_WHOLE_CHUNKS;
 pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};

@@ -45,6 +45,10 @@ pub struct CopyRequest {
     pub lease: Option<LeaseId>,
     /// The request for the origin if the filling node is lost.
     pub source: CopySource,
+    /// The copy is taken only if there is spare room.
+    pub is_spare: bool,
+    /// The object was used repeatedly, or prefetched.
+    pub is_popular: bool,
 }
 
 /// Another node's request to fetch an object, and a channel for the result: the received bytes, or
@@ -288,13 +292,22 @@ impl Peer for PeerService {
             true => None,
             false => Some(id_from("object_id", &request.object_id)?),
         };
-        let held = self.store.get(&key).await;
-        let held = held.is_some_and(|held| Some(held.object_id()) == object && held.is_whole());
+        let held = object.is_some_and(|object| self.store.holding(&key) == Some((object, None)));
         let lease = Some(LeaseId(request.lease_id)).filter(|lease| lease.0 != 0);
         let holder = NodeId(request.holder_node_id);
         let source = self.copies.sealer.open(&key, &request.sealed_source)?;
-        let copy = CopyRequest { key, object, holder, lease, source };
-        let taken = !held && self.copies.queue.try_send(copy).is_ok();
+        let copy = CopyRequest {
+            key,
+            object,
+            holder,
+            lease,
+            source,
+            is_spare: request.is_spare,
+            is_popular: request.is_popular,
+        };
+        let taken = !held
+            && (!request.is_spare || self.store.has_spare_room(0))
+            && self.copies.queue.try_send(copy).is_ok();
         Ok(Response::new(v1::TakeCopyReply { taken }))
     }
 

@@ -42,7 +42,7 @@ impl Skew {
         Ok(response.map(|message| (skew.unwrap_or_default(), message)))
     }
 
-    fn between(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> Self {
+    pub(super) fn between(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> Self {
         Self(clock::estimate_offset_ms(asked_ms, answered_ms, theirs_ms))
     }
 

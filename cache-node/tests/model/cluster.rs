@@ -1,7 +1,7 @@
 //! The cluster that all runs of a test share: one super-node and two nodes of the real binary.
 //!
-//! Node 0 serves hits from memory on the fast path. Node 1 has an access log, and so little memory
-//! that it mostly serves from disk.
+//! Node 0 serves hits from memory on the fast path. Its disk is full, so it stores its fills at their
+//! owners. Node 1 has an access log, spare room, and so little memory that it mostly serves from disk.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::ballast::{FULL_BUDGET_MIB, fill_store};
 use crate::client::{ConnectionParams, send_request};
 use crate::credentials::SECRET_MARK;
 use crate::guards::list_key_files;
@@ -73,6 +74,7 @@ impl ModelCluster {
         for node in 0..2 {
             cluster.call_until(node, ("GET", "/readyz"), &Value::Null, |_| true).await;
         }
+        fill_store(&cluster, 0).await;
         cluster
     }
 
@@ -108,8 +110,9 @@ impl ModelCluster {
             return config;
         }
         config["edge"] = json!({ "listen": self.edge(member), "proxy_protocol_from": [RELAYS] });
-        config["store"] = json!({ "budget": "4GiB" });
+        config["store"] = json!({ "budget": format!("{FULL_BUDGET_MIB}MiB") });
         if name == "node-1" {
+            config["store"]["budget"] = json!("4GiB");
             config["edge"]["access_log"] = json!("access.log");
             config["store"]["memory"] = json!("1MiB");
         }

@@ -32,6 +32,7 @@
 #![expect(clippy::disallowed_methods, reason = "real nodes run in real time")]
 #![expect(clippy::print_stdout, reason = "a long run shows its progress")]
 
+mod ballast;
 mod campaigns;
 mod catalogue;
 mod client;

@@ -1,5 +1,4 @@
-//! Tests a node with a sustained high rate of misses: it publishes in batches, and copies small
-//! objects only after their second request.
+//! Tests a node with a sustained high rate of misses: it publishes in batches.
 
 use std::thread;
 use std::time::Duration;
@@ -40,7 +39,7 @@ pub(crate) fn sum_metric(cluster: &Cluster, members: &[&str], metric: &str) -> f
 }
 
 #[test]
-fn small_objects_are_copied_after_their_second_request() {
+fn a_busy_node_with_spare_room_gets_all_its_copies() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
@@ -49,12 +48,8 @@ fn small_objects_are_copied_after_their_second_request() {
     until("all objects are published", DEADLINE, || {
         (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
     });
-    let count_copies = || cluster.metric("node-1", "shoal_store_objects");
-    assert!(count_copies() < OBJECTS as f64, "objects with one request were all copied");
-
-    until("all reused objects are copied", DEADLINE, || {
-        assert!(fetch_all(&cluster, 0, FEW_CLIENTS) == bodies);
-        (count_copies() == OBJECTS as f64).then_some(())
+    until("all objects are copied", DEADLINE, || {
+        (cluster.metric("node-1", "shoal_store_objects") == OBJECTS as f64).then_some(())
     });
     cluster.kill("node-0");
     assert!(fetch_all(&cluster, 1, FEW_CLIENTS) == bodies);
@@ -90,7 +85,7 @@ fn objects_are_filled_once_while_publications_are_batched() {
 }
 
 #[test]
-fn small_objects_of_a_peer_are_served_and_stored_without_requests_for_chunks() {
+fn small_objects_of_a_peer_are_served_without_writes_or_requests_for_chunks() {
     const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
     const ONE_CHUNK: &str = "/o/120000/one-chunk";
     // Nodes fetch from the origin if their peers are late.
@@ -106,11 +101,20 @@ fn small_objects_of_a_peer_are_served_and_stored_without_requests_for_chunks() {
     until("all objects are published", DEADLINE, || {
         (cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
     });
-    assert!(fetch(1) == bodies && fetch(2) == bodies);
-    until("every node has stored all objects", DEADLINE, || {
-        let stored = sum_metric(&cluster, &NODES, "shoal_store_objects");
-        (stored == (NODES.len() * (OBJECTS + 1)) as f64).then_some(())
+    let count = |metric| sum_metric(&cluster, &NODES, metric);
+    let copies = 2.0 * (OBJECTS + 1) as f64;
+    until("all objects are copied", DEADLINE, || {
+        (count("shoal_store_objects") == copies).then_some(())
     });
+    assert!(fetch(1) == bodies && fetch(2) == bodies);
+    let received = count("shoal_peer_zone_bytes_total");
+    assert!(fetch(1) == bodies && fetch(2) == bodies);
+    assert_eq!(
+        count("shoal_peer_zone_bytes_total"),
+        received,
+        "the objects have not stayed in memory"
+    );
+    assert_eq!(count("shoal_store_objects"), copies);
     assert_eq!(sum_metric(&cluster, &NODES, "shoal_peer_chunks_total"), 0.0);
     assert_eq!(origin.requests(), OBJECTS as u64 + 1, "an object was fetched twice");
 }

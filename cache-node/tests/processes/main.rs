@@ -35,6 +35,7 @@ mod encodings;
 mod examples;
 mod failures;
 mod faults;
+mod full_cluster;
 mod growing_responses;
 mod guide;
 mod hub_revisions;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use shoal_proto::{NodeId, ObjectKey};
 
 use super::ClusterView;
-use super::placement::rank;
+use super::owners::rank;
 
 /// Time for a small copy to appear in the index, in milliseconds.
 const COPY_TIMEOUT_MS: u64 = 3_000;

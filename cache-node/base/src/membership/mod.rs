@@ -5,6 +5,7 @@ pub mod changes;
 pub mod handoff;
 pub mod losses;
 pub mod mode;
+pub mod owners;
 pub mod placement;
 pub mod tier;
 
@@ -134,6 +135,11 @@ impl ClusterView {
     /// Caching members that are up.
     pub fn nodes_up(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.up && member.caches())
+    }
+
+    /// Whether a member is up and not draining.
+    pub fn is_staying(&self, id: NodeId) -> bool {
+        self.member(id).is_some_and(|member| member.up && !member.draining)
     }
 
     /// Caching members that are up and not draining: they can receive copies.

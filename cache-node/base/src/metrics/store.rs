@@ -26,7 +26,7 @@ metrics! {
         parts_evicted: IntCounter = counter("shoal_store_parts_evicted_total");
         /// Bytes of the budget freed by evictions.
         evicted_bytes: IntCounter = counter("shoal_store_evicted_bytes_total");
-        /// Evictions that skipped an object because it was the cluster's last copy.
+        /// Evictions that removed a duplicate instead of what may be the cluster's last copy.
         last_copies_spared: IntCounter = counter("shoal_store_last_copies_spared_total");
         /// Misses that would have been hits with 50 percent more budget.
         ghost_hits: IntCounter = counter("shoal_store_ghost_hits_total");

@@ -21,6 +21,8 @@ use crate::tls::{HTTP2, MemberIdentity, Security, expected_name, member_name};
 
 /// The ALPN name of lanes.
 pub const LANE: &[u8] = b"shoal-lane/1";
+/// The ALPN name of lanes for small objects, which must not wait behind chunks.
+pub const OBJECT_LANE: &[u8] = b"shoal-objects/1";
 /// Size of the read buffer in bytes; rustls alone reads at most 4 KiB at a time.
 const READ_BYTES: usize = 128 * 1024;
 /// Most encrypted bytes that wait to be written to the socket.
@@ -30,6 +32,11 @@ const KEEP_ALIVE_IDLE_S: u64 = 5;
 
 /// A service for incoming lanes.
 pub trait ServesLanes: Send + Sync + 'static {
+    /// The ALPN names of the lanes that it serves.
+    fn protocols(&self) -> &'static [&'static [u8]] {
+        &[LANE]
+    }
+
     /// Serves one lane until it ends. After `stop` it accepts no further requests.
     fn serve(&self, lane: Lane, stop: CancellationToken) -> BoxFuture<'static, ()>;
 }
@@ -74,15 +81,24 @@ impl LaneCaller {
 
 /// Opens lanes to other members.
 #[derive(Clone, Debug)]
-pub struct LaneConnector(Arc<MemberIdentity>);
+pub struct LaneConnector {
+    identity: Arc<MemberIdentity>,
+    protocol: &'static [u8],
+}
 
 impl LaneConnector {
     /// Creates the connector; `None` for plain text, which has no lanes.
     pub fn new(security: &Security) -> Option<Self> {
         match security {
-            Security::Mutual(member) => Some(Self(member.clone())),
+            Security::Mutual(member) => Some(Self { identity: member.clone(), protocol: LANE }),
             Security::Insecure => None,
         }
+    }
+
+    /// The same connector for lanes with another ALPN name.
+    #[must_use]
+    pub fn with_protocol(self, protocol: &'static [u8]) -> Self {
+        Self { protocol, ..self }
     }
 
     /// Opens a lane to the member called `name` at `address`; `None` if it only speaks gRPC.
@@ -99,14 +115,14 @@ impl LaneConnector {
             socket.set_nodelay(true)?;
             enable_keep_alive(&socket);
             let socket = BufReader::with_capacity(READ_BYTES, LaneSocket::new(socket));
-            self.0.connector(&[LANE, HTTP2]).connect(expected, socket).await
+            self.identity.connector(&[self.protocol, HTTP2]).connect(expected, socket).await
         };
         let failed = |why: String| RpcError::new(ErrorKind::Retry, format!("{name}: {why}"));
         let stream = tokio::time::timeout(deadline, connect)
             .await
             .map_err(|_| failed(format!("no connection within {} ms", deadline.as_millis())))?
             .map_err(|error| failed(error.to_string()))?;
-        let agreed = stream.get_ref().1.alpn_protocol() == Some(LANE);
+        let agreed = stream.get_ref().1.alpn_protocol() == Some(self.protocol);
         Ok(agreed.then_some(stream))
     }
 }

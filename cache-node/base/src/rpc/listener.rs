@@ -18,7 +18,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::TcpIncoming;
 
-use super::lane::{LANE, Lane, ServesLanes, enable_keep_alive};
+use super::lane::{Lane, ServesLanes, enable_keep_alive};
 use super::{MemberRouter, RefusalRecorder};
 use crate::tasks::{self, Tasks};
 use crate::tls::{CertificateRefusal, HTTP2, MemberIdentity, Security};
@@ -132,8 +132,8 @@ impl Acceptor {
         limit_unsent(&stream);
         let _ = stream.set_nodelay(true);
         let peer = stream.peer_addr();
-        let protocols: &[&[u8]] = if self.lanes.is_some() { &[LANE, HTTP2] } else { &[HTTP2] };
-        let handshake = self.member.acceptor(protocols).accept(stream);
+        let of_lanes = self.lanes.as_ref().map_or(&[][..], |lanes| lanes.protocols());
+        let handshake = self.member.acceptor(&[of_lanes, &[HTTP2]].concat()).accept(stream);
         let deadline = Duration::from_millis(HANDSHAKE_MS);
         let secured = tokio::time::timeout(deadline, handshake).await;
         let stream = match secured.map_err(io::Error::other).flatten() {
@@ -147,7 +147,7 @@ impl Acceptor {
                 return None;
             }
         };
-        if stream.get_ref().1.alpn_protocol() != Some(LANE) {
+        if !stream.get_ref().1.alpn_protocol().is_some_and(|agreed| of_lanes.contains(&agreed)) {
             return Some(stream);
         }
         let (lanes, permit) = (self.lanes?, self.permits.try_acquire_owned().ok()?);

@@ -77,6 +77,11 @@ impl Trace {
         &self.0.id
     }
 
+    /// Whether the steps of this request are exported or logged.
+    pub fn is_recorded(&self) -> bool {
+        (is_exported() && self.0.context.is_sampled()) || tracing::enabled!(tracing::Level::DEBUG)
+    }
+
     /// Returns the trace of the same request, with `context` as the parent span of further steps.
     fn within_span(&self, context: SpanContext) -> Self {
         let TraceInner { id, log_span: lines, .. } = &*self.0;

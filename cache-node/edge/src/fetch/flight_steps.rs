@@ -1,6 +1,7 @@
 //! Moves a flight, which many requests may wait for, from source to source.
 //!
-//! A flight finds out which node holds or is filling the object, and then copies, pulls, follows or
+//! A flight asks the key's owner. Otherwise it finds out which node holds or is filling the object,
+//! and then copies, pulls, follows or
 //! fills. If a source is lost, the next one continues from the received data if it has the same
 //! version; otherwise the object fails. Versions are never mixed.
 //!
@@ -87,6 +88,14 @@ impl FlightJob {
         if let Some(found) = self.find_arrived_object().await {
             return FlightEnd::found(found).into_step();
         }
+        if let Some(found) = self.read_from_owner().await {
+            return FlightEnd::found(found).into_step();
+        }
+        // Boxed, because most flights end above, and this future is large.
+        Box::pin(self.try_indexed_sources()).await
+    }
+
+    async fn try_indexed_sources(&mut self) -> FlightStep {
         if self.peers.stale_copy == StaleCopy::Wanted
             && let end @ FlightStep::End(_) = Box::pin(self.take_stale_copy()).await
         {

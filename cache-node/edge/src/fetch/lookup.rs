@@ -154,6 +154,7 @@ impl Fetcher {
         if request.method == Method::HEAD
             && !flights.has(&request.key)
             && self.inner.store.get(&request.key).await.is_none()
+            && !(trusts_tier_reply && Box::pin(self.inner.relay(request.key)).await.is_some())
             && !(seeks_stale && self.inner.find_holders(&request.site, request.key).await.is_some())
         {
             return Ok(ReadState::Pass);

@@ -6,6 +6,8 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `borrowed_uses` | tells owners what this node serves from its memory |
+//! | `owner` | serves and stores small objects for other nodes |
 //! | `prefetch` | fetches objects that nobody has requested yet |
 //! | `pin_capture` | turns the response to a URL into the answer of a pin |
 //! | `named` | sends the requests of a name as its clients would |
@@ -28,6 +30,7 @@
 //! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
 //! home.
 
+mod borrowed_uses;
 mod by_key;
 mod compressed;
 mod flight_steps;
@@ -35,6 +38,7 @@ mod flights;
 mod lookup;
 mod named;
 mod outage;
+mod owner;
 mod pin_capture;
 mod pinned;
 mod prefetch;
@@ -54,7 +58,7 @@ use parking_lot::Mutex;
 use shoal_http::rights::PermissionKey;
 use shoal_http::site::Sites;
 use shoal_proto::ObjectId;
-use shoal_swarm::{Fills, Gatherer, Peers};
+use shoal_swarm::{ExchangeClient, Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
 pub use named::NamedDocument;
@@ -121,6 +125,9 @@ pub struct Fetcher {
 pub(crate) struct FetcherState {
     parts: FetchParts,
     gatherer: Gatherer,
+    exchange: ExchangeClient,
+    /// Locks that let one read per key leave this node's zone for other nodes.
+    relay_locks: Locks<shoal_proto::ObjectKey>,
     flights: Arc<Flights>,
     recent: Mutex<SharingHistory>,
     /// Locks that let only one reader at a time fetch an object's missing chunks.
@@ -151,6 +158,8 @@ impl Fetcher {
     pub fn new(parts: FetchParts, tasks: Tasks) -> Self {
         let (me, view) = (parts.directory.node_id(), parts.directory.watch_view());
         let inner = FetcherState {
+            exchange: ExchangeClient::new(parts.peers.clone(), me, view.clone()),
+            relay_locks: Locks::default(),
             gatherer: Gatherer { peers: parts.peers.clone(), me, view },
             parts,
             flights: Arc::default(),

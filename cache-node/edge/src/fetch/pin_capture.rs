@@ -237,7 +237,10 @@ impl Fetcher {
         }
         let is_whole =
             |it: &Arc<StoredObject>| it.is_whole() && parts::total(it.manifest().head()).is_none();
-        let stored = store.get(&key).await.filter(is_whole);
+        let stored = match store.get(&key).await.filter(is_whole) {
+            Some(stored) => Box::pin(self.inner.keep_on_disk(stored)).await,
+            None => None,
+        };
         stored.map(Some).ok_or_else(|| "the node has no room for it; raise store.budget".to_owned())
     }
 }

@@ -155,7 +155,9 @@ impl Fetcher {
                 let parts = list_parts(stored.manifest().head());
                 keys.extend(parts.iter().map(|part| part.key(&self.inner.secret, &key)));
                 if stored.is_whole() && keys.iter().all(|part| self.inner.has_part(part)) {
+                    let Some(_) = Box::pin(self.inner.keep_on_disk(stored)).await else { break };
                     keys.push(key);
+                    keys.iter().for_each(|key| self.inner.store.expect_use(key));
                     return Ok(keys);
                 }
             }

@@ -150,6 +150,12 @@ impl Fetcher {
 
     /// `checked` is the result of [`Fetcher::check_pins`].
     async fn run_purge_pass(&self, pass: PurgePass, checked: u64) {
+        let directory = Arc::clone(&self.inner.directory);
+        let is_fenced =
+            move |head: &ObjectHead| directory.fences(|it| it.should_remove(&head.into()));
+        if self.inner.store.forget_borrowed_where(is_fenced).await.is_err() {
+            return;
+        }
         let mut after: Option<ObjectKey> = None;
         let mut removed = 0;
         loop {

@@ -19,6 +19,7 @@ use shoal_tier::pins::mirror::{PinDemand, PinMirror};
 use super::{PinKeeper, StoredVersion, TICK};
 use crate::clock;
 use crate::fetch::HandoffResult;
+use crate::membership::owners::CopyTarget;
 
 /// Interval between two passes over all kept objects while the nodes do not change.
 const PASS_INTERVAL: Duration = Duration::from_secs(600);
@@ -210,7 +211,11 @@ impl PinKeeper {
                 let last = requested.get(&(pinned.key, *node));
                 if last.is_none_or(|at| clock::since(*at) >= REQUEST_AGAIN_AFTER) {
                     targets.push((pinned.key, *node));
-                    calls.push(self.parts.fetcher.hand_off_copy(pinned.key, pinned.object, *node));
+                    calls.push(self.parts.fetcher.hand_off_copy(
+                        pinned.key,
+                        pinned.object,
+                        CopyTarget::required(*node),
+                    ));
                 }
             }
         }

@@ -111,7 +111,7 @@ impl PinKeeper {
             // This node may have missed a purge of the lost index.
             self.parts.fetcher.remove_fenced(vec![key]).await;
             let Some(stored) = self.parts.store.get(&key).await else { return };
-            if let Err(error) = self.parts.directory.publish(None, stored.manifest()).await {
+            if let Err(error) = self.parts.directory.publish(None, None, stored.manifest()).await {
                 tracing::debug!(%error, "a pinned object was not published");
             }
         };

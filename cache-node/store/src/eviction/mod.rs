@@ -10,8 +10,7 @@
 //! | main | entries that were used again or returned soon | evicted if not used since their last turn |
 //! | ghost | fingerprints of entries evicted from small | when they return, or after evictions of 1.5 times the capacity |
 //!
-//! The caller can spare a victim ([`S3Fifo::victim_sparing`]), a bounded number of times per
-//! search, so that last copies are evicted last. The caller can keep a separate [`Ghost`] to learn
+//! The caller can keep a separate [`Ghost`] to learn
 //! what a larger cache would still hold. A scan of entries that are used once passes through small
 //! and never displaces main.
 //!

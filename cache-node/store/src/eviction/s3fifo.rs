@@ -23,9 +23,6 @@ const USES_TO_MAIN: u8 = 2;
 /// In a CDN's trace, this reduced misses by 0.3 to 0.6 points at equal missed bytes.
 const USES_TO_MAIN_BELOW_MEAN: u8 = 1;
 
-/// Most entries that are spared in one search for a victim.
-const SPARES_MAX: usize = 64;
-
 /// The index of each queue.
 const SMALL: usize = 0;
 const MAIN: usize = 1;
@@ -144,6 +141,18 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
         }
     }
 
+    /// Gives `key` enough uses to reach main.
+    pub fn mark_popular(&self, key: &K) {
+        (0..USES_TO_MAIN).for_each(|_| self.on_use(key));
+    }
+
+    /// Whether `key` is in main, or will move there.
+    pub fn is_popular(&self, key: &K) -> bool {
+        self.entries
+            .get(key)
+            .is_some_and(|it| it.queue == MAIN || it.uses.load(Ordering::Relaxed) >= USES_TO_MAIN)
+    }
+
     /// Removes `key` for another reason than eviction; false if it was not in the cache.
     pub fn on_remove(&mut self, key: &K) -> bool {
         let Some(entry) = self.entries.remove(key) else { return false };
@@ -154,27 +163,14 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
 
     /// Removes and returns the next victim; `None` if all entries are `held`. Repeated calls empty
     /// the cache except for held entries.
-    pub fn victim(&mut self, held: impl Fn(&K) -> bool) -> Option<K> {
-        self.victim_sparing(|key, is_next| !is_next && held(key))
-    }
-
-    /// Like [`S3Fifo::victim`]. `keep` is called a second time, with true, for an entry that would
-    /// be evicted next: if it returns true again, the entry gets another turn in main, a limited
-    /// number of times per search.
-    pub fn victim_sparing(&mut self, mut keep: impl FnMut(&K, bool) -> bool) -> Option<K> {
+    pub fn victim(&mut self, mut held: impl FnMut(&K) -> bool) -> Option<K> {
         self.full = true;
-        let mut spares = 0;
-        let mut keep = |key: &K, is_next: bool| {
-            let kept = (!is_next || spares < SPARES_MAX) && keep(key, is_next);
-            spares += usize::from(is_next && kept);
-            kept
-        };
         let order: &[usize] = match self.bytes[SMALL] > self.small_bytes {
             true => &[SMALL, MAIN],
             // Small may contain all entries, or all of its entries may move to main.
             false => &[MAIN, SMALL, MAIN],
         };
-        order.iter().find_map(|queue| self.victim_in(*queue, &mut keep))
+        order.iter().find_map(|queue| self.victim_in(*queue, &mut held))
     }
 
     /// Reinserts a victim of which only a part was evicted. The rest is evicted next, unless it is
@@ -185,25 +181,29 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
         self.push_at(oldest_place - 1, key, bytes, SMALL);
     }
 
-    /// The approximate next victims: up to `limit` of the oldest entries of each queue, including
-    /// those that were used since their last turn.
-    pub fn next_victims(&self, limit: usize) -> impl Iterator<Item = K> {
-        self.queues.iter().flat_map(move |queue| queue.values().take(limit).copied())
+    /// Whether `key` was evicted recently without having reached main.
+    pub fn was_evicted(&self, key: &K) -> bool {
+        self.ghost.contains(key)
     }
 
-    fn victim_in(&mut self, queue: usize, keep: &mut impl FnMut(&K, bool) -> bool) -> Option<K> {
+    #[cfg(test)]
+    pub(crate) fn count_uses(&self, key: &K) -> u8 {
+        self.entries[key].uses.load(Ordering::Relaxed)
+    }
+
+    fn victim_in(&mut self, queue: usize, held: &mut impl FnMut(&K) -> bool) -> Option<K> {
         let mean_bytes = self.bytes() / (self.len().max(1) as u64);
         let entries = self.queues[queue].len();
         let turns = match queue {
             SMALL => entries,
             // Each turn reduces an entry's uses by one, so this many turns find every possible
             // victim.
-            _ => entries.saturating_mul(usize::from(USES_MAX) + 1) + SPARES_MAX,
+            _ => entries.saturating_mul(usize::from(USES_MAX) + 1),
         };
         for _ in 0..turns {
             let (_, key) = self.queues[queue].pop_first()?;
             let entry = self.entries.get_mut(&key)?;
-            if !keep(&key, false) {
+            if !held(&key) {
                 let uses = entry.uses.get_mut();
                 let has_uses = match queue {
                     SMALL if entry.bytes < mean_bytes => *uses >= USES_TO_MAIN_BELOW_MEAN,
@@ -211,7 +211,7 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
                     _ => *uses > 0,
                 };
                 self.bytes[queue] -= entry.bytes;
-                if !has_uses && !keep(&key, true) {
+                if !has_uses {
                     if queue == SMALL {
                         self.ghost.remember(&key, entry.bytes);
                     }
@@ -219,7 +219,7 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
                     return Some(key);
                 }
                 *uses = if queue == SMALL { 0 } else { uses.saturating_sub(1) };
-                self.promoted += u64::from(queue == SMALL && has_uses);
+                self.promoted += u64::from(queue == SMALL);
                 entry.queue = MAIN;
                 self.bytes[MAIN] += entry.bytes;
             }

@@ -165,38 +165,3 @@ fn only_entry_is_evicted_regardless_of_its_uses() {
     assert_eq!(cache.victim(|_| false), Some(1));
     assert!(cache.is_empty());
 }
-
-#[test]
-fn spared_entries_stay_while_others_are_evictable() {
-    let mut cache = S3Fifo::new(1000);
-    (0..10).for_each(|key| cache.on_insert(key, 100));
-    let order: Vec<i32> =
-        std::iter::from_fn(|| cache.victim_sparing(|key, is_next| is_next && key % 2 == 0))
-            .take(5)
-            .collect();
-    assert!(order.iter().all(|key| key % 2 == 1), "{order:?}");
-    assert_eq!(cache.victim_sparing(|_, is_next| is_next).map(|key| key % 2), Some(0));
-}
-
-#[test]
-fn spares_per_search_are_bounded() {
-    let mut cache = S3Fifo::new(100_000);
-    (0..1000).for_each(|key| cache.on_insert(key, 100));
-    let mut asked = 0;
-    let victim = cache.victim_sparing(|_, is_next| {
-        asked += usize::from(is_next);
-        is_next
-    });
-    assert!(victim.is_some());
-    assert_eq!(asked, 64);
-    assert_eq!(cache.len(), 999);
-}
-
-#[test]
-fn next_victims_predicts_evictions() {
-    let mut cache = S3Fifo::new(1000);
-    (0..10).for_each(|key| cache.on_insert(key, 100));
-    let next: HashSet<i32> = cache.next_victims(3).collect();
-    let victims: Vec<i32> = std::iter::from_fn(|| cache.victim(|_| false)).take(3).collect();
-    assert!(victims.iter().all(|victim| next.contains(victim)), "{victims:?} of {next:?}");
-}

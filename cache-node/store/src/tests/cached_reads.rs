@@ -59,14 +59,14 @@ async fn small_file_is_a_hit_only_if_it_is_wanted_and_intact() {
         return skip::skip("the temporary directory is not on ext4, XFS or Btrfs");
     }
     let object = put(&store, 1, CHUNK).await;
-    store.watch_reuse(&key(1), object.object_id());
+
     assert!(store.hit_from_file(&key(1), |_| false).is_none());
-    assert!(store.take_reused().is_empty(), "an unwanted object was not used");
+    assert_eq!(count_uses(&store, 1), 0, "an unwanted object was not used");
 
     let hit = store.hit_from_file(&key(1), |_| true).unwrap();
     assert!(*hit.body() == body(1, CHUNK));
     assert_eq!(hit.source(), metrics::ResponseSource::Disk);
-    assert_eq!(store.take_reused().len(), 1);
+    assert_eq!(count_uses(&store, 1), 1);
 
     std::fs::write(store.shared.disk.bodies.path(object.file_number()), body(2, CHUNK)).unwrap();
     assert!(store.hit_from_file(&key(1), |_| true).is_none());

@@ -1,13 +1,14 @@
 //! Tests with a real disk and a real catalog.
 
+mod borrowed;
 mod budget;
 mod cached_reads;
 mod damage;
 mod disk_full;
+mod duplicates;
 mod faults;
 mod finish_queue;
 mod kill;
-mod last_copies;
 mod million;
 mod missing_chunks;
 mod pass_through;
@@ -15,7 +16,6 @@ mod protection;
 mod read_chunks;
 mod replace;
 mod restart;
-mod reuse;
 mod round_trip;
 #[path = "../../../../ci/skip.rs"]
 mod skip;
@@ -167,4 +167,8 @@ fn copy_directory(from: &Path, to: &Path) {
             std::fs::copy(entry.path(), target).unwrap();
         }
     }
+}
+
+fn count_uses(store: &Store, number: u64) -> u8 {
+    crate::read(&store.shared.table).count_uses(&key(number))
 }

@@ -122,9 +122,10 @@ async fn verification_finds_damage_that_the_memory_cache_hides() {
     let store = open(dir.path(), 8 * MIB, 8 * MIB).await;
     let object = put_protected(&store, 1, 2 * CHUNK).await;
     assert_stored(&store, 1, 2 * CHUNK).await;
-    store.watch_reuse(&key(1), object);
+    store.unprotect(vec![(key(1), object)]).await.unwrap();
     assert_eq!(store.verify(&key(1)).await, 2 * CHUNK as u64);
-    assert_eq!(store.take_reused(), [], "verification is not a use");
+    assert_eq!(count_uses(&store, 1), 0, "verification is not a use");
+    store.protect(vec![(key(1), object)]).await.unwrap();
     let (path, _) = files(dir.path()).pop().unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(b"damage", CHUNK as u64).unwrap();

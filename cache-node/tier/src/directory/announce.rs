@@ -10,17 +10,19 @@ use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, NodeId, ObjectId, ObjectKey, ObjectRef};
 use tokio::sync::mpsc;
 
+use super::Directory;
 use super::homes::SuperNodeClient;
-use super::{BUSY_GATHER_MS, Directory};
 use crate::ms;
 
 /// Most changes that wait to be sent. If the queue is full, callers wait.
 pub(super) const QUEUE_MAX: usize = 4_096;
 /// How long changes are collected for one batch, in milliseconds.
 const GATHER_MS: u64 = 10;
-/// How many periods a busy node collects changes that only add complete objects. A log entry costs
-/// the tier more CPU time than a small transfer, and other holders serve these objects meanwhile.
-const BUSY_PERIODS_MAX: usize = 4;
+/// The same for a busy node.
+const BUSY_GATHER_MS: u64 = 100;
+/// How many periods a busy node collects changes of whole objects. A log entry costs the tier more CPU
+/// time than the few calls for an object that was just evicted.
+const BUSY_PERIODS_MAX: usize = 16;
 /// Pause after a batch that could not be committed, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 200;
 
@@ -121,10 +123,10 @@ async fn gather_changes(
     }
 }
 
-/// PURE. Whether the batch is large, or may report a loss: the tier would send other nodes here in
-/// vain.
+/// PURE. Whether the batch is large, or has chunks that other downloads may wait for.
 fn is_urgent(batch: &[HoldingChange]) -> bool {
-    batch.len() >= QUEUE_MAX || batch.iter().any(|change| change.held != HeldChunks::All)
+    batch.len() >= QUEUE_MAX
+        || batch.iter().any(|change| matches!(change.held, HeldChunks::Some(_)))
 }
 
 /// PURE. Splits the changes so that each part fits into an announcement.
@@ -190,16 +192,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_small_batch_of_complete_objects_may_wait() {
+    fn only_a_small_batch_of_whole_objects_may_wait() {
         let (key, object) = (ObjectKey::new([1; 32]), ObjectId::new([1; 32]));
         let change = |held| HoldingChange { key, object, held };
         let mut batch = vec![change(HeldChunks::All); QUEUE_MAX - 1];
         assert!(!is_urgent(&batch));
         batch.push(change(HeldChunks::All));
         assert!(is_urgent(&batch));
-        for loss in [HeldChunks::Nothing, HeldChunks::Some(vec![1])] {
-            assert!(is_urgent(&[change(HeldChunks::All), change(loss)]));
-        }
+        assert!(!is_urgent(&[change(HeldChunks::Nothing)]));
+        assert!(is_urgent(&[change(HeldChunks::All), change(HeldChunks::Some(vec![1]))]));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use shoal_proto::wire::v1;
 use tokio::sync::{mpsc, oneshot};
 
 use super::homes::SuperNodeClient;
-use super::{BUSY_GATHER_MS, Directory, GrantedLease};
+use super::{Directory, GrantedLease};
 use crate::{clock, ms};
 
 /// Most publications that wait for a batch. Further ones are sent by themselves.
@@ -22,11 +22,13 @@ pub(super) const QUEUE_MAX: usize = 4_096;
 /// A batch is closed once its objects have this size, in bytes. They cannot be evicted before they
 /// are published.
 const BATCH_OBJECT_BYTES: u64 = 4 * 1024 * 1024;
+/// How long publications are collected for one batch, in milliseconds.
+const GATHER_MS: u64 = 800;
 /// Most batches that are sent at once, so that a hanging super-node delays only its own batches.
 const BATCHES_AT_ONCE: usize = 64;
 /// Objects that are fresh for less than this many milliseconds are not batched: their next version
 /// could be published first.
-const FRESH_MS_MIN: u64 = 1_000;
+const FRESH_MS_MIN: u64 = 4_000;
 
 /// A publication that waits for its batch.
 pub(super) struct QueuedPublication {
@@ -107,7 +109,7 @@ async fn gather_batch(
         }
     };
     // After this time, the batch is sent as it is.
-    let _ = tokio::time::timeout(ms(BUSY_GATHER_MS), gathering).await;
+    let _ = tokio::time::timeout(ms(GATHER_MS), gathering).await;
     Some(batch)
 }
 

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use crate::ms;
 
-/// What one miss adds to the level, in milliseconds. The level rises above 50 misses per second.
-const MISS_MS: u64 = 20;
+/// What one miss adds to the level, in milliseconds. The level rises above 10 misses per second.
+const MISS_MS: u64 = 100;
 /// Misses that may arrive at once before the node is busy.
 const BURST_MISSES: u64 = 64;
 /// The highest level, in misses. It limits how long a node stays busy after its last miss.
-const LEVEL_MISSES_MAX: u64 = 96;
+const LEVEL_MISSES_MAX: u64 = 73;
 
 /// The recent rate of misses.
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn only_a_sustained_rate_makes_a_node_busy() {
         for (count, interval_ms, is_busy) in
-            [(64, 0, false), (65, 0, true), (10_000, 20, false), (100, 10, false), (200, 10, true)]
+            [(64, 0, false), (65, 0, true), (10_000, 100, false), (100, 50, false), (200, 50, true)]
         {
             let (rate, now) = record_misses(count, interval_ms);
             assert_eq!(rate.is_busy(now), is_busy, "{count} misses, {interval_ms} ms apart");

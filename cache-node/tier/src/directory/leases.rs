@@ -119,6 +119,12 @@ impl Directory {
     }
 
     async fn shadow(&self, home: &Member, request: v1::ShadowRequest, deadline_ms: u64) {
+        if let Some(reply) =
+            self.send_on_stream(home, v1::lease_call::Call::Shadow(request.clone()))
+            && !matches!(tokio::time::timeout(ms(deadline_ms), reply).await, Ok(Err(_)))
+        {
+            return;
+        }
         let report = async {
             let mut client = self.index_client(home)?;
             with_deadline(ms(deadline_ms), client.shadow(request)).await

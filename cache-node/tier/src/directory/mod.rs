@@ -4,7 +4,8 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | acquires, publishes and releases keys |
+//! | `mod` | publishes and releases keys |
+//! | `acquire` | looks up and acquires keys |
 //! | `session` | sends heartbeats; receives the view, fences, sites and the session lease |
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
@@ -15,6 +16,7 @@
 //! | `homes` | calls a key's home, with failover |
 //! | `local_replica` | finds fresh objects in the index of this process |
 //! | `leases` | renews this node's fill leases at two homes |
+//! | `lease_streams` | sends a busy node's requests for leases together |
 //! | `batches` | publishes the fills of a busy node in batches |
 //! | `busy` | PURE: whether this node is busy with misses |
 //! | `followed` | stores on disk which tier this node follows |
@@ -23,6 +25,7 @@
 //! | `types` | requests and replies |
 //! | `backlog` | PURE: changes that the tier must receive once it answers again |
 
+mod acquire;
 mod announce;
 mod backlog;
 mod batches;
@@ -32,6 +35,7 @@ mod followed;
 mod holders;
 mod homes;
 mod labels;
+mod lease_streams;
 mod leases;
 mod local_replica;
 mod pins;
@@ -52,7 +56,7 @@ use parking_lot::{Mutex, RwLock};
 use shoal_proto::limits::{RPC_DEADLINE_MS, VERIFY_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
-use shoal_proto::{Manifest, ManifestId, NodeId, ObjectKey, RpcError};
+use shoal_proto::{Manifest, NodeId, ObjectKey, RpcError};
 use tokio::sync::{mpsc, watch};
 
 pub use announce::{HeldChunks, HoldingChange};
@@ -66,7 +70,7 @@ pub use types::{
     SecretFingerprint, SitesHook, StoredObjectLookup,
 };
 
-use homes::{Deadline, RecentFailures, SuperNodeClient};
+use homes::{RecentFailures, SuperNodeClient};
 use types::index_head;
 pub(crate) use types::parse_acquire_reply;
 
@@ -86,13 +90,12 @@ use crate::{clock, ms};
 const TIERLESS_AFTER_MS: u64 = 500;
 /// Interval at which the lease is polled during that wait, in milliseconds.
 const LEASE_POLL_INTERVAL_MS: u64 = 25;
-/// How long a busy node collects publications and announcements for one batch, in milliseconds.
-const BUSY_GATHER_MS: u64 = 50;
 
 /// The receiving ends of the queues that the directory's tasks serve.
 struct DirectoryQueues {
     changes: mpsc::Receiver<HoldingChange>,
     publications: mpsc::Receiver<batches::QueuedPublication>,
+    streams: mpsc::Receiver<lease_streams::NewStream>,
 }
 
 /// A node's client of the tier.
@@ -124,6 +127,7 @@ pub struct Directory {
     draining: watch::Sender<bool>,
     changes: mpsc::Sender<HoldingChange>,
     publications: mpsc::Sender<batches::QueuedPublication>,
+    lease_streams: lease_streams::LeaseStreams,
     miss_rate: Mutex<busy::MissRate>,
     local_home: OnceLock<LocalHome>,
     local_replica: OnceLock<LocalReplica>,
@@ -145,11 +149,13 @@ impl Directory {
         local: NodeHooks,
     ) -> Arc<Self> {
         let (directory, queues) = Self::new(config, channels.clone(), metrics, local);
-        let DirectoryQueues { changes, publications } = queues;
+        let DirectoryQueues { changes, publications, streams } = queues;
         let directory = Arc::new(directory);
         tasks.spawn_until_stopped("directory-session", directory.clone().keep_session());
         tasks.spawn_until_stopped("directory-leases", directory.clone().renew_leases());
         tasks.spawn_until_stopped("directory-announce", directory.clone().send_changes(changes));
+        tasks
+            .spawn_until_stopped("directory-acquire", directory.clone().run_lease_streams(streams));
         let publishing = directory.clone().send_publications(publications);
         tasks.spawn_until_stopped("directory-publish", publishing);
         tasks.spawn_until_stopped("home-nodes", directory.clone().renew_at_home_nodes());
@@ -167,6 +173,7 @@ impl Directory {
         fences.begin_tier(config.followed.get().map_or(0, |tier| tier.first_position()));
         let changes = mpsc::channel(announce::QUEUE_MAX);
         let publications = mpsc::channel(batches::QUEUE_MAX);
+        let (lease_streams, streams) = lease_streams::LeaseStreams::new();
         let directory = Self {
             channels,
             metrics,
@@ -184,6 +191,7 @@ impl Directory {
             draining: watch::Sender::default(),
             changes: changes.0,
             publications: publications.0,
+            lease_streams,
             miss_rate: Mutex::default(),
             local_home: OnceLock::new(),
             local_replica: OnceLock::new(),
@@ -195,7 +203,7 @@ impl Directory {
             config,
             local,
         };
-        (directory, DirectoryQueues { changes: changes.1, publications: publications.1 })
+        (directory, DirectoryQueues { changes: changes.1, publications: publications.1, streams })
     }
 
     /// Sets how the super-node in this process is queried. Only the first call has an effect.
@@ -271,123 +279,16 @@ impl Directory {
         false
     }
 
-    /// Queries the key's home, which returns the key's holders, its current filler, or a lease to
-    /// fill it.
-    ///
-    /// # Errors
-    /// When no super-node answers.
-    pub async fn acquire(
-        &self,
-        key: ObjectKey,
-        site: &str,
-        hints: &AcquireHints,
-    ) -> Result<AcquireOutcome, RpcError> {
-        let request = self.acquire_request(key, site, hints);
-        let start = clock::monotonic();
-        self.miss_rate.lock().record(start);
-        if let Some(reply) = self.find_in_local_replica(&key, hints, &request) {
-            return parse_acquire_reply(reply, (Grantor::Tier, request.fence_position));
-        }
-        let reply = loop {
-            if let Some(reply) = self.acquire_at_local_home(&key, &request).await {
-                break reply;
-            }
-            // While this node has a session lease, the tier exists, but may be slow or electing a
-            // leader. Waiting delays this request. Continuing without the tier could fetch the same
-            // bytes from the origin twice.
-            let total_timeout = self.lease_left() + ms(TIERLESS_AFTER_MS);
-            let deadline = Deadline::new(total_timeout, ms(RPC_DEADLINE_MS));
-            let called = self.call(&key, deadline, &request, SuperNodeClient::acquire).await;
-            let waited = || clock::since(start) >= ms(WRITE_DEADLINE_MS);
-            match called {
-                Err(error) if !homes::should_fail_over(&error) => return Err(error),
-                Err(_) if self.has_session_lease() && !waited() => {}
-                answered => break answered?,
-            }
-        };
-        let acquired = parse_acquire_reply(reply, (Grantor::Tier, request.fence_position))?;
-        if let AcquireOutcome::Fill(lease) = acquired {
-            self.hold_lease(key, lease).await;
-        }
-        Ok(acquired)
-    }
-
-    /// Like [`Directory::acquire`], but queries the key's home node. Used while no super-node
-    /// answers.
-    ///
-    /// # Errors
-    /// When no node answers, including this one.
-    pub async fn acquire_tierless(
-        &self,
-        key: ObjectKey,
-        site: &str,
-        hints: &AcquireHints,
-    ) -> Result<AcquireOutcome, RpcError> {
-        let request = self.acquire_request(key, site, hints);
-        let acquired =
-            parse_acquire_reply(self.acquire_at_home_nodes(&request).await?, (Grantor::Node, 0))?;
-        if let AcquireOutcome::Fill(lease) = acquired {
-            self.held_leases.insert(key, lease);
-            self.shadow_at_home_nodes(key, lease).await;
-        }
-        Ok(acquired)
-    }
-
-    /// Whether another node holds or fills the object, according to the key's home. Takes no lease.
-    pub async fn is_known(&self, key: ObjectKey, site: &str) -> bool {
-        self.lookup(key, site).await.is_some()
-    }
-
-    /// The other nodes that hold the object, fresh or not, or the one that fills it. Takes no lease.
-    pub async fn lookup(&self, key: ObjectKey, site: &str) -> Option<AcquireOutcome> {
-        let hints = AcquireHints::default();
-        let request =
-            v1::AcquireRequest { only_look: true, ..self.acquire_request(key, site, &hints) };
-        let grantor = (Grantor::Tier, request.fence_position);
-        let result = self.call(&key, RPC_DEADLINE_MS, &request, SuperNodeClient::acquire).await;
-        match result.and_then(|reply| parse_acquire_reply(reply, grantor)) {
-            Ok(known @ (AcquireOutcome::Have { .. } | AcquireOutcome::Follow { .. })) => {
-                Some(known)
-            }
-            // An older super-node ignores `only_look` and grants a lease.
-            Ok(AcquireOutcome::Fill(lease)) => {
-                self.release(key, Some(lease), 0).await;
-                None
-            }
-            Ok(AcquireOutcome::Pass) | Err(_) => None,
-        }
-    }
-
-    fn acquire_request(
-        &self,
-        key: ObjectKey,
-        site: &str,
-        hints: &AcquireHints,
-    ) -> v1::AcquireRequest {
-        let (suspect_node_id, suspect_lease_id) =
-            hints.suspect.map_or((0, 0), |(node, lease)| (node.0, lease.0));
-        v1::AcquireRequest {
-            key: key.to_wire(),
-            site: site.to_owned(),
-            node_id: self.config.me.node_id,
-            stale_manifest_id: hints.stale.map(ManifestId::to_wire).unwrap_or_default(),
-            suspect_node_id,
-            suspect_lease_id,
-            failed_holders: hints.failed.iter().map(|id| id.0).collect(),
-            fence_position: self.fence_position(),
-            since_position: hints.since,
-            only_look: false,
-        }
-    }
-
     /// Ends a fill with an object. Returns false if a later fence covers the object. After an error
     /// the lease still exists. Without the tier, the object is published as soon as the tier
-    /// answers again, and the result is true.
+    /// answers again, and the result is true. `holder` is the node that has stored the object, if that is
+    /// not this one.
     ///
     /// # Errors
     /// When the tier could not commit it in time.
     pub async fn publish(
         &self,
+        holder: Option<NodeId>,
         lease: Option<GrantedLease>,
         manifest: &Manifest,
     ) -> Result<bool, RpcError> {
@@ -399,6 +300,7 @@ impl Directory {
             lease_id: lease.map_or(0, |lease| lease.id.0),
             head: Some(head),
             more: Vec::new(),
+            holder_node_id: holder.map_or(0, |holder| holder.0),
         };
         let (node_lease, tier_lease) = match lease {
             Some(lease) if lease.grantor == Grantor::Node => (Some(lease), None),

@@ -153,6 +153,12 @@ impl FenceTable {
         known >= self.floor && self.verdict(subject) != FenceVerdict::Gone
     }
 
+    /// The position up to which no fence covers a stored object, for another node's
+    /// [`FenceTable::admits`]; `None` if a fence covers it.
+    pub fn vouch_for(&self, subject: &FenceSubject<'_>) -> Option<u64> {
+        (self.verdict(subject) == FenceVerdict::Clear).then_some(self.position)
+    }
+
     /// Records that a covered object enters the store. Returns the highest position from which a
     /// restarted process may resume until a later pass has ended: from a higher one, it would miss
     /// the fence.

@@ -71,7 +71,11 @@ pub(super) fn parse_publications(
         ));
     }
     let parse = |one: v1::PublishRequest| {
-        let (key, head) = check_published_head(one.head, node.0)?;
+        let (key, mut head) = check_published_head(one.head, node.0)?;
+        // A wrong holder costs a reader one failed call, like a false claim of the caller itself.
+        if one.holder_node_id != 0 {
+            head.publisher_node_id = one.holder_node_id;
+        }
         Ok((LeaseClaim { key, id: LeaseId(one.lease_id), node }, head))
     };
     std::iter::once(request).chain(more).map(parse).collect()
@@ -210,6 +214,7 @@ mod tests {
             lease_id: 1,
             head: Some(forged.clone()),
             more,
+            holder_node_id: 0,
         };
         let refused = |request| parse_publications(request).unwrap_err().field;
         assert_eq!(refused(publish(3, Vec::new())), "publisher_node_id");

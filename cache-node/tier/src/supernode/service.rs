@@ -7,9 +7,14 @@
 
 use std::sync::Arc;
 
-use shoal_proto::limits::{HOLDERS_ANSWERED_MAX, RPC_DEADLINE_MS, SITES_APPLY_MS};
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use shoal_proto::limits::{
+    HOLDERS_ANSWERED_MAX, LEASE_CALLS_AT_ONCE_MAX, RPC_DEADLINE_MS, SITES_APPLY_MS,
+};
 use shoal_proto::wire::v1::command::Command;
 use shoal_proto::wire::v1::index_server::IndexServer;
+use shoal_proto::wire::v1::lease_call::Call;
 use shoal_proto::wire::v1::raft_server::RaftServer;
 use shoal_proto::wire::{id_from, v1};
 use shoal_proto::{LeaseId, ObjectId, RpcError};
@@ -59,6 +64,40 @@ impl IndexService {
         let caller = node.authenticate_caller(request, id).await?;
         Ok((node, caller))
     }
+
+    async fn answer_lease_call(
+        &self,
+        stream: &Request<()>,
+        request: v1::LeaseCall,
+    ) -> Option<v1::AcquireReply> {
+        match request.call? {
+            Call::Acquire(request) => {
+                let (node, _) = self.authenticate(stream, request.node_id).await.ok()?;
+                node.answer_acquire(request).await.ok()
+            }
+            Call::Shadow(request) => self
+                .record_shadow(stream, &request)
+                .await
+                .ok()
+                .map(|()| v1::AcquireReply::default()),
+        }
+    }
+
+    async fn record_shadow<T>(
+        &self,
+        call: &Request<T>,
+        request: &v1::ShadowRequest,
+    ) -> Result<(), RpcError> {
+        let (node, caller) = self.authenticate(call, request.node_id).await?;
+        let id = home::validate_lease(request.lease_id, request.lease_ms)?;
+        let claim = LeaseClaim { key: id_from("key", &request.key)?, id, node: caller.id };
+        let began = Some(request.fence_position).filter(|position| *position > 0);
+        node.leases(|now_ms, leases| match request.ended {
+            true => leases.end(claim),
+            false => leases.shadow(now_ms, claim, began),
+        });
+        Ok(())
+    }
 }
 
 impl SuperNode {
@@ -106,6 +145,7 @@ impl SuperNode {
 
 #[tonic::async_trait]
 impl v1::index_server::Index for IndexService {
+    type LeasesStream = BoxStream<'static, Result<v1::LeaseReply, Status>>;
     type SessionStream = rpc::UnbufferedStream<v1::SessionDown>;
 
     async fn whois(&self, request: Request<v1::WhoisRequest>) -> IndexReply<v1::WhoisReply> {
@@ -147,16 +187,28 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(node.answer_acquire(request.into_inner()).await?))
     }
 
+    async fn leases(
+        &self,
+        request: Request<Streaming<v1::LeaseCall>>,
+    ) -> IndexReply<Self::LeasesStream> {
+        let (metadata, extensions, requests) = request.into_parts();
+        let call = Arc::new((self.clone(), Request::from_parts(metadata, extensions, ())));
+        let answer = move |(number, request): (usize, Result<v1::LeaseCall, Status>)| {
+            let call = Arc::clone(&call);
+            async move {
+                let (service, caller) = &*call;
+                let reply = service.answer_lease_call(caller, request?).await;
+                Ok(v1::LeaseReply { number: number as u64, reply })
+            }
+        };
+        let requests = requests.take_until(tokio::time::sleep(ms(RPC_DEADLINE_MS)));
+        Ok(Response::new(
+            requests.enumerate().map(answer).buffer_unordered(LEASE_CALLS_AT_ONCE_MAX).boxed(),
+        ))
+    }
+
     async fn shadow(&self, request: Request<v1::ShadowRequest>) -> IndexReply<v1::ShadowReply> {
-        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
-        let request = request.into_inner();
-        let id = home::validate_lease(request.lease_id, request.lease_ms)?;
-        let claim = LeaseClaim { key: id_from("key", &request.key)?, id, node: caller.id };
-        let began = Some(request.fence_position).filter(|position| *position > 0);
-        node.leases(|now_ms, leases| match request.ended {
-            true => leases.end(claim),
-            false => leases.shadow(now_ms, claim, began),
-        });
+        self.record_shadow(&request, request.get_ref()).await?;
         Ok(Response::new(v1::ShadowReply {}))
     }
 

@@ -138,7 +138,7 @@ pub async fn publish(
         publisher_node_id: node_id,
         labels: None,
     };
-    let request = v1::PublishRequest { node_id, lease_id, head: Some(head), more: Vec::new() };
+    let request = v1::PublishRequest { node_id, lease_id, head: Some(head), ..Default::default() };
     with_deadline(WRITE_DEADLINE, client(channel).publish(request)).await.map(drop)
 }
 

@@ -103,7 +103,8 @@ impl FetcherState {
     fn may_compress(&self, original: &StoredObject) -> bool {
         self.may_serve(original)
             && original.is_whole()
-            && self.store.locate(&original.manifest().head().key) == Some(original.object_id())
+            && (original.is_borrowed()
+                || self.store.locate(&original.manifest().head().key) == Some(original.object_id()))
     }
 
     /// Returns once the store has the copy, or the copy is no longer needed.

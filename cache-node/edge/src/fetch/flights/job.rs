@@ -154,12 +154,18 @@ impl FlightJob {
         if is_current && self.inner.may_serve(&found) {
             return Some(FoundObject::stored(found, Lookup::Hit));
         }
+        self.adopt_as_stale(found);
+        None
+    }
+
+    /// Makes an object that cannot be served as it is the one that the flight validates.
+    pub(crate) fn adopt_as_stale(&mut self, object: Arc<StoredObject>) {
+        let head = object.manifest().head();
         // Another variant's validator says nothing about this one.
         if self.inner.directory.verdict(head) != FenceVerdict::Gone && self.selects(head) {
-            self.known.stale = Some(found.manifest_id());
-            self.stale = Some(found);
+            self.known.stale = Some(object.manifest_id());
+            self.stale = Some(object);
         }
-        None
     }
 
     /// Creates the error for an unreachable origin.

@@ -22,8 +22,6 @@ pub(crate) struct OriginState {
     pub(crate) validation_lock: Option<OwnedMutexGuard<()>>,
     /// The range that this node chose to request, as opposed to the client's.
     pub(crate) requested: Option<Range<u64>>,
-    /// The filled object is copied only after its second request.
-    pub(crate) defers_copies: bool,
 }
 
 /// The state of a flight's transfers from other nodes.
@@ -33,6 +31,8 @@ pub(crate) struct PeerState {
     /// The object that the flight last tried to pull. The excluded holders lack only this object.
     pub(crate) pulled_object: Option<ObjectId>,
     pub(crate) slow_holders: SlowHolders,
+    /// The key's owner was asked, and has no usable object.
+    pub(crate) is_missing_at_owner: bool,
     /// The flight followed a fill without a client, and a client has since begun to read the
     /// object.
     pub(crate) gained_reader: bool,

@@ -4,7 +4,7 @@
 //! An object of more than a few chunks is copied after its first readers have it, since a copy
 //! takes as much CPU, disk and network as the first download. If the origin is slow, the object is
 //! copied while it grows. If the filling node is lost before the copy, the origin sends the object
-//! again. [`super::deferred_copies`] describes when a small object is copied later.
+//! again. Small objects are [sent](super::to_owner) instead.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use shoal_http::caching::parts::ObjectPart;
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::upstream;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{NodeId, ObjectId, ObjectKey};
+use shoal_proto::{ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, FOLLOWED_WHOLE_CHUNKS, Live, Source, SourcePart};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -23,7 +23,8 @@ use crate::fetch::flights::holders::{ObjectHolders, RemoteFill};
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::request::types::{Extent, FetchRequest};
 use crate::fetch::{FetchParts, Fetcher, FetcherState};
-use crate::membership::placement;
+use crate::membership::owners::{self, CopyTarget};
+use crate::store::StoredObject;
 
 /// Maximum number of copies taken concurrently.
 const COPIES_MAX: usize = 8;
@@ -65,10 +66,16 @@ impl Fetcher {
                 request.extent = Extent::Part { part, reads: None };
             }
             let mut job = FlightJob::new(&self.inner, request.in_background(), flight);
+            let (store, key, is_popular) =
+                (Arc::clone(&self.inner.store), copy.key, copy.is_popular);
             job.purpose = FlightPurpose::Copy(Box::new(copy));
             self.inner.tasks.spawn("copy", async move {
+                store.forget_borrowed(&key);
                 job.prepare_pinned_copy().await;
                 job.run().await;
+                if is_popular {
+                    store.expect_use(&key);
+                }
                 drop(slot);
             });
         }
@@ -79,23 +86,35 @@ impl Fetcher {
         &self,
         key: ObjectKey,
         object: ObjectId,
-        to: NodeId,
+        to: CopyTarget,
     ) -> HandoffResult {
         let stored = self.inner.store.get(&key).await.filter(|it| it.object_id() == object);
         let Some(stored) = stored else { return HandoffResult::Gone };
+        self.inner.request_copy(&stored, to).await
+    }
+}
+
+impl FetcherState {
+    /// Asks a node to pull an object from this one.
+    pub(super) async fn request_copy(
+        &self,
+        stored: &StoredObject,
+        to: CopyTarget,
+    ) -> HandoffResult {
         let head = stored.manifest().head();
-        if self.inner.directory.is_purged(head) {
+        if self.directory.is_purged(head) {
             return HandoffResult::Gone;
         }
-        let view = self.inner.directory.view();
-        let Some(member) = view.member(to) else { return HandoffResult::Refused };
+        let view = self.directory.view();
+        let Some(member) = view.member(to.node) else { return HandoffResult::Refused };
         // The store knows an object's site, but not its URL.
         let site = head.site.to_string();
         let (authority, target) = (String::new(), String::new());
         let source = Source { site, authority, target, part: None, secure: false };
-        let holder = self.inner.directory.node_id();
-        let copy = CopyRequest { key, object: Some(object), holder, lease: None, source };
-        match self.inner.peers.take_copy(member, copy).await {
+        let (key, object, holder) = (head.key, Some(stored.object_id()), self.directory.node_id());
+        let (is_spare, is_popular) = (to.is_spare, !to.is_spare && self.store.is_popular(&key));
+        let copy = CopyRequest { key, object, holder, lease: None, source, is_spare, is_popular };
+        match self.peers.take_copy(member, copy).await {
             Ok(true) => HandoffResult::Taken(stored.manifest().length()),
             Ok(false) => HandoffResult::Refused,
             Err(error) => {
@@ -225,19 +244,36 @@ impl FlightJob {
         };
         let lease = self.origin.lease.filter(|_| object.is_none()).map(|lease| lease.id);
         let holder = self.inner.directory.node_id();
-        CopyRequest { key: self.key(), object, holder, lease, source }
+        CopyRequest {
+            key: self.key(),
+            object,
+            holder,
+            lease,
+            source,
+            is_spare: false,
+            is_popular: false,
+        }
     }
 }
 
 impl FetcherState {
+    /// The nodes that should copy an object that this node has filled.
+    pub(super) fn select_copy_targets(&self, key: &ObjectKey) -> Vec<CopyTarget> {
+        let FetchParts { directory, copies, store, .. } = &self.parts;
+        owners::select_copy_targets(
+            &directory.view(),
+            key,
+            directory.node_id(),
+            *copies,
+            store.has_spare_room(0),
+        )
+    }
+
     fn request_copies(&self, copy: &CopyRequest) {
-        let FetchParts { directory, copies, .. } = &self.parts;
-        let view = directory.view();
-        let others = view.nodes_staying().map(|member| member.id).filter(|id| *id != copy.holder);
-        let chosen = placement::rank(&copy.key, others);
-        for id in chosen.into_iter().take(copies.saturating_sub(1)) {
-            let Some(member) = view.member(id).cloned() else { continue };
-            let (peers, copy) = (self.peers.clone(), copy.clone());
+        let view = self.directory.view();
+        for CopyTarget { node, is_spare } in self.select_copy_targets(&copy.key) {
+            let Some(member) = view.member(node).cloned() else { continue };
+            let (peers, copy) = (self.peers.clone(), CopyRequest { is_spare, ..copy.clone() });
             self.tasks.spawn("request-copy", async move {
                 if let Err(error) = peers.take_copy(&member, copy).await {
                     tracing::debug!(peer = member.name, %error, "a copy was not taken");

@@ -24,7 +24,7 @@ use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, StaleReason
 use crate::fetch::response::found::FoundObject;
 use crate::origin::OriginError;
 
-fn is_failure(head: &ObjectHead) -> bool {
+pub(crate) fn is_failure(head: &ObjectHead) -> bool {
     StatusCode::from_u16(head.status).is_ok_and(is_transient)
 }
 

@@ -12,10 +12,11 @@ use shoal_http::caching::{conditional, parts};
 use shoal_http::message::hop;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{Manifest, ObjectHead};
+use shoal_proto::{Manifest, NodeId, ObjectHead};
 use shoal_swarm::Live;
 
 use super::fill_body::BodyEnd;
+use super::from_owner::is_exchanged;
 use crate::clock;
 use crate::directory::{FenceVerdict, GrantedLease};
 use crate::fetch::flights::end::FlightEnd;
@@ -135,7 +136,7 @@ impl FlightJob {
         }
         let (status, headers, length) = classified.response.head();
         let head = self.build_head(classified.facts(status, headers, length), classified.position);
-        match self.inner.store.begin(head).await {
+        match self.begin_fill(head).await {
             Ok(partial) => self.fill_with_body(partial, classified.response.body).await,
             Err(error) => {
                 tracing::debug!(%error, "no room for an object, passing it through");
@@ -189,11 +190,11 @@ impl FlightJob {
         self.expose_to_readers(live.clone(), ResponseSource::Origin);
         self.entry.live(live.clone());
         // Other nodes follow the fill, so that no byte is lost with this node.
-        if is_ever_fresh(&live.head().freshness) && live.lease().is_some() {
-            self.origin.defers_copies = self.should_defer_copies(&live);
-            if !self.origin.defers_copies {
-                self.request_early_copies(&live);
-            }
+        if is_ever_fresh(&live.head().freshness)
+            && live.lease().is_some()
+            && !is_exchanged(live.head())
+        {
+            self.request_early_copies(&live);
         }
         live
     }
@@ -235,10 +236,7 @@ impl FlightJob {
             Some(Ok(stored)) => {
                 // New requests find the object in the store from here on.
                 self.land(FlightEnd::default());
-                if self.origin.defers_copies {
-                    self.inner.store.watch_reuse(&self.key(), stored.object_id());
-                }
-                self.publish(stored.manifest()).await;
+                Box::pin(self.place_filled(&stored, live.head())).await;
                 self.request_late_copies(live, stored.object_id());
             }
             Some(Err(error)) if live.is_storing() => {
@@ -253,8 +251,14 @@ impl FlightJob {
     /// Publishes a stored object to the tier, which ends the lease. Removes the object again if a
     /// purge covers it.
     pub(crate) async fn publish(&self, manifest: &Manifest) {
+        self.publish_for(None, manifest).await;
+    }
+
+    /// Like [`FlightJob::publish`], for an object that `holder` may have stored instead of this node.
+    pub(super) async fn publish_for(&self, holder: Option<NodeId>, manifest: &Manifest) {
         for _ in 0..PUBLISH_TRIES {
-            let refused = match self.inner.directory.publish(self.origin.lease, manifest).await {
+            let published = self.inner.directory.publish(holder, self.origin.lease, manifest);
+            let refused = match published.await {
                 Ok(published) => !published,
                 Err(error) => {
                     tracing::warn!(%error, "an object was not published");

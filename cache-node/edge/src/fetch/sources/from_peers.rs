@@ -47,8 +47,8 @@ impl FlightJob {
         let takes_stale = self.is_handoff() || self.peers.stale_copy == StaleCopy::Wanted;
         let is_hidden = (takes_stale && is_stale) || self.is_stale_by_site(manifest.head());
         self.peers.stale_copy = if is_hidden { StaleCopy::Arriving } else { StaleCopy::Unwanted };
-        if let Some(stale) = self.stale.as_ref().filter(|it| it.object_id() == holders.object) {
-            return self.renew_stale(stale.tier(), manifest).await;
+        if let Some(stale) = self.stale.clone().filter(|it| it.object_id() == holders.object) {
+            return self.renew_stale(&stale, manifest).await;
         }
         if body.is_none()
             && self.live.is_none()
@@ -90,16 +90,17 @@ impl FlightJob {
         }
     }
 
-    /// Gives the stale object, whose body is in `tier`, a holder's newer manifest.
-    async fn renew_stale(&mut self, tier: ResponseSource, manifest: Manifest) -> FlightStep {
+    /// Gives the stale object a holder's newer manifest.
+    async fn renew_stale(&mut self, stale: &StoredObject, manifest: Manifest) -> FlightStep {
         let Some(_admission) = self.inner.admit(manifest.head(), self.checked_position).await
         else {
             return FlightStep::NextSource;
         };
-        let Ok(stored) = self.inner.store.refresh(manifest).await else {
+        let Ok(stored) = self.inner.store.refresh_object(stale, manifest).await else {
             return FlightStep::NextSource;
         };
-        self.end_with_stored(stored, tier, Lookup::Revalidated).into_step()
+        self.place_pulled(&stored);
+        self.end_with_stored(stored, stale.tier(), Lookup::Revalidated).into_step()
     }
 
     /// Stores a verified body that came with its manifest. An empty body has no hash.
@@ -217,7 +218,10 @@ impl FlightJob {
                     ResponseSource::Peer,
                     self.lookup(),
                 ));
-                if !self.inner.remove_if_purged(stored.manifest().head()).await {
+                self.place_pulled(&stored);
+                if !self.inner.remove_if_purged(stored.manifest().head()).await
+                    && !stored.is_borrowed()
+                {
                     self.inner.announce(self.key(), stored.object_id()).await;
                 }
                 FlightEnd::default().into_step()
@@ -262,7 +266,13 @@ impl FlightJob {
     /// Starts a new object in the store. If there is no room, all requests pass through to the
     /// origin.
     pub(super) async fn begin(&self, head: ObjectHead) -> Result<Arc<Live>, FlightStep> {
-        let begun = self.inner.store.begin(head).await.map_err(|error| {
+        let store = &self.inner.store;
+        let begun = if self.should_borrow(&head) {
+            store.begin_borrowed(head)
+        } else {
+            store.begin(head).await
+        };
+        let begun = begun.map_err(|error| {
             if !matches!(error, StoreError::NoRoom { .. } | StoreError::NotStored { .. }) {
                 tracing::warn!(%error, "the store refused the object; passing it through");
             }

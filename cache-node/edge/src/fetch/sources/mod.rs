@@ -3,13 +3,14 @@
 //! | module | purpose |
 //! |---|---|
 //! | `from_store` | objects on this node, including variants and stale ones |
+//! | `from_owner` | small objects on the node that their key names |
 //! | `from_peers` | whole objects on other nodes |
 //! | `follow_fill` | fills that run on other nodes |
 //! | `followed_bytes` | the chunks and pieces of a small object that another node fills |
 //! | `stale_copies` | stale objects on other nodes, for validations and outages |
 //! | `slow_peers` | leaves holders that are silent or slow |
 //! | `copies` | requests, takes and hands off copies |
-//! | `deferred_copies` | copies small objects of a busy node at their second request |
+//! | `to_owner` | stores small objects on other nodes |
 //! | `from_origin` | the origin |
 //! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |
 //! | `validate` | asks the origin whether an object is still current |
@@ -22,12 +23,12 @@
 //! | `verify` | compares bodies with their digests |
 
 pub(super) mod copies;
-pub(super) mod deferred_copies;
 pub(super) mod failure;
 pub(super) mod fill_body;
 pub(super) mod follow_fill;
 pub(super) mod followed_bytes;
 pub(super) mod from_origin;
+mod from_owner;
 pub(super) mod from_peers;
 pub(super) mod from_store;
 pub(super) mod guest_fill;
@@ -36,6 +37,7 @@ pub(super) mod own_url;
 pub(super) mod resume_fill;
 pub(super) mod slow_peers;
 pub(super) mod stale_copies;
+mod to_owner;
 pub(super) mod validate;
 pub(super) mod verify;
 mod withdrawal;

@@ -264,7 +264,7 @@ impl FlightJob {
         }
         let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
         let refreshed = match self.inner.admit(manifest.head(), 0).await {
-            Some(_admission) => self.inner.store.refresh(manifest).await,
+            Some(_admission) => self.inner.store.refresh_object(&stale, manifest).await,
             None => return self.continue_without_stale("a purge arrived in the meantime"),
         };
         match refreshed {
@@ -276,7 +276,7 @@ impl FlightJob {
                     stored.clone(),
                     Lookup::Revalidated,
                 )));
-                self.publish(stored.manifest()).await;
+                Box::pin(self.place_validated(&stored)).await;
                 if !stored.is_whole() {
                     // The tier assumes that a publisher has all chunks.
                     self.inner.announce(self.key(), stored.object_id()).await;

@@ -54,7 +54,7 @@ pub(in crate::directory) fn home(stored: Option<ObjectId>) -> Directory {
 fn publish(home: &Directory, lease_id: u64, node: NodeId, object: ObjectId) {
     let (key, object_id) = (KEY.to_wire(), object.to_wire());
     let head = Some(v1::IndexHead { key, object_id, ..Default::default() });
-    let request = v1::PublishRequest { node_id: node.0, lease_id, head, more: Vec::new() };
+    let request = v1::PublishRequest { node_id: node.0, lease_id, head, ..Default::default() };
     home.handle_publish(request).unwrap();
 }
 

@@ -21,11 +21,10 @@ use crate::home::LeaseClaim;
 /// The invariant that a home ends a lease only after it has applied the publication.
 pub(super) const LEASE_OUTLASTS: &str = "a lease outlasts its publication";
 
-/// How long a batch collects publications, in milliseconds. It is longer than in production, so
-/// that the few keys of a run meet in batches.
-const GATHER_MS: u64 = 200;
+/// How long a batch collects publications, in milliseconds.
+const GATHER_MS: u64 = 800;
 /// Objects that are fresh for less than this many milliseconds are not batched.
-const FRESH_MS_MIN: u64 = 1_000;
+const FRESH_MS_MIN: u64 = 4_000;
 
 /// A head, and the lease that its publication ends.
 type SimPublication = (LeaseClaim, v1::IndexHead);

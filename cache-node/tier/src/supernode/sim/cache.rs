@@ -108,6 +108,8 @@ pub(super) struct NodeMemory {
     pub(super) expected: BTreeSet<u8>,
     /// Running fetches, with the requests that wait for each.
     pub(super) flights: BTreeMap<u8, Vec<oneshot::Sender<Option<SimObject>>>>,
+    /// Objects that are not on the disk.
+    pub(super) borrowed: BTreeMap<u8, SimObject>,
     /// Publications that wait for their batch.
     pub(super) batch: SimBatch,
 }
@@ -128,6 +130,7 @@ impl NodeMemory {
             held,
             expected,
             flights,
+            borrowed: BTreeMap::new(),
             batch: SimBatch::new(),
         }
     }
@@ -196,6 +199,7 @@ impl SimNode {
 
     pub(super) fn stored(&self, key: u8) -> Option<SimObject> {
         self.disk(|disk| disk.objects.get(&key).cloned())
+            .or_else(|| self.memory(|soft| soft.borrowed.get(&key).cloned()))
     }
 
     /// Returns the effect of the known fences on an object.
@@ -396,6 +400,7 @@ impl SimNode {
             }
             let Some(pass) = self.memory(|soft| soft.fences.begin_pass()) else { continue };
             passed_upto = pass.upto;
+            self.forget_purged_borrowed();
             self.disk(|disk| {
                 let doomed = |object: &SimObject| {
                     object

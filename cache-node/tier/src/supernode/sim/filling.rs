@@ -107,6 +107,9 @@ impl SimNode {
 
     /// Makes one attempt to fetch a key as the tier directs.
     async fn try_fetch(self: &Arc<Self>, key: u8, rng: &mut SimRng) -> Option<SimObject> {
+        if let Some(object) = self.read_from_owner(key).await {
+            return Some(object);
+        }
         let stale = self.stored(key).filter(|found| self.verdict(found) != FenceVerdict::Gone);
         let mut ask = KeyQuery {
             key: object_key(key),
@@ -184,7 +187,7 @@ impl SimNode {
         object.with_fence_subject(|of| self.memory(|soft| soft.fences.covering(of)))
     }
 
-    fn admits(&self, object: &SimObject, vouched: u64) -> bool {
+    pub(super) fn admits(&self, object: &SimObject, vouched: u64) -> bool {
         object.with_fence_subject(|of| self.memory(|soft| soft.fences.admits(of, vouched)))
     }
 
@@ -264,7 +267,7 @@ impl SimNode {
         if !self.try_admit(&object, vouched) {
             return None;
         }
-        self.disk(|disk| disk.objects.insert(object.key, object.clone()));
+        self.write_to_disk(&object);
         let (cache, copy) = (Arc::clone(self), object.clone());
         self.process().spawn(async move { cache.announce(&copy).await });
         Some(object)
@@ -315,10 +318,16 @@ impl SimNode {
         self.clock.sleep(ms - ms / 2).await;
         let failed = rng.one_in(20);
         let object = SimObject { key, version, fence_position, freshness, created_us, asked_us };
-        if !failed && self.try_admit(&object, 0) {
-            self.disk(|disk| disk.objects.insert(key, object.clone()));
+        let held = lease.map(|(id, _)| id);
+        if !failed
+            && held.is_some()
+            && let Some(owner) = self.store_at_owner(&object).await
+        {
+            self.publish(owner, &object, held).await;
+        } else if !failed && self.try_admit(&object, 0) {
+            self.write_to_disk(&object);
             match self.lease_holds() {
-                true => self.publish(&object, lease.map(|(id, _)| id)).await,
+                true => self.publish(self.me(), &object, held).await,
                 false => drop(self.process().spawn(Arc::clone(self).publish_later(object.clone()))),
             }
         }
@@ -335,11 +344,11 @@ impl SimNode {
             self.clock.sleep(TIER_POLL_MS).await;
         }
         if self.stored(object.key).is_some_and(|stored| stored == object) {
-            self.publish(&object, None).await;
+            self.publish(self.me(), &object, None).await;
         }
     }
 
-    async fn publish(self: &Arc<Self>, object: &SimObject, lease: Option<LeaseId>) {
+    async fn publish(self: &Arc<Self>, holder: NodeId, object: &SimObject, lease: Option<LeaseId>) {
         let head = v1::IndexHead {
             key: object_key(object.key).to_wire(),
             object_id: object.id().to_wire(),
@@ -349,7 +358,7 @@ impl SimNode {
             chunk_count: 1,
             fresh_until_ms: object.freshness.fresh_until_ms(),
             fence_position: object.fence_position,
-            publisher_node_id: self.id,
+            publisher_node_id: holder.0,
             labels: Some(v1::Labels { hashes: labels(object.key).to_vec(), every_tag: false }),
         };
         let lease = self.claim(object.key, lease.unwrap_or(LeaseId(0)));
@@ -359,6 +368,7 @@ impl SimNode {
         };
         if current == Some(false) {
             self.disk(|disk| disk.objects.retain(|_, stored| stored != object));
+            self.memory(|soft| soft.borrowed.retain(|_, stored| stored != object));
         }
     }
 

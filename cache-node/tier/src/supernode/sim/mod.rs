@@ -11,6 +11,7 @@
 //! | `node`, `serving` | a super-node: production code over simulated parts |
 //! | `cache`, `filling` | a node: a minimal model of the caching protocol |
 //! | `batches` | a busy node's publications, and the check that leases outlast them |
+//! | `owners` | full nodes, which read from and store at a key's owner |
 //! | `faults` | injects a plan's faults |
 //! | `tiers` | the loss and replacement of a whole tier; a founder with an empty disk |
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
@@ -43,6 +44,7 @@ mod linear;
 mod many;
 mod net;
 mod node;
+mod owners;
 mod pins;
 mod plan;
 pub(in crate::supernode) mod planted;

@@ -8,7 +8,7 @@
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 24] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 25] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
@@ -35,6 +35,7 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 24] = [
     (PlantedBug::LeaseEndedBeforeApplied, &[super::batches::LEASE_OUTLASTS]),
     (PlantedBug::TrustWithoutLease, &[PURGE]),
     (PlantedBug::AckWithoutFences, &[PURGE]),
+    (PlantedBug::PassSkipsBorrowed, &[PURGE]),
     (
         PlantedBug::ReusedNodeId,
         &[DURABLE, "one vote per term", "no panic", "election safety", INDEX],
@@ -93,6 +94,8 @@ pub(in crate::supernode) enum PlantedBug {
     TrustWithoutLease,
     /// A node acknowledges fences that it did not apply.
     AckWithoutFences,
+    /// A node forgets fences without applying them to its borrowed objects.
+    PassSkipsBorrowed,
     /// A super-node that lost its disk comes back under its old id.
     ReusedNodeId,
     /// A voter is removed although the remaining voters are not a quorum.

@@ -118,7 +118,12 @@ async fn a_purge_refuses_only_the_covered_heads_of_a_batch() {
     let purged = purge_site(a.client.clone(), 11, "docs").await.position;
     let publication = |n: u8, fence_position| {
         let head = v1::IndexHead { publisher_node_id: 11, ..head(key(n), n, fence_position) };
-        v1::PublishRequest { node_id: 11, lease_id: n.into(), head: Some(head), more: Vec::new() }
+        v1::PublishRequest {
+            node_id: 11,
+            lease_id: n.into(),
+            head: Some(head),
+            ..Default::default()
+        }
     };
     let more = vec![publication(2, 0), publication(3, purged)];
     let batch = v1::PublishRequest { more, ..publication(1, purged) };

@@ -270,7 +270,8 @@ impl TestMember {
     pub(super) async fn publish(&mut self, lease_id: u64, head: v1::IndexHead) -> v1::PublishReply {
         let head = v1::IndexHead { publisher_node_id: self.info.node_id, ..head };
         let node_id = self.info.node_id;
-        let request = v1::PublishRequest { node_id, lease_id, head: Some(head), more: Vec::new() };
+        let request =
+            v1::PublishRequest { node_id, lease_id, head: Some(head), ..Default::default() };
         self.client.publish(request).await.unwrap().into_inner()
     }
 }

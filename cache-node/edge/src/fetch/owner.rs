@@ -1,0 +1,105 @@
+//! This node as the owner of keys: it serves and stores small objects for other nodes.
+//!
+//! Invariants: an owner vouches for an object as the index does, and only while it has a session lease.
+//! It never contacts the origin for a caller, so it needs neither URLs nor credentials.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use shoal_proto::ObjectKey;
+use shoal_proto::wire::v1::ExchangeKind;
+use shoal_swarm::{ObjectOwner, SmallObject};
+use tokio::sync::oneshot;
+
+use super::sources::failure::is_failure;
+use super::{Fetcher, FetcherState};
+use crate::membership::owners::find_owner;
+use crate::store::StoredObject;
+
+impl ObjectOwner for Fetcher {
+    fn read_small(&self, key: ObjectKey, kind: ExchangeKind) -> BoxFuture<'_, Option<SmallObject>> {
+        let read = async move {
+            let inner = &self.inner;
+            let stored = if kind == ExchangeKind::Relay {
+                Box::pin(inner.relay(key)).await
+            } else {
+                inner.store.get(&key).await
+            };
+            inner.pack(&*stored?).await
+        };
+        read.boxed()
+    }
+
+    fn count_uses(&self, key: &ObjectKey, count: u32) -> bool {
+        self.inner.store.add_uses(key, count)
+    }
+
+    fn store_small(&self, object: SmallObject, kind: ExchangeKind) -> BoxFuture<'_, bool> {
+        // In a task, because a caller that leaves must not end the admission before the write.
+        let (inner, (done, stored)) = (Arc::clone(&self.inner), oneshot::channel());
+        self.inner.tasks.spawn("store-small", async move {
+            let _ = done.send(inner.store_offered(object, kind).await.is_some());
+        });
+        stored.map(|stored| stored == Ok(true)).boxed()
+    }
+}
+
+impl Fetcher {
+    /// Closes the connections to owners that are no longer used, for as long as it is polled.
+    pub async fn close_idle_lanes(self) {
+        self.inner.exchange.close_idle_lanes().await;
+    }
+}
+
+impl FetcherState {
+    /// Returns this node's fresh copy, or else the owner's, which it keeps for the rest of its zone.
+    pub(super) async fn relay(&self, key: ObjectKey) -> Option<Arc<StoredObject>> {
+        let lock = self.relay_locks.lock_for(key);
+        let _turn = lock.lock().await;
+        let (own, view) = (self.store.get(&key).await, self.directory.view());
+        let owner = find_owner(&view, &key).filter(|owner| owner.id != self.directory.node_id());
+        let Some(owner) = owner.filter(|_| !own.as_ref().is_some_and(|it| self.may_serve(it)))
+        else {
+            return own;
+        };
+        let object = self.exchange.read(owner, key, ExchangeKind::Read).await.ok()??;
+        let _admission = self.admit_small(&object).await?;
+        Some(self.store.borrow_whole(&object.manifest, &object.chunks))
+    }
+
+    async fn store_offered(&self, object: SmallObject, kind: ExchangeKind) -> Option<()> {
+        let (head, id) = (object.manifest.head(), object.manifest.object_id());
+        let own = match self.store.locate(&head.key) {
+            Some(_) => self.store.get(&head.key).await,
+            None if kind == ExchangeKind::SpareCopy
+                && !self.store.has_spare_room(object.manifest.length()) =>
+            {
+                return None;
+            }
+            None => None,
+        };
+        let own = own.filter(|own| !self.directory.is_purged(own.manifest().head()));
+        let is_same = own.as_ref().is_some_and(|own| own.object_id() == id && own.is_whole());
+        if let Some(own) = own.as_ref().map(|own| own.manifest().head())
+            && (own.freshness.response_time_ms > head.freshness.response_time_ms
+                || (is_failure(head) && !is_failure(own)))
+        {
+            return None;
+        }
+        // A drain may have passed this key already.
+        if !self.directory.view().is_staying(self.directory.node_id()) {
+            return None;
+        }
+        if is_same {
+            let _admission = self.admit_small(&object).await?;
+            return self.store.refresh((*object.manifest).clone()).await.ok().map(drop);
+        }
+        self.write_small(&object).await?;
+        self.peers.metrics().copies_taken.inc();
+        if kind != ExchangeKind::FirstCopy {
+            self.announce(head.key, id).await;
+        }
+        Some(())
+    }
+}

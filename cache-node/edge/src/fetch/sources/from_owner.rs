@@ -1,0 +1,127 @@
+//! Reads a small object from its key's owner, before the index is queried. The object is *borrowed*:
+//! it costs this node neither a disk write nor an entry in the index.
+//!
+//! Invariants: the index decides whenever the owner has no usable object. The object passes this node's
+//! own check of purges, like one that is pulled.
+
+use std::sync::Arc;
+
+use shoal_http::caching::parts;
+use shoal_http::caching::serve::is_ever_fresh;
+use shoal_proto::ObjectHead;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
+use shoal_proto::wire::v1::ExchangeKind;
+use shoal_swarm::SmallObject;
+
+use crate::clock;
+use crate::directory::FenceVerdict;
+use crate::fetch::FetcherState;
+use crate::fetch::flights::job::{FlightJob, FlightPurpose};
+use crate::fetch::purges::Admission;
+use crate::fetch::request::types::Lookup;
+use crate::fetch::response::found::FoundObject;
+use crate::membership::owners::{find_owner, find_source};
+use crate::metrics::ResponseSource;
+use crate::store::StoredObject;
+
+/// Whether an object travels in one message. Each node validates its own copy of one that is never
+/// fresh.
+pub(super) fn is_exchanged(head: &ObjectHead) -> bool {
+    head.length.is_some_and(|length| length <= SMALL_OBJECT_BYTES_MAX)
+        && is_ever_fresh(&head.freshness)
+        && parts::total(head).is_none()
+}
+
+impl FetcherState {
+    /// Reads an object for another node, if it is small and this node can vouch for it.
+    pub(crate) async fn pack(&self, stored: &StoredObject) -> Option<SmallObject> {
+        let object = self.pack_manifest(stored)?;
+        Some(SmallObject { chunks: stored.read_all_chunks().await.ok()?, ..object })
+    }
+
+    /// Like [`FetcherState::pack`], without the body.
+    pub(super) fn pack_manifest(&self, stored: &StoredObject) -> Option<SmallObject> {
+        let (manifest, directory) = (Arc::clone(stored.manifest()), &self.directory);
+        let checked_position =
+            directory.fences(|fences| fences.vouch_for(&manifest.head().into()))?;
+        (is_exchanged(manifest.head()) && directory.has_session_lease()).then_some(SmallObject {
+            manifest,
+            chunks: Vec::new(),
+            checked_position,
+        })
+    }
+
+    /// Admits another node's object, unless a purge covers it or may have been missed.
+    pub(crate) async fn admit_small(&self, object: &SmallObject) -> Option<Admission> {
+        let head = object.manifest.head();
+        if !self.directory.has_session_lease()
+            || self.directory.verdict(head) != FenceVerdict::Clear
+        {
+            return None;
+        }
+        self.admit(head, object.checked_position).await
+    }
+
+    /// Writes another node's object to disk, without announcing it.
+    pub(crate) async fn write_small(&self, object: &SmallObject) -> Option<Arc<StoredObject>> {
+        let admission = self.admit_small(object).await.filter(|_| object.has_body())?;
+        let stored = self.store.put_whole(&object.manifest, &object.chunks).await;
+        drop(admission);
+        let stored =
+            stored.inspect_err(|error| tracing::debug!(%error, "an object was not stored")).ok()?;
+        (!self.remove_if_purged(stored.manifest().head()).await).then_some(stored)
+    }
+}
+
+impl FlightJob {
+    /// Whether the flight only reads for clients. Copies, prefetches and parts belong on this node's disk.
+    fn reads_through(&self) -> bool {
+        self.reads_response
+            && !matches!(self.purpose, FlightPurpose::Copy(_))
+            && !self.request.is_from_node
+            && self.request.part().is_none()
+            && !self.tierless
+            && self.inner.directory.has_session_lease()
+    }
+
+    /// Whether an object that this flight receives stays off the disk.
+    pub(super) fn should_borrow(&self, head: &ObjectHead) -> bool {
+        self.reads_through()
+            && is_exchanged(head)
+            && self.inner.store.should_borrow(head)
+            && self.inner.find_other_owner(&head.key).is_some()
+    }
+
+    /// Returns the owner's object if it may be served. A stale one becomes the flight's stale copy.
+    pub(crate) async fn read_from_owner(&mut self) -> Option<FoundObject> {
+        let (inner, key) = (Arc::clone(&self.inner), self.key());
+        // Only the index knows the successor of a version that this node has seen.
+        if !self.reads_through() || self.known.stale.is_some() || self.request.avoid.is_some() {
+            return None;
+        }
+        let view = inner.directory.view();
+        let source = find_source(&view, &key, inner.directory.node_id())?;
+        let is_owner = find_owner(&view, &key).is_some_and(|owner| owner.id == source.id);
+        let kind = if is_owner { ExchangeKind::Read } else { ExchangeKind::Relay };
+        self.flight.mark_decided();
+        let object = inner.exchange.read(source, key, kind).await.ok()?;
+        self.peers.is_missing_at_owner = true;
+        let object = object.filter(|it| !self.is_outdated(it.manifest.head()))?;
+        let head = object.manifest.head();
+        let stored = if inner.store.should_borrow(head) {
+            let _admission = inner.admit_small(&object).await?;
+            inner.store.borrow_whole(&object.manifest, &object.chunks)
+        } else {
+            let stored = Box::pin(inner.write_small(&object)).await?;
+            Box::pin(inner.announce(key, stored.object_id())).await;
+            stored
+        };
+        if inner.may_serve(&stored)
+            && (self.judge(head).is_fresh(clock::unix_ms()) || !self.selects(head))
+        {
+            return Some(FoundObject::fetched_from(ResponseSource::Peer, stored, Lookup::Miss));
+        }
+        self.adopt_as_stale(stored);
+        None
+    }
+}

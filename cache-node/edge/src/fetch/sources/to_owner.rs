@@ -1,0 +1,141 @@
+//! Stores small objects on other nodes. A node without spare room keeps its fill in memory, and only the
+//! key's owner writes it. With spare room, the node writes it too, and others take further copies.
+//!
+//! Invariants: an object is published only once a disk has it. If the owner does not take it, that is
+//! this node's disk. Only the stored response travels, never a request.
+
+use std::sync::Arc;
+
+use shoal_proto::wire::v1::ExchangeKind;
+use shoal_proto::{NodeId, ObjectHead, ObjectKey};
+
+use super::from_owner::is_exchanged;
+use crate::fetch::FetcherState;
+use crate::fetch::flights::job::FlightJob;
+use crate::membership::Member;
+use crate::membership::owners::{CopyTarget, find_owner};
+use crate::store::{PartialObject, StoreError, StoredObject};
+
+impl FetcherState {
+    /// The key's owner, unless that is this node.
+    pub(super) fn find_other_owner(&self, key: &ObjectKey) -> Option<Member> {
+        find_owner(&self.directory.view(), key)
+            .filter(|it| it.id != self.directory.node_id())
+            .cloned()
+    }
+
+    /// Writes a borrowed object to this node's disk, and announces it. Returns any other as it is.
+    pub(crate) async fn keep_on_disk(
+        &self,
+        object: Arc<StoredObject>,
+    ) -> Option<Arc<StoredObject>> {
+        if !object.is_borrowed() {
+            return Some(object);
+        }
+        let (head, chunks) = (object.manifest().head(), object.read_all_chunks().await.ok()?);
+        let checked = self.directory.fences(|fences| fences.vouch_for(&head.into()))?;
+        let admission = self.admit(head, checked).await?;
+        let stored = self.store.put_whole(object.manifest(), &chunks).await.ok()?;
+        drop(admission);
+        self.announce(head.key, stored.object_id()).await;
+        Some(stored)
+    }
+
+    /// Returns whether the node has stored the object.
+    async fn send_object(&self, node: &Member, stored: &StoredObject, kind: ExchangeKind) -> bool {
+        let Some(object) = self.pack(stored).await else { return false };
+        self.exchange.store(node, object, kind).await == Ok(true)
+    }
+
+    /// Returns whether the node has the same body, and has taken its new manifest.
+    async fn send_manifest(&self, node: &Member, stored: &StoredObject) -> bool {
+        let Some(object) = self.pack_manifest(stored) else { return false };
+        self.exchange.store(node, object, ExchangeKind::Copy).await == Ok(true)
+    }
+
+    async fn send_copy(&self, stored: &StoredObject, target: CopyTarget) {
+        let Some(node) = self.directory.view().member(target.node).cloned() else { return };
+        let kind = if target.is_spare { ExchangeKind::SpareCopy } else { ExchangeKind::Copy };
+        // A node of an earlier release, or with another clock, pulls its copy.
+        if !self.send_object(&node, stored, kind).await {
+            self.request_copy(stored, target).await;
+        }
+    }
+}
+
+impl FlightJob {
+    /// Begins the object of a fill.
+    pub(super) async fn begin_fill(
+        &self,
+        head: ObjectHead,
+    ) -> Result<Arc<PartialObject>, StoreError> {
+        let (inner, length) = (&self.inner, head.length.unwrap_or(0));
+        if !inner.store.has_spare_room(length)
+            && self.origin.lease.is_some()
+            && self.should_borrow(&head)
+        {
+            return inner.store.begin_borrowed(head);
+        }
+        inner.store.begin(head).await
+    }
+
+    /// Publishes a filled object. A small one of announced length also gets its copies here.
+    pub(super) async fn place_filled(&self, stored: &Arc<StoredObject>, announced: &ObjectHead) {
+        if stored.is_borrowed() {
+            return self.publish_borrowed(stored).await;
+        }
+        if is_exchanged(announced) && self.origin.lease.is_some() {
+            self.send_copies(stored, self.inner.select_copy_targets(&self.key()));
+        }
+        self.publish(stored.manifest()).await;
+    }
+
+    /// Publishes a validated object, and renews the owner's copy.
+    pub(super) async fn place_validated(&self, stored: &Arc<StoredObject>) {
+        let renew = async {
+            let owner = self.inner.find_other_owner(&self.key())?;
+            self.inner.send_manifest(&owner, stored).await.then_some(owner.id)
+        };
+        if !stored.is_borrowed() {
+            tokio::join!(renew, self.publish(stored.manifest()));
+        } else if let holder @ Some(_) = renew.await {
+            self.publish_for(holder, stored.manifest()).await;
+        } else {
+            self.publish_borrowed(stored).await;
+        }
+    }
+
+    /// Gives the owner an object that had to be found through the index, as after a node has joined.
+    pub(super) fn place_pulled(&self, stored: &Arc<StoredObject>) {
+        if self.peers.is_missing_at_owner
+            && self.peers.pulled_object.is_some()
+            && is_exchanged(stored.manifest().head())
+        {
+            let mut targets = self.inner.select_copy_targets(&self.key());
+            targets.retain(|target| !target.is_spare);
+            self.send_copies(stored, targets);
+        }
+    }
+
+    fn send_copies(&self, stored: &Arc<StoredObject>, targets: Vec<CopyTarget>) {
+        for target in targets {
+            let (inner, stored) = (Arc::clone(&self.inner), Arc::clone(stored));
+            self.inner
+                .tasks
+                .spawn("send-copy", async move { inner.send_copy(&stored, target).await });
+        }
+    }
+
+    async fn publish_borrowed(&self, stored: &Arc<StoredObject>) {
+        let holder = self.store_at_owner(stored).await;
+        if holder.is_some() || Box::pin(self.inner.keep_on_disk(Arc::clone(stored))).await.is_some()
+        {
+            self.publish_for(holder, stored.manifest()).await;
+        }
+    }
+
+    async fn store_at_owner(&self, stored: &StoredObject) -> Option<NodeId> {
+        let owner = self.inner.find_other_owner(&self.key())?;
+        self.inner.send_object(&owner, stored, ExchangeKind::FirstCopy).await.then_some(owner.id)
+    }
+}

@@ -1,0 +1,95 @@
+//! Cold duplicates are evicted first; misses that a larger store would avoid are counted.
+
+use super::*;
+
+const SMALL: usize = 32 * KIB;
+const ROOM: u64 = 10;
+
+/// Stores as many objects as fit and requests each once.
+async fn filled(dir: &Path) -> Arc<Store> {
+    let store = open(dir, ROOM as usize * cost(SMALL), 0).await;
+    for number in 0..ROOM {
+        put(&store, number, SMALL).await;
+    }
+    for number in 0..ROOM {
+        drop(store.get(&key(number)).await.unwrap());
+    }
+    store
+}
+
+fn stored_numbers(store: &Store) -> Vec<u64> {
+    (0..ROOM).filter(|number| store.locate(&key(*number)).is_some()).collect()
+}
+
+fn mark(store: &Store, numbers: &[u64]) {
+    let identify = |number: &u64| (key(*number), store.locate(&key(*number)).unwrap());
+    store.set_duplicates(numbers.iter().map(identify).collect());
+}
+
+#[tokio::test]
+async fn duplicates_are_evicted_first() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    mark(&store, &[1, 3, 5, 7, 9]);
+    for number in 0..ROOM / 2 {
+        put(&store, 100 + number, SMALL).await;
+    }
+    assert_eq!(stored_numbers(&store), [0, 2, 4, 6, 8]);
+    assert_eq!(store.shared.metrics.last_copies_spared.get(), 5);
+}
+
+#[tokio::test]
+async fn duplicates_stay_while_they_are_read_or_expected() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 100 * cost(SMALL), 0).await;
+    for number in (0..100).rev() {
+        put(&store, number, SMALL).await;
+    }
+    mark(&store, &[0, 1, 2]);
+    store.expect_use(&key(1));
+    for number in 100..110 {
+        drop(store.get(&key(0)).await.unwrap());
+        put(&store, number, SMALL).await;
+    }
+    assert_eq!(stored_numbers(&store)[..3], [0, 1, 3]);
+}
+
+#[tokio::test]
+async fn another_version_is_no_duplicate() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    store.set_duplicates(vec![(key(5), store.locate(&key(2)).unwrap())]);
+    put(&store, 100, SMALL).await;
+    assert_eq!(store.shared.metrics.last_copies_spared.get(), 0);
+    assert!(stored_numbers(&store).contains(&5));
+}
+
+#[tokio::test]
+async fn miss_that_a_larger_store_would_avoid_is_counted_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), ROOM as usize * cost(SMALL), 0).await;
+    let metrics = &store.shared.metrics;
+    let mut losses = store.evictions();
+    for number in 0..ROOM + 3 {
+        put(&store, number, SMALL).await;
+    }
+    let (gone, _) = losses.try_recv().unwrap();
+    assert_eq!(metrics.ghost_hits.get(), 0, "there was no lookup yet");
+    assert!(store.locate(&gone).is_none());
+    assert_eq!(metrics.ghost_hits.get(), 0, "locate does not count as a lookup");
+    assert!(store.get(&gone).await.is_none());
+    assert!(store.get(&gone).await.is_none());
+    assert!(store.get(&key(9_999)).await.is_none());
+    assert_eq!(metrics.ghost_hits.get(), 1);
+    assert_eq!(metrics.ghost_hit_bytes.get(), cost(SMALL) as u64);
+
+    // Removals do not count as evictions, and old victims would have left a larger store as well.
+    let (gone, _) = losses.try_recv().unwrap();
+    store.remove(&key(12)).await.unwrap();
+    assert!(store.get(&key(12)).await.is_none());
+    for number in 0..ROOM {
+        put(&store, 100 + number, SMALL).await;
+    }
+    assert!(store.get(&gone).await.is_none());
+    assert_eq!(metrics.ghost_hits.get(), 1);
+}

@@ -1,0 +1,238 @@
+//! The calling side of exchanges.
+//!
+//! Invariants: an exchange is only a shortcut, so a node that is late or fails is not called for a
+//! while. A lane is used again only after a complete reply.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use shoal_proto::wire::v1::owner_client::OwnerClient;
+use shoal_proto::wire::v1::{BorrowedUses, ExchangeKind, ExchangeReply, ExchangeRequest};
+use shoal_proto::{ErrorKind, NodeId, ObjectKey, RpcError};
+use tokio::sync::watch;
+
+use super::server::LANE_IDLE_MAX;
+use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
+use crate::membership::{ClusterView, Member};
+use crate::rpc::{LaneConnector, LaneEnd, OBJECT_LANE};
+use crate::skew::Skew;
+use crate::{Peers, clock, trace};
+
+/// How long a read may take per hop.
+const READ_DEADLINE: Duration = Duration::from_millis(500);
+/// How long the called node may take to store an object.
+const STORE_DEADLINE: Duration = Duration::from_secs(3);
+/// How long a node is not called after a failure, and after it has shown an earlier release.
+const FAILURE_PAUSE: Duration = Duration::from_secs(3);
+const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
+/// Most lanes to one node.
+const LANES_PER_NODE_MAX: usize = 16;
+/// Most lanes to all nodes, and thus from all nodes: half of what a listener accepts.
+const LANES_MAX: usize = 512;
+
+/// The lanes to one node.
+#[derive(Default)]
+struct NodeLanes {
+    /// The most recently used one is last.
+    idle: Vec<(Instant, Box<LaneEnd>)>,
+    /// Each call that uses a lane holds a clone.
+    in_use: Arc<()>,
+    paused_until: Option<Instant>,
+}
+
+/// Reads small objects from other nodes, and stores them there.
+pub struct ExchangeClient {
+    peers: Peers,
+    me: NodeId,
+    connector: Option<LaneConnector>,
+    view: watch::Receiver<ClusterView>,
+    nodes: Mutex<HashMap<NodeId, NodeLanes>>,
+}
+
+impl ExchangeClient {
+    /// Creates the client of node `me`.
+    pub fn new(peers: Peers, me: NodeId, view: watch::Receiver<ClusterView>) -> Self {
+        let connector =
+            LaneConnector::new(peers.channels.security()).map(|it| it.with_protocol(OBJECT_LANE));
+        Self { peers, me, connector, view, nodes: Mutex::default() }
+    }
+
+    /// Whether calls to a node are tried now.
+    fn is_available(&self, node: NodeId) -> bool {
+        let paused_until = self.nodes.lock().get(&node).and_then(|lanes| lanes.paused_until);
+        paused_until.is_none_or(|until| until <= clock::monotonic())
+    }
+
+    /// Reads a key's object, fresh or stale; `None` if the node has no small one.
+    ///
+    /// # Errors
+    /// When the node is not available, or sends wrong data.
+    pub async fn read(
+        &self,
+        node: &Member,
+        key: ObjectKey,
+        kind: ExchangeKind,
+    ) -> Result<Option<SmallObject>, RpcError> {
+        let request = ExchangeRequest {
+            kind: kind.into(),
+            key: key.to_wire(),
+            object: None,
+            node_id: self.me.0,
+            uses: Vec::new(),
+        };
+        let (hops, asked_ms) = (1 + u32::from(kind == ExchangeKind::Relay), clock::unix_ms());
+        let Some(mut wire) = self.call(node, request, hops * READ_DEADLINE).await?.object else {
+            return Ok(None);
+        };
+        let head = wire.manifest.as_mut().and_then(|manifest| manifest.head.as_mut());
+        Skew::between(asked_ms, clock::unix_ms(), wire.time_ms).convert(head);
+        let object = SmallObject::verify(wire, &key).inspect_err(|error| {
+            self.peers.metrics().bad_chunks.inc();
+            self.pause(node, error);
+        })?;
+        self.peers.received(node, object.count_bytes());
+        Ok(Some(object).filter(SmallObject::has_body))
+    }
+
+    /// Offers an object; returns whether the node has it on disk now.
+    ///
+    /// # Errors
+    /// When the node is not available.
+    pub async fn store(
+        &self,
+        node: &Member,
+        object: SmallObject,
+        kind: ExchangeKind,
+    ) -> Result<bool, RpcError> {
+        let (key, bytes) = (object.manifest.head().key.to_wire(), object.count_bytes());
+        let request = ExchangeRequest {
+            kind: kind.into(),
+            key,
+            object: Some(object.into_wire()),
+            node_id: self.me.0,
+            uses: Vec::new(),
+        };
+        let reply = self.call(node, request, STORE_DEADLINE).await?;
+        self.peers.metrics().bytes_out.inc_by(bytes);
+        Ok(reply.is_stored)
+    }
+
+    /// Reports the uses of borrowed objects; returns for each whether the node still has it.
+    ///
+    /// # Errors
+    /// When the node is not available.
+    pub async fn report_uses(
+        &self,
+        node: &Member,
+        uses: &[(ObjectKey, u8)],
+    ) -> Result<Vec<bool>, RpcError> {
+        let uses = uses
+            .iter()
+            .map(|(key, count)| BorrowedUses { key: key.to_wire(), count: (*count).into() })
+            .collect();
+        let request =
+            ExchangeRequest { kind: ExchangeKind::Uses.into(), uses, ..Default::default() };
+        Ok(self.call(node, request, STORE_DEADLINE).await?.are_stored)
+    }
+
+    /// Closes the lanes that are no longer used, for as long as it is polled.
+    pub async fn close_idle_lanes(&self) {
+        loop {
+            tokio::time::sleep(LANE_IDLE_MAX / 3).await;
+            let now = clock::monotonic();
+            self.nodes.lock().retain(|_, lanes| {
+                lanes.idle.retain(|(since, _)| now < *since + LANE_IDLE_MAX / 3);
+                !lanes.idle.is_empty()
+                    || Arc::strong_count(&lanes.in_use) > 1
+                    || lanes.paused_until > Some(now)
+            });
+        }
+    }
+
+    async fn call(
+        &self,
+        node: &Member,
+        request: ExchangeRequest,
+        deadline: Duration,
+    ) -> Result<ExchangeReply, RpcError> {
+        if !self.is_available(node.id) {
+            return Err(RpcError::retry("its last exchange has failed"));
+        }
+        let call = async {
+            match self.call_on_lane(node, &request).await? {
+                Some(reply) => Ok(reply),
+                None => Box::pin(self.call_by_grpc(node, request)).await,
+            }
+        };
+        let reply = tokio::time::timeout(deadline, call).await;
+        let reply = reply.unwrap_or_else(|_| Err(RpcError::retry("no reply in time")));
+        reply.inspect_err(|error| self.pause(node, error))
+    }
+
+    fn pause(&self, node: &Member, error: &RpcError) {
+        tracing::debug!(peer = node.name, %error, "an exchange has failed");
+        let is_earlier = error.kind == ErrorKind::NotFound;
+        self.peers.metrics().failures.inc_by(u64::from(!is_earlier));
+        let pause = if is_earlier { EARLIER_RELEASE_PAUSE } else { FAILURE_PAUSE };
+        let mut nodes = self.nodes.lock();
+        let lanes = nodes.entry(node.id).or_default();
+        (lanes.paused_until, lanes.idle) = (Some(clock::monotonic() + pause), Vec::new());
+    }
+
+    /// `None` if gRPC must carry the call.
+    async fn call_on_lane(
+        &self,
+        node: &Member,
+        request: &ExchangeRequest,
+    ) -> Result<Option<ExchangeReply>, RpcError> {
+        // Only gRPC carries the context of a trace.
+        let is_traced = trace::current().is_some_and(|trace| trace.is_recorded());
+        let Some(connector) = self.connector.as_ref().filter(|_| !is_traced) else {
+            return Ok(None);
+        };
+        let lanes_max = LANES_PER_NODE_MAX.min(LANES_MAX / self.view.borrow().members.len().max(1));
+        let (idle, _in_use) = {
+            let mut nodes = self.nodes.lock();
+            let lanes = nodes.entry(node.id).or_default();
+            if Arc::strong_count(&lanes.in_use) > lanes_max {
+                return Ok(None);
+            }
+            (lanes.idle.pop(), Arc::clone(&lanes.in_use))
+        };
+        let mut lane = match idle {
+            Some((_, lane)) => lane,
+            None => Box::new(
+                Box::pin(connector.connect(&node.cluster_address, &node.name))
+                    .await?
+                    .ok_or_else(earlier_release)?,
+            ),
+        };
+        let exchange = async {
+            write_message(&mut lane, request).await?;
+            read_message(&mut lane).await
+        };
+        // The node may have restarted since the lane was used, and every call may be repeated.
+        let Ok(reply) = exchange.await else { return Ok(None) };
+        self.nodes.lock().entry(node.id).or_default().idle.push((clock::monotonic(), lane));
+        Ok(Some(reply))
+    }
+
+    async fn call_by_grpc(
+        &self,
+        node: &Member,
+        request: ExchangeRequest,
+    ) -> Result<ExchangeReply, RpcError> {
+        let channel = self.peers.channels.channel_to(&node.cluster_address, &node.name)?;
+        let mut client = OwnerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        match client.exchange(request).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => Err(earlier_release()),
+            reply => Ok(reply?.into_inner()),
+        }
+    }
+}
+
+fn earlier_release() -> RpcError {
+    RpcError::new(ErrorKind::NotFound, "the node runs a release without exchanges")
+}

@@ -1,0 +1,150 @@
+//! The called side of exchanges, on lanes and by gRPC.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use shoal_proto::wire::id_from;
+use shoal_proto::wire::v1::owner_server::{Owner, OwnerServer};
+use shoal_proto::wire::v1::{ExchangeKind, ExchangeReply, ExchangeRequest};
+use shoal_proto::{NodeId, ObjectKey, RpcError};
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use super::{MESSAGE_BYTES_MAX, SmallObject, read_message, write_message};
+use crate::membership::ClusterView;
+use crate::rpc::{LANE, Lane, OBJECT_LANE, ServesLanes};
+use crate::skew::Skew;
+use crate::{LaneService, Peers, clock};
+
+/// A lane is closed after this long without a complete call.
+pub(super) const LANE_IDLE_MAX: Duration = Duration::from_secs(45);
+/// Most calls that are answered at the same time; others wait.
+const CALLS_MAX: usize = 64;
+
+/// The part of a node that knows which objects are current.
+pub trait ObjectOwner: Send + Sync + 'static {
+    /// Returns the key's object, if it is small and no purge covers it.
+    fn read_small(&self, key: ObjectKey, kind: ExchangeKind) -> BoxFuture<'_, Option<SmallObject>>;
+
+    /// Counts another node's uses of a key's object; returns whether it is on disk.
+    fn count_uses(&self, key: &ObjectKey, count: u32) -> bool;
+
+    /// Stores an object; returns whether it is on disk now.
+    fn store_small(&self, object: SmallObject, kind: ExchangeKind) -> BoxFuture<'_, bool>;
+}
+
+/// Serves exchanges, and hands lanes for chunks to their own service. Cheap to clone.
+#[derive(Clone)]
+pub struct ExchangeService {
+    owner: Arc<dyn ObjectOwner>,
+    chunks: Arc<LaneService>,
+    peers: Peers,
+    view: watch::Receiver<ClusterView>,
+    calls: Arc<Semaphore>,
+}
+
+impl ExchangeService {
+    /// Creates the service.
+    pub fn new(
+        owner: impl ObjectOwner,
+        chunks: LaneService,
+        peers: Peers,
+        view: watch::Receiver<ClusterView>,
+    ) -> Self {
+        Self {
+            owner: Arc::new(owner),
+            chunks: chunks.into(),
+            peers,
+            view,
+            calls: Semaphore::new(CALLS_MAX).into(),
+        }
+    }
+
+    /// The gRPC service.
+    pub fn to_server(&self) -> OwnerServer<Self> {
+        OwnerServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    async fn answer(&self, request: ExchangeRequest) -> Result<ExchangeReply, RpcError> {
+        if request.kind() == ExchangeKind::Uses {
+            let mut reply = ExchangeReply::default();
+            for uses in &request.uses {
+                reply
+                    .are_stored
+                    .push(self.owner.count_uses(&id_from("key", &uses.key)?, uses.count));
+            }
+            return Ok(reply);
+        }
+        let (key, kind, metrics) =
+            (id_from("key", &request.key)?, request.kind(), self.peers.metrics());
+        let now_ms = clock::unix_ms();
+        // Two relays that wait for each other's reads must not hold the permits for them.
+        let _permit = self.calls.acquire_many(u32::from(kind != ExchangeKind::Relay)).await;
+        let Some(wire) = request.object else {
+            let object = self.owner.read_small(key, kind).await;
+            metrics.bytes_out.inc_by(object.as_ref().map_or(0, SmallObject::count_bytes));
+            return Ok(ExchangeReply {
+                object: object.map(SmallObject::into_wire),
+                ..Default::default()
+            });
+        };
+        // A late message looks like a wrong clock, and a conversion would make the object younger.
+        if Skew::between(now_ms, now_ms, wire.time_ms) != Skew::default() {
+            return Ok(ExchangeReply::default());
+        }
+        let object = SmallObject::verify(wire, &key).inspect_err(|_| metrics.bad_chunks.inc())?;
+        if let Some(caller) = self.view.borrow().member(NodeId(request.node_id)) {
+            self.peers.received(caller, object.count_bytes());
+        }
+        Ok(ExchangeReply {
+            is_stored: self.owner.store_small(object, kind).await,
+            ..Default::default()
+        })
+    }
+
+    async fn answer_next(&self, lane: &mut Lane) -> io::Result<()> {
+        let reply = self.answer(read_message(&mut lane.stream).await?).await;
+        let reply =
+            reply.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.message))?;
+        write_message(&mut lane.stream, &reply).await
+    }
+
+    async fn serve_lane(self, mut lane: Lane) {
+        while let Ok(answered) =
+            tokio::time::timeout(LANE_IDLE_MAX, self.answer_next(&mut lane)).await
+        {
+            let Err(error) = answered else { continue };
+            if error.kind() == io::ErrorKind::InvalidData {
+                lane.caller.record_refusal(&Status::invalid_argument(error.to_string()));
+            }
+            return;
+        }
+    }
+}
+
+impl ServesLanes for ExchangeService {
+    fn protocols(&self) -> &'static [&'static [u8]] {
+        &[LANE, OBJECT_LANE]
+    }
+
+    fn serve(&self, lane: Lane, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        if lane.stream.get_ref().1.alpn_protocol() != Some(OBJECT_LANE) {
+            return self.chunks.serve(lane, stop);
+        }
+        stop.run_until_cancelled_owned(self.clone().serve_lane(lane)).map(drop).boxed()
+    }
+}
+
+#[tonic::async_trait]
+impl Owner for ExchangeService {
+    async fn exchange(
+        &self,
+        request: Request<ExchangeRequest>,
+    ) -> Result<Response<ExchangeReply>, Status> {
+        Ok(Response::new(self.answer(request.into_inner()).await?))
+    }
+}

@@ -1,0 +1,139 @@
+//! Tests that the nodes' disks form one cache when the content does not fit twice.
+
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::busy_nodes::sum_metric;
+use crate::common::{
+    Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, share_cluster, until,
+    whole_turn, wide_turn,
+};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+fn start(folder: &TempDir, origin: &Origin, budget: &str) -> Cluster {
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
+    setup.flags(&["--store-budget", budget, "--store-memory", "1MiB"]).start()
+}
+
+/// Reads `count` objects, each through the next of `nodes`. Returns how many the origin had to send.
+fn count_misses(
+    (cluster, origin): (&Cluster, &Origin),
+    nodes: &[usize],
+    (count, bytes): (usize, usize),
+) -> u64 {
+    let (before, mut clients) =
+        (origin.requests(), nodes.iter().map(|node| cluster.edge(*node)).collect::<Vec<_>>());
+    for number in 0..count {
+        let reply = clients[number % nodes.len()].get(&format!("/o/{bytes}/{number}")).unwrap();
+        assert_eq!((reply.head.status, reply.body.len()), (200, bytes));
+    }
+    origin.requests() - before
+}
+
+/// Every node reads all objects. Returns the misses of the last round, once duplicates have left.
+fn read_everywhere(at: (&Cluster, &Origin), objects: (usize, usize)) -> u64 {
+    [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 1, 2]].map(|nodes| count_misses(at, &nodes, objects))[3]
+}
+
+#[test]
+fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
+    const OBJECTS: (usize, usize) = (360, 100_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    let missed = read_everywhere((&cluster, &origin), OBJECTS);
+    assert!(missed <= 18, "{missed} misses for content that takes 73 % of the disks");
+
+    cluster.kill("node-2");
+    let missed = count_misses((&cluster, &origin), &[0, 1], (120, OBJECTS.1));
+    assert!(missed <= 60, "the loss of a third of the nodes cost {missed} of 120 objects");
+}
+
+#[test]
+fn large_objects_that_fit_once_stay() {
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "96MiB");
+    let missed = read_everywhere((&cluster, &origin), (120, 1_200_000));
+    assert!(missed <= 12, "{missed} misses for content that takes half of the disks");
+}
+
+#[test]
+fn a_purge_covers_objects_that_nodes_have_only_in_memory() {
+    let (cluster, origin) = (share_cluster(3), VersionedOrigin::start());
+    let site = cluster.add_site(origin.url());
+    for flags in [&[][..], &["--soft"], &[]] {
+        let version = origin.change();
+        let purged = cluster
+            .control("node-0", &[&["purge", "--site", site.name(), "--yes"], flags].concat());
+        assert_eq!(purged.code, Some(0), "{}", purged.errors);
+        for number in 0..36 {
+            let reply = site.edge(number % 3).get(&format!("/{}", number / 6)).unwrap();
+            assert_eq!(parse_version(&reply.body), version);
+        }
+    }
+}
+
+#[test]
+fn small_objects_enter_a_zone_once() {
+    const OBJECTS: (usize, usize) = (40, 20_000);
+    // A late node is passed over.
+    let (_turn, folder, origin) = (whole_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 4).start();
+    let _moved = [("node-0", 'a'), ("node-1", 'b'), ("node-2", 'b'), ("node-3", 'b')]
+        .map(|(node, zone)| cluster.restart_with(node, "node", &format!("zone = \"{zone}\"")));
+    let missed =
+        [0, 1, 2, 3, 1, 2, 3].map(|node| count_misses((&cluster, &origin), &[node], OBJECTS));
+    assert_eq!(missed, [40, 0, 0, 0, 0, 0, 0]);
+    let crossed = sum_metric(
+        &cluster,
+        &["node-1", "node-2", "node-3"],
+        "shoal_peer_zone_bytes_total{zone=\"other\"}",
+    );
+    assert_eq!(crossed, (OBJECTS.0 * OBJECTS.1) as f64);
+}
+
+#[test]
+fn what_is_popular_in_one_nodes_memory_stays_on_its_owners_disk() {
+    const POPULAR: (usize, usize) = (18, 2_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    for round in 0..100 {
+        count_misses((&cluster, &origin), &[1], (3, 300_000 + round));
+        if round >= 50 {
+            count_misses((&cluster, &origin), &[0], POPULAR);
+        }
+    }
+    let before = origin.requests();
+    for number in 0..POPULAR.0 {
+        let reply = cluster.edge(2).request("HEAD", &format!("/o/2000/{number}"), &[]).unwrap();
+        assert_eq!(reply.head.status, 200);
+    }
+    assert_eq!(origin.requests(), before);
+}
+
+#[test]
+fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
+    const POPULAR: (usize, usize) = (30, 100_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    let (at, url) = ((&cluster, &origin), format!("{}/o/70000/0", origin.url()));
+    count_misses(at, &[0, 1, 2], (180, 300_000));
+    for _ in 0..2 {
+        read_everywhere(at, POPULAR);
+    }
+    for node in 0..3 {
+        count_misses(at, &[node], (1, 70_000));
+    }
+    for command in [&["prefetch", &url][..], &["drain"]] {
+        let finished = cluster.control("node-0", command);
+        assert_eq!(finished.code, Some(0), "{}", finished.errors);
+    }
+    cluster.kill("node-0");
+    for node in [1, 2] {
+        let status =
+            cluster.edge(node).get("/o/70000/0").unwrap().head.header("cache-status").to_owned();
+        assert!(status.contains("hit") && !status.contains("peer"), "{status}");
+    }
+    assert_eq!(count_misses(at, &[1], POPULAR), 0);
+}

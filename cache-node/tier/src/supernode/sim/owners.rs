@@ -1,0 +1,95 @@
+//! Simulates full nodes with small objects: they read from a key's owner without the index, keep the
+//! result only in memory, and store their fills at the owner.
+
+use std::sync::Arc;
+
+use shoal_proto::NodeId;
+
+use super::super::raft::simulated::now_us;
+use super::cache::{SimNode, SimObject};
+use super::clocks::DatedObject;
+use super::planted::PlantedBug;
+use super::world::object_key;
+use crate::clock;
+use crate::fences::FenceVerdict;
+use crate::membership::owners::find_owner;
+
+/// Nodes are full in `.0` of `.1` seeds. The period is coprime to those of the plan.
+const FULL_SEEDS: (u64, u64) = (5, 13);
+/// How long a read and a write at the owner may take, in milliseconds.
+const READ_DEADLINE_MS: u64 = 500;
+const STORE_DEADLINE_MS: u64 = 3_000;
+
+impl SimNode {
+    /// The key's owner, if this node exchanges objects with it.
+    fn find_other_owner(&self, key: u8) -> Option<NodeId> {
+        let is_full = self.world.plan.seed % FULL_SEEDS.1 < FULL_SEEDS.0;
+        let owner = self.memory(|soft| find_owner(&soft.view, &object_key(key)).map(|it| it.id));
+        owner.filter(|owner| is_full && *owner != self.me() && self.lease_holds())
+    }
+
+    fn vouch_for(&self, object: &SimObject) -> Option<u64> {
+        let position =
+            object.with_fence_subject(|of| self.memory(|soft| soft.fences.vouch_for(of)));
+        position.filter(|_| self.lease_holds())
+    }
+
+    fn admits_exchanged(&self, object: &SimObject, vouched: u64) -> bool {
+        self.lease_holds()
+            && self.verdict(object) == FenceVerdict::Clear
+            && self.admits(object, vouched)
+    }
+
+    /// Borrows the owner's object.
+    pub(super) async fn read_from_owner(&self, key: u8) -> Option<SimObject> {
+        let owner = self.find_other_owner(key).filter(|_| self.stored(key).is_none())?;
+        let give = move |owner: Arc<Self>| async move {
+            let object = owner.stored(key)?;
+            let (time_ms, held_us) = (owner.unix_ms(), (now_us(), now_us()));
+            Some((owner.vouch_for(&object)?, DatedObject { object, time_ms, held_us }))
+        };
+        let asked_ms = self.unix_ms();
+        let (vouched, reply) =
+            self.world.call_node((self.id, owner.0), READ_DEADLINE_MS, give).await?;
+        let object = Some(self.convert_times(reply, asked_ms))
+            .filter(|it| self.admits_exchanged(it, vouched))?;
+        self.memory(|soft| soft.borrowed.insert(key, object.clone()));
+        self.is_current(&object).then_some(object)
+    }
+
+    /// Borrows a filled object and offers it to its owner. Returns the owner if that has stored it.
+    pub(super) async fn store_at_owner(&self, object: &SimObject) -> Option<NodeId> {
+        let is_on_disk = self.disk(|disk| disk.objects.contains_key(&object.key));
+        let owner = self.find_other_owner(object.key).filter(|_| !is_on_disk)?;
+        let (vouched, time_ms, object) = (self.vouch_for(object)?, self.unix_ms(), object.clone());
+        if !self.admits(&object, 0) {
+            return None;
+        }
+        self.memory(|soft| soft.borrowed.insert(object.key, object.clone()));
+        let take = move |owner: Arc<Self>| {
+            let has_same_clock =
+                clock::estimate_offset_ms(owner.unix_ms(), owner.unix_ms(), time_ms) == 0;
+            let is_newest = owner.stored(object.key).is_none_or(|own| {
+                own.freshness.response_time_ms <= object.freshness.response_time_ms
+            });
+            let takes = has_same_clock && is_newest && owner.admits_exchanged(&object, vouched);
+            std::future::ready(takes.then(|| owner.write_to_disk(&object)))
+        };
+        self.world.call_node((self.id, owner.0), STORE_DEADLINE_MS, take).await.map(|()| owner)
+    }
+
+    pub(super) fn write_to_disk(&self, object: &SimObject) {
+        self.memory(|soft| soft.borrowed.remove(&object.key));
+        self.disk(|disk| disk.objects.insert(object.key, object.clone()));
+    }
+
+    /// The part of a pass of the fences that concerns borrowed objects.
+    pub(super) fn forget_purged_borrowed(&self) {
+        if self.world.is_planted(PlantedBug::PassSkipsBorrowed) {
+            return;
+        }
+        self.memory(|soft| {
+            soft.borrowed.retain(|_, it| !it.with_fence_subject(|of| soft.fences.should_remove(of)))
+        });
+    }
+}
