@@ -64,8 +64,8 @@ pub use members::{
 };
 pub use report::{ClusterReport, MemberEvent, MemberReport, Totals};
 pub use status::{
-    CandidateStatus, DrainStatus, Figures, Hits, MemberStatus, ModeStatus, SelectionChange,
-    SelectionStatus, StatusDocument,
+    CandidateStatus, DrainStatus, Figures, Hits, LogDiskStatus, MemberStatus, ModeStatus,
+    SelectionChange, SelectionStatus, StatusDocument,
 };
 pub use tls::Trust;
 pub(crate) use tls::client_tls;
@@ -114,6 +114,8 @@ pub struct AdminState {
     pub ready: watch::Receiver<Readiness>,
     /// The content of `/status`; called per request, must not wait.
     pub status: Arc<dyn Fn() -> StatusDocument + Send + Sync>,
+    /// The disk with the Raft log, for `/livez`; called per request, must not wait.
+    pub log_disk: Arc<dyn Fn() -> Option<LogDiskStatus> + Send + Sync>,
     /// The calls under `/v1/`; `None` until the member can answer them.
     pub control: watch::Receiver<Option<Arc<ControlRouter>>>,
     /// The tokens; replaced while the listener runs.
@@ -257,7 +259,11 @@ async fn respond(request: &Request<Incoming>, shared: &ListenerState) -> Respons
     }
     match request.uri().path() {
         "/" if !page::accepts_html(request.headers()) => plain_response(StatusCode::OK, INDEX),
-        "/livez" => plain_response(StatusCode::OK, "live\n"),
+        "/livez" => match (state.log_disk)().filter(|disk| disk.hung).and_then(|disk| disk.problem)
+        {
+            Some(problem) => plain_response(StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
+            None => plain_response(StatusCode::OK, "live\n"),
+        },
         "/readyz" => {
             let Readiness { ready, reason } = state.ready.borrow().clone();
             let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

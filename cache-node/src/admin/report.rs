@@ -6,7 +6,8 @@ use serde::Serialize;
 
 use super::pins::PinCounts;
 use super::status::{
-    DrainStatus, Figures, Hits, MemberStatus, ModeStatus, SelectionStatus, StatusDocument,
+    DrainStatus, Figures, Hits, LogDiskStatus, MemberStatus, ModeStatus, SelectionStatus,
+    StatusDocument,
 };
 use super::waits::{Percentiles, Waits};
 use crate::clock::median_skew_ms;
@@ -66,6 +67,8 @@ pub struct MemberReport {
     /// How far its clock is ahead of the median of all clocks, in milliseconds; negative if it is
     /// behind, null if unknown.
     pub clock_skew_ms: Option<i64>,
+    /// The disk with its Raft log; null for nodes, and without an answer.
+    pub log_disk: Option<LogDiskStatus>,
 }
 
 /// A recent event on a member.
@@ -195,6 +198,7 @@ impl MemberReport {
             applied_position: answer.map(|answer| answer.applied_position),
             drain: answer.and_then(|answer| answer.drain.clone()),
             clock_skew_ms: None,
+            log_disk: answer.and_then(|answer| answer.log_disk.clone()),
         }
     }
 

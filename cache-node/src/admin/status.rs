@@ -10,6 +10,7 @@ use crate::events::LogLine;
 use crate::membership::mode::ReportedMode;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::{PerSource, ResponseSource};
+use crate::supernode::raft::DiskHealth;
 
 /// What a member knows of the cluster and of itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -48,6 +49,9 @@ pub struct StatusDocument {
     /// The cluster's pins; `None` for super-nodes, and without pins.
     #[serde(default)]
     pub pins: Option<PinCounts>,
+    /// The disk with the Raft log; `None` if no super-node runs in this process.
+    #[serde(default)]
+    pub log_disk: Option<LogDiskStatus>,
     /// Recent events in its process, oldest first.
     #[serde(default)]
     pub events: Vec<LogLine>,
@@ -58,6 +62,31 @@ pub struct StatusDocument {
     /// milliseconds.
     #[serde(skip)]
     pub ahead_ms: i64,
+}
+
+/// From this duration of a sync on, a disk is reported as slow, in milliseconds.
+const SLOW_SYNC_MS: u64 = 200;
+
+/// The disk with a super-node's Raft log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LogDiskStatus {
+    /// How long an `fsync` takes, or has been running, in milliseconds.
+    pub sync_ms: u64,
+    /// An `fsync` has not returned for 4 s. The super-node neither leads nor votes.
+    pub hung: bool,
+    /// What is wrong with the disk; null if it is fast.
+    pub problem: Option<String>,
+}
+
+impl From<DiskHealth> for LogDiskStatus {
+    fn from(DiskHealth { sync_ms, is_hung }: DiskHealth) -> Self {
+        let problem = if is_hung {
+            Some(format!("hung disk: fsync has not returned for {} s", sync_ms / 1_000))
+        } else {
+            (sync_ms >= SLOW_SYNC_MS).then(|| format!("slow disk: fsync takes {sync_ms} ms"))
+        };
+        Self { sync_ms, hung: is_hung, problem }
+    }
 }
 
 /// A member's mode.

@@ -28,6 +28,7 @@ fn start_with(tokens: Tokens) -> TestListener {
     let (ready, ready_receiver) = watch::channel(starting);
     let (control, table) = watch::channel(None);
     let state = AdminState {
+        log_disk: Arc::new(|| None),
         metrics,
         ready: ready_receiver,
         status: Arc::new(|| StatusDocument { name: "node-7".into(), ..Default::default() }),

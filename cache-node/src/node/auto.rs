@@ -10,7 +10,7 @@
 //! can rely on the super-node any more.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use shoal_proto::wire::v1;
@@ -56,6 +56,8 @@ pub(super) struct AutoRole {
     meter: CapabilityMeter,
     role: watch::Sender<Role>,
     node: watch::Sender<Option<Arc<SuperNode>>>,
+    /// Shows the super-node's disk to the admin listener.
+    shown: watch::Sender<Weak<SuperNode>>,
 }
 
 /// One run of the super-node.
@@ -103,6 +105,7 @@ impl AutoRole {
             meter: CapabilityMeter::new(config.dir.clone()),
             role: watch::channel(if wanted { Role::Super } else { Role::Node }).0,
             node: watch::channel(None).0,
+            shown: running.super_node.clone(),
             config,
         })))
     }
@@ -276,6 +279,7 @@ impl AutoRole {
         }
         let node = started?;
         self.node.send_replace(Some(node.clone()));
+        self.shown.send_replace(Arc::downgrade(&node));
         self.standby.runs.send_replace(true);
         tracing::info!("started this node's super-node");
         Ok(SuperNodeRun { node, tasks })

@@ -64,7 +64,7 @@ mod tier;
 mod verify;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use shoal_proto::NodeId;
@@ -88,7 +88,7 @@ use crate::origin::OriginSetupError;
 use crate::rpc::{self, MemberRouter, RefusalRecorder, ServesLanes};
 use crate::signals::Signals;
 use crate::store::StoreError;
-use crate::supernode::{self, SuperConfig, SuperError, Timing};
+use crate::supernode::{self, SuperConfig, SuperError, SuperNode, Timing};
 use crate::tasks::Tasks;
 use crate::telemetry::{OtlpError, Telemetry};
 use crate::{events, facts};
@@ -200,6 +200,8 @@ struct RunningMember {
     ready: watch::Sender<Readiness>,
     /// Set once the role has started.
     status: watch::Sender<Arc<dyn Fn() -> StatusDocument + Send + Sync>>,
+    /// The super-node of this process, while it runs.
+    super_node: watch::Sender<Weak<SuperNode>>,
     /// Set once the role can answer control calls.
     control: watch::Sender<Option<Arc<ControlRouter>>>,
     tokens: Arc<Current<Tokens>>,
@@ -305,6 +307,7 @@ impl RunningMember {
             ready: watch::Sender::new(starting),
             status: watch::Sender::new(Arc::new(move || first.clone())),
             control: watch::Sender::new(None),
+            super_node: watch::Sender::default(),
             tokens,
             signals,
         })
@@ -312,13 +315,17 @@ impl RunningMember {
 
     fn serve_admin(&self, listener: TcpListener) -> Result<AdminHandle, NodeError> {
         let status = self.status.subscribe();
+        let super_node = self.super_node.subscribe();
+        let log_disk = move || Some(super_node.borrow().upgrade()?.disk_health().into());
         let state = AdminState {
+            log_disk: Arc::new(log_disk.clone()),
             metrics: self.metrics.clone(),
             ready: self.ready.subscribe(),
             status: Arc::new(move || {
                 let role_status = status.borrow().clone();
                 StatusDocument {
                     events: events::recent(),
+                    log_disk: log_disk(),
                     time_ms: Some(clock::wall_ms()),
                     ..role_status()
                 }

@@ -87,6 +87,7 @@ async fn run_once(
         started = SuperNode::start(config, channels, tasks.clone(), metrics.clone()) => started?,
         () = &mut stop => return Ok(()),
     };
+    running.super_node.send_replace(Arc::downgrade(&node));
     let mut server = rpc::server(running.refusals.clone());
     let (index, raft) = services(watch::channel(Some(node.clone())).1);
     let router = server.add_service(index).add_service(raft);
@@ -96,7 +97,7 @@ async fn run_once(
     enable_admin(running, &node, &tasks);
     let ready = async {
         loop {
-            let (ready, reason) = readiness(&node.status());
+            let (ready, reason) = readiness(&node);
             running.set_ready(ready, &reason);
             tokio::time::sleep(READY_CHECK_INTERVAL).await;
         }
@@ -153,11 +154,14 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
 }
 
 /// Whether a super-node can work, or why not.
-fn readiness(status: &SuperStatus) -> (bool, Cow<'static, str>) {
+fn readiness(node: &SuperNode) -> (bool, Cow<'static, str>) {
+    let status = node.status();
     let fault = if let Some(ended) = status.ended {
         ended.reason().into()
     } else if let Some(position) = status.diverged {
         format!("index differs from the tier's at position {position}").into()
+    } else if node.disk_health().is_hung {
+        "its disk hangs".into()
     } else if status.leader.is_none() {
         "no leader is known".into()
     } else if !status.voter && !status.held_back {

@@ -45,6 +45,9 @@ metrics! {
         digest_mismatches: IntCounter = counter("shoal_index_digest_mismatches_total");
         /// Seconds to append entries to the log and sync them.
         sync_seconds: Histogram = histogram("shoal_index_sync_seconds", &LATENCY_S);
+        /// How long a sync takes on the disk with the log, or how long it has hung. Also measured while
+        /// the log is idle.
+        disk_delay_seconds: Gauge = seconds("shoal_index_disk_delay_seconds");
         /// Seconds to apply a group of entries, during which the next group waits.
         apply_pause_seconds: Histogram = histogram("shoal_index_apply_pause_seconds", &LATENCY_S);
         /// Longest time to apply a group of entries since the start.
@@ -79,6 +82,7 @@ impl IndexMetrics {
             &self.selection_voters,
         ];
         all.into_iter().for_each(|gauge| gauge.set(0));
+        self.disk_delay_seconds.set(0.0);
     }
 
     /// Records the time taken to apply a group of entries.

@@ -30,7 +30,12 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
         format_builds(report),
         format_clock_skew(report),
     ];
-    let head = lines.into_iter().flatten().collect::<Vec<_>>().join("\n");
+    let head = lines
+        .into_iter()
+        .flatten()
+        .chain(report.members.iter().filter_map(format_disk_problem))
+        .collect::<Vec<_>>()
+        .join("\n");
     let (members, nodes) = (member_table(report), node_table(report));
     let plain = format!("{head}\n\n{members}\n{nodes}\n{}", format_totals(report));
     if colours { colourise(&plain, report) } else { plain }
@@ -44,6 +49,11 @@ fn format_builds(report: &ClusterReport) -> Option<String> {
     }
     let groups = builds.iter().map(|(build, names)| format!("{build} on {}", names.join(", ")));
     (builds.len() > 1).then(|| format!("builds differ: {}", groups.collect::<Vec<_>>().join("; ")))
+}
+
+fn format_disk_problem(member: &MemberReport) -> Option<String> {
+    let problem = member.log_disk.as_ref()?.problem.as_ref()?;
+    Some(format!("{} has a {problem}; check the disk of its node.data_dir", member.seen.name))
 }
 
 /// The members whose clocks differ from the others.

@@ -319,6 +319,11 @@ impl SuperNode {
         }
     }
 
+    /// How the disk with the log responds. Never waits for that disk.
+    pub fn disk_health(&self) -> raft::DiskHealth {
+        self.raft.disk_health()
+    }
+
     /// Why it stopped, if its disk failed. It may work again when it is restarted with the same
     /// data.
     pub fn disk_failure(&self) -> Option<String> {

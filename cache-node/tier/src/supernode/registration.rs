@@ -15,6 +15,8 @@ use crate::ms;
 /// Repeats the check until this super-node leaves or its Raft stops.
 pub(super) async fn run(node: Arc<SuperNode>) {
     while !node.leaving.load(Ordering::Relaxed) {
+        // The pause includes the check, which takes up to three round trips.
+        let pause = tokio::time::sleep(ms(node.timing.in_touch_check_ms()));
         match renew(&*node).await {
             Ok(()) => {}
             Err(error) if error.kind == ErrorKind::Closed => {
@@ -26,7 +28,7 @@ pub(super) async fn run(node: Arc<SuperNode>) {
             }
             Err(error) => tracing::debug!(%error, "out of touch with the tier"),
         }
-        tokio::time::sleep(ms(node.timing.in_touch_check_ms())).await;
+        pause.await;
     }
 }
 

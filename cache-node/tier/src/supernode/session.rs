@@ -422,7 +422,8 @@ impl EstablishedSession<'_> {
         }
         let info = v1::NodeInfo { draining: stats.draining, ..self.info.clone() };
         let registered = register_or_refuse(self.node, &info, session_id);
-        let enlisted = tokio::time::timeout(ms(DRAINING_DEADLINE_MS), registered).await;
+        let enlisted =
+            tokio::time::timeout(self.node.raft.stretch(DRAINING_DEADLINE_MS), registered).await;
         let enlisted = enlisted.map_err(RpcError::retry).flatten();
         self.is_committed = enlisted.is_ok();
         match enlisted {

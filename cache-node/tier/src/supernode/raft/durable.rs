@@ -24,6 +24,7 @@ pub(super) use shoal_proto::wire::v1::LogNote as Noted;
 use tokio::sync::{mpsc, watch};
 
 use super::disk;
+use super::pacemaker::SharedPace;
 use super::wire::Types;
 use crate::metrics::IndexMetrics;
 use crate::{clock, tasks};
@@ -87,6 +88,7 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Noted>> {
 struct SyncState {
     note: Mutex<NoteFile>,
     progress: watch::Sender<DurableEnd>,
+    pace: SharedPace,
 }
 
 impl SyncState {
@@ -116,7 +118,7 @@ impl SyncState {
         while waiting.blocking_recv_many(&mut group, SYNC_GROUP_MAX) > 0 {
             if failed.is_none() {
                 let started = clock::monotonic();
-                failed = self.sync(sync).err();
+                failed = self.pace.time_sync(|| self.sync(sync)).err();
                 metrics.sync_seconds.observe(clock::since(started).as_secs_f64());
             }
             if let Some(why) = &failed {
@@ -152,11 +154,17 @@ impl LogSyncer {
         note.file.sync_all()?;
         disk::sync_directory(path.parent().unwrap_or(path))?;
         let progress = watch::Sender::new(Ok(noted.end));
-        let shared = Arc::new(SyncState { note: Mutex::new(note), progress });
+        let pace = SharedPace::in_real_time();
+        let shared = Arc::new(SyncState { note: Mutex::new(note), progress, pace });
         let (queue, waiting) = mpsc::channel(SYNC_GROUP_MAX);
         let worker = shared.clone();
         let thread = tasks::thread("raft-sync", move || worker.run(waiting, &sync, &metrics))?;
         Ok(Self { shared, queue: Some(queue), thread: Some(thread) })
+    }
+
+    /// The pace to which the syncs are reported.
+    pub(super) fn pace(&self) -> SharedPace {
+        self.shared.pace.clone()
     }
 
     /// Reports how far the log is durable.

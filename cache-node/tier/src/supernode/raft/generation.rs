@@ -364,7 +364,6 @@ impl Raft {
             return;
         }
         tracing::error!(reason = ended.reason(), "this super-node has permanently left the tier");
-        self.core.runtime_config().elect(false);
         let raft = self.clone();
         self.data_status.tasks.spawn_until_stopped("raft-end", async move {
             if let Err(error) = raft.store_marker(ENDED_FILE, ended.name()).await {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy;
 use prost::Message;
 use shoal_proto::limits::RPC_DEADLINE_MS;
 /// The position of a batch that was committed and applied, and the results of its commands.
@@ -14,6 +13,7 @@ use shoal_proto::{ErrorKind, NodeId, RpcError};
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
+use super::pacemaker::require_quorum;
 use super::wire::{EntryCommands, Types};
 use super::{Raft, RaftClient, TierState, closed};
 use crate::rpc::{MESSAGE_BYTES_MAX, with_deadline};
@@ -78,10 +78,12 @@ impl Raft {
     ) -> Result<v1::ReadPositionReply, RpcError> {
         use LinearizableReadError::ForwardToLeader;
         self.expect_running()?;
-        match self.core.get_read_log_id(ReadPolicy::ReadIndex).await {
+        match self.core.get_read_log_id(require_quorum()).await {
             Ok((position, _)) => Ok(v1::ReadPositionReply { position: position.index() }),
             Err(RaftError::APIError(ForwardToLeader(to))) => Err(self.redirect(to.leader_id)),
-            Err(RaftError::APIError(error)) => Err(RpcError::retry(error)),
+            Err(RaftError::APIError(_)) => {
+                Err(RpcError::retry("the leader does not reach a majority of the voters"))
+            }
             Err(RaftError::Fatal(fatal)) => Err(closed(fatal)),
         }
     }
@@ -126,7 +128,9 @@ impl Raft {
                         Some(id) => {
                             let mut client = self.client(id)?;
                             let call = remote(&mut client, request.clone());
-                            with_deadline(ms(RPC_DEADLINE_MS), call).await.map_err(closed_as_retry)
+                            with_deadline(self.stretch(RPC_DEADLINE_MS), call)
+                                .await
+                                .map_err(closed_as_retry)
                         }
                     }
                 };
@@ -134,6 +138,7 @@ impl Raft {
                 let changed = |now: &TierState| now.leader.is_some() && now.leader != leader;
                 let tried = tokio::select! {
                     tried = tried => tried,
+                    hung = self.wait_for_hung_disk() => return Err(hung),
                     changed = changes.wait_for(changed) => {
                         changed.map_or_else(closed_error, |_| Err(RpcError::retry("the leader changed")))
                     }
@@ -157,6 +162,11 @@ impl Raft {
                 deadline.as_millis()
             )))
         })
+    }
+
+    /// Lengthens a deadline, in milliseconds, by what slow disks and long links need now.
+    pub fn stretch(&self, deadline_ms: u64) -> Duration {
+        ms(deadline_ms + self.pacemaker.pace.margin_ms())
     }
 
     pub(super) fn client(&self, id: NodeId) -> Result<RaftClient, RpcError> {

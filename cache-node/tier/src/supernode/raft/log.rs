@@ -76,7 +76,7 @@ pub(super) struct LogReader {
 /// Writes the log. Clones share one sync thread.
 #[derive(Clone)]
 pub(super) struct LogStore {
-    durable: Arc<LogSyncer>,
+    pub(super) durable: Arc<LogSyncer>,
     /// The sizes of the entries.
     pub(super) sizes: Arc<LogSizes>,
     reader: LogReader,

@@ -11,17 +11,15 @@
 //! 1.1 s.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::TransferLeaderRequest;
-use parking_lot::Mutex;
-use shoal_proto::{NodeId, RpcError};
+use shoal_proto::NodeId;
 
+use super::Raft;
+use super::pace::HEARTBEAT_MS;
 use super::wire::Vote;
-use super::{HEARTBEAT_MS, Raft, closed};
-use crate::{clock, ms, rpc};
+use crate::{ms, rpc};
 
 /// Interval between checks, in milliseconds.
 const CHECK_INTERVAL_MS: u64 = 25;
@@ -38,23 +36,6 @@ const REFUSALS: u32 = 2;
 const CHECKS_PER_TURN: u32 = 12;
 
 const _: () = assert!(CHECKS_PER_TURN as u64 * CHECK_INTERVAL_MS > HEARTBEAT_MS);
-
-/// When the last message from the leader arrived.
-#[derive(Debug, Default)]
-pub(super) struct LeaderContact(Mutex<Option<Instant>>);
-
-impl LeaderContact {
-    /// Records that a message from the leader has just arrived.
-    pub(super) fn record(&self) {
-        *self.0.lock() = Some(clock::monotonic());
-    }
-
-    /// Whether the leader is silent; false until its first message.
-    fn is_silent(&self) -> bool {
-        let heard = *self.0.lock();
-        heard.is_some_and(|at| clock::since(at) > ms(SILENCE_MS))
-    }
-}
 
 /// A leader that may be lost.
 #[derive(Clone, Debug, PartialEq)]
@@ -121,7 +102,8 @@ impl Raft {
                 self.metrics.lost_leaders.inc();
                 tracing::warn!(leader = %suspect.leader, "the leader's process has ended");
             }
-            if let Err(error) = self.ignore_leader_lease(&suspect, elect).await {
+            self.pacemaker.pace.with(|pace, now_ms| pace.forget_leader(now_ms, suspect.vote));
+            if elect && let Err(error) = self.pacemaker.campaign(suspect.vote).await {
                 tracing::debug!(%error, "cannot start an election");
             }
         }
@@ -129,7 +111,7 @@ impl Raft {
 
     /// Returns the leader if this super-node follows it and has not heard from it for a while.
     fn suspect(&self) -> Option<SuspectedLeader> {
-        if !self.heard.is_silent() {
+        if self.pacemaker.pace.with(|pace, now_ms| pace.silence_ms(now_ms)) <= SILENCE_MS {
             return None;
         }
         let metrics = self.core.metrics().borrow_watched().clone();
@@ -148,22 +130,6 @@ impl Raft {
     async fn refuses_connections(&self, leader: NodeId) -> bool {
         let Some(address) = self.find_address(leader) else { return false };
         rpc::refuses_connections(&address, ms(PROBE_DEADLINE_MS)).await
-    }
-
-    async fn ignore_leader_lease(
-        &self,
-        suspect: &SuspectedLeader,
-        elect: bool,
-    ) -> Result<(), RpcError> {
-        let core = &self.core;
-        // The library ignores a lease after a transfer of leadership to another super-node.
-        let request = TransferLeaderRequest::new(suspect.vote, suspect.leader.0, None);
-        // The result only matters for the new leader.
-        let _ = core.handle_transfer_leader(request).await.map_err(closed)?;
-        if elect {
-            core.trigger().elect(true).await.map_err(closed)?;
-        }
-        Ok(())
     }
 }
 
@@ -200,13 +166,5 @@ mod tests {
         let mut history = ProbeHistory::default();
         assert_eq!(history.record_probe(true, None), LeaderProbeOutcome::Wait);
         assert!((0..20).all(|_| history.record_probe(true, None) == IGNORE_LEASE));
-    }
-
-    #[test]
-    fn leader_is_not_silent_before_or_just_after_its_first_message() {
-        let heard = LeaderContact::default();
-        assert!(!heard.is_silent());
-        heard.record();
-        assert!(!heard.is_silent());
     }
 }

@@ -12,6 +12,8 @@
 //! | `machine`, `state`, `snapshot`, `receive` | the state machine, and creating and receiving snapshots |
 //! | `compact` | when to take a snapshot, what to purge |
 //! | `disk` | file helpers for the log and the state |
+//! | `pace`, `pacemaker` | PURE: when to send heartbeats, elect and vote; runs these decisions |
+//! | `disk_watch` | measures and reports the disk |
 //! | `peers` | compares indexes |
 //! | `network`, `service` | client and server of calls between super-nodes |
 //! | `leader` | requests that only the leader can answer |
@@ -29,6 +31,7 @@
 
 mod compact;
 mod disk;
+mod disk_watch;
 mod durable;
 mod founding;
 mod generation;
@@ -39,6 +42,8 @@ mod lost;
 mod machine;
 mod members;
 mod network;
+mod pace;
+mod pacemaker;
 mod peers;
 pub(crate) mod plan;
 mod receive;
@@ -74,6 +79,7 @@ use self::generation::{DataStatus, IdentityHeaders};
 use self::log::LogStore;
 use self::machine::IndexStateMachine;
 use self::network::{RaftNetwork, to_raft_node};
+use self::pacemaker::Pacemaker;
 use self::state::StateStore;
 use self::wire::Types;
 use super::index::{Index, IndexError};
@@ -85,21 +91,15 @@ use crate::tasks::{self, Tasks};
 
 pub use self::generation::{StopReason, is_replaced};
 pub use self::leader::Proposed;
+pub use self::pace::DiskHealth;
 pub use self::plan::{CAUGHT_UP_ENTRIES, MembershipVersion};
 pub(super) use self::service::NOT_RUNNING;
 pub use self::service::RaftService;
 pub use self::watch::TierState;
 pub use self::wire::is_entry;
 
-/// Interval between a leader's heartbeats, in milliseconds.
-const HEARTBEAT_MS: u64 = 200;
-/// A follower starts an election when the leader has been silent for the leader lease (which the
-/// library sets to the upper bound) plus a random time between these two bounds: 950 to 1,200
-/// milliseconds in total. This is almost five heartbeats, since busy processors delay heartbeats by
-/// hundreds of milliseconds, and a needless election costs more than it gains. If a leader's
-/// process has ended, `lost` detects it much sooner.
-const ELECTION_MIN_MS: u64 = 350;
-const ELECTION_MAX_MS: u64 = 600;
+/// The library's timers, in milliseconds. They only limit its calls, see `pacemaker`.
+const LIBRARY_TIMER_MS: u64 = 3 * pace::HUNG_MS;
 /// Deadline of a whole snapshot's transfer and installation, in milliseconds.
 const SNAPSHOT_DEADLINE_MS: u64 = 30 * 60 * 1_000;
 /// How many entries are purged at once. Single deletions would leave too many tombstones.
@@ -235,7 +235,7 @@ pub struct Raft {
     tier: channel::Receiver<TierState>,
     applied: channel::Receiver<u64>,
     metrics: IndexMetrics,
-    heard: lost::LeaderContact,
+    pacemaker: Arc<Pacemaker<Types, IndexStateMachine>>,
     /// Locked while the membership is changed.
     changing: tokio::sync::Mutex<()>,
     /// Shared by running writes; a transfer of leadership locks it to pause them.
@@ -264,19 +264,12 @@ impl Raft {
         channels: Channels,
         (tasks, metrics): (Tasks, IndexMetrics),
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
-        let RaftConfig {
-            cluster_id,
-            me: info,
-            dir,
-            bootstrap,
-            replaces_lost,
-            lost_us,
-            starts_active: stands,
-        } = config;
+        let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, lost_us, .. } =
+            config;
         let me = info.node_id;
         let identity = v1::RaftIdentity { cluster_id: cluster_id.to_string(), node_id: me };
         let (founder, dir) = (info.clone(), dir.join("raft"));
-        let (opening, standing_tasks) = (metrics.clone(), tasks.clone());
+        let (opening, standing_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
         let open = move || {
             if bootstrap && is_to_be_founded(&dir, replaces_lost) {
                 found_tier(&dir, (&founder, &identity), (replaces_lost, lost_us), &opening)?;
@@ -291,12 +284,15 @@ impl Raft {
         let machine =
             IndexStateMachine::new(Arc::clone(&state), applying, log.progress(), metrics.clone())?;
         let index = Arc::clone(&state.index);
-        let network = RaftNetwork::new(NodeId(me), channels, standing.data.clone(), stands);
+        let (pace, lineage) = (log.durable.pace(), standing.data.clone());
+        let network =
+            RaftNetwork::new(NodeId(me), channels, lineage, config.starts_active, pace.clone());
         let network = Arc::new(network);
         let settings = Arc::new(build_config(&cluster_id, compaction)?);
         let (database, sizes) = (log.database(), Arc::clone(&log.sizes));
         let core = RaftCore::new(me, settings, network.clone(), log, machine).await;
         let core = core.map_err(core_error)?;
+        let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(core_error)?;
         if bootstrap && !core.is_initialized().await.map_err(core_error)? {
             let only_voter_nodes = BTreeMap::from([(me, to_raft_node(&info))]);
             core.initialize(only_voter_nodes).await.map_err(core_error)?;
@@ -313,13 +309,17 @@ impl Raft {
             tier,
             applied,
             metrics,
-            heard: Default::default(),
+            pacemaker,
             changing: Default::default(),
             write_gate: Default::default(),
             receiving: Default::default(),
         });
         tasks.spawn_until_stopped("raft-members", raft.clone().maintain_membership());
         tasks.spawn_until_stopped("raft-lost", raft.clone().watch_leader());
+        let draw = || crate::clock::random_u64().unwrap_or_default().to_le_bytes()[0];
+        tasks.spawn_until_stopped("raft-pace", raft.pacemaker.clone().run(draw));
+        tasks.spawn_until_stopped("raft-disk-probe", raft.clone().probe_disk(folder));
+        tasks.spawn_until_stopped("raft-disk", raft.clone().report_disk());
         Ok((raft, index))
     }
 
@@ -462,9 +462,13 @@ fn closed(error: impl std::fmt::Display) -> RpcError {
 fn build_config(cluster_id: &ClusterId, compaction: Compaction) -> Result<Config, RaftError> {
     let settings = Config {
         cluster_name: cluster_id.to_string(),
-        heartbeat_interval: HEARTBEAT_MS,
-        election_timeout_min: ELECTION_MIN_MS,
-        election_timeout_max: ELECTION_MAX_MS,
+        enable_heartbeat: false,
+        enable_elect: false,
+        heartbeat_interval: LIBRARY_TIMER_MS,
+        election_timeout_min: LIBRARY_TIMER_MS + 1,
+        election_timeout_max: LIBRARY_TIMER_MS + 2,
+        // A follower whose disk was restored receives its entries again. `pace` guards its vote.
+        allow_log_reversion: Some(true),
         install_snapshot_timeout: SNAPSHOT_DEADLINE_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(compaction.every),
         max_in_snapshot_log_to_keep: compaction.keep,

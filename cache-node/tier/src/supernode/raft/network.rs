@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::ops::RangeInclusive;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,17 +26,19 @@ use tonic::{Response, Status};
 
 use super::RaftClient;
 use super::generation::{IdentityHeaders, SharedLineage};
+use super::pace::{HUNG_MS, MeasuredDelay};
+use super::pacemaker::SharedPace;
 use super::snapshot::SnapshotDir;
 use super::wire::{self, Types, Vote, WireConfig, log_id_to_wire, required_vote, vote_to_wire};
 use crate::reminder::Reminder;
 use crate::rpc::{Channels, MESSAGE_BYTES_MAX};
 use crate::{clock, ms};
 
-/// Deadline of an append with entries, in milliseconds. The library's deadline, three quarters of a
-/// heartbeat, is for heartbeats: if it applied to entries, they would be sent again while a slow
-/// disk is still syncing them. Heartbeats use separate streams and keep the short deadline, so a
-/// slow disk causes no election.
-const APPEND_DEADLINE_MS: u64 = 1_000;
+/// The shortest and longest deadline of a heartbeat, in milliseconds. The next heartbeat waits for
+/// it, so the deadline grows only as far as the link needs.
+const HEARTBEAT_DEADLINE_MS: RangeInclusive<u64> = 150..=1_500;
+/// The same for an append with entries, which includes the follower's sync.
+const APPEND_DEADLINE_MS: RangeInclusive<u64> = 1_000..=HUNG_MS;
 
 /// The other super-nodes, and how they are called.
 pub(super) struct RaftNetwork {
@@ -45,6 +48,7 @@ pub(super) struct RaftNetwork {
     /// The last known addresses. They change with restarts, names and ids do not.
     known: Mutex<BTreeMap<NodeId, v1::RaftNode>>,
     is_active: AtomicBool,
+    pace: SharedPace,
     /// The super-nodes whose last call failed.
     failing: Mutex<BTreeMap<u64, Reminder>>,
 }
@@ -57,9 +61,10 @@ impl RaftNetwork {
         channels: Channels,
         generation: SharedLineage,
         is_active: bool,
+        pace: SharedPace,
     ) -> Self {
         let (known, failing) = Default::default();
-        Self { me, channels, generation, known, is_active: is_active.into(), failing }
+        Self { me, channels, generation, known, is_active: is_active.into(), pace, failing }
     }
 
     /// Logs when a super-node stops and resumes answering. `failure` is the cause if a call failed.
@@ -173,13 +178,45 @@ pub(super) trait Link<C: WireConfig>: Send + Sync + 'static {
 }
 
 /// Calls one super-node for the consensus library.
-pub(super) struct RaftPeer<L>(pub(super) L);
+pub(super) struct RaftPeer<L> {
+    link: L,
+    pace: SharedPace,
+    /// How long appends take on this link, including those that missed their deadline.
+    appends: MeasuredDelay,
+}
 
 fn malformed<C: WireConfig>(error: impl std::fmt::Display) -> RPCError<C> {
     NetworkError::from_string(error).into()
 }
 
 impl<L> RaftPeer<L> {
+    pub(super) fn new(link: L, pace: SharedPace) -> Self {
+        Self { link, pace, appends: MeasuredDelay::default() }
+    }
+
+    async fn send_append<C: WireConfig>(
+        &mut self,
+        request: v1::AppendRequest,
+    ) -> LinkResult<v1::AppendReply, C>
+    where
+        L: Link<C>,
+    {
+        // A leader that cannot write falls silent, so that the others elect a new one.
+        self.pace.check_disk().map_err(Unreachable::from_string)?;
+        let (is_heartbeat, began_ms) = (request.entries.is_empty(), (self.pace.now_ms)());
+        let limits = if is_heartbeat { HEARTBEAT_DEADLINE_MS } else { APPEND_DEADLINE_MS };
+        let margin_ms = self.pace.margin_ms().max(2 * self.appends.read_ms(began_ms));
+        let deadline = ms((limits.start() + margin_ms).min(*limits.end()));
+        let reply = self.link.append(request, deadline).await;
+        self.pace.with(|pace, now_ms| {
+            self.appends.record(now_ms, began_ms);
+            if is_heartbeat && reply.is_ok() {
+                pace.round_trip.record(now_ms, began_ms);
+            }
+        });
+        reply
+    }
+
     async fn request_vote<C: WireConfig>(
         &self,
         request: VoteRequest<C>,
@@ -190,8 +227,17 @@ impl<L> RaftPeer<L> {
         L: Link<C>,
     {
         let request = wire::vote_request_to_wire(&request);
-        let reply = self.0.vote(request, is_pre_vote, option.soft_ttl()).await?;
-        wire::vote_reply_from_wire(reply).map_err(malformed)
+        let began_ms = (self.pace.now_ms)();
+        let reply = self.link.vote(request, is_pre_vote, option.soft_ttl()).await?;
+        let reply = wire::vote_reply_from_wire::<C>(reply).map_err(malformed)?;
+        self.pace.with(|pace, now_ms| {
+            pace.record_other_log(reply.last_log_id);
+            // A longer wait means a stalled process, and says nothing about the link.
+            if is_pre_vote && now_ms - began_ms < *HEARTBEAT_DEADLINE_MS.end() {
+                pace.round_trip.record(now_ms, began_ms);
+            }
+        });
+        Ok(reply)
     }
 }
 
@@ -201,14 +247,10 @@ impl<C: WireConfig, L: Link<C>> RaftNetworkV2<C> for RaftPeer<L> {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<C>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> LinkResult<AppendEntriesResponse<C>, C> {
         let from_start = request.prev_log_id.is_none();
-        let ttl = match request.entries.is_empty() {
-            true => option.soft_ttl(),
-            false => option.soft_ttl().max(ms(APPEND_DEADLINE_MS)),
-        };
-        let reply = self.0.append(wire::append_to_wire(request), ttl).await?;
+        let reply = self.send_append(wire::append_to_wire(request)).await?;
         match wire::append_reply_from_wire(reply).map_err(malformed)? {
             // The library assumes that an append at the start of the log never conflicts.
             AppendEntriesResponse::Conflict if from_start => {
@@ -242,7 +284,7 @@ impl<C: WireConfig, L: Link<C>> RaftNetworkV2<C> for RaftPeer<L> {
         option: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         // The snapshot is held meanwhile, so that its files stay.
-        let offer = self.0.offer(vote_to_wire(&vote), &snapshot.snapshot, option.soft_ttl());
+        let offer = self.link.offer(vote_to_wire(&vote), &snapshot.snapshot, option.soft_ttl());
         let reply = match select(pin!(cancel), pin!(offer)).await {
             Either::Left((closed, _)) => return Err(closed.into()),
             Either::Right((reply, _)) => reply?,
@@ -260,7 +302,7 @@ impl<C: WireConfig, L: Link<C>> RaftNetworkV2<C> for RaftPeer<L> {
             to_node_id: *request.to_node_id(),
             last_log_id: request.last_log_id().copied().map(log_id_to_wire),
         };
-        let reply = self.0.transfer(message, option.soft_ttl()).await?;
+        let reply = self.link.transfer(message, option.soft_ttl()).await?;
         let expected = request.last_log_id().copied();
         Ok(match reply.accepted {
             true => Ok(()),
@@ -273,7 +315,8 @@ impl RaftNetworkFactory<Types> for Arc<RaftNetwork> {
     type Network = RaftPeer<RpcLink>;
 
     async fn new_client(&mut self, target: u64, node: &v1::RaftNode) -> RaftPeer<RpcLink> {
-        RaftPeer(RpcLink { network: self.clone(), target, node: node.clone() })
+        let link = RpcLink { network: self.clone(), target, node: node.clone() };
+        RaftPeer::new(link, self.pace.clone())
     }
 }
 

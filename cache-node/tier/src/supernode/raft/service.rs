@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::TransferLeaderRequest;
 use shoal_proto::limits::WRITE_DEADLINE_MS;
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::raft_server::RaftServer;
@@ -72,24 +72,21 @@ impl v1::raft_server::Raft for RaftService {
     async fn append(&self, request: Request<v1::AppendRequest>) -> RaftRpcResult<v1::AppendReply> {
         let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
         let request = wire::append_from_wire(request.into_inner())?;
-        let reply = raft.core.append_entries(request).await.map_err(closed)?;
-        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-            raft.heard.record();
-        }
+        let reply = raft.pacemaker.answer_append(request).await?;
         Ok(Response::new(wire::append_reply_to_wire(reply)))
     }
 
     async fn vote(&self, request: Request<v1::VoteRequest>) -> RaftRpcResult<v1::VoteReply> {
         let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
         let request = wire::vote_request_from_wire(request.into_inner())?;
-        let reply = raft.core.vote(request).await.map_err(closed)?;
+        let reply = raft.pacemaker.answer_vote(request, false).await?;
         Ok(Response::new(wire::vote_reply_to_wire(&reply)))
     }
 
     async fn pre_vote(&self, request: Request<v1::VoteRequest>) -> RaftRpcResult<v1::VoteReply> {
         let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
         let request = wire::vote_request_from_wire(request.into_inner())?;
-        let reply = raft.core.pre_vote(request).await.map_err(closed)?;
+        let reply = raft.pacemaker.answer_vote(request, true).await?;
         Ok(Response::new(wire::vote_reply_to_wire(&reply)))
     }
 

@@ -185,3 +185,12 @@ async fn callers_with_the_wrong_identity_are_refused() {
     assert!(foreign.client(&one, "one").read_position(request).await.is_err());
     one.kill().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_super_node_stops_when_its_consensus_task_panics() {
+    let cluster = RaftTestCluster::new(Compaction::default());
+    let one = cluster.start("one", 1, cluster.directory(), true).await;
+    one.raft.core.external_request(|_| panic!("planted")).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, one.stopped()).await.unwrap();
+    assert!(one.raft.expect_running().is_err() && !one.raft.state().disk_failed);
+}

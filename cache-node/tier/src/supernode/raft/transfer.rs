@@ -1,7 +1,7 @@
 //! Transfers leadership to another voter.
 //!
 //! The library cannot cancel a transfer: the leader stops its heartbeats at once, and the successor
-//! has only a quarter of a second to sync the rest of the log. If it takes longer, an election
+//! has only a second to sync the rest of the log. If it takes longer, an election
 //! follows, which any voter may win. The leader therefore first pauses writes until the successor
 //! has synced the whole log. If the successor does not, the leader resumes writes and stays.
 
@@ -11,7 +11,6 @@ use shoal_proto::{NodeId, RpcError};
 
 use super::wire::Types;
 use super::{Raft, TierState, closed};
-use crate::ms;
 
 /// Longest pause of writes while the successor catches up, in milliseconds.
 const CATCH_UP_DEADLINE_MS: u64 = 1_000;
@@ -45,7 +44,9 @@ impl Raft {
         self.start_transfer(successor).await?;
         let mut tier = self.watch();
         let has_moved = |now: &TierState| now.leader.is_some_and(|leader| leader != self.me);
-        let moved = tokio::time::timeout(ms(TRANSFER_DEADLINE_MS), tier.wait_for(has_moved)).await;
+        let moved =
+            tokio::time::timeout(self.stretch(TRANSFER_DEADLINE_MS), tier.wait_for(has_moved))
+                .await;
         let leader = moved.ok().and_then(Result::ok).and_then(|now| now.leader);
         leader.ok_or_else(|| RpcError::retry("no voter took over leadership in time"))
     }
@@ -60,9 +61,11 @@ impl Raft {
             }
             self.core.trigger().transfer_leader(successor.0).await.map_err(closed)
         };
-        tokio::time::timeout(ms(CATCH_UP_DEADLINE_MS), start).await.unwrap_or_else(|_| {
+        let deadline = self.stretch(CATCH_UP_DEADLINE_MS);
+        let deadline_ms = deadline.as_millis();
+        tokio::time::timeout(deadline, start).await.unwrap_or_else(|_| {
             Err(RpcError::retry(format!(
-                "super-node {successor} did not catch up within {CATCH_UP_DEADLINE_MS} ms; check \
+                "super-node {successor} did not catch up within {deadline_ms} ms; check \
                  its disk and network, or choose another voter"
             )))
         })

@@ -89,8 +89,8 @@ fn describe(metrics: &RaftMetrics<Types>) -> TierState {
     }
 }
 
-/// Follows the metrics of `core`. If its disk fails, all of `tasks` is stopped: a partly working
-/// super-node is worse than none.
+/// Follows the metrics of `core`. If its disk fails or its task ends, all of `tasks` is stopped: a
+/// partly working super-node is worse than none.
 pub(super) fn spawn_watcher(
     core: &RaftCore,
     tasks: &Tasks,
@@ -104,9 +104,12 @@ pub(super) fn spawn_watcher(
     let tasks_to_stop = tasks.clone();
     tasks.spawn_until_stopped("raft-watch", async move {
         let mut leader = None;
-        let mut led_since = None;
+        let (mut led_since, mut has_vanished) = (None, false);
         loop {
-            let metrics = source.borrow_watched().clone();
+            let mut metrics = source.borrow_watched().clone();
+            if has_vanished {
+                metrics.running_state = Err(Fatal::Panicked);
+            }
             let mut state = describe(&metrics);
             led_since =
                 (state.leader == Some(me)).then(|| led_since.unwrap_or_else(clock::monotonic));
@@ -132,7 +135,9 @@ pub(super) fn spawn_watcher(
                 }
                 None => {}
             }
-            if source.changed().await.is_err() {
+            // A task that panics closes the channel without reporting an error.
+            has_vanished = source.changed().await.is_err();
+            if has_vanished && metrics.running_state.is_err() {
                 return;
             }
         }

@@ -32,6 +32,8 @@ pub(super) struct Disks {
 #[derive(Default)]
 struct SafetyState {
     disks: BTreeMap<u64, Disks>,
+    /// The disks that a restore has replaced. What was acknowledged from them was durable.
+    replaced: BTreeMap<u64, Disks>,
     leaders: BTreeMap<u64, u64>,
     granted: BTreeMap<(u64, u64), u64>,
     /// The super-nodes that granted a vote, in order.
@@ -64,13 +66,11 @@ impl SafetyState {
 
     /// Whether the entry would be on a quorum after a crash of all super-nodes.
     fn is_safe(&self, configs: &[BTreeSet<u64>], index: u64, term: u64) -> bool {
-        let has = |id: &u64| {
-            let Some(disks) = self.disks.get(id) else { return false };
-            match disks.log.durable_term(index) {
-                Ok(found) => found == Some(term) || disks.state.snapshot() >= index,
-                Err(()) => true,
-            }
+        let is_on = |disks: &Disks| match disks.log.durable_term(index) {
+            Ok(found) => found == Some(term) || disks.state.snapshot() >= index,
+            Err(()) => true,
         };
+        let has = |id: &u64| self.disks.get(id).into_iter().chain(self.replaced.get(id)).any(is_on);
         configs.iter().all(|voters| voters.iter().filter(|id| has(id)).count() * 2 > voters.len())
     }
 
@@ -145,6 +145,15 @@ impl SafetyChecker {
     /// Adds the disks of a super-node.
     pub(super) fn attach(&self, host: u64, disks: Disks) {
         self.0.lock().disks.insert(host, disks);
+    }
+
+    /// Notes that a super-node's disks were replaced by an earlier snapshot.
+    pub(super) fn restored(&self, host: u64, snapshot: Disks) {
+        let mut state = self.0.lock();
+        let replaced = state.disks.insert(host, snapshot);
+        state.replaced.extend(replaced.map(|disks| (host, disks)));
+        drop(state);
+        self.lost_power(host);
     }
 
     /// Notes that a process began, whose positions start again.

@@ -11,7 +11,7 @@ use super::super::raft::simulated::{
 };
 use super::check::Disks;
 use super::node::{SimHost, SimSuperNode};
-use super::plan::SimFault;
+use super::plan::{SimAccident, SimFault};
 use super::planted::PlantedBug;
 use super::world::{FIRST_NODE_ID, SimClock, SimWorld};
 use crate::membership::tier::TierId;
@@ -28,7 +28,7 @@ const VOTE_POLL_US: u64 = 300;
 
 #[derive(Default)]
 pub(super) struct FaultState {
-    hosts: BTreeMap<u64, SimHost>,
+    pub(super) hosts: BTreeMap<u64, SimHost>,
     /// The tier of new super-nodes.
     pub(super) tier: TierId,
     /// Super-nodes that are stopped and will restart.
@@ -38,6 +38,8 @@ pub(super) struct FaultState {
     counts: BTreeMap<&'static str, u64>,
     /// A change of members is under way.
     changing: bool,
+    /// An accident is under way, which the repair must wait for.
+    pub(super) has_accident: bool,
 }
 
 /// Executes faults.
@@ -124,7 +126,11 @@ impl SimFaultInjector {
         true
     }
 
-    fn leader(&self) -> Option<u64> {
+    pub(super) fn find_disks(&self, id: u64) -> Option<Disks> {
+        self.state.lock().hosts.get(&id).map(|host| host.disks.clone())
+    }
+
+    pub(super) fn leader(&self) -> Option<u64> {
         let nodes = self.world.super_nodes();
         let leading = nodes.iter().filter(|node| node.raft.facts().leader == Some(node.id));
         leading.max_by_key(|node| node.raft.facts().term).map(|node| node.id)
@@ -193,6 +199,7 @@ impl SimFaultInjector {
                 true
             }
             SimFault::Transfer => self.transfer().await,
+            SimFault::Accident(accident) => self.cause_accident(accident).await,
             SimFault::Join { id } => self.join(id).await,
             SimFault::Leave { id } => self.leave(id).await,
             SimFault::Replace { lost, by } => self.replace(lost, by).await,
@@ -207,6 +214,20 @@ impl SimFaultInjector {
             | SimFault::PauseLeader { .. }
             | SimFault::CutOffLeader { .. } => false,
         }
+    }
+
+    async fn cause_accident(&self, accident: SimAccident) -> bool {
+        self.state.lock().has_accident = true;
+        let had_effect = match accident {
+            SimAccident::SlowDisks { hosts, sync_ms } => self.slow_disks(&hosts, sync_ms).await,
+            SimAccident::HungDisk => self.hang_leaders_disk().await,
+            SimAccident::LongLinks { round_trip_ms } => self.lengthen_links(round_trip_ms).await,
+            SimAccident::RestoredFollower { age_ms, tempts } => {
+                self.restore_follower(age_ms, tempts).await
+            }
+        };
+        self.state.lock().has_accident = false;
+        had_effect
     }
 
     /// Resolves a fault that targets the leader to the current leader.
@@ -259,7 +280,7 @@ impl SimFaultInjector {
         true
     }
 
-    async fn cut(&self, links: Vec<(u64, u64)>, for_ms: u64) -> bool {
+    pub(super) async fn cut(&self, links: Vec<(u64, u64)>, for_ms: u64) -> bool {
         links.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, true));
         sleep_ms(for_ms).await;
         links.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, false));

@@ -14,6 +14,8 @@
 //! | `owners` | full nodes, which read from and store at a key's owner |
 //! | `faults` | injects a plan's faults |
 //! | `tiers` | the loss and replacement of a whole tier; a founder with an empty disk |
+//! | `hardware` | slow and hung disks, long links, and the check that the tier works meanwhile |
+//! | `restores` | disks that are restored from a snapshot |
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
 //! | `sites` | clients that change sites, and checks of the sites that nodes receive |
@@ -39,6 +41,7 @@ mod clones;
 mod faults;
 mod filling;
 mod fills;
+mod hardware;
 mod history;
 mod linear;
 mod many;
@@ -48,6 +51,7 @@ mod owners;
 mod pins;
 mod plan;
 pub(in crate::supernode) mod planted;
+mod restores;
 pub(in crate::supernode) mod rng;
 mod run;
 mod serving;

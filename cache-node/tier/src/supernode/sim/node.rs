@@ -89,6 +89,7 @@ impl SimSuperNode {
             transport: Arc::new(SimTransport { world: Arc::downgrade(world), me: host.id }),
             observer: Arc::new(DiskObserver(Arc::downgrade(world))),
             planted: world.planted,
+            rng: world.rng.fork("elections", world.next_number()),
             snapshot_every: world.plan.snapshot_every,
         };
         world.check.record_start(host.id);
@@ -151,13 +152,12 @@ impl SimSuperNode {
         let until_us = now_us() + ms * 1_000;
         while now_us() < until_us {
             let left_ms = (until_us - now_us()) / 1_000;
+            let try_ms = left_ms.min(self.raft.margin_ms() + RPC_DEADLINE_MS);
             let result = match self.raft.facts().leader {
                 None => None,
                 Some(id) if id == self.id => {
                     // Production code notices a new leader at once; here, a deadline is enough.
-                    within_ms(left_ms.min(RPC_DEADLINE_MS), write(self.raft.clone()))
-                        .await
-                        .and_then(Result::ok)
+                    within_ms(try_ms, write(self.raft.clone())).await.and_then(Result::ok)
                 }
                 Some(id) => {
                     let write = write.clone();
@@ -165,9 +165,7 @@ impl SimSuperNode {
                         let write = write.clone();
                         async move { write(leader.raft.clone()).await.ok() }
                     };
-                    self.world
-                        .call_super_node((self.id, id), left_ms.min(RPC_DEADLINE_MS), ask)
-                        .await
+                    self.world.call_super_node((self.id, id), try_ms, ask).await
                 }
             };
             if result.is_some() {
@@ -205,8 +203,8 @@ impl SimSuperNode {
     /// Regularly confirms contact with the leader, and renews this super-node's own membership.
     async fn renew_membership(self: Arc<Self>) {
         loop {
-            drop(registration::renew(&*self).await);
-            self.clock.sleep(TIMING.in_touch_check_ms()).await;
+            let pause = self.clock.sleep(TIMING.in_touch_check_ms());
+            drop(futures::future::join(registration::renew(&*self), pause).await);
         }
     }
 

@@ -17,6 +17,9 @@ const TIERS_EVERY: u64 = 12;
 const LOST_TIER: u64 = 5;
 const EMPTY_FOUNDER: u64 = 11;
 const CLONE: u64 = 2;
+/// One in this many seeds has an accident, unless it has one of those faults.
+const ACCIDENTS_EVERY: u64 = 6;
+const ACCIDENT: u64 = 1;
 /// One in this many seeds has wrong clocks and short lifetimes, and no other faults.
 const WRONG_CLOCKS_EVERY: u64 = 24;
 const WRONG_CLOCKS: u64 = 8;
@@ -77,6 +80,21 @@ pub(super) enum SimFault {
     EmptyFounder { by: u64, late_ms: u64 },
     /// A clone of a node runs for a while. The original is isolated for the first `isolated_ms`.
     Clone { host: u64, isolated_ms: u64, for_ms: u64 },
+    /// The only fault of its seed, since it checks that the tier copes.
+    Accident(SimAccident),
+}
+
+/// What disks, distance and administrators do to a tier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum SimAccident {
+    /// The leader dies while the disks of `hosts` are slow.
+    SlowDisks { hosts: Vec<u64>, sync_ms: u64 },
+    /// The leader's disk hangs.
+    HungDisk,
+    /// The leader dies while the super-nodes are far apart.
+    LongLinks { round_trip_ms: u64 },
+    /// A follower is restored from a snapshot of this age.
+    RestoredFollower { age_ms: u64, tempts: bool },
 }
 
 impl SimFault {
@@ -105,6 +123,10 @@ impl SimFault {
             Self::LoseTier { .. } => "lost tier",
             Self::EmptyFounder { .. } => "empty founder",
             Self::Clone { .. } => "clone",
+            Self::Accident(SimAccident::SlowDisks { .. }) => "slow disks",
+            Self::Accident(SimAccident::HungDisk) => "hung disk",
+            Self::Accident(SimAccident::LongLinks { .. }) => "long links",
+            Self::Accident(SimAccident::RestoredFollower { .. }) => "restored follower",
         }
     }
 }
@@ -193,7 +215,28 @@ impl SimPlan {
                 let isolated_ms = if rng.one_in(3) { 0 } else { rng.between((500, 5_000)) };
                 Some((at_ms, SimFault::Clone { host: FIRST_NODE_ID, isolated_ms, for_ms: 8_000 }))
             }
+            _ if seed % ACCIDENTS_EVERY == ACCIDENT => {
+                Some((at_ms, SimFault::Accident(self.choose_accident(&mut rng))))
+            }
             _ => None,
+        }
+    }
+
+    fn choose_accident(&mut self, rng: &mut SimRng) -> SimAccident {
+        let (kind, age_ms) = (self.seed / ACCIDENTS_EVERY % 4, rng.between((1_000, 6_000)));
+        self.supers = self.supers.max(3);
+        match kind {
+            0 => {
+                let are_all = rng.one_in(2);
+                let hosts = (1..=self.supers).filter(|_| are_all || rng.one_in(2)).collect();
+                SimAccident::SlowDisks { hosts, sync_ms: rng.pick(&[300, 1_000, 2_000]) }
+            }
+            1 => SimAccident::HungDisk,
+            2 => SimAccident::LongLinks { round_trip_ms: rng.pick(&[155, 300]) },
+            _ => {
+                self.supers = 3;
+                SimAccident::RestoredFollower { age_ms, tempts: !rng.one_in(4) }
+            }
         }
     }
 

@@ -8,7 +8,7 @@
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 25] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 30] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
@@ -42,6 +42,11 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 25] = [
     ),
     (PlantedBug::LeaveUnguarded, &["a change of members leaves a quorum"]),
     (PlantedBug::NewLogFromZero, &[PURGE]),
+    (PlantedBug::VoteDeadlineFixed, &[super::hardware::WORKS]),
+    (PlantedBug::HeartbeatDeadlineFixed, &[super::hardware::WORKS]),
+    (PlantedBug::HungDiskUnnoticed, &[super::hardware::WORKS]),
+    (PlantedBug::RestoredFollowerIgnored, &["no panic", "heals"]),
+    (PlantedBug::RestoredVoterTrustsItsLog, &["leader completeness"]),
     (PlantedBug::FounderAsksNobody, &["a cluster has one tier"]),
     (PlantedBug::PinReleasedBeforeCopy, &[super::pins::LAST_COPY]),
     (PlantedBug::PinReleasedAfterConfirming, &[super::pins::LAST_COPY]),
@@ -102,6 +107,16 @@ pub(in crate::supernode) enum PlantedBug {
     LeaveUnguarded,
     /// A tier that replaces a lost one counts positions from zero again.
     NewLogFromZero,
+    /// The deadline of a vote leaves no time for a slow disk.
+    VoteDeadlineFixed,
+    /// The deadline of a heartbeat leaves no time for a long link.
+    HeartbeatDeadlineFixed,
+    /// A leader whose disk hangs goes on sending heartbeats.
+    HungDiskUnnoticed,
+    /// A leader does not send entries again that a follower has acknowledged before.
+    RestoredFollowerIgnored,
+    /// A voter whose disk was restored judges candidates by its own log alone.
+    RestoredVoterTrustsItsLog,
     /// A founder with an empty disk founds a tier without asking the others for theirs.
     FounderAsksNobody,
     /// A keeper releases a pinned object as soon as another node wants a copy.

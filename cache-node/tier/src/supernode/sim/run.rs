@@ -136,12 +136,20 @@ async fn run_history(world: &Arc<SimWorld>, faults: &SimFaultInjector) {
     if !check_until(world, REPAIRED_MS).await {
         return;
     }
+    let mut late_ms = 0;
+    while faults.state.lock().has_accident {
+        late_ms += HEAL_CHECK_INTERVAL_MS;
+        world.fills.record_disturbance();
+        if !check_until(world, REPAIRED_MS + late_ms).await {
+            return;
+        }
+    }
     faults.repair_all().await;
-    if !check_until(world, CLIENTS_UNTIL_MS).await {
+    if !check_until(world, CLIENTS_UNTIL_MS + late_ms).await {
         return;
     }
     world.histories.end();
-    wait_until_healed(world).await;
+    wait_until_healed(world, HEALED_MS + late_ms).await;
 }
 
 /// Starts the clients of the index.
@@ -218,7 +226,7 @@ fn find_unhealed(world: &SimWorld) -> Option<String> {
     lost.map(|cache| format!("{} has no session lease", cache.id))
 }
 
-async fn wait_until_healed(world: &Arc<SimWorld>) {
+async fn wait_until_healed(world: &Arc<SimWorld>, until_ms: u64) {
     loop {
         sleep_ms(HEAL_CHECK_INTERVAL_MS).await;
         check_invariants(world, now_us() / 1_000 / HEAL_CHECK_INTERVAL_MS);
@@ -226,7 +234,7 @@ async fn wait_until_healed(world: &Arc<SimWorld>) {
             return;
         }
         let Some(what) = find_unhealed(world) else { break };
-        if now_us() > HEALED_MS * 1_000 {
+        if now_us() > until_ms * 1_000 {
             world.check.report_violation("heals", what);
             return;
         }

@@ -51,7 +51,7 @@ impl SimFaultInjector {
         true
     }
 
-    fn super_ids(&self) -> Vec<u64> {
+    pub(super) fn super_ids(&self) -> Vec<u64> {
         self.world.super_nodes().iter().map(|node| node.id).collect()
     }
 

@@ -16,6 +16,8 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use shoal_proto::wire::v1;
 
+use super::super::pace::Pace;
+use super::super::pacemaker::SharedPace;
 use super::super::wire::{LogId, RaftEntry, Vote, entry_to_wire, log_id_from_wire, vote_to_wire};
 use super::runtime::{Runtime, sleep_us};
 use super::{EntryFacts, Observer, SimRaftParts, Types};
@@ -30,6 +32,8 @@ const SYNC_US: (u64, u64) = (200, 4_000);
 const STALLS_ONE_IN: u64 = 150;
 const STALL_US: (u64, u64) = (50_000, 1_200_000);
 
+/// Interval between checks whether a hung disk has returned, in microseconds.
+const HUNG_POLL_US: u64 = 50_000;
 /// Interval between checks whether an entry is durable, in microseconds.
 const DURABLE_POLL_US: u64 = 500;
 
@@ -96,6 +100,9 @@ struct LogDiskState {
     written: u64,
     synced: u64,
     rng: SimRng,
+    /// The shortest duration of a sync.
+    slow_us: u64,
+    is_hung: bool,
 }
 
 /// The disk, which outlives its super-node's processes.
@@ -113,6 +120,8 @@ impl LogDisk {
             written: 0,
             synced: 0,
             rng,
+            slow_us: 0,
+            is_hung: false,
         })))
     }
 
@@ -125,6 +134,25 @@ impl LogDisk {
         disk.write(Write::Committed(at));
         disk.sync(u64::MAX);
         disk
+    }
+
+    /// Takes a snapshot of what is durable, as a new disk.
+    pub(in crate::supernode) fn copy(&self) -> Self {
+        let source = self.lock();
+        let copy = Self::new(source.rng.fork("copy", source.written));
+        copy.lock().now = source.durable.clone();
+        copy.lock().durable = source.durable.clone();
+        copy
+    }
+
+    /// Makes every later sync take at least this long.
+    pub(in crate::supernode) fn slow(&self, us: u64) {
+        self.lock().slow_us = us;
+    }
+
+    /// Sets whether syncs hang.
+    pub(in crate::supernode) fn hang(&self, is_hung: bool) {
+        self.lock().is_hung = is_hung;
     }
 
     fn lock(&self) -> MutexGuard<'_, LogDiskState> {
@@ -174,7 +202,11 @@ impl LogDisk {
     /// Waits until an entry would survive a crash. An entry is not applied until then.
     pub(super) async fn wait_durable(&self, index: u64) {
         while self.durable_term(index) == Ok(None) {
-            sleep_us(DURABLE_POLL_US).await;
+            let pause_us = {
+                let disk = self.lock();
+                if disk.is_hung { HUNG_POLL_US } else { DURABLE_POLL_US.max(disk.slow_us / 100) }
+            };
+            sleep_us(pause_us).await;
         }
     }
 
@@ -218,7 +250,7 @@ pub(super) struct SimLogStore {
 
 impl SimLogStore {
     /// Opens the log. As in production, this fails if its end was lost.
-    pub(super) fn open(parts: &SimRaftParts) -> Result<Self, String> {
+    pub(super) fn open(parts: &SimRaftParts, pace: SharedPace) -> Result<Self, String> {
         let disk = parts.log.clone();
         // The writes of a killed process survive, and opening a database makes them durable.
         disk.sync(u64::MAX);
@@ -231,7 +263,9 @@ impl SimLogStore {
         }
         let (syncs, waiting) = Types::mpsc(SYNCS_MAX);
         let syncing = disk.clone();
-        Types::spawn(async move { sync_all(&syncing, waiting).await });
+        let is_blind = parts.planted == Some(PlantedBug::HungDiskUnnoticed);
+        let pace = if is_blind { SharedPace::new(pace.now_ms) } else { pace };
+        Types::spawn(async move { sync_all(&syncing, waiting, pace).await });
         let (host, planted) = (parts.id, parts.planted);
         Ok(Self { disk, syncs, host, observer: Arc::clone(&parts.observer), planted })
     }
@@ -246,7 +280,7 @@ type SyncReceiver =
     <<Runtime as openraft::AsyncRuntime>::Mpsc as Mpsc>::Receiver<(u64, FlushCallback)>;
 
 /// Makes one sync for all waiting writes.
-async fn sync_all(disk: &LogDisk, mut waiting: SyncReceiver) {
+async fn sync_all(disk: &LogDisk, mut waiting: SyncReceiver, pace: SharedPace) {
     while let Some(first) = waiting.recv().await {
         let mut group = vec![first];
         while let Ok(next) = waiting.try_recv() {
@@ -259,7 +293,12 @@ async fn sync_all(disk: &LogDisk, mut waiting: SyncReceiver) {
                 _ => disk.rng.between(SYNC_US),
             }
         };
-        sleep_us(took_us).await;
+        let (began_ms, slow_us) = (pace.with(Pace::begin_sync), disk.lock().slow_us);
+        sleep_us(took_us.max(slow_us)).await;
+        while disk.lock().is_hung {
+            sleep_us(HUNG_POLL_US).await;
+        }
+        pace.with(|pace, now_ms| pace.end_sync(now_ms, began_ms));
         disk.sync(group.iter().map(|(upto, _)| *upto).max().unwrap_or(0));
         group.into_iter().for_each(|(_, done)| done.io_completed(Ok(())));
     }

@@ -82,6 +82,13 @@ impl StateDisk {
         Ok(disk)
     }
 
+    /// Takes a snapshot of the disk, as a new disk.
+    pub(in crate::supernode) fn copy(&self) -> Self {
+        let StateImage { base, batches, synced, rng } = &*self.lock();
+        let (base, batches, rng) = (base.clone(), batches.clone(), rng.fork("copy", 0));
+        Self(Arc::new(Mutex::new(StateImage { base, batches, synced: *synced, rng })))
+    }
+
     fn lock(&self) -> MutexGuard<'_, StateImage> {
         self.0.lock()
     }

@@ -26,7 +26,6 @@ use std::time::Duration;
 use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy;
 use openraft::type_config::TypeConfigExt;
 use openraft::{ChangeMembers, SnapshotPolicy};
 use shoal_proto::ClusterId;
@@ -34,9 +33,11 @@ use shoal_proto::wire::v1;
 
 use super::Compaction;
 use super::leader::Proposed;
+use super::pacemaker::{Pacemaker, SharedPace, require_quorum};
 use super::wire::EntryCommands;
 use crate::supernode::index::Index;
 use crate::supernode::sim::planted::PlantedBug;
+use crate::supernode::sim::rng::SimRng;
 
 pub(in crate::supernode) use self::log::LogDisk;
 pub(in crate::supernode) use self::machine::StateDisk;
@@ -90,6 +91,8 @@ pub(in crate::supernode) struct SimRaftParts {
     pub(in crate::supernode) transport: Arc<dyn Transport>,
     pub(in crate::supernode) observer: Arc<dyn Observer>,
     pub(in crate::supernode) planted: Option<PlantedBug>,
+    /// Spreads its elections.
+    pub(in crate::supernode) rng: SimRng,
     /// The number of entries after which a snapshot is created.
     pub(in crate::supernode) snapshot_every: u64,
 }
@@ -127,9 +130,12 @@ pub(in crate::supernode) struct RaftFacts {
 pub(in crate::supernode) struct SimRaft {
     id: u64,
     core: SimRaftCore,
+    pacemaker: Arc<Pacemaker<Types, machine::SimStateMachine>>,
+    planted: Option<PlantedBug>,
     applied: openraft::alias::WatchReceiverOf<Types, u64>,
     observer: Arc<dyn Observer>,
     probe: StateProbe,
+    answered: network::AnsweredHeartbeats,
 }
 
 impl SimRaft {
@@ -147,7 +153,11 @@ impl SimRaft {
         settings.enable_leader_restore = Some(parts.planted == Some(PlantedBug::LeaderRestored));
         settings.snapshot_policy = SnapshotPolicy::LogsSinceLast(every);
         let (sender, applied) = Types::watch_channel(0);
-        let log = log::SimLogStore::open(&parts)?;
+        if parts.planted == Some(PlantedBug::RestoredFollowerIgnored) {
+            settings.allow_log_reversion = Some(false);
+        }
+        let pace = SharedPace::new(|| now_us() / 1_000);
+        let log = log::SimLogStore::open(&parts, pace.clone())?;
         let machine = machine::SimStateMachine::open(
             &parts,
             Box::new(move |at| {
@@ -156,12 +166,45 @@ impl SimRaft {
             }),
         )?;
         let (index, probe) = (machine.index(), machine.probe());
-        let network =
-            network::SimRaftNetwork { me: parts.id, transport: Arc::clone(&parts.transport) };
+        let answered = network::AnsweredHeartbeats::default();
+        let network = network::SimRaftNetwork {
+            answered: Arc::clone(&answered),
+            me: parts.id,
+            transport: Arc::clone(&parts.transport),
+            pace: pace.clone(),
+            planted: parts.planted,
+        };
         let core = SimRaftCore::new(parts.id, Arc::new(settings), network, log, machine).await;
         let core = core.map_err(|error| error.to_string())?;
-        let raft = Self { id: parts.id, core, applied, observer: parts.observer, probe };
+        let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(|error| error.message)?;
+        let (mut rng, planted) = (parts.rng, parts.planted);
+        Types::spawn(Arc::clone(&pacemaker).run(move || rng.next().to_le_bytes()[0]));
+        let raft = Self {
+            id: parts.id,
+            core,
+            pacemaker,
+            planted,
+            answered,
+            applied,
+            observer: parts.observer,
+            probe,
+        };
         Ok((raft, index))
+    }
+
+    /// What slow disks and long links add to a deadline now.
+    pub(in crate::supernode) fn margin_ms(&self) -> u64 {
+        self.pacemaker.pace.margin_ms()
+    }
+
+    /// The followers that have answered a heartbeat since [`SimRaft::forget_heartbeats`]. An idle
+    /// tier depends on these, and the simulated one is never idle.
+    pub(in crate::supernode) fn answered_heartbeats(&self) -> BTreeSet<u64> {
+        self.answered.lock().clone()
+    }
+
+    pub(in crate::supernode) fn forget_heartbeats(&self) {
+        self.answered.lock().clear();
     }
 
     /// Founds a tier of these super-nodes.
@@ -194,7 +237,7 @@ impl SimRaft {
 
     /// The position that a linearizable read must have applied, if this super-node is the leader.
     pub(in crate::supernode) async fn read_position(&self) -> Result<u64, SimRaftError> {
-        match self.core.get_read_log_id(ReadPolicy::ReadIndex).await {
+        match self.core.get_read_log_id(require_quorum()).await {
             Ok((position, _)) => Ok(position.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(SimRaftError::NotLeader(to.leader_id))

@@ -1,6 +1,7 @@
 //! The link between simulated super-nodes. Every message is encoded to bytes and decoded as in
 //! production; a snapshot is passed in one piece.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +14,11 @@ use prost::Message as _;
 use shoal_proto::wire::v1;
 
 use super::super::network::{Link, RaftPeer};
+use super::super::pacemaker::SharedPace;
 use super::super::wire::{self, Meta, log_id_from_wire, required_vote, vote_to_wire};
 use super::machine::SimSnapshot;
 use super::{SimRaft, Types};
+use crate::supernode::sim::planted::PlantedBug;
 
 /// A request or reply between super-nodes.
 #[derive(Clone)]
@@ -39,9 +42,15 @@ pub(in crate::supernode) trait Transport: Send + Sync {
     ) -> BoxFuture<'static, Option<RaftMessage>>;
 }
 
+/// The ids of the followers that have answered a heartbeat.
+pub(super) type AnsweredHeartbeats = Arc<parking_lot::Mutex<BTreeSet<u64>>>;
+
 #[derive(Clone)]
 pub(super) struct SimRaftNetwork {
+    pub(super) answered: AnsweredHeartbeats,
     pub(super) me: u64,
+    pub(super) pace: SharedPace,
+    pub(super) planted: Option<PlantedBug>,
     pub(super) transport: Arc<dyn Transport>,
 }
 
@@ -49,7 +58,7 @@ impl RaftNetworkFactory<Types> for SimRaftNetwork {
     type Network = RaftPeer<SimLink>;
 
     async fn new_client(&mut self, target: u64, _node: &v1::RaftNode) -> RaftPeer<SimLink> {
-        RaftPeer(SimLink { network: self.clone(), target })
+        RaftPeer::new(SimLink { network: self.clone(), target }, self.pace.clone())
     }
 }
 
@@ -87,8 +96,15 @@ impl Link<Types> for SimLink {
         request: v1::AppendRequest,
         deadline: Duration,
     ) -> Result<v1::AppendReply, RPCError<Types>> {
+        let is_fixed = self.network.planted == Some(PlantedBug::HeartbeatDeadlineFixed)
+            && request.entries.is_empty();
+        let deadline = if is_fixed { Duration::from_millis(150) } else { deadline };
         let message = RaftMessage::Append(request.encode_to_vec());
-        self.call(RPCTypes::AppendEntries, deadline, message).await
+        let reply = self.call(RPCTypes::AppendEntries, deadline, message).await?;
+        if request.entries.is_empty() {
+            self.network.answered.lock().insert(self.target);
+        }
+        Ok(reply)
     }
 
     async fn vote(
@@ -97,6 +113,8 @@ impl Link<Types> for SimLink {
         is_pre_vote: bool,
         deadline: Duration,
     ) -> Result<v1::VoteReply, RPCError<Types>> {
+        let is_fixed = self.network.planted == Some(PlantedBug::VoteDeadlineFixed);
+        let deadline = if is_fixed { Duration::from_millis(450) } else { deadline };
         let message = if is_pre_vote { RaftMessage::PreVote } else { RaftMessage::Vote };
         self.call(RPCTypes::Vote, deadline, message(request.encode_to_vec())).await
     }
@@ -123,17 +141,21 @@ impl Link<Types> for SimLink {
 
 /// Handles a message from another super-node.
 pub(super) async fn handle(raft: &SimRaft, message: RaftMessage) -> Result<RaftMessage, String> {
-    let core = &raft.core;
+    let (core, pacemaker) = (&raft.core, &raft.pacemaker);
+    let is_election = matches!(message, RaftMessage::Vote(_) | RaftMessage::PreVote(_));
+    if is_election && raft.planted == Some(PlantedBug::RestoredVoterTrustsItsLog) {
+        pacemaker.pace.with(|pace, _| pace.forget_other_logs());
+    }
     let reply = match message {
         RaftMessage::Append(bytes) => {
             let request = wire::append_from_wire(decode(&bytes)?).map_err(text)?;
-            wire::append_reply_to_wire(core.append_entries(request).await.map_err(text)?)
+            wire::append_reply_to_wire(pacemaker.answer_append(request).await.map_err(text)?)
                 .encode_to_vec()
         }
         RaftMessage::Vote(bytes) => {
             let request = wire::vote_request_from_wire::<Types>(decode(&bytes)?).map_err(text)?;
             let requested_vote = request.vote;
-            let reply = core.vote(request).await.map_err(text)?;
+            let reply = pacemaker.answer_vote(request, false).await.map_err(text)?;
             if reply.vote_granted {
                 raft.observer.granted(raft.id, &vote_to_wire(&requested_vote));
             }
@@ -141,7 +163,7 @@ pub(super) async fn handle(raft: &SimRaft, message: RaftMessage) -> Result<RaftM
         }
         RaftMessage::PreVote(bytes) => {
             let request = wire::vote_request_from_wire(decode(&bytes)?).map_err(text)?;
-            let reply = core.pre_vote(request).await.map_err(text)?;
+            let reply = pacemaker.answer_vote(request, true).await.map_err(text)?;
             wire::vote_reply_to_wire(&reply).encode_to_vec()
         }
         RaftMessage::Transfer(bytes) => {

@@ -124,7 +124,7 @@ impl RaftTestCluster {
 impl RaftTestNode {
     /// Sets whether it starts an election when the leader is silent.
     pub(super) fn set_election_timeout(&self, is_enabled: bool) {
-        self.raft.core.runtime_config().elect(is_enabled);
+        self.raft.pacemaker.pace.with(|pace, _| pace.is_patient = !is_enabled);
     }
 
     /// Waits until it stops by itself.

@@ -1,0 +1,269 @@
+//! PURE. The timing of consensus: how long this super-node waits for a leader, and when it withholds
+//! its vote. The waits follow what it measures on its disk and its links.
+//!
+//! A disk may also have been restored from a snapshot, which a process cannot see. Such a
+//! super-node has forgotten entries that it acknowledged, and must not help a candidate that lacks
+//! them. So after each start it first listens, and then votes only for a log as long as the longest
+//! that it has heard of.
+//!
+//! Invariant: these rules only withhold votes and messages, which Raft tolerates at any time.
+
+use super::wire::{LogId, Vote};
+
+/// Interval between a leader's heartbeats, in milliseconds.
+pub(super) const HEARTBEAT_MS: u64 = 200;
+/// How long a leader's message keeps a follower from voting, in milliseconds.
+const LEADER_LEASE_MS: u64 = 600;
+/// The same for a vote that has not produced a leader yet.
+const CANDIDATE_LEASE_MS: u64 = 300;
+/// The shortest silence of a leader before an election, in milliseconds. This is almost five
+/// heartbeats, since busy processors delay them, and a needless election costs more than it gains.
+/// If a leader's process has ended, `lost` detects it much sooner.
+const LEADER_SILENCE_MS: u64 = 950;
+/// The shortest pause between two elections, in milliseconds.
+const ELECTION_PAUSE_MS: u64 = 350;
+/// Both grow by a random time up to this, in milliseconds, so that candidates rarely collide.
+const SPREAD_MS: u64 = 250;
+/// How long a restarted super-node listens before it takes part in elections, in milliseconds.
+const LISTEN_MS: u64 = 2_000;
+/// How long after its start it waits for the longest log, in milliseconds. The owner of that log
+/// may be unable to win.
+const PREFER_LONGEST_MS: u64 = 10_000;
+/// A disk that has not finished a sync after this time counts as hung, in milliseconds.
+pub(super) const HUNG_MS: u64 = 4_000;
+/// How long a measurement applies, in milliseconds.
+const MEASURED_FOR_MS: u64 = 10_000;
+
+/// A measured duration. It follows a rise at once, and a fall by halves.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct MeasuredDelay {
+    ms: u64,
+    at_ms: u64,
+}
+
+impl MeasuredDelay {
+    /// Adds an operation that began at `began_ms` and has just ended.
+    pub(super) fn record(&mut self, now_ms: u64, began_ms: u64) {
+        let took_ms = now_ms.saturating_sub(began_ms).min(HUNG_MS);
+        *self = Self { ms: took_ms.max(took_ms.midpoint(self.read_ms(now_ms))), at_ms: now_ms };
+    }
+
+    /// The estimate; 0 without a recent measurement.
+    pub(super) fn read_ms(self, now_ms: u64) -> u64 {
+        if now_ms < self.at_ms + MEASURED_FOR_MS { self.ms } else { 0 }
+    }
+}
+
+/// How the disk with the Raft log responds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskHealth {
+    /// How long a sync takes, or has been running, in milliseconds.
+    pub sync_ms: u64,
+    /// A sync has not returned for seconds. Until it does, the super-node takes no part in Raft.
+    pub is_hung: bool,
+}
+
+/// What one super-node has measured and heard. Times are monotonic milliseconds.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    sync: MeasuredDelay,
+    /// When each running sync began: at most that of the log, and a probe.
+    syncing_since_ms: Vec<u64>,
+    pub(super) round_trip: MeasuredDelay,
+    vote: Option<Vote>,
+    /// When the holder of the vote was last heard. On a leader: when a quorum last confirmed it.
+    contact_ms: Option<u64>,
+    campaigned_ms: u64,
+    /// When the process started with data, until it hears a leader.
+    restarted_ms: Option<u64>,
+    /// The newest entry that any leader has called committed.
+    committed: Option<LogId>,
+    /// The end of the longest log in any election.
+    longest: Option<LogId>,
+    /// The newest entry that this process has confirmed as durable, and to which leader.
+    confirmed: Option<(Vote, Option<LogId>)>,
+    /// A silent leader causes no election.
+    #[cfg(test)]
+    pub(super) is_patient: bool,
+}
+
+impl Pace {
+    /// Starts the timers with the stored vote. `shares_log` means that other voters may rely on the
+    /// stored log.
+    pub(super) fn start(&mut self, now_ms: u64, vote: Vote, shares_log: bool) {
+        (self.vote, self.campaigned_ms) = (Some(vote), now_ms);
+        self.restarted_ms = shares_log.then_some(now_ms);
+    }
+
+    /// Returns the value for [`Pace::end_sync`].
+    pub(super) fn begin_sync(&mut self, now_ms: u64) -> u64 {
+        self.syncing_since_ms.push(now_ms);
+        now_ms
+    }
+
+    pub(super) fn end_sync(&mut self, now_ms: u64, began_ms: u64) {
+        if let Some(at) = self.syncing_since_ms.iter().position(|since| *since == began_ms) {
+            self.syncing_since_ms.remove(at);
+        }
+        self.sync.record(now_ms, began_ms);
+    }
+
+    pub(super) fn judge_disk(&self, now_ms: u64) -> DiskHealth {
+        let running_ms = self.syncing_since_ms.first().map_or(0, |at| now_ms.saturating_sub(*at));
+        DiskHealth {
+            sync_ms: self.sync.read_ms(now_ms).max(running_ms),
+            is_hung: running_ms > HUNG_MS,
+        }
+    }
+
+    /// What slow disks and long links add to one step of the protocol. A step may have to wait for
+    /// the one before it.
+    pub(super) fn margin_ms(&self, now_ms: u64) -> u64 {
+        2 * (self.judge_disk(now_ms).sync_ms.min(HUNG_MS) + self.round_trip.read_ms(now_ms))
+    }
+
+    /// Notes this super-node's vote. A new one restarts the timers.
+    pub(super) fn record_vote(&mut self, now_ms: u64, vote: Vote) {
+        if Some(vote) > self.vote {
+            (self.vote, self.contact_ms) = (Some(vote), Some(now_ms));
+        }
+    }
+
+    /// Notes that the leader was known to work at `at_ms`.
+    pub(super) fn record_leader(&mut self, at_ms: u64) {
+        (self.contact_ms, self.restarted_ms) = (self.contact_ms.max(Some(at_ms)), None);
+    }
+
+    /// Ends the lease of the leader with this vote.
+    pub(super) fn forget_leader(&mut self, now_ms: u64, vote: Vote) {
+        let expired_ms = now_ms.saturating_sub(LEADER_LEASE_MS + self.margin_ms(now_ms));
+        if Some(vote) == self.vote {
+            self.contact_ms = self.contact_ms.min(Some(expired_ms));
+        }
+    }
+
+    /// How long the leader has been silent; 0 until its first message.
+    pub(super) fn silence_ms(&self, now_ms: u64) -> u64 {
+        self.contact_ms.map_or(0, |at| now_ms.saturating_sub(at))
+    }
+
+    pub(super) fn record_committed(&mut self, committed: Option<LogId>) {
+        self.committed = self.committed.max(committed);
+    }
+
+    /// Notes where the log of another super-node ends.
+    pub(super) fn record_other_log(&mut self, last: Option<LogId>) {
+        self.longest = self.longest.max(last);
+    }
+
+    /// Plants a bug: a vote depends only on the local log.
+    #[cfg(test)]
+    pub(super) fn forget_other_logs(&mut self) {
+        (self.restarted_ms, self.committed) = (None, None);
+    }
+
+    /// Notes that the log is durable up to `last`, and matches that of `leader`.
+    pub(super) fn record_confirmed(&mut self, leader: Vote, last: Option<LogId>) {
+        if !self.has_confirmed(leader, last) {
+            self.confirmed = Some((leader, last));
+        }
+    }
+
+    pub(super) fn has_confirmed(&self, leader: Vote, last: Option<LogId>) -> bool {
+        self.confirmed.is_some_and(|(to, upto)| to == leader && last <= upto)
+    }
+
+    /// Whether a candidate whose log ends at `last` may lead, be it this super-node or another.
+    pub(super) fn accepts_log(&self, now_ms: u64, last: Option<LogId>) -> bool {
+        let uptime_ms = self.restarted_ms.map_or(u64::MAX, |at| now_ms.saturating_sub(at));
+        last >= self.committed
+            && uptime_ms >= LISTEN_MS
+            && (last >= self.longest || uptime_ms >= PREFER_LONGEST_MS)
+    }
+
+    fn has_leader(&self) -> bool {
+        self.vote.is_some_and(|vote| vote.committed)
+    }
+
+    /// Whether a leader must not be disturbed, or, by a pre-vote, a running election.
+    pub(super) fn is_leased(&self, now_ms: u64, is_pre_vote: bool) -> bool {
+        let lease_ms = if self.has_leader() { LEADER_LEASE_MS } else { CANDIDATE_LEASE_MS };
+        (self.has_leader() || is_pre_vote)
+            && self.contact_ms.is_some_and(|at| now_ms < at + lease_ms + self.margin_ms(now_ms))
+    }
+
+    /// Whether it is time for an election. `random` must stay the same until the next one.
+    pub(super) fn is_election_due(&self, now_ms: u64, random: u8) -> bool {
+        #[cfg(test)]
+        if self.is_patient {
+            return false;
+        }
+        let spread_ms = (SPREAD_MS + 4 * self.round_trip.read_ms(now_ms)) * u64::from(random) / 256;
+        let silence_ms = if self.has_leader() { LEADER_SILENCE_MS } else { ELECTION_PAUSE_MS };
+        let silent_at_ms = self.contact_ms.map_or(0, |at| at + silence_ms + self.margin_ms(now_ms));
+        now_ms >= silent_at_ms.max(self.campaigned_ms + ELECTION_PAUSE_MS) + spread_ms
+    }
+
+    pub(super) fn record_campaign(&mut self, now_ms: u64) {
+        self.campaigned_ms = now_ms;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::wire::v1;
+
+    use super::super::wire::log_id_from_wire;
+    use super::*;
+
+    fn end_at(index: u64) -> Option<LogId> {
+        Some(log_id_from_wire(v1::LogId { term: 1, index }))
+    }
+
+    #[test]
+    fn the_wait_for_a_leader_follows_the_disk_and_the_links() {
+        let mut pace = Pace::default();
+        assert_eq!(pace.silence_ms(5_000), 0, "no leader is silent before its first message");
+        pace.record_vote(5_000, Vote::new_committed(1, 2));
+        assert!(!pace.is_election_due(5_949, 0) && pace.is_election_due(6_200, u8::MAX));
+        let began_ms = pace.begin_sync(3_000);
+        pace.end_sync(5_000, began_ms);
+        pace.round_trip.record(5_000, 4_700);
+        assert!(!pace.is_election_due(10_549, 0) && pace.is_election_due(10_550, 0));
+        assert_eq!(pace.margin_ms(5_000 + MEASURED_FOR_MS), 0);
+    }
+
+    #[test]
+    fn a_lost_leader_has_no_lease_but_its_successor_has() {
+        let (mut pace, lost) = (Pace::default(), Vote::new_committed(1, 2));
+        pace.record_vote(5_000, lost);
+        pace.forget_leader(5_300, lost);
+        assert!(!pace.is_leased(5_300, true));
+        pace.record_vote(5_310, Vote::new_committed(2, 3));
+        pace.forget_leader(5_320, lost);
+        assert!(pace.is_leased(5_320, false));
+    }
+
+    #[test]
+    fn a_disk_is_hung_until_its_oldest_sync_returns() {
+        let mut pace = Pace::default();
+        let (log, probe) = (pace.begin_sync(0), pace.begin_sync(10));
+        pace.end_sync(20, probe);
+        assert!(!pace.judge_disk(HUNG_MS).is_hung);
+        assert_eq!(pace.judge_disk(9_000), DiskHealth { sync_ms: 9_000, is_hung: true });
+        pace.end_sync(9_000, log);
+        assert!(!pace.judge_disk(9_000).is_hung);
+    }
+
+    #[test]
+    fn a_restarted_voter_prefers_the_longest_log_and_insists_on_committed_entries() {
+        let mut pace = Pace::default();
+        pace.start(0, Vote::new_committed(1, 2), true);
+        pace.record_other_log(end_at(9));
+        assert!(!pace.accepts_log(LISTEN_MS - 1, end_at(9)));
+        assert!(pace.accepts_log(LISTEN_MS, end_at(9)) && !pace.accepts_log(LISTEN_MS, end_at(7)));
+        assert!(pace.accepts_log(PREFER_LONGEST_MS, end_at(7)));
+        pace.record_committed(end_at(8));
+        assert!(!pace.accepts_log(100 * PREFER_LONGEST_MS, end_at(7)));
+    }
+}
