@@ -2,7 +2,8 @@
 
 use std::error::Error;
 
-const FILES: [&str; 8] = [
+const FILES: [&str; 9] = [
+    "shoal/v1/history.proto",
     "shoal/v1/common.proto",
     "shoal/v1/peer.proto",
     "shoal/v1/index.proto",

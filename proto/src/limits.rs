@@ -102,6 +102,15 @@ pub const PIN_RECORDS_PER_READ_MAX: usize = 256;
 /// Maximum number of pages of pins in one reply.
 pub const PIN_PAGES_PER_READ_MAX: usize = 64;
 
+/// Maximum number of entries of the history.
+pub const HISTORY_ENTRIES_MAX: usize = 10_000;
+/// Total length of the history's events, in bytes.
+pub const HISTORY_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Longest event of the history, in bytes: a site before and after its change.
+pub const HISTORY_EVENT_BYTES_MAX: usize = 2 * SITE_BYTES_MAX + 4 * 1024;
+/// Maximum number of events in one message.
+pub const HISTORY_PAGE_MAX: usize = 100;
+
 /// A member's session lease, in milliseconds: without a reply from the tier for this long, the
 /// member treats everything as stale.
 pub const SESSION_LEASE_MS: u32 = 6_000;
@@ -144,6 +153,7 @@ const _: () = {
     assert!(SITES_BYTES_MAX + names_bytes <= RPC_MESSAGE_BYTES_MAX / 2);
     assert!(PIN_RECORDS_PER_READ_MAX * 3 * PIN_SEALED_BYTES_MAX <= RPC_MESSAGE_BYTES_MAX);
     assert!(PIN_PAGES_PER_READ_MAX * PIN_PAGE_OBJECTS_MAX * 128 <= RPC_MESSAGE_BYTES_MAX);
+    assert!(HISTORY_PAGE_MAX * (HISTORY_EVENT_BYTES_MAX + 128) <= RPC_MESSAGE_BYTES_MAX);
     assert!(HEARTBEAT_MS * 4 <= SESSION_LEASE_MS);
     assert!(FILL_RENEW_MS * 3 <= FILL_LEASE_MS);
 };

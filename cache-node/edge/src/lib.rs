@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`edge`] | the HTTP server for clients |
 //! | [`fetch`] | the read path: store, peers, origin; start at `fetch/read.rs` |
+//! | [`history`] | sends purges and changes to the cluster's history |
 //! | [`origin`] | the HTTP client for origins |
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
 //! | [`usage`] | records the names that sites serve, if they opt in |
@@ -13,6 +14,7 @@
 
 pub mod edge;
 pub mod fetch;
+pub mod history;
 pub mod origin;
 pub mod signed_url;
 pub mod usage;

@@ -25,7 +25,7 @@ const CALL_DEADLINE: Duration = Duration::from_secs(120);
 
 /// A call whose token has the required verb. The handler checks the target with
 /// [`ControlCall::authorize`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ControlCall {
     /// The body; null if there is none.
     pub body: Value,
@@ -78,14 +78,26 @@ impl ControlCall {
     /// # Errors
     /// `invalid` if the query contains anything else.
     pub fn parameter(&self, key: &str) -> Result<Option<&str>, ControlError> {
-        if self.query.is_empty() {
-            return Ok(None);
+        self.parameters([key]).map(|[value]| value)
+    }
+
+    /// The values of the call's query parameters, in the order of `keys`.
+    ///
+    /// # Errors
+    /// `invalid` if the query contains anything else, or a key twice.
+    pub fn parameters<const N: usize>(
+        &self,
+        keys: [&str; N],
+    ) -> Result<[Option<&str>; N], ControlError> {
+        let pairs = || self.query.split_terminator('&');
+        let values =
+            keys.map(|key| pairs().find_map(|pair| pair.strip_prefix(key)?.strip_prefix('=')));
+        if values.iter().flatten().count() == pairs().count() {
+            return Ok(values);
         }
-        let value = self.query.strip_prefix(key).and_then(|rest| rest.strip_prefix('='));
-        value.filter(|value| !value.contains('&')).map(Some).ok_or_else(|| {
-            let remedy = format!("the call takes {key:?} in its query, and nothing else");
-            ControlError::invalid("an unknown parameter", remedy)
-        })
+        let remedy =
+            format!("the call takes \"{}\" in its query, and nothing else", keys.join("\", \""));
+        Err(ControlError::invalid("an unknown parameter", remedy))
     }
 
     /// The name of the caller's token, for logs.

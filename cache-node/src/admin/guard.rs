@@ -80,7 +80,7 @@ async fn dispatch(
     token.iter_mut().for_each(|token| token.set_sensitive(true));
     let forwarded = ControlRequest {
         method: head.method.clone(),
-        path: path.to_owned(),
+        path: head.uri.path_and_query().map_or(path, |target| target.as_str()).to_owned(),
         body: Value::Null,
         token,
     };

@@ -13,6 +13,7 @@
 //! | `history` | the figures of the last minutes |
 //! | `report` | PURE: the status of a cluster |
 //! | `listing` | the documents of `shoal ls` |
+//! | `changes` | the documents of `shoal history` |
 //! | `pins` | the documents about pins |
 //! | `prefetches` | the documents about prefetches |
 //! | `waits` | PURE: how long clients waited |
@@ -23,6 +24,7 @@
 //! | `client` | queries other admin listeners |
 //! | `tls` | TLS at this listener, and of its clients |
 
+pub mod changes;
 pub mod client;
 mod control;
 pub mod gather;

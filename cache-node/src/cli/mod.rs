@@ -7,6 +7,7 @@ mod control;
 mod drain;
 pub mod exit;
 mod get;
+mod history;
 mod list;
 mod logging;
 mod ls;
@@ -89,6 +90,8 @@ enum Command {
     Certs(certs::CertsArgs),
     /// Recovers the cluster from one surviving super-node after the majority is permanently lost
     Recover(recover::RecoverArgs),
+    /// Lists purges and changes of sites, pins and members, with their callers
+    History(history::HistoryArgs),
     /// Compares a hash of each super-node's index
     Verify(verify::VerifyArgs),
     /// Prints a shell completion script
@@ -149,6 +152,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Drain(args) => drain::run(&args),
         Command::Certs(args) => certs::run(&args),
         Command::Recover(args) => recover::run(&args),
+        Command::History(args) => history::run(&args),
         Command::Verify(args) => verify::run(&args),
         Command::Completion(args) => print(&pages::completion(command(), &args)),
         Command::Man(args) => pages::man(command(), &args).map_err(Into::into),

@@ -22,6 +22,9 @@ pub(super) struct RecoverArgs {
     /// Perform the recovery; takes the token that the command prints without this flag
     #[arg(long, value_name = "TOKEN")]
     confirm: Option<String>,
+    /// The data was restored from a snapshot or backup: nodes then validate each object once
+    #[arg(long)]
+    restored: bool,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -85,7 +88,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
     // Locked until the end, so that no process uses the directory.
     let (identity, DataDirOwner { cluster_id, name }) = Identity::reopen(&args.data_dir)?;
     let (node_id, dir) = (identity.node_id, args.data_dir.clone());
-    let survivor = Survivor { cluster_id, node_id, name, dir };
+    let survivor = Survivor { cluster_id, node_id, name, dir, is_restored: args.restored };
     run_on_current_thread(async {
         let Some(token) = &args.confirm else {
             let found = recovery::inspect(&survivor).await?;
@@ -148,6 +151,16 @@ fn format_preview(found: &RecoveryPreview, args: &RecoverArgs) -> String {
     let lost = format_table(dropped, columns);
     let names: Vec<&str> = dropped.iter().map(|other| other.name.as_str()).collect();
     let dir = args.data_dir.display();
+    if args.restored {
+        let lost = if dropped.is_empty() { String::new() } else { lost + "\n" };
+        return format!(
+            "{facts}\n{lost}\
+             This makes {name} the only super-node. Nothing has been changed yet.\n\n\
+             The sites return to their state in this data. Nodes keep their objects, and validate\n\
+             each once. Stop any other super-nodes, and empty their data directories first.\n\n\
+             To recover:\n\n  shoal recover --restored --data-dir {dir} --confirm {token}\n"
+        );
+    }
     format!(
         "{facts}\n{lost}\n\
          This makes {name} the only super-node. Nothing has been changed yet.\n\n\

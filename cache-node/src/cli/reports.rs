@@ -5,6 +5,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::up::LocalClusterSummary;
 use super::{get, members, prefetch, purge, recover, site, verify};
+use crate::admin::changes::{HistoryList, HistoryVerdict};
 use crate::admin::listing::ContentListing;
 use crate::admin::pins::{PinList, PinStatus};
 use crate::admin::prefetches::{PrefetchList, PrefetchStatus};
@@ -33,6 +34,8 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal members", schema::<MembersDocument>(generator)),
         ("shoal members promote", schema::<members::TierChangeReport>(generator)),
         ("shoal drain", schema::<DrainStatus>(generator)),
+        ("shoal history", schema::<HistoryList>(generator)),
+        ("shoal history --verify", schema::<HistoryVerdict>(generator)),
         ("shoal verify", schema::<verify::VerifyReport>(generator)),
         ("shoal recover", schema::<recover::PreviewDocument<'static>>(generator)),
         ("shoal recover --confirm", schema::<recover::RecoveredDocument>(generator)),

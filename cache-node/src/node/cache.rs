@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 use super::auto::AutoRole;
-use super::calls::{self, TierCalls};
+use super::calls::{self, TierAccess, TierCalls};
 use super::content::ContentCalls;
 use super::drain::{self, DrainHandle};
 use super::duplicates::mark_duplicates;
@@ -251,17 +251,21 @@ impl CacheNode {
             security: running.config.cluster.security.clone(),
             tasks: groups.flights.clone(),
             jobs: prefetches,
+            history: running.history.clone(),
         };
         let members = self.auto.as_ref().map(|auto| MemberCalls {
             cluster_id: running.config.cluster.id.clone(),
             node: auto.super_node(),
             view: self.directory.watch_view(),
+            history: running.history.clone(),
         });
         let may_stop = MayStopCall {
             node: self.auto.as_ref().map(|auto| auto.super_node()),
             copies: Some((self.drain.status(), store.clone())),
         };
-        let tier = TierCalls::Node(self.directory.clone());
+        let access = TierAccess::Node(self.directory.clone());
+        let tier = TierCalls { access, history: running.history.clone() };
+        groups.session.spawn_until_stopped("history", tier.clone().deliver_history());
         let pins = PinCalls { keeper: self.pins.clone(), content: content.clone() };
         groups.session.spawn_until_stopped("pins-sites", pins.clone().keep_checking_sites());
         groups.session.spawn_until_stopped("pins-refetch", pins.clone().keep_refetching());
@@ -427,7 +431,8 @@ async fn follow_tier(
     if let Some((home, replica)) = local_home {
         directory.set_local_home(home, replica);
     }
-    groups.session.spawn_until_stopped("sites", sites.clone().persist_and_seed(directory.clone()));
+    let keeping = sites.clone().persist_and_seed(directory.clone(), running.history.clone());
+    groups.session.spawn_until_stopped("sites", keeping);
     Ok(directory)
 }
 
@@ -458,6 +463,7 @@ async fn open_edge(
     let mut edge = Edge::new(config, sites.current(), secret, fetcher.clone(), metrics);
     edge.token_purges = Some(purges::token_purges(running.tokens.clone()));
     edge.health = health;
+    edge.history = Some(running.history.clone());
     edge.names = fetcher.name_records().clone();
     let Some(AccessLogConfig { path, format, addresses }) = cache.edge.access_log.clone() else {
         return Ok(edge);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Value, json};
 use shoal_proto::RpcError;
@@ -9,6 +10,7 @@ use shoal_proto::wire::v1;
 
 use super::content::ContentCalls;
 use super::drain::DrainHandle;
+use super::history::RelayedHistory;
 use super::may_stop::MayStopCall;
 use super::members::MemberCalls;
 use super::pins::PinCalls;
@@ -16,6 +18,7 @@ use super::relay::Relay;
 use crate::admin::tokens::Verb;
 use crate::admin::{ControlError, ControlRouter};
 use crate::directory::Directory;
+use crate::history::HistoryWriter;
 use crate::supernode::SuperNode;
 
 /// The result of a call.
@@ -51,7 +54,8 @@ pub(super) fn build_router(
                 ContentCalls::cancel_prefetch,
             )
             .route(content, "POST /v1/names/expand", Verb::Prefetch, ContentCalls::show_expansions)
-            .route(content, "POST /v1/explain", Verb::Read, ContentCalls::explain);
+            .route(content, "POST /v1/explain", Verb::Read, ContentCalls::explain)
+            .route(tier, "GET /v1/history", Verb::Read, TierCalls::list_history);
     }
     if let Some(members) = members {
         control = control.route(members, "GET /v1/members", Verb::Read, MemberCalls::list);
@@ -64,21 +68,24 @@ pub(super) fn build_router(
         .route(tier, "PUT /v1/sites/{name}", Verb::Sites, TierCalls::set)
         .route(tier, "DELETE /v1/sites/{name}", Verb::Sites, TierCalls::remove)
         .route(tier, "POST /v1/verify", Verb::Verify, TierCalls::verify)
+        .route(tier, "GET /v1/history/verify", Verb::Read, TierCalls::check_history)
 }
 
 /// Adds the calls about pins of a caching node.
 pub(super) fn with_pins(control: ControlRouter, pins: &PinCalls) -> ControlRouter {
     control
         .route(pins, "GET /v1/pins", Verb::Read, PinCalls::list)
-        .route(pins, "POST /v1/pins", Verb::Prefetch, PinCalls::create)
+        .route(pins, "POST /v1/pins", Verb::Prefetch, PinCalls::create_and_record)
         .route(pins, "POST /v1/pins/compare", Verb::Read, PinCalls::compare)
         .route(pins, "GET /v1/pins/{id}", Verb::Prefetch, PinCalls::show)
-        .route(pins, "DELETE /v1/pins/{id}", Verb::Prefetch, PinCalls::remove)
+        .route(pins, "DELETE /v1/pins/{id}", Verb::Prefetch, PinCalls::remove_and_record)
 }
 
 /// Adds the calls that a super-node without an edge passes on to a node.
-pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter {
+pub(super) fn with_relay(control: ControlRouter, relay: &Relay, tier: &TierCalls) -> ControlRouter {
+    let history = RelayedHistory { tier: tier.clone(), relay: relay.clone() };
     control
+        .route(&history, "GET /v1/history", Verb::Read, RelayedHistory::list)
         .route(relay, "POST /v1/content", Verb::Read, Relay::forward)
         .route(relay, "POST /v1/names/expand", Verb::Prefetch, Relay::forward)
         .route(relay, "POST /v1/purge", Verb::Purge, Relay::forward)
@@ -98,17 +105,24 @@ pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter
 /// This member's access to the tier, for calls about sites and the index: a node forwards these
 /// calls, a super-node executes them.
 #[derive(Clone)]
-pub(super) enum TierCalls {
+pub(super) enum TierAccess {
     Node(Arc<Directory>),
     SuperNode(Arc<SuperNode>),
+}
+
+/// What the calls about sites, the index and the history use.
+#[derive(Clone)]
+pub(super) struct TierCalls {
+    pub(super) access: TierAccess,
+    pub(super) history: Arc<HistoryWriter>,
 }
 
 impl TierCalls {
     /// All sites, read linearizably.
     pub(super) async fn read_sites(&self) -> Result<v1::SiteTable, RpcError> {
-        match self {
-            Self::Node(directory) => directory.sites().await,
-            Self::SuperNode(node) => node.sites().await,
+        match &self.access {
+            TierAccess::Node(directory) => directory.sites().await,
+            TierAccess::SuperNode(node) => node.sites().await,
         }
     }
 
@@ -116,16 +130,43 @@ impl TierCalls {
         &self,
         change: v1::ChangeSites,
     ) -> Result<v1::ChangeSitesReply, RpcError> {
-        match self {
-            Self::Node(directory) => directory.change_sites(change).await,
-            Self::SuperNode(node) => node.change_sites(change).await,
+        match &self.access {
+            TierAccess::Node(directory) => directory.change_sites(change).await,
+            TierAccess::SuperNode(node) => node.change_sites(change).await,
+        }
+    }
+
+    pub(super) async fn record_history(&self, events: Vec<Bytes>) -> Result<(), RpcError> {
+        match &self.access {
+            TierAccess::Node(directory) => directory.record_history(events).await,
+            TierAccess::SuperNode(node) => node.record_history(events).await,
+        }
+    }
+
+    pub(super) async fn read_history(
+        &self,
+        query: v1::ReadHistoryRequest,
+    ) -> Result<v1::ReadHistoryReply, RpcError> {
+        match &self.access {
+            TierAccess::Node(directory) => directory.read_history(query).await,
+            TierAccess::SuperNode(node) => node.read_history(query).await,
+        }
+    }
+
+    pub(super) async fn verify_history(
+        &self,
+        expected_hash: Bytes,
+    ) -> Result<v1::VerifyHistoryReply, RpcError> {
+        match &self.access {
+            TierAccess::Node(directory) => directory.verify_history(expected_hash).await,
+            TierAccess::SuperNode(node) => node.verify_history(expected_hash).await,
         }
     }
 
     pub(super) async fn verify_index(&self) -> Result<v1::VerifyReply, RpcError> {
-        match self {
-            Self::Node(directory) => directory.verify().await,
-            Self::SuperNode(node) => node.verify().await,
+        match &self.access {
+            TierAccess::Node(directory) => directory.verify().await,
+            TierAccess::SuperNode(node) => node.verify().await,
         }
     }
 }

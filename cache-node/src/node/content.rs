@@ -21,6 +21,7 @@ use crate::config::ClusterSecret;
 use crate::current::Current;
 use crate::directory::Directory;
 use crate::fetch::Fetcher;
+use crate::history::HistoryWriter;
 use crate::store::{Store, StoredObject};
 use crate::tasks::Tasks;
 use crate::tls::Security;
@@ -33,6 +34,7 @@ const VARIANTS_MAX: u32 = 4;
 /// The parts of the node that the content calls use.
 #[derive(Clone)]
 pub(super) struct ContentCalls {
+    pub(super) history: Arc<HistoryWriter>,
     pub(super) directory: Arc<Directory>,
     pub(super) sites: Arc<Current<Sites>>,
     pub(super) secret: ClusterSecret,

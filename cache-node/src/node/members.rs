@@ -14,9 +14,10 @@ use crate::admin::{
     ControlCall, ControlError, MembersDocument, MembershipChange, MembershipChangeRequest,
     MembershipChangeResult, TierMember,
 };
+use crate::history::HistoryWriter;
 use crate::membership::{ClusterView, Member, Role};
 use crate::supernode::SuperNode;
-use crate::supernode::raft::MembershipVersion;
+use crate::supernode::raft::{MembershipVersion, RequestedChange};
 
 /// The state that the membership calls use.
 #[derive(Clone)]
@@ -25,6 +26,7 @@ pub(super) struct MemberCalls {
     /// The super-node of this process, if it runs one.
     pub(super) node: watch::Receiver<Option<Arc<SuperNode>>>,
     pub(super) view: watch::Receiver<ClusterView>,
+    pub(super) history: Arc<HistoryWriter>,
 }
 
 impl MemberCalls {
@@ -54,14 +56,28 @@ impl MemberCalls {
         })?;
         let (change, node_id) = self.to_wire(change).await?;
         tracing::info!(caller = call.caller(), ?change, "membership change requested");
-        let reply = self.node()?.change_membership(change, expected).await?;
-        match reply.outcome {
+        let event = self.describe_change(&change, &call);
+        let reply = self.node()?.change_membership(change, expected).await;
+        // A refusal has changed nothing, and callers repeat some until they pass.
+        if !reply.as_ref().is_ok_and(|reply| matches!(reply.outcome, Some(Outcome::Refused(_)))) {
+            self.history.record(event, reply.is_ok()).await;
+        }
+        match reply?.outcome {
             Some(Outcome::Position(position)) => {
                 json(MembershipChangeResult { position, node_id: node_id.to_string() })
             }
             Some(Outcome::Refused(refusal)) => Err(refusal_error(&refusal)),
             None => Err(ControlError::unavailable("no outcome", "check `shoal members`")),
         }
+    }
+
+    fn describe_change(&self, change: &Asked, call: &ControlCall) -> v1::HistoryEvent {
+        let name = |id: NodeId| match change {
+            Asked::Add(info) => info.name.clone(),
+            _ => self.view.borrow().member(id).map_or_else(|| id.to_string(), |it| it.name.clone()),
+        };
+        let (action, subject) = RequestedChange::from(change).describe(name);
+        self.history.describe(call.caller(), action, &subject, "")
     }
 
     /// Converts the change to its wire form, and returns the member that it concerns.

@@ -9,7 +9,7 @@
 //! | `auto` | the super-node inside a node whose role the tier chooses |
 //! | `calls` | the table of all control calls |
 //! | `content` | what the calls about cached content share |
-//! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members` | one subject of control calls each |
+//! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members`, `history` | one subject of control calls each |
 //! | `names`, `prefetch_run` | expands names of content; makes nodes fetch the objects of a prefetch |
 //! | `prefetch_jobs` | the running prefetches; lists and cancels those of all nodes |
 //! | `listing` | lists sites and their content, from the replies of all nodes |
@@ -42,6 +42,7 @@ mod duplicates;
 mod explain;
 mod figures;
 mod handoff;
+mod history;
 mod holdings;
 mod listing;
 mod may_stop;
@@ -69,6 +70,7 @@ use std::time::Duration;
 
 use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
+use shoal_swarm::Sealer;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -78,6 +80,7 @@ use crate::clock;
 use crate::config::{CacheConfig, Config};
 use crate::current::Current;
 use crate::edge::ClientListener;
+use crate::history::HistoryWriter;
 use crate::identity::{ConfiguredIdentity, Identity, IdentityError};
 use crate::membership::ConfiguredRole;
 use crate::metrics::{
@@ -197,6 +200,7 @@ struct RunningMember {
     mode: ModeMetrics,
     /// Refused calls of other members, counted and logged.
     refusals: RefusalRecorder,
+    history: Arc<HistoryWriter>,
     ready: watch::Sender<Readiness>,
     /// Set once the role has started.
     status: watch::Sender<Arc<dyn Fn() -> StatusDocument + Send + Sync>>,
@@ -295,7 +299,9 @@ impl RunningMember {
         };
         let starting = Readiness { ready: false, reason: "starting".to_owned() };
         let first = base.clone();
+        let sealer = config.cache.as_ref().map(|cache| Sealer::new(cache.secret.as_bytes()));
         Ok(Self {
+            history: HistoryWriter::new(info.name.clone(), sealer),
             config,
             info,
             instance,

@@ -17,7 +17,7 @@ use shoal_http::keys::label::{self, TAG_BYTES_MAX};
 use shoal_http::keys::resolved_url::{self, ResolvedUrl};
 use shoal_http::keys::tags::split_tags;
 use shoal_http::names::{
-    CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec, redact_message,
+    CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec, redact_message, redact_name,
 };
 use shoal_http::site::Site;
 use shoal_proto::limits::FENCES_MAX;
@@ -115,12 +115,13 @@ impl ContentCalls {
     pub(super) async fn purge(self, call: ControlCall) -> CallResult {
         let PurgeCallBody { purges, mut login, soft } = call.parse_body()?;
         check_count(purges.len(), PURGES_MAX, "purges")?;
+        let targets: Vec<_> = purges.iter().map(read_target).collect();
         let checked = purges.into_iter().map(|item| self.check(item, login.as_ref(), &call));
         let checked: Vec<CheckedPurge> = checked.collect::<Result<_, _>>()?;
         let planned = self.plan_names(checked, login.as_mut(), &call).await?;
         let begun = clock::monotonic();
-        let done: Vec<Value> = futures::stream::iter(planned)
-            .map(|one| self.purge_one(one, soft, &call))
+        let done: Vec<Value> = futures::stream::iter(planned.into_iter().zip(targets))
+            .map(|(one, target)| self.purge_one(one, target, soft, &call))
             .buffered(CONCURRENT_PURGES_MAX)
             .collect()
             .await;
@@ -265,12 +266,23 @@ impl ContentCalls {
         call.authorize(Target::Site(site))
     }
 
-    async fn purge_one(&self, planned: PlannedPurge, soft: bool, call: &ControlCall) -> Value {
+    async fn purge_one(
+        &self,
+        planned: PlannedPurge,
+        target: String,
+        soft: bool,
+        call: &ControlCall,
+    ) -> Value {
         let (PlannedPurge { site, by, covered }, caller) = (planned, call.caller());
         let hash = log_hash(&covered);
+        let secret_names =
+            self.sites.get().get(&site).map(|it| it.rights.credential_parameters.clone());
+        let target = redact_name(&target, &secret_names.unwrap_or_else(|| vec!["*".to_owned()]));
+        let event = self.history.begin_purge(caller, by, soft, &site, &target);
         let begun = clock::monotonic();
         let done = self.execute(covered, soft).await;
         let took_ms = millis(clock::since(begun));
+        event.finish(done.is_ok()).await;
         let (purged, found) = match done {
             Ok(done) => done,
             Err(error) => {
@@ -340,6 +352,15 @@ impl ContentCalls {
             }
         }
     }
+}
+
+/// What a purge names within its site, as the caller wrote it.
+fn read_target(purge: &Value) -> String {
+    ["url", "prefix", "tag", "name"]
+        .iter()
+        .find_map(|key| purge[key].as_str())
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// The tags that a purge names. A text with spaces or commas may be one tag or a list, so both

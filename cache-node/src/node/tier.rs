@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::calls::{self, TierCalls};
+use super::calls::{self, TierAccess, TierCalls};
 use super::may_stop::MayStopCall;
 use super::members::MemberCalls;
 use super::relay::Relay;
@@ -147,10 +147,12 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let admin = &running.config.admin;
     let relay =
         Relay { view: view.clone(), trust: admin.trust.clone(), is_secure: admin.tls.is_some() };
-    let members = MemberCalls { cluster_id, node: node_watch, view };
-    let tier = TierCalls::SuperNode(node.clone());
+    let history = running.history.clone();
+    let members = MemberCalls { cluster_id, node: node_watch, view, history: history.clone() };
+    let tier = TierCalls { access: TierAccess::SuperNode(node.clone()), history };
+    tasks.spawn_until_stopped("history", tier.clone().deliver_history());
     let control = calls::build_router(&may_stop, None, Some(&members), &tier);
-    running.set_control(calls::with_relay(control, &relay));
+    running.set_control(calls::with_relay(control, &relay, &tier));
 }
 
 /// Whether a super-node can work, or why not.

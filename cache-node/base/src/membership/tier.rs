@@ -54,7 +54,7 @@ pub enum TierMismatch {
     /// The node's tier was recovered without this super-node.
     #[error(
         "the node's tier was recovered without this super-node; empty this super-node's data \
-         directory to join it anew"
+         directory to join it anew. If all super-nodes were restored, use `shoal recover --restored`"
     )]
     Superseded,
 }

@@ -197,6 +197,8 @@ pub struct Edge<R> {
     pub access: Option<Arc<AccessLog>>,
     /// Which tokens may purge.
     pub token_purges: Option<TokenPurges>,
+    /// Records who purges what.
+    pub history: Option<Arc<crate::history::HistoryWriter>>,
     /// Tells load balancers whether clients are served.
     pub health: Option<HealthCheck>,
     /// Receives the requests of sites with `record_names`.
@@ -238,6 +240,7 @@ impl<R: ReadPath> Edge<R> {
         Self {
             access: None,
             token_purges: None,
+            history: None,
             health: None,
             names: Arc::default(),
             chain_id: read_path.origin().chain_id(),

@@ -44,7 +44,7 @@ export function watchContent(form, state, place) {
 }
 
 /** Makes a control call, and returns its document. A failed call has an `error`. */
-async function call(path, token, body) {
+export async function call(path, token, body) {
   const headers = token ? { authorization: `Bearer ${token}` } : {};
   const signal = AbortSignal.timeout(LOAD_DEADLINE_MS);
   return fetch(path, { method: body ? "POST" : "GET", headers, body: body && JSON.stringify(body), signal })

@@ -4,6 +4,7 @@
 import { SPANS_S, chart } from "./charts.js";
 import { describePins, findPinTroubles, watchContent } from "./content.js";
 import { fill, tag } from "./dom.js";
+import { watchHistory } from "./history.js";
 import { percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
 import { TIERS, percentile, rates, sum, together } from "./rates.js";
 import { watchSwarm } from "./swarm.js";
@@ -207,6 +208,7 @@ byId("node-head").addEventListener("click", ({ target }) => {
 
 new ResizeObserver(showTraffic).observe(byId("charts"));
 watchContent(byId("content-form"), byId("content-state"), byId("content"));
+watchHistory(byId("history-form"), byId("history-state"), byId("history"));
 watchSwarm(byId("swarm-form"), byId("swarm-state"), byId("swarm"));
 // Members of an older version have no history; the page then begins with what happens now.
 remember().catch(() => {}).then(ask);

@@ -67,6 +67,9 @@ export function troubles(report) {
   tell("bad", of("down"), "down");
   tell("warn", of("silent"), "silent: in the view, but not responding to this member");
   tell("warn", report.members.filter((member) => member.drain?.stalled), "draining, and stalled");
+  for (const { name, log_disk: disk } of report.members) {
+    if (disk?.problem) found.push([disk.hung ? "bad" : "warn", `${name} has a ${disk.problem}`]);
+  }
   tell("info", of("draining"), "draining");
   tell("info", of("joining"), "joining");
   return found;

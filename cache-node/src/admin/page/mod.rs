@@ -31,13 +31,14 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
 const JS: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and content.
-const FILES: [(&str, &str, &str); 10] = [
+const FILES: [(&str, &str, &str); 11] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("/page/main.js", JS, include_str!("main.js")),
     ("/page/charts.js", JS, include_str!("charts.js")),
     ("/page/content.js", JS, include_str!("content.js")),
     ("/page/dom.js", JS, include_str!("dom.js")),
+    ("/page/history.js", JS, include_str!("history.js")),
     ("/page/members.js", JS, include_str!("members.js")),
     ("/page/rates.js", JS, include_str!("rates.js")),
     ("/page/swarm.js", JS, include_str!("swarm.js")),

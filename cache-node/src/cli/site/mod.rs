@@ -41,6 +41,9 @@ enum SiteCommand {
     Get {
         /// The site [default: all sites]
         name: Option<String>,
+        /// An earlier revision of the site, as `shoal history` lists it
+        #[arg(long, value_name = "REVISION", requires = "name")]
+        revision: Option<u64>,
         /// How to print it
         #[arg(long, short, value_enum, default_value = "toml")]
         output: OutputFormat,
@@ -152,9 +155,16 @@ pub(super) fn run(args: SiteArgs) -> Result<(), CliError> {
                 set.set_from_file().await
             }
             SiteCommand::Set(set) => set.set_keys().await,
-            SiteCommand::Get { name, output, control } => {
-                let path = name.map_or(PATH.to_owned(), |name| format!("{PATH}/{name}"));
+            SiteCommand::Get { name, revision, output, control } => {
+                let mut path = name.map_or(PATH.to_owned(), |name| format!("{PATH}/{name}"));
+                path.extend(revision.map(|revision| format!("?revision={revision}")));
                 let answer: Value = control.call(Method::GET, &path, Value::Null).await?;
+                // Earlier versions ignore the query.
+                if revision.is_some_and(|it| answer["revision"].as_str() != Some(&it.to_string())) {
+                    return Err(CliError::run(
+                        "--revision: this member keeps no history; upgrade it",
+                    ));
+                }
                 let is_json = control.json || output == OutputFormat::Json;
                 print(&if is_json { json_line(&answer)? } else { text::format_toml(&answer)? })
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+pub(super) use self::text::format_date;
 use super::control::{AdminArgs, url};
 use super::exit::CliError;
 use super::output::{json_line, print, print_note, try_print};

@@ -160,7 +160,7 @@ fn colourise(plain: &str, report: &ClusterReport) -> String {
 }
 
 /// Formats a Unix time as an HTTP date.
-fn format_date(unix_ms: u64) -> String {
+pub(in crate::cli) fn format_date(unix_ms: u64) -> String {
     let moment = UNIX_EPOCH.checked_add(Duration::from_millis(unix_ms)).unwrap_or(UNIX_EPOCH);
     httpdate::fmt_http_date(moment)
 }

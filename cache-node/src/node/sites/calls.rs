@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use shoal_http::config::ownership::find_owner;
 use shoal_http::site::{SiteConfig, Sites};
+use shoal_proto::ErrorKind;
 use shoal_proto::limits::{SITE_BYTES_MAX, SITES_BYTES_MAX, SITES_MAX};
 use shoal_proto::wire::v1::{self, SiteSource};
 
@@ -16,6 +17,7 @@ use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
 use crate::config::definition::{self, SiteFault};
 use crate::node::calls::{CallResult, TierCalls, check_count};
+use crate::node::history::{parse_number, record_sites};
 
 /// Most attempts at a change while others keep changing the table. Each conflict means that another
 /// change was committed, so this many simultaneous changes all succeed.
@@ -46,8 +48,13 @@ impl TierCalls {
     }
 
     pub(in crate::node) async fn get(self, call: ControlCall) -> CallResult {
-        let table = self.read_sites().await?;
-        find(&table, call.name()).map(site_to_json).ok_or_else(|| unknown_site_error(call.name()))
+        let wanted = parse_number("revision", call.parameter("revision")?, u64::MAX)?;
+        let (table, name) = (self.read_sites().await?, call.name());
+        let current = find(&table, name);
+        match wanted.filter(|wanted| current.is_none_or(|site| site.position != *wanted)) {
+            Some(revision) => Ok(site_to_json(&self.find_revision(name, revision).await?)),
+            None => current.map(site_to_json).ok_or_else(|| unknown_site_error(name)),
+        }
     }
 
     pub(in crate::node) async fn set(self, call: ControlCall) -> CallResult {
@@ -97,7 +104,7 @@ impl TierCalls {
             check_revision(name, Some(known), expected)?;
             Ok((Vec::new(), vec![name.to_owned()]))
         };
-        let (_, reply) = self.change(delete).await?;
+        let (_, reply) = self.change(&call, delete).await?;
         tracing::info!(
             caller = call.caller(),
             site = name,
@@ -134,7 +141,7 @@ impl TierCalls {
             });
             Ok((put.collect(), Vec::new()))
         };
-        let (table, reply) = self.change(put).await?;
+        let (table, reply) = self.change(call, put).await?;
         let caller = call.caller();
         let written = wanted.iter().map(|site| {
             let name = &site.config.name;
@@ -153,14 +160,23 @@ impl TierCalls {
     /// others have changed the table meanwhile.
     async fn change(
         &self,
+        call: &ControlCall,
         plan: impl Fn(&v1::SiteTable) -> Result<(Vec<v1::SiteDefinition>, Vec<String>), ControlError>,
     ) -> Result<(v1::SiteTable, v1::ChangeSitesReply), ControlError> {
         let mut table = self.read_sites().await?;
         for _ in 0..TRIES_MAX {
             let (put, drop) = plan(&table)?;
             let change = v1::ChangeSites { base: table.revision, put, drop };
-            let reply = self.change_sites(change.clone()).await?;
+            let record = |revision| {
+                record_sites(&self.history, call.caller(), &table.sites, &change, revision)
+            };
+            let reply = self.change_sites(change.clone()).await;
+            if reply.as_ref().is_err_and(|error| error.kind != ErrorKind::Invalid) {
+                record(None).await;
+            }
+            let reply = reply?;
             if !reply.refused {
+                record(Some(reply.revision)).await;
                 return Ok((table, reply));
             }
             // If the table was unchanged, the change was refused because it exceeds a limit.
@@ -173,6 +189,7 @@ impl TierCalls {
             }
             let current = self.read_sites().await?;
             if let Some(base) = find_commit(&change, &current) {
+                record(Some(base)).await;
                 // An empty change only waits until the nodes have applied that revision.
                 let wait = v1::ChangeSites { base, ..Default::default() };
                 return Ok((table, self.change_sites(wait).await?));

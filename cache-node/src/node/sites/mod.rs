@@ -32,7 +32,9 @@ use tokio::sync::watch;
 use crate::config::definition;
 use crate::current::Current;
 use crate::directory::{Directory, SitesHook};
+use crate::history::HistoryWriter;
 use crate::metrics::SiteMetrics;
+use crate::node::history::record_sites;
 use crate::tasks;
 use served::{ServedSites, SiteNotice};
 
@@ -134,21 +136,32 @@ impl SiteKeeper {
 
     /// Writes each new table to disk, and adds to the index the sites that only the file has; never
     /// returns.
-    pub(super) async fn persist_and_seed(self: Arc<Self>, directory: Arc<Directory>) {
+    pub(super) async fn persist_and_seed(
+        self: Arc<Self>,
+        directory: Arc<Directory>,
+        history: Arc<HistoryWriter>,
+    ) {
         directory.wait_until_accepted().await;
+        tokio::join!(self.keep_written(), self.keep_seeded(&directory, &history));
+    }
+
+    async fn keep_written(&self) {
+        let mut applied = self.applied.subscribe();
+        applied.mark_changed();
+        while applied.changed().await.is_ok() {
+            self.write().await;
+        }
+    }
+
+    async fn keep_seeded(&self, directory: &Directory, history: &HistoryWriter) {
         let mut applied = self.applied.subscribe();
         loop {
             applied.borrow_and_update();
-            self.write().await;
-            let seeded = async {
-                while !self.seed(&directory).await {
-                    tokio::time::sleep(Duration::from_millis(SEED_PAUSE_MS)).await;
-                }
-                std::future::pending::<()>().await;
-            };
+            // The call must not be cancelled by the table that it causes, or the history would lack it.
+            let is_seeded = self.seed(directory, history).await;
             tokio::select! {
                 Ok(()) = applied.changed() => {}
-                () = seeded => {}
+                () = tokio::time::sleep(Duration::from_millis(SEED_PAUSE_MS)), if !is_seeded => {}
             }
         }
     }
@@ -166,7 +179,7 @@ impl SiteKeeper {
     }
 
     /// Adds to the index the sites that only the file has; false if this must be repeated.
-    async fn seed(&self, directory: &Directory) -> bool {
+    async fn seed(&self, directory: &Directory, history: &HistoryWriter) -> bool {
         let (base, pending) = {
             let state = self.state.lock();
             (state.table.revision, state.served.pending.clone())
@@ -176,8 +189,10 @@ impl SiteKeeper {
         }
         let names: Vec<_> = pending.iter().map(|site| site.name.as_str()).collect();
         let (names, put) = (names.join(", "), pending.iter().map(seed).collect());
-        match directory.change_sites(v1::ChangeSites { base, put, drop: Vec::new() }).await {
+        let change = v1::ChangeSites { base, put, drop: Vec::new() };
+        match directory.change_sites(change.clone()).await {
             Ok(reply) if !reply.refused => {
+                record_sites(history, "(a file)", &[], &change, Some(reply.revision)).await;
                 tracing::info!(
                     names,
                     revision = reply.revision,

@@ -19,7 +19,8 @@
 //! | `lease_streams` | sends a busy node's requests for leases together |
 //! | `batches` | publishes the fills of a busy node in batches |
 //! | `busy` | PURE: whether this node is busy with misses |
-//! | `followed` | stores on disk which tier this node follows |
+//! | `followed`, `seen_mark` | store on disk which tier this node follows, and how far |
+//! | `audits` | records and reads the history; compares the indexes |
 //! | `announce`, `holders` | reports what this node holds; queries what other nodes hold |
 //! | `tierless` | home nodes, while no super-node answers |
 //! | `types` | requests and replies |
@@ -27,6 +28,7 @@
 
 mod acquire;
 mod announce;
+mod audits;
 mod backlog;
 mod batches;
 mod budget;
@@ -41,6 +43,7 @@ mod local_replica;
 mod pins;
 mod purge;
 mod saved_pins;
+mod seen_mark;
 mod session;
 mod sites;
 #[cfg(test)]
@@ -53,7 +56,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use shoal_proto::limits::{RPC_DEADLINE_MS, VERIFY_DEADLINE_MS, WRITE_DEADLINE_MS};
+use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::{Manifest, NodeId, ObjectKey, RpcError};
@@ -137,6 +140,7 @@ pub struct Directory {
     avoided: RecentFailures,
     home: tierless::HomeNode,
     pins: pins::KnownPins,
+    seen_mark: seen_mark::SeenMark,
 }
 
 impl Directory {
@@ -159,6 +163,7 @@ impl Directory {
         let publishing = directory.clone().send_publications(publications);
         tasks.spawn_until_stopped("directory-publish", publishing);
         tasks.spawn_until_stopped("home-nodes", directory.clone().renew_at_home_nodes());
+        tasks.spawn("log-mark", directory.clone().save_marks(tasks.clone()));
         directory
     }
 
@@ -199,6 +204,7 @@ impl Directory {
             held_leases: Default::default(),
             avoided: RecentFailures::default(),
             home: tierless::HomeNode::new(),
+            seen_mark: seen_mark::SeenMark::open(config.followed.sibling(seen_mark::FILE)),
             pins: pins::KnownPins::open(config.followed.sibling(saved_pins::FILE), position),
             config,
             local,
@@ -348,17 +354,6 @@ impl Directory {
             tracing::debug!(%error, "a lease was not released, it will expire");
         }
         self.end_lease(key, lease).await;
-    }
-
-    /// Makes all super-nodes hash their whole index at the same log position, and compares the
-    /// hashes.
-    ///
-    /// # Errors
-    /// When no super-node completes the check in time.
-    pub async fn verify(&self) -> Result<v1::VerifyReply, RpcError> {
-        let request = v1::VerifyRequest { node_id: self.config.me.node_id };
-        let deadline = VERIFY_DEADLINE_MS + WRITE_DEADLINE_MS;
-        self.call(&self.any_key(), deadline, &request, SuperNodeClient::verify).await
     }
 
     /// Announces a change in what this node holds; waits while the queue is full. Without the tier,

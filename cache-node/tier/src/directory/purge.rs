@@ -36,10 +36,7 @@ impl Directory {
     /// When the tier could not commit the purge in time.
     pub async fn purge(&self, fenced: &FenceRule) -> Result<v1::PurgeReply, RpcError> {
         // A purge by a tier that refuses this node would not reach this node.
-        let refused = self.refusal_reason.borrow().clone();
-        if !refused.is_empty() {
-            return Err(RpcError::denied(refused));
-        }
+        self.check_not_refused()?;
         let matcher = v1::FenceMatcher::from(fenced);
         // Any super-node can purge. Hashing the matcher spreads purges over the tier, and sends a
         // repeated purge to the same super-node.
@@ -49,6 +46,7 @@ impl Directory {
         let deadline =
             Deadline { total, per_attempt: total, without_lease: ms(PURGE_WITHOUT_LEASE_MS) };
         let reply = self.call(&spread, deadline, &request, SuperNodeClient::purge).await;
+        self.check_not_refused()?;
         reply.map_err(|mut error| {
             if should_fail_over(&error) && !self.has_session_lease() {
                 error.message = format!(
@@ -61,9 +59,16 @@ impl Directory {
         })
     }
 
+    /// Fails with the reason for which the super-nodes refuse this node, if they do.
+    pub(super) fn check_not_refused(&self) -> Result<(), RpcError> {
+        let reason = self.refusal_reason.borrow().clone();
+        if reason.is_empty() { Ok(()) } else { Err(RpcError::denied(reason)) }
+    }
+
     /// Applies fences. From then on, this node serves nothing that they cover. Returns the position
     /// up to which it knows every fence, which it may acknowledge.
     pub(super) fn apply_fences(&self, batch: &v1::FenceBatch) -> u64 {
+        self.record_mark(batch.mark);
         let mut fences = self.fences.write();
         batch.fences.iter().for_each(|fence| fences.add(fence));
         fences.advance(batch.position);

@@ -115,6 +115,7 @@ impl Directory {
             secret_fingerprint: self.config.secret.fingerprint.clone(),
             members_position: Some(self.changes_known.lock().position()),
             instance: self.config.instance,
+            mark: self.find_mark(),
             last_session_id: self.last_session_id.load(Ordering::Relaxed),
             unnamed_since_us: self.config.followed.unnamed_since_us(),
         }
@@ -215,6 +216,7 @@ impl Directory {
                 }
                 event = next_event(down) => match event? {
                     Down::HeartbeatAck(ack) => {
+                        self.record_mark(ack.mark);
                         self.pins.announced.store(ack.pins_fingerprint, Ordering::Relaxed);
                         let answered = |beat: &mut (u64, Instant)| beat.0 <= ack.sequence;
                         while let Some((_, sent_at)) = unanswered.pop_front_if(answered) {

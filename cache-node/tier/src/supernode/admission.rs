@@ -8,10 +8,12 @@
 //! the same time, [`end_conflicting_sessions`] ends the later session.
 
 use futures::future::join_all;
+use shoal_proto::limits::RPC_DEADLINE_MS;
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, RpcError};
 
 use super::SuperNode;
+use super::environment::SuperNodeEnv;
 use super::session::OpenSessions;
 use crate::membership::tier::TierId;
 use crate::ms;
@@ -74,6 +76,28 @@ pub(super) fn check_tier(
     let known = hello.tier.map(TierId::from).filter(|_| !has_followed(&ours, history, hello));
     let admitted = ours.admits(known.as_ref(), hello.fence_position);
     admitted.map_err(|why| RpcError::denied(format!("{name} is refused: {why}")))
+}
+
+/// Whether a node has seen entries of this tier that the log lacks. New fences could then have lower
+/// positions than the objects that they must cover.
+///
+/// # Errors
+/// `Retry` when this replica may only be behind.
+pub(super) async fn is_log_restored(
+    env: &impl SuperNodeEnv,
+    hello: &v1::Hello,
+) -> Result<bool, RpcError> {
+    let is_ours = hello.unnamed_since_us == 0
+        && hello.tier.is_some_and(|tier| Some(tier.into()) == env.tier_id());
+    let lacks_entries = || {
+        hello.fence_position > env.index().digest().position
+            || hello.mark.is_some_and(|mark| !env.index().has_mark(mark))
+    };
+    if !is_ours || !lacks_entries() {
+        return Ok(false);
+    }
+    env.read_barrier(RPC_DEADLINE_MS).await?;
+    Ok(lacks_entries())
 }
 
 /// Checks that a member has the same secret as the others.

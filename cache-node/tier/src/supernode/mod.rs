@@ -19,6 +19,7 @@
 //! | `local_replica` | finds the holders of any key for the node in this process |
 //! | `batched` | publishes the objects of a busy node, and ends their leases |
 //! | `purge`, `sites`, `pins`, `verify` | purges, changes of sites and pins, audits |
+//! | `history` | records, reads and verifies the history |
 //! | `budgets` | on the leader: leases shares of origin budgets |
 //! | `join`, `may_found` | joins a tier, or decides to found one |
 //! | `registration`, `view` | maintains this super-node's own membership, and its view of the cluster |
@@ -50,6 +51,7 @@ mod cleanup;
 mod clones;
 mod environment;
 mod handover;
+mod history;
 pub mod index;
 mod join;
 mod ledger;
@@ -298,6 +300,7 @@ impl SuperNode {
         tasks.spawn_until_stopped("tier-reaper", reaper::run(self.clone()));
         tasks.spawn_until_stopped("tier-agreement", agreement::run(self.clone()));
         tasks.spawn_until_stopped("tier-cleanup", cleanup::run(self.clone()));
+        tasks.spawn_until_stopped("tier-history", history::run(self.clone()));
     }
 
     /// Returns the state of this super-node.

@@ -109,7 +109,15 @@ impl SuperNode {
     pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
         let timed_out =
             |_| RpcError::retry("not committed in time; it may still be committed later");
-        let submitted = self.batcher.submit(command);
+        let submitted = async {
+            // The registration begins a span of the log, and must come first: see `index/spans`.
+            if !matches!(command, Command::PutMember(_)) && self.in_touch_at.borrow().is_none() {
+                self.raft.expect_running()?;
+                let mut changes = self.index.changed();
+                while !self.is_registered() && changes.changed().await.is_ok() {}
+            }
+            self.batcher.submit(command).await
+        };
         tokio::time::timeout(ms(WRITE_DEADLINE_MS), submitted).await.map_err(timed_out)?
     }
 

@@ -347,6 +347,38 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(node.read_pin_pages(request.into_inner().pages).await?))
     }
 
+    async fn record_history(
+        &self,
+        request: Request<v1::RecordHistoryRequest>,
+    ) -> IndexReply<v1::RecordHistoryReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        node.record_history(request.into_inner().events).await?;
+        Ok(Response::new(v1::RecordHistoryReply {}))
+    }
+
+    async fn read_history(
+        &self,
+        request: Request<v1::ReadHistoryRequest>,
+    ) -> IndexReply<v1::ReadHistoryReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.read_history(request.into_inner()).await?))
+    }
+
+    async fn verify_history(
+        &self,
+        request: Request<v1::VerifyHistoryRequest>,
+    ) -> IndexReply<v1::VerifyHistoryReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.verify_history(request.into_inner().expected_hash).await?))
+    }
+
+    async fn check_history(
+        &self,
+        request: Request<v1::CheckHistoryRequest>,
+    ) -> IndexReply<v1::HistoryCheck> {
+        Ok(Response::new(self.node()?.check_history(request.into_inner()).await?))
+    }
+
     async fn standbys(
         &self,
         request: Request<v1::StandbysRequest>,

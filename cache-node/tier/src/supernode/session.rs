@@ -15,6 +15,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::environment::SuperNodeEnv;
 use super::ledger::{NewSession, SessionLedger};
+use super::raft::StopReason;
 use super::session_gate::{SILENT_PERMIT_MS, SessionPermit};
 use super::session_sender::{self, Outbox, SessionSender};
 use super::{SuperNode, admission, checks, clones};
@@ -188,9 +189,18 @@ async fn receive_hello(
     if node.index.member(id).is_some_and(|member| member.up && member.name != info.name) {
         return Err(refusal_error(&info));
     }
+    if *node.raft.ended().borrow() == Some(StopReason::Restored) {
+        return Err(RpcError::denied(StopReason::Restored));
+    }
     node.wait_in_touch().await?;
     // A super-node that had no tier a moment ago has one now.
     check_tier()?;
+    // Refusing only this node would not do: its objects would reach the others as copies.
+    if admission::is_log_restored(node, &hello).await? {
+        tracing::error!(name = info.name, "a node has seen entries that the log lacks");
+        node.raft.stop_permanently(StopReason::Restored);
+        return Err(RpcError::denied(StopReason::Restored));
+    }
     support::check_joining(&info, &hello, || node.index.sites().sites)?;
     if info.auto {
         support::check_joining_tier(&info, node.index.has_used_pins())?;

@@ -73,7 +73,7 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
             heartbeat_ms: timing.heartbeat_ms_for(sessions),
             view: full_view.as_ref().map(v1::View::from),
             members_position,
-            fences: Some(v1::FenceBatch { fences, position }),
+            fences: Some(v1::FenceBatch { fences, position, mark: env.index().mark() }),
             super_node: Some(env.info().clone()),
             announce_all,
             sites_revision: env.index().sites_revision(),
@@ -129,7 +129,8 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
         let is_renewed = self.env.ledger(|ledger| ledger.record_heartbeat(now_ms, id, in_touch));
         if is_renewed {
             let pins_fingerprint = self.env.index().pins().fingerprint();
-            let ack = v1::HeartbeatAck { sequence, time_ms: self.env.wall_ms(), pins_fingerprint };
+            let (time_ms, mark) = (self.env.wall_ms(), self.env.index().mark());
+            let ack = v1::HeartbeatAck { sequence, time_ms, pins_fingerprint, mark };
             self.outbox.send(Down::HeartbeatAck(ack)).await?;
         }
         Ok(is_renewed)

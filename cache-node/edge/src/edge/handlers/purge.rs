@@ -18,6 +18,7 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use serde_json::json;
 use shoal_http::keys::label;
 use shoal_http::keys::purge_request::{PurgeRequest, PurgeTarget, UnsupportedPurge};
+use shoal_http::uri::redact::redact_target;
 use shoal_http::uri::target;
 use shoal_proto::RpcError;
 
@@ -114,7 +115,8 @@ async fn purge_all<R: ReadPath>(
     caller: &str,
 ) -> Reply {
     let (site, count) = (request.site.name(), targets.len());
-    let purges = stream::iter(targets).map(|target| purge_target(edge, request, target, soft));
+    let purges =
+        stream::iter(targets).map(|target| purge_and_record(edge, request, target, soft, caller));
     let purged = match purges.buffer_unordered(CONCURRENT_PURGES_MAX).try_collect::<Vec<_>>().await
     {
         Ok(purges) => PurgeResult::merge(purges),
@@ -134,6 +136,31 @@ async fn purge_all<R: ReadPath>(
     // `404` if no node had the URL: the effect is the same.
     let status = if found { StatusCode::OK } else { StatusCode::NOT_FOUND };
     Reply::document(status, "application/json", format!("{body}\n"), "detail=purge")
+}
+
+async fn purge_and_record<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    target: PurgeTarget,
+    soft: bool,
+    caller: &str,
+) -> Result<PurgeResult, RpcError> {
+    let site = &request.site;
+    let show = |path| {
+        format!("{}{}", request.authority, redact_target(path, &site.rights.credential_parameters))
+    };
+    let (by, shown) = match &target {
+        PurgeTarget::Url(url) => ("url", show(url)),
+        PurgeTarget::Prefix(path) => ("prefix", show(path)),
+        PurgeTarget::Tag(tag) => ("tag", tag.clone()),
+    };
+    let event =
+        edge.history.as_ref().map(|it| it.begin_purge(caller, by, soft, site.name(), &shown));
+    let purged = purge_target(edge, request, target, soft).await;
+    if let Some(event) = event {
+        event.finish(purged.is_ok()).await;
+    }
+    purged
 }
 
 async fn purge_target<R: ReadPath>(

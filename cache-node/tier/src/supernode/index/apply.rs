@@ -19,7 +19,7 @@ use super::slot_list::Slot;
 use super::slots::SlotTable;
 use super::staging::Staging;
 use super::tables::{FENCES, FenceEntry, MEMBERS, MembersKey, SITES, removed_site_key, site_key};
-use super::{IndexError, IndexTables, pins};
+use super::{IndexError, IndexTables, history, pins};
 use crate::fences::{FenceRule, Matcher};
 
 /// Most heads that one command removes.
@@ -50,7 +50,10 @@ impl<'a> GroupApplier<'a> {
     }
 
     /// Returns the changed tables. All writes are in the batch.
-    pub(super) fn finish(self) -> Result<IndexTables, IndexError> {
+    pub(super) fn finish(mut self) -> Result<IndexTables, IndexError> {
+        if let Some(history) = &self.tables.history {
+            history.write_extent(&mut self.staging, self.tables.digests.last().position)?;
+        }
         self.staging.finish(&self.tables.digests.record())?;
         Ok(self.tables)
     }
@@ -69,6 +72,7 @@ impl<'a> GroupApplier<'a> {
     }
 
     fn apply_command(&mut self, position: u64, command: &v1::Command) -> ApplyResult {
+        history::apply(&mut self.tables, &mut self.staging, position, command.command.as_ref())?;
         match &command.command {
             Some(Command::PutMember(put)) => self.put_member(position, put),
             Some(Command::MemberDown(down)) => {
@@ -95,6 +99,7 @@ impl<'a> GroupApplier<'a> {
             }
             // The audit begins when the position is written.
             Some(Command::Audit(_)) => Ok(DONE),
+            Some(Command::BeginHistory(_) | Command::RecordHistory(_)) => Ok(DONE),
             None => Ok(REFUSED),
         }
     }

@@ -14,7 +14,7 @@ pub use shoal_proto::wire::v1::audited_reply::Result as AuditResult;
 use shoal_proto::wire::v1::{self, command::Command};
 
 use super::digest::{DigestAt, DigestBytes};
-use super::tables::{COLUMN_FAMILIES, HOLDERS};
+use super::tables::{COLUMN_FAMILIES, DIGEST, HOLDERS, RUNNING};
 use super::{Index, IndexError, storage};
 use crate::{clock, tasks};
 
@@ -120,8 +120,9 @@ fn hash(db: &DB, taken: &mpsc::SyncSender<()>) -> Result<(DigestBytes, u64), Ind
         let family = storage::family(db, name)?;
         for entry in snapshot.iterator_cf_opt(family, options, IteratorMode::Start) {
             let (key, value) = entry?;
-            // Skip empty lists: replicas remove them at different times.
-            if name == HOLDERS && value.is_empty() {
+            // Skip empty lists: replicas remove them at different times. Earlier versions lack
+            // the history.
+            if name == HOLDERS && value.is_empty() || name == DIGEST && *key != *RUNNING {
                 continue;
             }
             for part in [&key, &value] {

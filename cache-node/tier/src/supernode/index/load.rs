@@ -9,7 +9,7 @@ use super::fences::FenceTable;
 use super::sites::IndexedSites;
 use super::slots::SlotTable;
 use super::tables::{self, COLUMN_FAMILIES, FenceEntry, MembersKey};
-use super::{IndexError, IndexTables, MemberTable, decode, storage};
+use super::{IndexError, IndexTables, IndexedHistory, MemberTable, decode, storage};
 use crate::pins::records::PinRecords;
 
 /// Reads the tables that are kept in memory.
@@ -54,14 +54,16 @@ pub(super) fn load(db: &DB) -> Result<IndexTables, IndexError> {
     let digest = db.get_pinned_cf(storage::family(db, tables::DIGEST)?, tables::RUNNING)?;
     let corrupt = || IndexError::Corrupt { family: tables::DIGEST };
     let digests = digest.map(|value| Digests::restore(&value).ok_or_else(corrupt)).transpose()?;
+    let digests = digests.unwrap_or_default();
     Ok(IndexTables {
+        history: IndexedHistory::load(db, digests.last().position)?,
         members: Arc::new(members),
         slots: Arc::new(slots),
         fences: Arc::new(fences),
         sites: Arc::new(sites),
         pins: Arc::new(pins),
         has_used_pins,
-        digests: Arc::new(digests.unwrap_or_default()),
+        digests: Arc::new(digests),
     })
 }
 

@@ -9,8 +9,10 @@
 mod apply;
 mod audit;
 mod cached;
+mod chain;
 mod digest;
 mod fences;
+mod history;
 mod load;
 mod members;
 mod pins;
@@ -18,6 +20,7 @@ mod scan;
 mod sites;
 mod slot_list;
 mod slots;
+mod spans;
 mod staging;
 mod storage;
 mod tables;
@@ -51,7 +54,9 @@ pub(super) use self::apply::{
 };
 pub use self::audit::{AuditResult, ends_group};
 pub use self::cached::CachedKey;
+pub use self::chain::HistoryChain;
 pub use self::digest::{DIGEST_VERSION, DigestAt, DigestBytes};
+pub use self::history::IndexedHistory;
 pub use self::members::MemberEntry;
 pub(super) use self::members::{MemberTable, MembersSince};
 pub use self::scan::{RefsBySlot, ScanPage};
@@ -113,6 +118,7 @@ struct IndexTables {
     sites: Arc<IndexedSites>,
     pins: Arc<PinRecords>,
     has_used_pins: bool,
+    history: Option<IndexedHistory>,
     digests: Arc<Digests>,
 }
 

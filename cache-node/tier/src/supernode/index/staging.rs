@@ -6,6 +6,7 @@
 //! writes go into the batch immediately.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use prost::Message;
 use rocksdb::{DB, WriteBatch};
@@ -79,6 +80,26 @@ impl<'a> Staging<'a> {
                 self.hash_write(DELETE, name, [key, &[]]);
             }
         }
+        Ok(())
+    }
+
+    /// Stages a write to the family `digest`, which the digest does not cover.
+    pub(super) fn write_unhashed(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), IndexError> {
+        let family = family(self.db, DIGEST)?;
+        match value {
+            Some(value) => self.batch.put_cf(family, key, value),
+            None => self.batch.delete_cf(family, key),
+        }
+        Ok(())
+    }
+
+    /// Stages the removal of keys from that family.
+    pub(super) fn delete_unhashed(&mut self, keys: Range<Vec<u8>>) -> Result<(), IndexError> {
+        self.batch.delete_range_cf(family(self.db, DIGEST)?, keys.start, keys.end);
         Ok(())
     }
 
@@ -184,7 +205,7 @@ impl<'a> Staging<'a> {
 
     /// Adds the gathered changes and the final digest to the batch.
     pub(super) fn finish(mut self, digest: &[u8]) -> Result<(), IndexError> {
-        self.batch.put_cf(family(self.db, DIGEST)?, RUNNING, digest);
+        self.write_unhashed(RUNNING, Some(digest))?;
         let holders = family(self.db, HOLDERS)?;
         self.changes.sort_unstable();
         let mut operand = Vec::new();

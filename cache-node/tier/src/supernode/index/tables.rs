@@ -15,6 +15,7 @@
 //! | `sites` | `s` and a site's name | a `SiteDefinition` |
 //! | `sites` | `r` and the name of a removed site | the position of its removal |
 //! | `digest` | `running` | a position and the digest at that position, see `digest` |
+//! | `digest` | `h` and a number, `spans`, `extent` | see `history` |
 //!
 //! Numbers are big-endian, so that keys sort numerically.
 
@@ -36,7 +37,7 @@ pub(super) const DIGEST: &str = "digest";
 /// The column families of the index.
 pub const COLUMN_FAMILIES: [&str; 7] = [MEMBERS, HEADS, HOLDERS, PARTIAL, FENCES, SITES, DIGEST];
 
-/// The only key of `digest`.
+/// The key of the running digest.
 pub(super) const RUNNING: &[u8] = b"running";
 
 const SLOT_BYTES: usize = 2;

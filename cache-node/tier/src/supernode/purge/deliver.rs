@@ -29,7 +29,7 @@ pub(in super::super) fn take_new_fences(
     let now_ms = env.now_ms();
     env.ledger(|ledger| ledger.record_sent(now_ms, session_id, position));
     *offered = position;
-    Some(v1::FenceBatch { fences, position })
+    Some(v1::FenceBatch { fences, position, mark: env.index().mark() })
 }
 
 /// Waits until no member of any super-node can serve what the fence at `position` covers.

@@ -41,7 +41,7 @@ pub(super) const GENERATION_FILE: &str = "generation";
 /// The file with the tier's name: when it was founded, and whether it replaces a lost one.
 pub(super) const TIER_FILE: &str = "tier";
 /// The file that exists once the data must not be used any more.
-const ENDED_FILE: &str = "ended";
+pub(super) const ENDED_FILE: &str = "ended";
 
 /// Why a super-node stopped permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +52,8 @@ pub enum StopReason {
     Superseded,
     /// It founded a second tier in the cluster.
     SecondTier,
+    /// A node has seen entries that its log lacks.
+    Restored,
 }
 
 impl StopReason {
@@ -60,11 +62,12 @@ impl StopReason {
             Self::Removed => "removed",
             Self::Superseded => "superseded",
             Self::SecondTier => "second",
+            Self::Restored => "restored",
         }
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let all = [Self::Removed, Self::Superseded, Self::SecondTier];
+        let all = [Self::Removed, Self::Superseded, Self::SecondTier, Self::Restored];
         all.into_iter().find(|ended| ended.name() == name.trim())
     }
 
@@ -81,6 +84,11 @@ impl StopReason {
             Self::SecondTier => {
                 "founded a tier while the cluster had one that did not answer yet; empty the data \
                  directory to join that one"
+            }
+            Self::Restored => {
+                "the super-nodes lack entries that a node has seen, as after a restore of their \
+                 disks; stop all super-nodes, run `shoal recover --restored --data-dir DIR` on one, \
+                 and start the others with empty data directories"
             }
         }
     }
@@ -190,14 +198,16 @@ fn read_tier_name(folder: &Path) -> Result<Option<TierId>, RaftError> {
     files::read_small(&path)?.map(|text| text.parse().map_err(invalid)).transpose()
 }
 
-/// Whether `folder` holds data of a lost tier that `followed` replaces. A node never returns from
-/// `followed` to that tier, so the data is of no use any more.
+/// Whether `folder` holds data of a tier that `followed` replaces, or was recovered from. A node
+/// never returns from `followed` to that tier, so the data is of no use any more.
 ///
 /// # Errors
 /// When the name of the data's tier cannot be read.
 pub fn is_replaced(folder: &Path, followed: TierId) -> Result<bool, RaftError> {
     let ours = read_tier_name(folder)?.unwrap_or_default();
-    Ok(folder.exists() && followed.replaces_lost && followed.founded_us > ours.founded_us)
+    let is_lost = followed.replaces_lost && followed.founded_us > ours.founded_us;
+    let is_recovered = followed.is_same(&ours) && followed.generation > read_generation(folder)?;
+    Ok(folder.exists() && (is_lost || is_recovered))
 }
 
 /// Why the data in `folder` must not be used; `None` if it may.

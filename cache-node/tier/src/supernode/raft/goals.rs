@@ -7,8 +7,10 @@ use shoal_proto::wire::{WireError, check_node_info, v1};
 use shoal_proto::{NodeId, RpcError};
 
 use super::Raft;
-use super::members::ChangeError;
-use super::plan::{self, MembershipGoal, RefusalReason};
+use super::members::{ChangeError, ObservedMembership};
+use super::plan::{self, MembershipGoal, RefusalReason, RequestedChange};
+use super::wire::EntryCommands;
+use crate::supernode::history::encode_own_event;
 use crate::{clock, ms};
 
 /// Interval between attempts to make a change, in milliseconds.
@@ -87,6 +89,23 @@ impl Raft {
         self.reach_goal(MembershipGoal::Removed(id), None, deadline).await
     }
 
+    /// Adds a change to the history, without waiting for its commit.
+    async fn record_change(&self, change: RequestedChange, before: &ObservedMembership) {
+        if self.state.index.history().is_none() {
+            return;
+        }
+        let name = |id: NodeId| {
+            let node = before.nodes.get(&id).cloned().or_else(|| self.network.find(id));
+            node.map_or_else(|| id.to_string(), |node| node.name)
+        };
+        let (action, subject) = change.describe(name);
+        let event = encode_own_event(&name(self.me), action, &subject);
+        let commands =
+            vec![v1::Command { command: Some(v1::command::Command::RecordHistory(event)) }];
+        // This fails only if Raft has stopped, which the next change reports.
+        let _ = self.core.client_write_ff(EntryCommands(v1::CommandBatch { commands }), None).await;
+    }
+
     /// Makes one change after the other until `goal` is reached; returns the position of the
     /// membership.
     async fn reach_goal(
@@ -103,7 +122,10 @@ impl Raft {
                     return Ok(seen.facts.position);
                 };
                 match self.apply_change(change, added, None).await {
-                    Ok(_) => continue,
+                    Ok(_) => {
+                        self.record_change(change, &seen).await;
+                        continue;
+                    }
                     Err(ChangeError::Rpc(error)) => return Err(error),
                     Err(ChangeError::Refused(refusal)) if refusal.is_temporary() => {
                         last_error = refusal.to_string();
@@ -115,5 +137,21 @@ impl Raft {
         };
         let result = tokio::time::timeout(deadline, changes).await;
         result.unwrap_or_else(|_| Err(RpcError::retry(format!("not done in time: {last_error}"))))
+    }
+}
+
+impl RequestedChange {
+    /// Its action and its subject in the history. `name` returns a super-node's name.
+    pub fn describe(self, name: impl Fn(NodeId) -> String) -> (&'static str, String) {
+        match self {
+            Self::Add(id) => ("members add", name(id)),
+            Self::Promote(id) => ("members promote", name(id)),
+            Self::Demote(id) => ("members demote", name(id)),
+            Self::Remove(id) => ("members remove", name(id)),
+            Self::Transfer(id) => ("members transfer", name(id)),
+            Self::Replace { old, new } => {
+                ("members replace", format!("{} by {}", name(old), name(new)))
+            }
+        }
     }
 }

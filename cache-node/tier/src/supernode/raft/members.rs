@@ -158,22 +158,13 @@ impl Raft {
         let v1::ChangeMembershipRequest { expected_position, expected_hash, change, .. } = request;
         let expected = MembershipVersion { position: expected_position, hash: expected_hash };
         let change = change.ok_or_else(|| WireError::field("change", "missing", "a change"))?;
-        let mut added = None;
-        let change = match change {
-            Asked::Add(info) => {
-                check_node_info(&info)?;
-                self.check_candidate(&info)?;
-                RequestedChange::Add(NodeId(added.insert(info).node_id))
-            }
-            Asked::Promote(id) => RequestedChange::Promote(NodeId(id)),
-            Asked::Demote(id) => RequestedChange::Demote(NodeId(id)),
-            Asked::Remove(id) => RequestedChange::Remove(NodeId(id)),
-            Asked::Replace(v1::ReplaceVoter { old_node_id, new_node_id }) => {
-                RequestedChange::Replace { old: NodeId(old_node_id), new: NodeId(new_node_id) }
-            }
-            Asked::Transfer(to) => RequestedChange::Transfer(NodeId(to)),
-        };
-        let outcome = match self.apply_change(change, added.as_ref(), Some(expected)).await {
+        let added = if let Asked::Add(info) = &change { Some(info) } else { None };
+        if let Some(info) = added {
+            check_node_info(info)?;
+            self.check_candidate(info)?;
+        }
+        let change = RequestedChange::from(&change);
+        let outcome = match self.apply_change(change, added, Some(expected)).await {
             Ok(position) => Outcome::Position(position),
             Err(ChangeError::Rpc(error)) => return Err(error),
             Err(ChangeError::Refused(refusal)) => {
@@ -366,6 +357,21 @@ impl Raft {
             "super-nodes moved; updating their addresses in the membership"
         );
         self.write_membership(seen, ChangeMembers::SetNodes(moved), true).await.map(drop)
+    }
+}
+
+impl From<&Asked> for RequestedChange {
+    fn from(change: &Asked) -> Self {
+        match change {
+            Asked::Add(info) => Self::Add(NodeId(info.node_id)),
+            Asked::Promote(id) => Self::Promote(NodeId(*id)),
+            Asked::Demote(id) => Self::Demote(NodeId(*id)),
+            Asked::Remove(id) => Self::Remove(NodeId(*id)),
+            Asked::Replace(it) => {
+                Self::Replace { old: NodeId(it.old_node_id), new: NodeId(it.new_node_id) }
+            }
+            Asked::Transfer(to) => Self::Transfer(NodeId(*to)),
+        }
     }
 }
 

@@ -92,7 +92,7 @@ use crate::tasks::{self, Tasks};
 pub use self::generation::{StopReason, is_replaced};
 pub use self::leader::Proposed;
 pub use self::pace::DiskHealth;
-pub use self::plan::{CAUGHT_UP_ENTRIES, MembershipVersion};
+pub use self::plan::{CAUGHT_UP_ENTRIES, MembershipVersion, RequestedChange};
 pub(super) use self::service::NOT_RUNNING;
 pub use self::service::RaftService;
 pub use self::watch::TierState;

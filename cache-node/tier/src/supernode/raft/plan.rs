@@ -143,7 +143,7 @@ pub(crate) struct LeaderFacts {
 
 /// A requested change of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RequestedChange {
+pub enum RequestedChange {
     /// Adds a learner.
     Add(NodeId),
     /// Makes a learner a voter. It is no longer held back.

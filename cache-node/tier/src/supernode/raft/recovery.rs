@@ -6,6 +6,9 @@
 //! no position of the lost log is ever reused. The next generation distinguishes the recovered tier
 //! from the old one.
 //!
+//! A tier that was restored from a snapshot is recovered in the same way. It has lost the purges of
+//! an unknown time, so every site also gets a soft purge.
+//!
 //! Invariants: nothing is changed without the confirmation token of the current preview; an
 //! interrupted recovery is completed by running it again, and the super-node does not start until
 //! then.
@@ -16,17 +19,19 @@ use std::sync::Arc;
 use futures::StreamExt;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
-use shoal_proto::wire::v1;
+use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{ClusterId, NodeId};
 
 use super::RaftError;
 use super::founding::{begin_log, only_voter};
-use super::generation::{GENERATION_FILE, read_generation, write_marker};
+use super::generation::{ENDED_FILE, GENERATION_FILE, StopReason, read_generation, write_marker};
 use super::log::LogStore;
 use super::machine::{IndexStateMachine, build_retire_command};
 use super::state::StateStore;
 use super::wire::{LogId, Meta, RaftMembership, StoredMembers, log_id_from_wire};
+use crate::fences::{FenceRule, Matcher};
 use crate::metrics::{IndexMetrics, Metrics};
+use crate::supernode::history::encode_own_event;
 use crate::{clock, files, tasks};
 
 /// How many positions lie between the survivor's last entry and the recovered log: more than the
@@ -41,6 +46,8 @@ const TERMS_BEYOND: u64 = 1_000;
 const RECOVERING_FILE: &str = "recovering";
 /// How many digits of the facts' hash are in a token.
 const TOKEN_DIGITS: usize = 8;
+/// How the token for restored data begins.
+const RESTORED_PREFIX: &str = "restored";
 
 /// The surviving super-node.
 #[derive(Clone, Debug)]
@@ -53,6 +60,8 @@ pub struct Survivor {
     pub name: String,
     /// Its data directory.
     pub dir: PathBuf,
+    /// Its data was restored from a snapshot.
+    pub is_restored: bool,
 }
 
 /// A super-node of the lost membership.
@@ -117,7 +126,10 @@ pub enum RecoveryError {
         voters: String,
     },
     /// The tier has only one voter, so no majority can have been lost.
-    #[error("{0:?} is the tier's only voter: start it, there is nothing to recover")]
+    #[error(
+        "{0:?} is the tier's only voter: start it, there is nothing to recover. If its data was \
+         restored from a snapshot, add --restored"
+    )]
     Alone(String),
     /// The state must be rebuilt first.
     #[error(
@@ -225,6 +237,7 @@ pub async fn recover(survivor: &Survivor, token: &str) -> Result<RecoveryResult,
     if plan.token != token {
         return Err(refused());
     }
+    super::disk::remove(&folder.join(ENDED_FILE))?;
     let mut data = SurvivorData::open(survivor, false)?;
     data.apply_plan(&plan, survivor.node_id).await?;
     drop(data);
@@ -256,7 +269,9 @@ impl SurvivorData {
         if !folder.join("log").exists() {
             return Err(RecoveryError::NoLog(survivor.dir.clone()));
         }
-        if let Some(ended) = super::generation::read_stop_reason(&folder)? {
+        if let Some(ended) = super::generation::read_stop_reason(&folder)?
+            && !(ended == StopReason::Restored && survivor.is_restored)
+        {
             return Err(RaftError::Ended { path: folder, ended }.into());
         }
         let registry = Metrics::new().map_err(super::core_error)?;
@@ -300,7 +315,7 @@ impl SurvivorData {
             let (name, voters) = (survivor.name.clone(), voters.join(", "));
             return Err(RecoveryError::NoVoter { name, voters });
         }
-        if !dropped.iter().any(|other| other.voter) {
+        if !dropped.iter().any(|other| other.voter) && !survivor.is_restored {
             return Err(RecoveryError::Alone(survivor.name.clone()));
         }
         let committed = index(self.log.read_committed().await?);
@@ -314,6 +329,9 @@ impl SurvivorData {
             token: String::new(),
         };
         prospect.token = confirmation_token(&prospect, self.voted_term().await?);
+        if survivor.is_restored {
+            prospect.token = format!("{RESTORED_PREFIX}-{}", prospect.token);
+        }
         Ok(prospect)
     }
 
@@ -336,7 +354,7 @@ impl SurvivorData {
         let at = log_id_from_wire(v1::LogId { term: plan.term, index: plan.position });
         if self.state.applied()?.last_log_id < Some(at) {
             self.apply_rest().await?;
-            self.make_only_voter(at, me)?;
+            self.make_only_voter(at, me, plan.token.starts_with(RESTORED_PREFIX))?;
         }
         let (state, log) = (Arc::clone(&self.state), self.log.clone());
         let begin = move || begin_log(&state, &log, at, me.0);
@@ -356,12 +374,19 @@ impl SurvivorData {
         Ok(())
     }
 
-    fn make_only_voter(&self, at: LogId, me: NodeId) -> Result<(), RaftError> {
+    fn make_only_voter(&self, at: LogId, me: NodeId, is_restored: bool) -> Result<(), RaftError> {
         let before = self.state.applied()?.last_membership;
         let node = before.membership().get_node(&me.0).cloned().unwrap_or_default();
+        let action = if is_restored { "recover restored" } else { "recover" };
+        let event = Command::RecordHistory(encode_own_event(&node.name, action, &node.name));
+        let sites = self.state.index.sites().sites.into_iter().filter(|_| is_restored);
+        let fences = sites.map(|site| {
+            Command::Fence((&FenceRule { matcher: Matcher::Site(site.name), soft: true }).into())
+        });
         let membership = only_voter(me.0, node)?;
-        let retire_command = build_retire_command(before.membership(), &membership);
-        let commands: Vec<_> = retire_command.map(|gone| (at.index, gone)).into_iter().collect();
+        let mut batch = build_retire_command(before.membership(), &membership).unwrap_or_default();
+        batch.commands.extend(fences.chain([event]).map(|it| v1::Command { command: Some(it) }));
+        let commands = [(at.index, batch)];
         let last_membership = StoredMembers::new(Some(at), membership);
         self.state.apply(&commands, &Meta { last_log_id: Some(at), last_membership })?;
         Ok(())

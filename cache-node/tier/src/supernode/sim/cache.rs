@@ -83,9 +83,15 @@ pub(super) struct NodeDisk {
     sites_revision: u64,
     /// The tier that it follows.
     tier: Option<TierId>,
+    /// The newest mark of that tier's log.
+    log_mark: Option<v1::LogMark>,
 }
 
 impl NodeDisk {
+    fn record_log_mark(&mut self, mark: Option<v1::LogMark>) {
+        self.log_mark = self.log_mark.into_iter().chain(mark).max_by_key(|it| it.position);
+    }
+
     /// Limits the position with which the next process starts.
     pub(super) fn lower_mark(&mut self, upto: u64) {
         self.mark = self.mark.min(upto);
@@ -264,6 +270,7 @@ impl SimNode {
             cluster_id: "sim".to_owned(),
             node: Some(self.node_info()),
             instance: self.id,
+            mark: self.disk(|disk| disk.log_mark),
             last_session_id: self.memory(|soft| soft.last_session_id),
             fence_position: self.fence_position(),
             sites_revision: self.sites_revision(),
@@ -314,6 +321,7 @@ impl SimNode {
                 None => {}
                 Some(None | Some(Down::Welcome(_))) => return,
                 Some(Some(Down::HeartbeatAck(ack))) => {
+                    self.disk(|disk| disk.record_log_mark(ack.mark));
                     while let Some((number, sent_ms)) = unanswered.front().copied() {
                         if number > ack.sequence {
                             break;
@@ -348,6 +356,7 @@ impl SimNode {
 
     fn follow(&self, tier: TierId) {
         if self.disk(|disk| disk.tier.replace(tier)) != Some(tier) {
+            self.disk(|disk| disk.log_mark = None);
             self.memory(|soft| {
                 soft.fences.begin_tier(tier.first_position());
                 soft.changes.reset();
@@ -365,6 +374,7 @@ impl SimNode {
 
     fn apply_fences(&self, batch: &v1::FenceBatch) -> u64 {
         self.world.fills.record_fences(batch);
+        self.disk(|disk| disk.record_log_mark(batch.mark));
         self.memory(|soft| {
             if !self.world.is_planted(PlantedBug::AckWithoutFences) {
                 batch.fences.iter().for_each(|fence| soft.fences.add(fence));

@@ -186,12 +186,12 @@ impl SafetyChecker {
         };
     }
 
-    /// Records that a new tier begins with this voter. The logs of the old tier no longer apply.
-    pub(super) fn refounded(&self, voter: u64) {
+    /// Records that a new tier begins with these voters. The logs of the old tier no longer apply.
+    pub(super) fn refounded(&self, voters: &[u64]) {
         let mut state = self.0.lock();
         let (disks, lost) = (std::mem::take(&mut state.disks), std::mem::take(&mut state.lost));
         let violations = std::mem::take(&mut state.violations);
-        let configs = vec![BTreeSet::from([voter])];
+        let configs = vec![voters.iter().copied().collect()];
         *state = SafetyState { disks, lost, violations, configs, ..SafetyState::default() };
     }
 

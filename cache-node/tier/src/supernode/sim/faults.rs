@@ -220,6 +220,9 @@ impl SimFaultInjector {
         self.state.lock().has_accident = true;
         let had_effect = match accident {
             SimAccident::SlowDisks { hosts, sync_ms } => self.slow_disks(&hosts, sync_ms).await,
+            SimAccident::RestoredTier { age_ms, away_ms } => {
+                self.restore_tier(age_ms, away_ms).await
+            }
             SimAccident::HungDisk => self.hang_leaders_disk().await,
             SimAccident::LongLinks { round_trip_ms } => self.lengthen_links(round_trip_ms).await,
             SimAccident::RestoredFollower { age_ms, tempts } => {

@@ -117,6 +117,7 @@ impl SimSuperNode {
         world.set_super(host.id, Some(Arc::clone(&node)));
         life.spawn(Arc::clone(&node).renew_membership());
         life.spawn(Arc::clone(&node).finish_joint_changes());
+        life.spawn(Arc::clone(&node).begin_history());
         life.spawn(node.reap_expired());
         Ok(())
     }

@@ -9,7 +9,7 @@ pub(super) const FAULTS_UNTIL_MS: u64 = 22_000;
 /// The beginning of the faults, after the tier was founded.
 const FAULTS_FROM_MS: u64 = 3_000;
 /// The first id of a later super-node.
-const FIRST_NEW_ID: u64 = 10;
+pub(super) const FIRST_NEW_ID: u64 = 10;
 
 /// One in this many seeds loses its whole tier. At the same rate, other seeds lose the founder's
 /// disk, or clone a node.
@@ -95,6 +95,8 @@ pub(super) enum SimAccident {
     LongLinks { round_trip_ms: u64 },
     /// A follower is restored from a snapshot of this age.
     RestoredFollower { age_ms: u64, tempts: bool },
+    /// All super-nodes are restored, and the nodes reach them after `away_ms`.
+    RestoredTier { age_ms: u64, away_ms: u64 },
 }
 
 impl SimFault {
@@ -127,6 +129,7 @@ impl SimFault {
             Self::Accident(SimAccident::HungDisk) => "hung disk",
             Self::Accident(SimAccident::LongLinks { .. }) => "long links",
             Self::Accident(SimAccident::RestoredFollower { .. }) => "restored follower",
+            Self::Accident(SimAccident::RestoredTier { .. }) => "restored tier",
         }
     }
 }
@@ -223,10 +226,17 @@ impl SimPlan {
     }
 
     fn choose_accident(&mut self, rng: &mut SimRng) -> SimAccident {
-        let (kind, age_ms) = (self.seed / ACCIDENTS_EVERY % 4, rng.between((1_000, 6_000)));
+        let (kind, age_ms) = (self.seed / ACCIDENTS_EVERY % 7, rng.between((1_000, 6_000)));
+        if kind == 6 {
+            self.loses_index = true;
+            return SimAccident::RestoredTier {
+                age_ms: age_ms / 4,
+                away_ms: rng.pick(&[0, 25_000]),
+            };
+        }
         self.supers = self.supers.max(3);
         match kind {
-            0 => {
+            0 | 4 => {
                 let are_all = rng.one_in(2);
                 let hosts = (1..=self.supers).filter(|_| are_all || rng.one_in(2)).collect();
                 SimAccident::SlowDisks { hosts, sync_ms: rng.pick(&[300, 1_000, 2_000]) }

@@ -41,7 +41,8 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 30] = [
         &[DURABLE, "one vote per term", "no panic", "election safety", INDEX],
     ),
     (PlantedBug::LeaveUnguarded, &["a change of members leaves a quorum"]),
-    (PlantedBug::NewLogFromZero, &[PURGE]),
+    (PlantedBug::NewLogFromZero, &[PURGE, super::restores::NOTICED]),
+    (PlantedBug::RestoreJudgedByPosition, &[super::restores::NOTICED]),
     (PlantedBug::VoteDeadlineFixed, &[super::hardware::WORKS]),
     (PlantedBug::HeartbeatDeadlineFixed, &[super::hardware::WORKS]),
     (PlantedBug::HungDiskUnnoticed, &[super::hardware::WORKS]),
@@ -117,6 +118,8 @@ pub(in crate::supernode) enum PlantedBug {
     RestoredFollowerIgnored,
     /// A voter whose disk was restored judges candidates by its own log alone.
     RestoredVoterTrustsItsLog,
+    /// A restored log counts as intact once it has grown beyond a node's newest fence.
+    RestoreJudgedByPosition,
     /// A founder with an empty disk founds a tier without asking the others for theirs.
     FounderAsksNobody,
     /// A keeper releases a pinned object as soon as another node wants a copy.

@@ -19,7 +19,7 @@ use super::super::raft::TierState;
 use super::super::raft::simulated::{RaftFacts, sleep_ms, within_ms};
 use super::super::session_sender::{Outbox, SessionSender, is_assigned, register_session};
 use super::super::timing::Timing;
-use super::super::{clones, lookup};
+use super::super::{clones, lookup, registration};
 use super::net::StreamEnd;
 use super::node::SimSuperNode;
 use super::planted::PlantedBug;
@@ -75,7 +75,7 @@ impl SimSuperNode {
             self.world.trace_event(format_args!("{} refuses {}", self.id, info.node_id));
             return;
         }
-        if !self.until_in_touch().await {
+        if !self.until_in_touch().await || !self.has_nodes_entries(&hello).await {
             return;
         }
         if !self.world.is_planted(PlantedBug::CloneAdmitted)
@@ -216,7 +216,11 @@ impl SimSuperNode {
     /// Purges, and waits until no node can serve the covered objects. Returns the fence's position.
     pub(super) async fn purge(self: Arc<Self>, matcher: v1::FenceMatcher) -> Option<u64> {
         let fenced = FenceRule::try_from(&matcher).ok()?;
-        purge::purge(&*self, &fenced).await.ok().map(|reply| reply.position)
+        let position = purge::purge(&*self, &fenced).await.ok()?.position;
+        let (node, event) =
+            (Arc::clone(&self), Command::RecordHistory(position.to_string().into()));
+        self.process.spawn(async move { node.submit(event).await });
+        Some(position)
     }
 
     /// A linearizable read of all sites.
@@ -349,6 +353,10 @@ impl SuperNodeEnv for SimSuperNode {
     }
 
     async fn commit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
+        let is_new = self.touched_ms.lock().is_none() && !registration::is_registered(self);
+        if is_new && !matches!(command, Command::PutMember(_)) {
+            return Err(retry("not registered yet"));
+        }
         let result = self.submit(command).await;
         let (position, reply) = result.ok_or_else(|| retry("the outcome is unknown"))?;
         Ok(CommandOutcome { position, reply })

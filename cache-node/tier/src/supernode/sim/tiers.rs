@@ -30,7 +30,7 @@ impl SimFaultInjector {
             false => TierId { founded_us: now_us(), replaces_lost: true, ..TierId::default() },
         };
         self.state.lock().tier = tier;
-        self.world.check.refounded(by);
+        self.world.check.refounded(&[by]);
         let mut host = SimHost { replaces_lost: true, ..self.host(by) };
         if from_zero {
             self.add_with(host).await;

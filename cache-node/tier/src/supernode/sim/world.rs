@@ -99,6 +99,7 @@ pub(super) struct SimWorld {
     pub(super) histories: Histories,
     pub(super) sites: ReceivedSites,
     pub(super) rng: SimRng,
+    pub(super) restore: Mutex<super::restores::RestoreStage>,
     supers: Mutex<BTreeMap<u64, Arc<SimSuperNode>>>,
     caches: Mutex<BTreeMap<u64, Arc<SimNode>>>,
     /// The version of each key that the origin has now.
@@ -121,6 +122,7 @@ impl SimWorld {
             histories: Histories::default(),
             sites: ReceivedSites::default(),
             rng,
+            restore: Mutex::default(),
             supers: Mutex::default(),
             caches: Mutex::default(),
             origin: Mutex::default(),

@@ -15,6 +15,7 @@ use super::tiers::three;
 
 fn survivor(data: &TempDir, name: &str, id: u64) -> Survivor {
     Survivor {
+        is_restored: false,
         cluster_id: "test".parse().unwrap(),
         node_id: NodeId(id),
         name: name.to_owned(),

@@ -1,0 +1,135 @@
+//! PURE. The entries of the history, each with the hash of the one before. The oldest are dropped to
+//! keep it bounded.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use shoal_proto::limits::{
+    HISTORY_BYTES_MAX, HISTORY_ENTRIES_MAX, HISTORY_EVENT_BYTES_MAX, HISTORY_PAGE_MAX,
+};
+use shoal_proto::wire::v1::{self, HistoryEntry};
+
+/// How many of the newest entries are searched for a repeated event.
+const REPEATS_SEARCHED: usize = 2_048;
+
+/// The entries, oldest first.
+#[derive(Clone, Debug, Default)]
+pub struct HistoryChain {
+    entries: VecDeque<Arc<HistoryEntry>>,
+    bytes: usize,
+}
+
+fn hash_entry(entry: &HistoryEntry) -> Bytes {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&entry.previous_hash).update(&entry.number.to_be_bytes()).update(&entry.event);
+    Bytes::copy_from_slice(hasher.finalize().as_bytes())
+}
+
+impl HistoryChain {
+    /// Adds an event. Returns its entry and the numbers of the dropped ones; `None` if it is repeated
+    /// or too long.
+    pub(super) fn append(&mut self, event: &[u8]) -> Option<(HistoryEntry, Range<u64>)> {
+        let mut newest = self.entries.iter().rev().take(REPEATS_SEARCHED);
+        if event.len() > HISTORY_EVENT_BYTES_MAX || newest.any(|entry| entry.event == event) {
+            return None;
+        }
+        let mut entry = HistoryEntry {
+            number: self.last_number() + 1,
+            // A slice would keep the whole log entry in memory.
+            event: Bytes::copy_from_slice(event),
+            previous_hash: self.entries.back().map(|last| last.hash.clone()).unwrap_or_default(),
+            hash: Bytes::new(),
+        };
+        entry.hash = hash_entry(&entry);
+        self.restore(entry.clone());
+        let first = self.first_number();
+        while self.entries.len() > HISTORY_ENTRIES_MAX || self.bytes > HISTORY_BYTES_MAX {
+            self.bytes -= self.entries.pop_front()?.event.len();
+        }
+        Some((entry, first..self.first_number()))
+    }
+
+    /// Adds a stored entry as it is.
+    pub(super) fn restore(&mut self, entry: HistoryEntry) {
+        self.bytes += entry.event.len();
+        self.entries.push_back(Arc::new(entry));
+    }
+
+    /// The number of the oldest entry.
+    pub fn first_number(&self) -> u64 {
+        self.entries.front().map_or(0, |entry| entry.number)
+    }
+
+    /// The number of the newest entry.
+    pub fn last_number(&self) -> u64 {
+        self.entries.back().map_or(0, |entry| entry.number)
+    }
+
+    /// Returns the newest entry that is wanted.
+    pub fn find(&self, is_wanted: impl Fn(&HistoryEntry) -> bool) -> Option<&HistoryEntry> {
+        self.entries.iter().rev().map(|entry| &**entry).find(|entry| is_wanted(entry))
+    }
+
+    /// The first entry that does not match its hash or its predecessor.
+    pub fn find_break(&self) -> Option<u64> {
+        let previous = [None].into_iter().chain(self.entries.iter().map(Some));
+        let broken = self.entries.iter().zip(previous).find(|(entry, previous)| {
+            entry.hash != hash_entry(entry)
+                || previous.is_some_and(|it| it.hash != entry.previous_hash)
+        });
+        broken.map(|(entry, _)| entry.number)
+    }
+
+    /// Returns one page of the matching entries.
+    pub fn list(&self, query: &v1::ReadHistoryRequest) -> v1::ReadHistoryReply {
+        let older =
+            self.entries.iter().rev().filter(|it| query.before == 0 || it.number < query.before);
+        let mut matching = older.filter(|entry| {
+            let event = v1::HistoryEvent::decode(entry.event.clone()).unwrap_or_default();
+            let mut sites = event.site_before.iter().chain(&event.site_after);
+            (query.subject.is_empty() || query.subject == event.subject)
+                && (query.revision == 0 || sites.any(|site| site.position == query.revision))
+        });
+        let page = matching.by_ref().take(HISTORY_PAGE_MAX.min(query.limit as usize));
+        let entries = page.map(|entry| (**entry).clone()).collect();
+        v1::ReadHistoryReply { entries, has_more: matching.next().is_some() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build(count: usize, bytes: usize) -> HistoryChain {
+        let mut chain = HistoryChain::default();
+        for number in 0..count {
+            chain.append(&[&number.to_le_bytes()[..], &vec![0; bytes - 8]].concat()).unwrap();
+        }
+        chain
+    }
+
+    #[test]
+    fn it_is_bounded_in_entries_and_bytes_and_stays_a_chain() {
+        let mut many = build(HISTORY_ENTRIES_MAX + 5, 8);
+        assert_eq!(many.append(b"one more").unwrap().1, 6..7);
+        assert!(many.append(b"one more").is_none());
+        assert_eq!((many.entries.len(), many.find_break()), (HISTORY_ENTRIES_MAX, None));
+        assert_eq!(build(300, 32 * 1024).entries.len(), 256);
+    }
+
+    #[test]
+    fn an_altered_or_removed_entry_breaks_it() {
+        let mut altered = build(5, 8);
+        Arc::make_mut(&mut altered.entries[2]).event = "nothing".into();
+        assert_eq!(altered.find_break(), Some(3));
+        let entry = Arc::make_mut(&mut altered.entries[2]);
+        entry.hash = hash_entry(entry);
+        assert_eq!(altered.find_break(), Some(4));
+        let mut shortened = build(5, 8);
+        shortened.entries.remove(1);
+        assert_eq!(shortened.find_break(), Some(3));
+    }
+}
