@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "shoal/v1/history.proto",
     "shoal/v1/common.proto",
     "shoal/v1/peer.proto",
@@ -11,6 +11,7 @@ const FILES: [&str; 9] = [
     "shoal/v1/facts.proto",
     "shoal/v1/budget.proto",
     "shoal/v1/pins.proto",
+    "shoal/v1/purges.proto",
     "shoal/v1/listing.proto",
 ];
 

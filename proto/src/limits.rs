@@ -68,6 +68,8 @@ pub const ANNOUNCE_BYTES_MAX: usize = 1024 * 1024;
 pub const BITMAP_BYTES_MAX: usize = CHUNKS_MAX.div_ceil(8) as usize;
 /// Maximum number of objects in one request for holders.
 pub const LOCATE_OBJECTS_MAX: usize = 1_024;
+/// Maximum number of written URLs in one query.
+pub const WRITTEN_URLS_MAX: usize = 1_024;
 /// Maximum number of leases in one renewal.
 pub const RENEW_LEASES_MAX: usize = 4_096;
 /// Maximum number of object heads in one publication.

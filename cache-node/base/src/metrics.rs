@@ -286,6 +286,8 @@ metrics! {
         failures: IntCounter = counter("shoal_directory_failures_total");
         /// Purges that the node keeps because they may still affect stored objects.
         fences: IntGauge = gauge("shoal_fences");
+        /// Invalidations after clients' writes that the tier has not committed yet.
+        invalidations: IntGauge = gauge("shoal_invalidations_pending");
         /// Position of the newest purge that the node has applied.
         fence_position: IntGauge = gauge("shoal_fence_position");
         /// How far the node's clock is ahead of its super-node's; negative if it is behind.

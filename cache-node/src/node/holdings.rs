@@ -115,12 +115,6 @@ impl HoldingsReporter {
 
     /// Reports some changes; returns those that failed.
     async fn replay_batch(&self, part: BacklogBatch) -> BacklogBatch {
-        let purges = part.purges.into_iter().map(|url| async {
-            let error = self.directory.invalidate(url.clone()).await.err()?;
-            tracing::info!(%error, "an invalidation failed and will be retried");
-            Some(url)
-        });
-        let purges = join_all(purges).await.into_iter().flatten().collect();
         let debts = part.changes.into_iter().map(|(key, debt)| async move {
             (!self.replay_change(key, debt).await).then_some((key, debt))
         });
@@ -128,7 +122,7 @@ impl HoldingsReporter {
         if part.has_overflowed {
             for page in pages(&self.store, BACKLOG_BATCH) {
                 if !self.directory.has_session_lease() {
-                    return BacklogBatch { purges, changes: debts, has_overflowed: true };
+                    return BacklogBatch { changes: debts, has_overflowed: true };
                 }
                 let published = page.into_iter().map(|(key, object)| async move {
                     (!self.publish(key).await).then_some((key, PendingChange::Publish(object)))
@@ -136,7 +130,7 @@ impl HoldingsReporter {
                 debts.extend(join_all(published).await.into_iter().flatten());
             }
         }
-        BacklogBatch { purges, changes: debts, has_overflowed: false }
+        BacklogBatch { changes: debts, has_overflowed: false }
     }
 
     /// Reports one change; false if it must be repeated.
@@ -162,6 +156,7 @@ impl HoldingsReporter {
         let Some(stored) = self.store.get(&key).await.filter(|it| !it.is_borrowed()) else {
             return true;
         };
+        self.directory.report_tierless_fill(stored.manifest().head()).await;
         match self.directory.publish(None, None, stored.manifest()).await {
             // The publisher of an object is assumed to have all of it.
             Ok(true) if !stored.is_whole() => self.announce(key, stored.object_id()).await,

@@ -172,7 +172,7 @@ fn purges_by_release_0_1_reach_nodes_with_other_keys() {
     let node_id = u64::from_str_radix(node_id, 16).unwrap();
     let purge = |matcher| {
         let matcher = Some((&FenceRule { matcher, soft: false }).into());
-        let request = v1::PurgeRequest { matcher, node_id };
+        let request = v1::PurgeRequest { matcher, node_id, wait_ms: 0 };
         let call = async { IndexClient::new(connect(&cluster, "super-0")).purge(request).await };
         runtime.block_on(call).unwrap();
     };

@@ -143,13 +143,13 @@ pub trait ReadPath: Send + Sync + 'static {
     ) -> impl Future<Output = Result<PurgeResult, RpcError>> + Send;
 
     /// Invalidates the URL's object and its variants on all nodes, after a successful unsafe
-    /// request.
-    fn invalidate(&self, site: &Site, key: ObjectKey) -> impl Future<Output = ()> + Send;
-
-    /// The same for a URL that the response to such a request names.
-    fn invalidate_named(&self, site: &Site, key: ObjectKey) -> impl Future<Output = ()> + Send {
-        self.invalidate(site, key)
-    }
+    /// request. `is_named` means that the response to that request only names the URL.
+    fn invalidate(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+        is_named: bool,
+    ) -> impl Future<Output = ()> + Send;
 }
 
 impl ReadPath for Fetcher {
@@ -182,12 +182,8 @@ impl ReadPath for Fetcher {
         Self::purge_matching(self, matcher, soft).await
     }
 
-    async fn invalidate(&self, site: &Site, key: ObjectKey) {
-        Self::invalidate(self, site, key).await;
-    }
-
-    async fn invalidate_named(&self, site: &Site, key: ObjectKey) {
-        Self::invalidate_named(self, site, key).await;
+    async fn invalidate(&self, site: &Site, key: ObjectKey, is_named: bool) {
+        self.invalidate_written(site, key, is_named).await;
     }
 }
 

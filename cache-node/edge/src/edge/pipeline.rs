@@ -377,12 +377,12 @@ async fn invalidate<R: ReadPath>(
 ) {
     let RequestParts { site, method, authority, target, .. } = &**request;
     let write = ClientWrite { method, client_authority: authority, target };
+    // All at once, so that their waits do not add up.
+    let mut invalidations = Vec::new();
     for target in invalidate::targets(site, write, status, headers) {
-        let keys = request.purged_keys(edge, &target).into_iter();
-        if *target == *request.target {
-            join_all(keys.map(|key| edge.read_path.invalidate(site, key))).await;
-        } else {
-            join_all(keys.map(|key| edge.read_path.invalidate_named(site, key))).await;
-        }
+        let (keys, is_named) = (request.purged_keys(edge, &target), *target != *request.target);
+        invalidations
+            .extend(keys.into_iter().map(|key| edge.read_path.invalidate(site, key, is_named)));
     }
+    join_all(invalidations).await;
 }

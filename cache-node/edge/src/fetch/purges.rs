@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use http::{HeaderMap, StatusCode};
+use shoal_http::keys::key::purged_keys;
 use shoal_http::keys::label;
 use shoal_http::rights::pinned;
 use shoal_http::site::Site;
@@ -21,8 +23,11 @@ use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::flights::flight::FlightOutcome;
+use super::flights::job::FlightJob;
 use super::{Fetcher, FetcherState};
-use crate::directory::{FenceRule, FenceVerdict, Matcher, PurgePass, UrlPurge};
+use crate::directory::{
+    FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, UrlPurge,
+};
 
 /// Number of keys checked per batch in a pass.
 const PASS_BATCH_KEYS: usize = 256;
@@ -37,7 +42,7 @@ pub(crate) type Admission = OwnedRwLockReadGuard<()>;
 
 impl FetcherState {
     /// Builds the purge target for a URL and all its variants.
-    fn purge_target(&self, site: &Site, key: ObjectKey) -> UrlPurge {
+    pub(crate) fn purge_target(&self, site: &Site, key: ObjectKey) -> UrlPurge {
         let variants = label::variants_label(&self.secret, site.name(), &key);
         UrlPurge { key, site: site.name().to_owned(), variants }
     }
@@ -209,6 +214,36 @@ impl Fetcher {
     }
 }
 
+impl FlightJob {
+    /// Lets writes to the URL find a response that is about to be stored, unless its lease does that.
+    /// Content with a digest cannot change.
+    pub(crate) async fn report_fill(
+        &self,
+        status: StatusCode,
+        is_storable: bool,
+        requested_ms: u64,
+    ) {
+        let (request, key) = (&self.request, self.key());
+        let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
+        let is_leased = || {
+            self.origin.lease.is_some_and(|lease| lease.grantor == Grantor::Tier)
+                && purged_keys(
+                    &self.inner.secret,
+                    &request.site,
+                    &request.client_authority,
+                    &request.target,
+                )
+                .contains(&key)
+        };
+        if may_be_stored && request.policy.digest.is_none() && !is_leased() {
+            let labels = self.labels(&HeaderMap::new()).hashes;
+            let report =
+                self.inner.directory.report_fill(key, request.site.name(), &labels, requested_ms);
+            Box::pin(report).await;
+        }
+    }
+}
+
 /// The result of a purge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PurgeResult {
@@ -281,8 +316,7 @@ impl Fetcher {
         self.inner.directory.purge(&FenceRule { matcher, soft }).await.map(PurgeResult::from)
     }
 
-    /// Invalidates a URL after a successful unsafe request (RFC 9111 section 4.4). Afterwards no
-    /// node serves its object or any variant of it.
+    /// Makes all nodes drop the object of a key and its variants. Waits less than a second for that.
     pub async fn invalidate(&self, site: &Site, key: ObjectKey) {
         // The fence removes a pinned object, and marks its pins as purged.
         let is_protected = |object| self.inner.store.is_protected(&key, object);
@@ -291,24 +325,27 @@ impl Fetcher {
         {
             tracing::warn!(%error, "an invalidated object could not be removed");
         }
-        if let Err(error) =
-            self.inner.directory.invalidate(self.inner.purge_target(site, key)).await
-        {
-            tracing::warn!(%error, "an invalidation did not reach the tier");
-        }
+        self.inner
+            .directory
+            .invalidate(self.inner.purge_target(site, key), Invalidation::Hard)
+            .await;
     }
 
-    /// Invalidates a URL that the response to an unsafe request only names, as a form's redirect
-    /// does. Any visitor can cause that, so a pinned URL gets a soft purge, which spares its pin.
-    pub async fn invalidate_named(&self, site: &Site, key: ObjectKey) {
+    /// Invalidates a URL after a successful unsafe request (RFC 9111 section 4.4). `is_named` means that
+    /// the response only names it, as a form's redirect does. Any visitor can cause that, so a pinned URL
+    /// then gets a soft purge, which spares its pin.
+    pub async fn invalidate_written(&self, site: &Site, key: ObjectKey, is_named: bool) {
         let by_key = (site, &RequestPolicy::default());
         let lookup = pinned::lookup_key(&self.inner.secret, by_key, (&key, "", ""));
-        if self.inner.directory.find_pinned(&lookup).is_none() {
+        let is_pinned = self.inner.directory.find_pinned(&lookup).is_some();
+        let kind = if is_pinned && is_named {
+            Invalidation::Soft
+        } else if is_pinned || self.inner.store.locate(&key).is_some() {
             return self.invalidate(site, key).await;
-        }
-        if let Err(error) = self.purge(site, key, true).await {
-            tracing::warn!(%error, "an invalidation did not reach the tier");
-        }
+        } else {
+            Invalidation::IfCached
+        };
+        self.inner.directory.invalidate(self.inner.purge_target(site, key), kind).await;
     }
 
     /// Whether any node has the object or is fetching it.

@@ -1,20 +1,16 @@
-//! PURE. The backlog of objects that this node filled, dropped or invalidated while no super-node
+//! PURE. The backlog of objects that this node filled or dropped while no super-node
 //! answered. It is sent to the tier once the tier is reachable again.
 //!
 //! Invariants: per key, only the latest change is kept; the list is bounded. If it overflows,
 //! everything that this node holds is announced instead. Dropped objects then leave obsolete
 //! records in the index, each of which costs one wasted request.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use shoal_proto::{ObjectId, ObjectKey};
 
-use crate::fences::Matcher;
-
 /// Most keys in the list.
 const CHANGES_MAX: usize = 65_536;
-/// Most URLs to be purged. Beyond this, other nodes keep their copies until those are stale.
-const PURGES_MAX: usize = 65_536;
 
 /// A change of a key that the tier has yet to receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,37 +24,16 @@ pub enum PendingChange {
     Dropped(ObjectId),
 }
 
-/// A URL to be purged.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct UrlPurge {
-    /// Its key.
-    pub key: ObjectKey,
-    /// Its site.
-    pub site: String,
-    /// The label of its variants, which have their own keys.
-    pub variants: u64,
-}
-
-impl UrlPurge {
-    /// The matchers that purge it together.
-    pub fn matchers(&self) -> [Matcher; 2] {
-        [Matcher::Key(self.key), Matcher::Prefix(self.site.clone(), self.variants)]
-    }
-}
-
 /// The changes that the tier has yet to receive.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     changes: HashMap<ObjectKey, PendingChange>,
-    purges: HashSet<UrlPurge>,
     has_overflowed: bool,
 }
 
 /// Entries taken from the backlog to be sent together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BacklogBatch {
-    /// URLs to be purged, before their keys' changes are sent.
-    pub purges: Vec<UrlPurge>,
     /// Changes of keys.
     pub changes: Vec<(ObjectKey, PendingChange)>,
     /// The list has overflowed: everything that is held must be announced.
@@ -68,7 +43,7 @@ pub struct BacklogBatch {
 impl BacklogBatch {
     /// Whether this batch is empty.
     pub fn is_empty(&self) -> bool {
-        self.purges.is_empty() && self.changes.is_empty() && !self.has_overflowed
+        self.changes.is_empty() && !self.has_overflowed
     }
 }
 
@@ -91,31 +66,18 @@ impl Backlog {
         self.changes.insert(key, debt);
     }
 
-    /// Adds a URL to be purged.
-    pub(super) fn purge(&mut self, url: UrlPurge) {
-        if self.purges.len() < PURGES_MAX {
-            self.purges.insert(url);
-        }
-    }
-
-    /// Takes at most `max` entries, purges first.
+    /// Takes at most `max` entries.
     pub(super) fn take(&mut self, max: usize) -> BacklogBatch {
-        let purges: Vec<_> = self.purges.iter().take(max).cloned().collect();
-        purges.iter().for_each(|url| {
-            self.purges.remove(url);
-        });
-        let left = if self.purges.is_empty() { max - purges.len() } else { 0 };
-        let keys: Vec<_> = self.changes.keys().take(left).copied().collect();
+        let keys: Vec<_> = self.changes.keys().take(max).copied().collect();
         let debts: Vec<_> = keys.iter().filter_map(|key| self.changes.remove_entry(key)).collect();
         // The full announcement comes last: changes of single keys are newer than the store's list.
-        let everything = purges.is_empty() && debts.is_empty() && self.has_overflowed;
+        let everything = debts.is_empty() && self.has_overflowed;
         self.has_overflowed &= !everything;
-        BacklogBatch { purges, changes: debts, has_overflowed: everything }
+        BacklogBatch { changes: debts, has_overflowed: everything }
     }
 
     /// Puts back what could not be sent, except where a newer change exists.
     pub(super) fn put_back(&mut self, part: BacklogBatch) {
-        part.purges.into_iter().for_each(|url| self.purge(url));
         for (key, change) in part.changes {
             if !self.changes.contains_key(&key) {
                 self.record(key, change);
@@ -155,18 +117,6 @@ mod tests {
         expected.sort_by_key(|(key, _)| *key);
         assert_eq!(debts, expected);
         assert!(backlog.take(10).is_empty());
-    }
-
-    #[test]
-    fn purges_are_taken_before_other_changes() {
-        let mut backlog = Backlog::default();
-        backlog.record(key(1), PendingChange::Held(OLD));
-        let url = |n| UrlPurge { key: key(n), site: "docs".into(), variants: n };
-        (0..5).for_each(|n| backlog.purge(url(n)));
-        let first = backlog.take(3);
-        assert_eq!((first.purges.len(), first.changes.len()), (3, 0));
-        let second = backlog.take(3);
-        assert_eq!((second.purges.len(), second.changes.len()), (2, 1));
     }
 
     #[test]

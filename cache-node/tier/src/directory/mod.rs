@@ -9,6 +9,7 @@
 //! | `session` | sends heartbeats; receives the view, fences, sites and the session lease |
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them on this node |
+//! | `invalidations` | purges what clients have written to |
 //! | `pins` | changes pins, and mirrors them on this node |
 //! | `saved_pins` | keeps that mirror on disk, and across the loss of the index |
 //! | `labels` | limits an object's labels to what all members can read |
@@ -36,6 +37,7 @@ mod busy;
 mod followed;
 mod holders;
 mod homes;
+mod invalidations;
 mod labels;
 mod lease_streams;
 mod leases;
@@ -63,9 +65,10 @@ use shoal_proto::{Manifest, NodeId, ObjectKey, RpcError};
 use tokio::sync::{mpsc, watch};
 
 pub use announce::{HeldChunks, HoldingChange};
-pub use backlog::{BacklogBatch, PendingChange, UrlPurge};
+pub use backlog::{BacklogBatch, PendingChange};
 pub use followed::FollowedTier;
 pub use holders::{ChunkHolder, OTHERS_OBJECTS_MAX, OtherHolders};
+pub use invalidations::{Invalidation, UrlPurge};
 pub use local_replica::LocalReplica;
 pub use tierless::HomeService;
 pub use types::{
@@ -74,6 +77,7 @@ pub use types::{
 };
 
 use homes::{RecentFailures, SuperNodeClient};
+use invalidations::PendingInvalidations;
 use types::index_head;
 pub(crate) use types::parse_acquire_reply;
 
@@ -140,6 +144,7 @@ pub struct Directory {
     avoided: RecentFailures,
     home: tierless::HomeNode,
     pins: pins::KnownPins,
+    invalidations: PendingInvalidations,
     seen_mark: seen_mark::SeenMark,
 }
 
@@ -164,6 +169,8 @@ impl Directory {
         tasks.spawn_until_stopped("directory-publish", publishing);
         tasks.spawn_until_stopped("home-nodes", directory.clone().renew_at_home_nodes());
         tasks.spawn("log-mark", directory.clone().save_marks(tasks.clone()));
+        tasks.spawn_until_stopped("invalidations", directory.clone().send_invalidations());
+        tasks.spawn("invalidations-file", directory.clone().save_invalidations(tasks.clone()));
         directory
     }
 
@@ -204,6 +211,7 @@ impl Directory {
             held_leases: Default::default(),
             avoided: RecentFailures::default(),
             home: tierless::HomeNode::new(),
+            invalidations: PendingInvalidations::open(config.followed.sibling(invalidations::FILE)),
             seen_mark: seen_mark::SeenMark::open(config.followed.sibling(seen_mark::FILE)),
             pins: pins::KnownPins::open(config.followed.sibling(saved_pins::FILE), position),
             config,
@@ -316,6 +324,7 @@ impl Directory {
             self.held_leases.remove(key, lease);
             self.notify_home_nodes(&key, &request, Self::handle_publish, HomeClient::publish).await;
             request.lease_id = 0;
+            self.report_tierless_fill(manifest.head()).await;
         }
         if !self.has_session_lease() {
             self.backlog.lock().record(key, PendingChange::Publish(manifest.object_id()));

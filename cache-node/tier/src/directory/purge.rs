@@ -7,7 +7,7 @@ use shoal_proto::wire::v1;
 use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 
 use super::homes::{Deadline, SuperNodeClient, should_fail_over};
-use super::{Directory, FenceRule, FenceTable, FenceVerdict, UrlPurge};
+use super::{Directory, FenceRule, FenceTable, FenceVerdict};
 use crate::{gauge, ms};
 
 /// How long a node without a session lease retries a purge, in milliseconds. A lease outlasts an
@@ -15,33 +15,28 @@ use crate::{gauge, ms};
 const PURGE_WITHOUT_LEASE_MS: u64 = 4_000;
 
 impl Directory {
-    /// Purges a URL with all its variants. If the tier is unreachable, the purge is deferred until
-    /// it returns; meanwhile, nodes without the tier validate everything that they serve.
-    ///
-    /// # Errors
-    /// When the tier is reachable but could not commit the purge in time.
-    pub async fn invalidate(&self, url: UrlPurge) -> Result<(), RpcError> {
-        if !self.has_session_lease() {
-            self.backlog.lock().purge(url);
-            return Ok(());
-        }
-        let fences = url.matchers().map(|matcher| FenceRule { matcher, soft: false });
-        futures::future::try_join_all(fences.iter().map(|fenced| self.purge(fenced))).await?;
-        Ok(())
-    }
-
     /// Purges the matching objects; returns when no node serves them any more.
     ///
     /// # Errors
     /// When the tier could not commit the purge in time.
     pub async fn purge(&self, fenced: &FenceRule) -> Result<v1::PurgeReply, RpcError> {
+        self.purge_within(fenced, 0).await
+    }
+
+    /// Unless `wait_ms` is 0, returns at most that long after the commit.
+    pub(super) async fn purge_within(
+        &self,
+        fenced: &FenceRule,
+        wait_ms: u32,
+    ) -> Result<v1::PurgeReply, RpcError> {
         // A purge by a tier that refuses this node would not reach this node.
         self.check_not_refused()?;
         let matcher = v1::FenceMatcher::from(fenced);
         // Any super-node can purge. Hashing the matcher spreads purges over the tier, and sends a
         // repeated purge to the same super-node.
         let spread = ObjectKey::new(*blake3::hash(&matcher.encode_to_vec()).as_bytes());
-        let request = v1::PurgeRequest { matcher: Some(matcher), node_id: self.config.me.node_id };
+        let request =
+            v1::PurgeRequest { matcher: Some(matcher), node_id: self.config.me.node_id, wait_ms };
         let total = ms(WRITE_DEADLINE_MS + u64::from(SESSION_LEASE_MS));
         let deadline =
             Deadline { total, per_attempt: total, without_lease: ms(PURGE_WITHOUT_LEASE_MS) };

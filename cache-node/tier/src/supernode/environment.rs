@@ -11,7 +11,7 @@ use super::batch::CommandOutcome;
 use super::changes::{self, EncodedChange};
 use super::index::Index;
 use super::ledger::{FenceAckState, SessionLedger};
-use super::purge::Absences;
+use super::purge::{Absences, UnfencedWrites};
 use super::raft::TierState;
 use super::timing::Timing;
 use super::view;
@@ -71,6 +71,9 @@ pub(super) trait SuperNodeEnv: Home {
 
     /// Runs `use_absences` with the absent super-nodes.
     fn absences<T>(&self, use_absences: impl FnOnce(&mut Absences) -> T) -> T;
+
+    /// Runs `use_writes` with the recent writes that got no fence.
+    fn unfenced_writes<T>(&self, use_writes: impl FnOnce(&mut UnfencedWrites) -> T) -> T;
 
     /// Marks the pins that the applied fence at a position covers, and returns their serials.
     fn mark_purged_pins(

@@ -270,6 +270,7 @@ impl SuperNode {
             reports: Default::default(),
             selected: watch::Sender::default(),
             absences: Mutex::default(),
+            unfenced_writes: Mutex::default(),
             pin_targets: Arc::default(),
             budgets: Mutex::default(),
             probes: Default::default(),
@@ -301,6 +302,7 @@ impl SuperNode {
         tasks.spawn_until_stopped("tier-agreement", agreement::run(self.clone()));
         tasks.spawn_until_stopped("tier-cleanup", cleanup::run(self.clone()));
         tasks.spawn_until_stopped("tier-history", history::run(self.clone()));
+        tasks.spawn_until_stopped("tier-urls", self.clone().scan_urls());
     }
 
     /// Returns the state of this super-node.

@@ -19,7 +19,7 @@ use super::changes::{ChangeCache, EncodedChange};
 use super::environment::SuperNodeEnv;
 use super::index::Index;
 use super::ledger::SessionLedger;
-use super::purge::Absences;
+use super::purge::{Absences, UnfencedWrites};
 use super::raft::{Raft, TierState};
 use super::selector::SelectorStatus;
 use super::session::Sessions;
@@ -72,6 +72,7 @@ pub struct SuperNode {
     /// How the leader selects voters, if this super-node is the leader.
     pub(super) selected: watch::Sender<Option<SelectorStatus>>,
     pub(super) absences: Mutex<Absences>,
+    pub(super) unfenced_writes: Mutex<UnfencedWrites>,
     pub(super) pin_targets: Arc<tokio::sync::Mutex<PinTargets>>,
     pub(super) budgets: Budgets,
     pub(super) probes: Probes,
@@ -217,6 +218,19 @@ impl SuperNode {
         tasks::blocking("index read", read).await.map_err(RpcError::bug)?
     }
 
+    /// Keeps the filter of cached URLs complete.
+    pub(super) async fn scan_urls(self: Arc<Self>) {
+        loop {
+            let scan = |index: &Index| index.scan_urls().map_err(RpcError::bug);
+            // After an error, the filter stays incomplete and finds every URL.
+            if !self.index.url_filter(|filter| filter.needs_scan())
+                || self.read(scan).await.is_err()
+            {
+                tokio::time::sleep(ms(self.timing.sweep_every_ms())).await;
+            }
+        }
+    }
+
     /// Returns a function that tells whether a member is up and its session did not just end.
     pub(super) fn liveness(&self) -> impl Fn(NodeId) -> bool + Send + use<> {
         let (index, sessions) = (Arc::clone(&self.index), Arc::clone(&self.sessions));
@@ -332,6 +346,10 @@ impl SuperNodeEnv for SuperNode {
 
     fn absences<T>(&self, use_absences: impl FnOnce(&mut Absences) -> T) -> T {
         use_absences(&mut self.absences.lock())
+    }
+
+    fn unfenced_writes<T>(&self, use_writes: impl FnOnce(&mut UnfencedWrites) -> T) -> T {
+        use_writes(&mut self.unfenced_writes.lock())
     }
 
     async fn commit(&self, command: Command) -> Result<CommandOutcome, RpcError> {

@@ -296,7 +296,23 @@ impl v1::index_server::Index for IndexService {
         let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
         let fenced = checks::parse_purge_matcher(request.get_ref())?;
         tracing::debug!(caller = caller.name, soft = fenced.soft, "purge requested");
-        Ok(Response::new(purge::purge(&*node, &fenced).await?))
+        Ok(Response::new(purge::purge(&*node, &fenced, request.get_ref().wait_ms).await?))
+    }
+
+    async fn find_cached(
+        &self,
+        request: Request<v1::FindCachedRequest>,
+    ) -> IndexReply<v1::FindCachedReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(purge::find_cached(&*node, &request.get_ref().urls).await?))
+    }
+
+    async fn report_fill(
+        &self,
+        request: Request<v1::ReportFillRequest>,
+    ) -> IndexReply<v1::ReportFillReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(purge::record_fill(&*node, request.get_ref())?))
     }
 
     async fn sites(&self, request: Request<v1::SitesRequest>) -> IndexReply<v1::SiteTable> {

@@ -183,6 +183,6 @@ pub async fn cycle_lease(
 pub async fn purge(channel: &Channel, node_id: u64, object: &BenchObject) -> Result<u32, RpcError> {
     let matcher = Some(Matcher::Key(Bytes::copy_from_slice(&object.key)));
     let matcher = Some(v1::FenceMatcher { matcher, soft: false });
-    let request = v1::PurgeRequest { matcher, node_id };
+    let request = v1::PurgeRequest { matcher, node_id, wait_ms: 0 };
     Ok(with_deadline(2 * WRITE_DEADLINE, client(channel).purge(request)).await?.nodes_acknowledged)
 }

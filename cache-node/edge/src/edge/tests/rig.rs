@@ -165,7 +165,7 @@ impl ReadPath for Arc<FakeReadPath> {
         })
     }
 
-    async fn invalidate(&self, _: &Site, key: ObjectKey) {
+    async fn invalidate(&self, _: &Site, key: ObjectKey, _: bool) {
         self.stored.lock().unwrap().remove(&key);
     }
 }

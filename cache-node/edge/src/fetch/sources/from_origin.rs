@@ -115,6 +115,7 @@ impl FlightJob {
         if let Some(part) = self.request.part().cloned() {
             return self.fill_part(classified, &part).await;
         }
+        self.report_fill(status, classified.storable.is_ok(), classified.times.request_ms).await;
         let range_statuses = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
         if let Some(requested) =
             self.origin.requested.take().filter(|_| range_statuses.contains(&status))

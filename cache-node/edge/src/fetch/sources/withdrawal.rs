@@ -11,15 +11,13 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use shoal_http::caching::serve::is_within_error_window;
-use shoal_http::keys::key::error_key;
-use shoal_http::keys::label::variants_label;
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rights::public::remove_client_traits;
 use shoal_proto::{ObjectHead, ObjectKey};
 use tokio::sync::oneshot;
 
 use crate::clock;
-use crate::directory::UrlPurge;
+use crate::directory::Invalidation;
 use crate::fetch::FetcherState;
 use crate::fetch::request::guest::GuestResult;
 use crate::fetch::request::types::FetchRequest;
@@ -109,15 +107,9 @@ impl FetcherState {
     }
 
     async fn withdraw(&self, request: &FetchRequest) {
-        let site = request.site.name();
-        let purges = list_keys(request).map(|key| {
-            // Pinned answers have the label of the URL's variants, so the fence gets one that nothing has.
-            let variants = variants_label(&self.secret, site, &error_key(&self.secret, &key));
-            self.directory.invalidate(UrlPurge { key, site: site.to_owned(), variants })
-        });
-        for error in join_all(purges).await.into_iter().filter_map(Result::err) {
-            tracing::warn!(%error, "other nodes may keep a copy that the origin has withdrawn");
-        }
+        // Pinned answers have the label of the URL's variants, and must stay.
+        let targets = list_keys(request).map(|key| self.purge_target(&request.site, key));
+        join_all(targets.map(|it| self.directory.invalidate(it, Invalidation::KeyOnly))).await;
     }
 }
 

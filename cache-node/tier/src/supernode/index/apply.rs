@@ -19,6 +19,7 @@ use super::slot_list::Slot;
 use super::slots::SlotTable;
 use super::staging::Staging;
 use super::tables::{FENCES, FenceEntry, MEMBERS, MembersKey, SITES, removed_site_key, site_key};
+use super::url_filter::list_head_hashes;
 use super::{IndexError, IndexTables, history, pins};
 use crate::fences::{FenceRule, Matcher};
 
@@ -34,6 +35,8 @@ type ApplyResult = Result<v1::CommandReply, IndexError>;
 pub(super) struct GroupApplier<'a> {
     tables: IndexTables,
     staging: Staging<'a>,
+    /// The keys and labels of the published heads.
+    pub(super) hashes: Vec<u64>,
     /// Fault injection: this replica ignores announcements.
     #[cfg(test)]
     pub(super) faulty: bool,
@@ -44,6 +47,7 @@ impl<'a> GroupApplier<'a> {
         Self {
             tables,
             staging: Staging::new(db, batch),
+            hashes: Vec::new(),
             #[cfg(test)]
             faulty: false,
         }
@@ -163,6 +167,8 @@ impl<'a> GroupApplier<'a> {
 
     fn put_head(&mut self, head: &v1::IndexHead) -> ApplyResult {
         let Ok((key, object)) = check_head(head) else { return Ok(REFUSED) };
+        // Also if the head is refused: its node may keep the object.
+        self.hashes.extend(list_head_hashes(head));
         let fenced = self.tables.fences.refuses(&subject(&key, head));
         let publisher = self.tables.slots.find(NodeId(head.publisher_node_id));
         let Some(slot) = publisher.filter(|_| !fenced) else { return Ok(REFUSED) };

@@ -26,6 +26,7 @@ mod storage;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod url_filter;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -64,6 +65,7 @@ pub use self::slot_list::Slot;
 pub use self::slots::VoidSlot;
 pub use self::storage::{HolderSample, descriptors};
 pub use self::tables::COLUMN_FAMILIES;
+pub use self::url_filter::{UrlFilter, list_hashes};
 
 /// A fault of the index. The replica must stop, since a change may be incomplete.
 #[derive(Debug, thiserror::Error)]
@@ -137,6 +139,7 @@ pub struct Index {
     changes: watch::Sender<ChangePositions>,
     broadcast: watch::Sender<BroadcastPositions>,
     audits: Audits,
+    urls: Mutex<UrlFilter>,
     #[cfg(test)]
     faulty: std::sync::atomic::AtomicBool,
 }
@@ -145,6 +148,8 @@ pub struct Index {
 struct UncommittedChanges {
     tables: IndexTables,
     audits: Vec<u64>,
+    /// The keys and labels of the published heads.
+    hashes: Vec<u64>,
 }
 
 impl std::fmt::Debug for Index {
@@ -167,6 +172,7 @@ impl Index {
             changes: watch::Sender::new(changes),
             broadcast: watch::Sender::new(changes.to_broadcast()),
             audits: Audits::default(),
+            urls: Mutex::default(),
             #[cfg(test)]
             faulty: false.into(),
         })
@@ -195,10 +201,11 @@ impl Index {
             .iter()
             .map(|(position, commands)| applying.apply_position(*position, commands))
             .collect::<Result<_, _>>()?;
+        let hashes = std::mem::take(&mut applying.hashes);
         let tables = applying.finish()?;
         // An audit must end its group, or it would see later changes.
         let audits = group.last().map(|(_, batch)| audit::audit_ids(batch).collect());
-        let pending = UncommittedChanges { tables, audits: audits.unwrap_or_default() };
+        let pending = UncommittedChanges { tables, hashes, audits: audits.unwrap_or_default() };
         *self.pending.lock() = Some(pending);
         Ok(replies)
     }
@@ -206,7 +213,8 @@ impl Index {
     /// Makes the changes of the last applied group visible. Its batch must have been written.
     pub fn committed(&self) {
         let pending = self.pending.lock().take();
-        if let Some(UncommittedChanges { tables, audits }) = pending {
+        if let Some(UncommittedChanges { tables, audits, hashes }) = pending {
+            self.urls.lock().insert(hashes);
             let running = tables.digests.last();
             self.publish(tables, None);
             for id in audits {
@@ -224,6 +232,7 @@ impl Index {
         let tables = load(&db)?;
         *self.pending.lock() = None;
         self.publish(tables, Some(db));
+        self.urls.lock().restart_scan();
         Ok(())
     }
 

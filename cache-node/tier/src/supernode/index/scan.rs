@@ -90,7 +90,7 @@ impl Index {
         self.read(|live| live.tables.fences.checkable_position())
     }
 
-    fn scan_page<T: Default>(
+    pub(super) fn scan_page<T: Default>(
         &self,
         (name, from, keys_max): (&'static str, &[u8], usize),
         mut pick: impl FnMut(&mut T, &[u8], &[u8]) -> Result<(), IndexError>,

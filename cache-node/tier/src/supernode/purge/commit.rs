@@ -1,5 +1,8 @@
 //! Commits a purge as a fence, and waits for its delivery.
 
+use std::pin::pin;
+
+use futures::future::{Either, select};
 use shoal_proto::limits::WRITE_DEADLINE_MS;
 use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{ErrorKind, RpcError};
@@ -8,13 +11,15 @@ use super::super::environment::SuperNodeEnv;
 use super::deliver;
 use crate::fences::FenceRule;
 
-/// Purges what `fenced` covers; returns when no member can serve it any more.
+/// Purges what `fenced` covers; returns when no member can serve it any more. Unless `wait_ms` is 0, it
+/// waits at most that long for the members, which receive the fence in any case.
 ///
 /// # Errors
 /// `Retry` when the fence could not be committed in time.
 pub(in super::super) async fn purge(
     env: &impl SuperNodeEnv,
     fenced: &FenceRule,
+    wait_ms: u32,
 ) -> Result<v1::PurgeReply, RpcError> {
     let outcome = env.commit(Command::Fence(fenced.into())).await?;
     if outcome.reply.refused {
@@ -23,7 +28,14 @@ pub(in super::super) async fn purge(
     let position = outcome.position;
     env.wait_applied(position, WRITE_DEADLINE_MS).await?;
     let pins = env.mark_purged_pins(fenced, position).await?;
-    let v1::FencesAckedReply { nodes_acknowledged, nodes_expired } =
-        deliver::confirm_everywhere(env, position).await;
+    let confirmed = pin!(deliver::confirm_everywhere(env, position));
+    let v1::FencesAckedReply { nodes_acknowledged, nodes_expired } = if wait_ms == 0 {
+        confirmed.await
+    } else {
+        match select(confirmed, pin!(env.sleep(wait_ms.into()))).await {
+            Either::Left((reply, _)) => reply,
+            Either::Right(_) => v1::FencesAckedReply::default(),
+        }
+    };
     Ok(v1::PurgeReply { position, nodes_acknowledged, nodes_expired, pins })
 }

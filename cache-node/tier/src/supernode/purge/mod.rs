@@ -2,6 +2,7 @@
 //!
 //! | step | file | what happens |
 //! |---|---|---|
+//! | check | `writes` | after a client's write, the voters decide whether a fence is needed |
 //! | request | `directory/purge` | a node sends the matcher to any super-node |
 //! | commit | `commit` | the tier commits a fence: the matcher at a log position. It marks the pins that it covers |
 //! | deliver | `deliver` | each super-node sends the fence to its members and waits for them |
@@ -17,7 +18,9 @@
 mod absences;
 mod commit;
 mod deliver;
+mod writes;
 
 pub(super) use absences::Absences;
 pub(super) use commit::purge;
 pub(super) use deliver::{confirm, take_new_fences};
+pub(super) use writes::{UnfencedWrites, find_cached, record_fill};

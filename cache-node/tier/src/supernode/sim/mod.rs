@@ -19,6 +19,7 @@
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
 //! | `sites` | clients that change sites, and checks of the sites that nodes receive |
+//! | `writes` | checks which writes of clients get a fence |
 //! | `pins` | the keepers of pinned objects, and the check that the last copy stays |
 //! | `clients` | clients that write to the index, read it, and purge |
 //! | `check` | checks Raft's invariants at every step |
@@ -59,3 +60,4 @@ mod sites;
 mod tests;
 mod tiers;
 mod world;
+mod writes;

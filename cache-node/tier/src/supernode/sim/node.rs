@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::super::environment::SuperNodeEnv;
 use super::super::index::Index;
 use super::super::ledger::SessionLedger;
-use super::super::purge::Absences;
+use super::super::purge::{Absences, UnfencedWrites};
 use super::super::raft::Proposed;
 use super::super::raft::simulated::{
     RaftFacts, SimProcess, SimRaft, SimRaftError, SimRaftParts, now_us, sleep_ms, within_ms,
@@ -59,6 +59,7 @@ pub(super) struct SimSuperNode {
     pub(super) leases: Mutex<LeaseTable>,
     pub(super) ledger: Mutex<SessionLedger>,
     pub(super) absences: Mutex<Absences>,
+    pub(super) unfenced_writes: Mutex<UnfencedWrites>,
     pub(super) touched_ms: Mutex<Option<u64>>,
     pub(super) sessions: Mutex<BTreeMap<u64, mpsc::Sender<SimSessionEvent>>>,
 }
@@ -110,6 +111,7 @@ impl SimSuperNode {
             leases: Mutex::new(LeaseTable::new(u64::from(TIMING.fill_lease_ms))),
             ledger: Mutex::new(SessionLedger::new(TIMING, former_until_ms)),
             absences: Mutex::default(),
+            unfenced_writes: Mutex::default(),
             touched_ms: Mutex::default(),
             sessions: Mutex::default(),
         });

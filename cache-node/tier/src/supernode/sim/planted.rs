@@ -8,7 +8,7 @@
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 30] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 31] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
@@ -23,7 +23,8 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 30] = [
     (PlantedBug::ApplyTorn, &[MACHINE, INDEX, PURGE, SITES, "a member may announce"]),
     (PlantedBug::SnapshotWithoutFences, &[MACHINE, PURGE]),
     (PlantedBug::StaleRead, &[INDEX, PURGE, SITES]),
-    (PlantedBug::AckBeforeCommit, &[INDEX, PURGE, SITES]),
+    (PlantedBug::AckBeforeCommit, &[INDEX, PURGE, SITES, super::writes::WRITE_FINDS]),
+    (PlantedBug::WriteIgnoresVariants, &[super::writes::WRITE_FINDS]),
     (PlantedBug::PurgeForgetsOne, &[PURGE]),
     (PlantedBug::PurgeForgetsFormer, &[PURGE]),
     (PlantedBug::PurgeWithoutOthers, &[PURGE]),
@@ -77,6 +78,8 @@ pub(in crate::supernode) enum PlantedBug {
     StaleRead,
     /// A batch is acknowledged before it is committed.
     AckBeforeCommit,
+    /// A write is checked only by its URL's key.
+    WriteIgnoresVariants,
     /// A purge does not wait for the last of its sessions.
     PurgeForgetsOne,
     /// A purge does not wait for members that may hold a lease from an earlier process of a

@@ -154,6 +154,7 @@ async fn run_history(world: &Arc<SimWorld>, faults: &SimFaultInjector) {
 
 /// Starts the clients of the index.
 fn start_index_clients(world: &Arc<SimWorld>) {
+    spawn_outside(super::writes::write_urls(Arc::clone(world)));
     for number in 0..WRITERS_COUNT {
         spawn_outside(clients::write(Arc::clone(world), number));
     }

@@ -14,7 +14,7 @@ use super::super::batch::CommandOutcome;
 use super::super::environment::SuperNodeEnv;
 use super::super::index::{Holding, Index};
 use super::super::ledger::{FenceAckState, NewSession, SessionLedger};
-use super::super::purge::{self, Absences};
+use super::super::purge::{self, Absences, UnfencedWrites};
 use super::super::raft::TierState;
 use super::super::raft::simulated::{RaftFacts, sleep_ms, within_ms};
 use super::super::session_sender::{Outbox, SessionSender, is_assigned, register_session};
@@ -216,7 +216,7 @@ impl SimSuperNode {
     /// Purges, and waits until no node can serve the covered objects. Returns the fence's position.
     pub(super) async fn purge(self: Arc<Self>, matcher: v1::FenceMatcher) -> Option<u64> {
         let fenced = FenceRule::try_from(&matcher).ok()?;
-        let position = purge::purge(&*self, &fenced).await.ok()?.position;
+        let position = purge::purge(&*self, &fenced, 0).await.ok()?.position;
         let (node, event) =
             (Arc::clone(&self), Command::RecordHistory(position.to_string().into()));
         self.process.spawn(async move { node.submit(event).await });
@@ -350,6 +350,10 @@ impl SuperNodeEnv for SimSuperNode {
 
     fn absences<T>(&self, use_absences: impl FnOnce(&mut Absences) -> T) -> T {
         use_absences(&mut self.absences.lock())
+    }
+
+    fn unfenced_writes<T>(&self, use_writes: impl FnOnce(&mut UnfencedWrites) -> T) -> T {
+        use_writes(&mut self.unfenced_writes.lock())
     }
 
     async fn commit(&self, command: Command) -> Result<CommandOutcome, RpcError> {

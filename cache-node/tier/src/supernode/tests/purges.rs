@@ -19,7 +19,7 @@ pub(super) async fn purge_site(
     site: &str,
 ) -> v1::PurgeReply {
     let matcher = Some(FenceMatcher { matcher: Some(Matcher::Site(site.into())), soft: false });
-    client.purge(v1::PurgeRequest { matcher, node_id }).await.unwrap().into_inner()
+    client.purge(v1::PurgeRequest { matcher, node_id, wait_ms: 0 }).await.unwrap().into_inner()
 }
 
 async fn wait_for_fence(member: &TestMember) -> u64 {

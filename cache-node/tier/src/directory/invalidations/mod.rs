@@ -1,0 +1,173 @@
+//! Invalidates URLs after clients' writes. Unlike a purge, an invalidation cannot fail: its caller
+//! waits briefly, and it stays queued until the tier has committed it, also across restarts.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `mod` | queues invalidations, sends them, and keeps them on disk |
+//! | `queue` | PURE: the pending invalidations |
+//! | `voters` | asks the voters whether a URL is cached, and reports fills to them |
+
+mod queue;
+mod voters;
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::StreamExt;
+use futures::future::try_join_all;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use prost::Message;
+use shoal_proto::RpcError;
+use shoal_proto::limits::WRITTEN_URLS_MAX;
+use shoal_proto::wire::v1::SavedInvalidations;
+use tokio::sync::{Notify, oneshot, watch};
+
+use self::queue::InvalidationQueue;
+pub use self::queue::{Invalidation, UrlPurge};
+use super::{Directory, FenceRule};
+use crate::files::{self, FileError};
+use crate::tasks::{self, Tasks};
+use crate::{gauge, ms};
+
+/// The file in the data directory.
+pub(super) const FILE: &str = "invalidations";
+/// How long a caller waits for all nodes, in milliseconds. Its response then leaves within a second.
+const WAIT_MS: u32 = 900;
+/// Interval between writes of the file, in milliseconds. A caller that waits in vain outlasts it.
+const SAVE_INTERVAL_MS: u64 = 200;
+/// Pause after a failure, and between checks for the session lease, in milliseconds.
+const RETRY_PAUSE_MS: u64 = 100;
+/// Most queries that run at once. Further URLs collect for the next.
+const QUERIES_MAX: usize = 4;
+/// Most batches of fences that run at once, and their size.
+const FENCE_BATCHES_MAX: usize = 64;
+const BATCH_FENCES_MAX: usize = 8;
+
+/// The queue, and what its tasks and callers wait for.
+#[derive(Debug, Default)]
+pub(super) struct PendingInvalidations {
+    queue: Mutex<InvalidationQueue>,
+    added: Notify,
+    /// The version of the queue that is on disk.
+    saved: watch::Sender<u64>,
+}
+
+impl PendingInvalidations {
+    /// Reads what an earlier process has left.
+    pub(super) fn open(path: Option<PathBuf>) -> Self {
+        let queue = path.and_then(|path| {
+            let file = std::fs::read(&path);
+            let is_missing = file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+            let saved = file.ok().and_then(|file| SavedInvalidations::decode(&file[..]).ok());
+            let queue = saved.and_then(InvalidationQueue::from_saved);
+            if queue.is_none() && !is_missing {
+                let path = path.display();
+                tracing::error!(%path, "cannot read the pending invalidations; purge the sites softly");
+            }
+            queue
+        });
+        Self { queue: queue.unwrap_or_default().into(), ..Self::default() }
+    }
+}
+
+impl Directory {
+    /// Invalidates a URL. Returns when no node serves it any more, or after less than a second.
+    pub async fn invalidate(&self, url: UrlPurge, kind: Invalidation) {
+        let (pending, (done, finished)) = (&self.invalidations, oneshot::channel());
+        let version = {
+            let mut queue = pending.queue.lock();
+            queue.push(url, kind, vec![Arc::new(done)]);
+            queue.version()
+        };
+        pending.added.notify_one();
+        let mut saved = pending.saved.subscribe();
+        tokio::select! {
+            _ = tokio::time::timeout(ms(WAIT_MS.into()), finished) => {}
+            _ = saved.wait_for(|saved| *saved >= version), if !self.has_session_lease() => {}
+        }
+    }
+
+    /// Works through the queue whenever this node has a session lease.
+    pub(super) async fn send_invalidations(self: Arc<Self>) {
+        let (mut queries, mut commits) = (FuturesUnordered::new(), FuturesUnordered::new());
+        loop {
+            let has_lease = self.has_session_lease();
+            if has_lease {
+                let mut queue = self.invalidations.queue.lock();
+                while queries.len() < QUERIES_MAX
+                    && let Some((id, urls)) = queue.urls.take(WRITTEN_URLS_MAX)
+                {
+                    queries.push(self.check_written(id, urls));
+                }
+                while commits.len() < FENCE_BATCHES_MAX
+                    && let Some((id, fences)) = queue.fences.take(BATCH_FENCES_MAX)
+                {
+                    commits.push(self.commit_fences(id, fences));
+                }
+            }
+            tokio::select! {
+                () = self.invalidations.added.notified() => {}
+                Some(()) = queries.next() => {}
+                Some(()) = commits.next() => {}
+                () = tokio::time::sleep(ms(RETRY_PAUSE_MS)), if !has_lease => {}
+            }
+        }
+    }
+
+    async fn check_written(&self, id: u64, urls: Vec<UrlPurge>) {
+        let found = pause_after_failure(self.find_cached(&urls).await).await;
+        let mut queue = self.invalidations.queue.lock();
+        let Some(found) = found else { return queue.urls.put_back(id) };
+        for ((url, waiters), is_found) in queue.urls.finish(id).into_iter().zip(found) {
+            if is_found {
+                queue.push(url, Invalidation::Hard, waiters);
+            }
+        }
+    }
+
+    async fn commit_fences(&self, id: u64, fences: Vec<FenceRule>) {
+        let purges = try_join_all(fences.iter().map(|fenced| self.purge_within(fenced, WAIT_MS)));
+        if pause_after_failure(purges.await).await.is_some() {
+            self.invalidations.queue.lock().fences.finish(id);
+        } else {
+            self.invalidations.queue.lock().fences.put_back(id);
+        }
+    }
+
+    /// Writes the queue regularly, and once more when `group` stops.
+    pub(super) async fn save_invalidations(self: Arc<Self>, group: Tasks) {
+        let (pending, mut is_last) = (&self.invalidations, false);
+        while !is_last && let Some(path) = self.config.followed.sibling(FILE) {
+            is_last = tokio::time::timeout(ms(SAVE_INTERVAL_MS), group.stopped()).await.is_ok();
+            let version = pending.queue.lock().version();
+            if version == *pending.saved.borrow() {
+                continue;
+            }
+            let saved = pending.queue.lock().to_saved();
+            self.metrics.invalidations.set(gauge(saved.urls.len() + saved.fences.len()));
+            // The store reports a disk that refuses writes.
+            if let Ok(Ok(())) = tasks::blocking(FILE, move || write_file(&path, &saved)).await {
+                pending.saved.send_replace(version);
+            }
+        }
+    }
+}
+
+fn write_file(path: &Path, saved: &SavedInvalidations) -> Result<(), FileError> {
+    let content = saved.encode_to_vec();
+    if content.is_empty() {
+        files::remove(path)
+    } else {
+        files::write_atomically(path, &content, files::PLAIN_MODE)
+    }
+}
+
+async fn pause_after_failure<T>(result: Result<T, RpcError>) -> Option<T> {
+    if let Err(error) = &result {
+        tracing::debug!(%error, "invalidations failed and will be retried");
+        tokio::time::sleep(ms(RETRY_PAUSE_MS)).await;
+    }
+    result.ok()
+}

@@ -1,0 +1,186 @@
+//! PURE. The invalidations that the tier has not committed yet.
+//!
+//! Invariants: an entry stays until its batch has ended well. A write never joins a batch that was
+//! already taken, since that batch's fence may be older than the write. The queue is bounded: beyond
+//! that, a whole site is purged softly.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use shoal_proto::ObjectKey;
+use shoal_proto::wire::{id_from, v1};
+use tokio::sync::oneshot;
+
+use crate::fences::{FenceRule, Matcher};
+
+/// Most waiting entries.
+const WAITING_MAX: usize = 65_536;
+
+/// A URL to be purged.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UrlPurge {
+    /// Its key.
+    pub key: ObjectKey,
+    /// Its site.
+    pub site: String,
+    /// The label of its variants, which have their own keys.
+    pub variants: u64,
+}
+
+impl UrlPurge {
+    /// The matchers that purge it together.
+    pub fn matchers(&self) -> [Matcher; 2] {
+        [Matcher::Key(self.key), Matcher::Prefix(self.site.clone(), self.variants)]
+    }
+
+    pub(super) fn to_wire(&self) -> v1::WrittenUrl {
+        v1::WrittenUrl { key: self.key.to_wire(), variants: self.variants, site: self.site.clone() }
+    }
+}
+
+/// What an invalidation of a URL commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Invalidation {
+    /// Fences for the URL and its variants, unless the voters know of no copy.
+    IfCached,
+    /// These fences in any case.
+    Hard,
+    /// Soft fences, which spare pins.
+    Soft,
+    /// A fence for the key alone.
+    KeyOnly,
+}
+
+/// The callers that wait for an entry. Each wakes when the last clone of its sender is dropped.
+pub(super) type Waiters = Vec<Arc<oneshot::Sender<()>>>;
+
+/// The entries of one kind.
+#[derive(Debug)]
+pub(super) struct BatchQueue<T> {
+    waiting: BTreeMap<T, Waiters>,
+    taken: BTreeMap<u64, Vec<(T, Waiters)>>,
+    /// Counts all changes.
+    version: u64,
+}
+
+impl<T> Default for BatchQueue<T> {
+    fn default() -> Self {
+        Self { waiting: BTreeMap::new(), taken: BTreeMap::new(), version: 0 }
+    }
+}
+
+impl<T: Clone + Ord> BatchQueue<T> {
+    pub(super) fn push(&mut self, entry: T, waiters: Waiters) {
+        let known = self.waiting.entry(entry).or_default();
+        known.retain(|waiter| !waiter.is_closed());
+        known.extend(waiters);
+        self.version += 1;
+    }
+
+    /// Takes a batch, and returns it with its id.
+    pub(super) fn take(&mut self, most: usize) -> Option<(u64, Vec<T>)> {
+        self.waiting.first_key_value()?;
+        let batch: Vec<_> = std::iter::from_fn(|| self.waiting.pop_first()).take(most).collect();
+        let entries = batch.iter().map(|(entry, _)| entry.clone()).collect();
+        self.version += 1;
+        self.taken.insert(self.version, batch);
+        Some((self.version, entries))
+    }
+
+    /// Removes a batch.
+    pub(super) fn finish(&mut self, id: u64) -> Vec<(T, Waiters)> {
+        self.version += 1;
+        self.taken.remove(&id).unwrap_or_default()
+    }
+
+    pub(super) fn put_back(&mut self, id: u64) {
+        self.finish(id).into_iter().for_each(|(entry, waiters)| self.push(entry, waiters));
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &T> {
+        self.waiting.keys().chain(self.taken.values().flatten().map(|(entry, _)| entry))
+    }
+}
+
+/// The URLs that must be checked, and the fences that must be committed.
+#[derive(Debug, Default)]
+pub(super) struct InvalidationQueue {
+    pub(super) urls: BatchQueue<UrlPurge>,
+    pub(super) fences: BatchQueue<FenceRule>,
+}
+
+impl InvalidationQueue {
+    pub(super) fn push(&mut self, url: UrlPurge, kind: Invalidation, waiters: Waiters) {
+        if self.urls.waiting.len() + self.fences.waiting.len() >= WAITING_MAX {
+            return self
+                .fences
+                .push(FenceRule { matcher: Matcher::Site(url.site), soft: true }, waiters);
+        }
+        let matchers = match kind {
+            Invalidation::IfCached => return self.urls.push(url, waiters),
+            Invalidation::Hard | Invalidation::Soft => url.matchers().into(),
+            Invalidation::KeyOnly => vec![Matcher::Key(url.key)],
+        };
+        for matcher in matchers {
+            self.fences
+                .push(FenceRule { matcher, soft: kind == Invalidation::Soft }, waiters.clone());
+        }
+    }
+
+    /// Grows with every change.
+    pub(super) fn version(&self) -> u64 {
+        self.urls.version + self.fences.version
+    }
+
+    pub(super) fn to_saved(&self) -> v1::SavedInvalidations {
+        v1::SavedInvalidations {
+            urls: self.urls.iter().map(UrlPurge::to_wire).collect(),
+            fences: self.fences.iter().map(Into::into).collect(),
+        }
+    }
+
+    /// `None` if an entry is invalid.
+    pub(super) fn from_saved(saved: v1::SavedInvalidations) -> Option<Self> {
+        let mut queue = Self::default();
+        for v1::WrittenUrl { key, variants, site } in saved.urls {
+            queue
+                .urls
+                .push(UrlPurge { key: id_from("key", &key).ok()?, site, variants }, Vec::new());
+        }
+        for fence in &saved.fences {
+            queue.fences.push(fence.try_into().ok()?, Vec::new());
+        }
+        Some(queue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn url(variants: u64) -> UrlPurge {
+        UrlPurge { key: ObjectKey::new([1; 32]), site: "docs".to_owned(), variants }
+    }
+
+    #[test]
+    fn a_taken_batch_is_still_saved_and_does_not_absorb_a_later_write() {
+        let mut queue = InvalidationQueue::default();
+        queue.push(url(1), Invalidation::Hard, Vec::new());
+        let (id, first) = queue.fences.take(9).unwrap();
+        let mut restarted = InvalidationQueue::from_saved(queue.to_saved()).unwrap();
+        assert_eq!(restarted.fences.take(9).unwrap().1, first);
+        queue.push(url(1), Invalidation::Hard, Vec::new());
+        queue.fences.finish(id);
+        assert_eq!(queue.fences.take(9).unwrap().1, first);
+    }
+
+    #[test]
+    fn a_full_queue_purges_the_site_softly() {
+        let mut queue = InvalidationQueue::default();
+        (0..WAITING_MAX as u64 + 9)
+            .for_each(|it| queue.push(url(it), Invalidation::IfCached, Vec::new()));
+        assert_eq!(queue.urls.iter().count(), WAITING_MAX);
+        let site = FenceRule { matcher: Matcher::Site("docs".to_owned()), soft: true };
+        assert_eq!(queue.fences.take(9).unwrap().1, [site]);
+    }
+}

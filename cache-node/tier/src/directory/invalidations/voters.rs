@@ -1,0 +1,103 @@
+//! The node's part of `supernode/purge/writes`: writes and fills each reach a majority of the voters,
+//! so that at least one voter sees both.
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use shoal_proto::limits::{PORTABLE_LABELS_MAX, RPC_DEADLINE_MS};
+use shoal_proto::wire::v1;
+use shoal_proto::{ObjectHead, ObjectKey, RpcError};
+use tonic::{Code, Response, Status};
+
+use super::super::Directory;
+use super::super::homes::SuperNodeClient;
+use super::{Invalidation, UrlPurge};
+use crate::rpc::with_deadline;
+use crate::{clock, ms};
+
+/// How long each further voter may take once a majority has answered, in milliseconds.
+const STRAGGLER_WAIT_MS: u64 = 100;
+/// How long the origin is assumed to have taken for a stored object's head, in milliseconds.
+const ORIGIN_DELAY_MS: u64 = 60_000;
+
+impl Directory {
+    /// Returns for each URL whether any node may have it.
+    pub(super) async fn find_cached(&self, urls: &[UrlPurge]) -> Result<Vec<bool>, RpcError> {
+        let request = &v1::FindCachedRequest {
+            node_id: self.config.me.node_id,
+            urls: urls.iter().map(UrlPurge::to_wire).collect(),
+        };
+        let replies = self
+            .call_voters(|mut client| async move { client.find_cached(request.clone()).await })
+            .await?;
+        let is_found = |at| replies.iter().any(|reply| reply.found.get(at) != Some(&false));
+        Ok((0..urls.len()).map(is_found).collect())
+    }
+
+    /// Reports a response that this node requested at `requested_ms` and is about to store, with the
+    /// labels of its URL. Invalidates it if a write may have overtaken it.
+    pub async fn report_fill(&self, key: ObjectKey, site: &str, labels: &[u64], requested_ms: u64) {
+        if !self.has_session_lease() {
+            return;
+        }
+        let labels = labels.iter().copied().take(PORTABLE_LABELS_MAX).collect();
+        let request =
+            &v1::ReportFillRequest { node_id: self.config.me.node_id, key: key.to_wire(), labels };
+        let is_overtaken = |reply: v1::ReportFillReply| {
+            reply
+                .written_ago_ms
+                .is_some_and(|ago| ago <= clock::unix_ms().saturating_sub(requested_ms))
+        };
+        let replies = self.call_voters(|mut client| async move {
+            Ok(client.report_fill(request.clone()).await?.map(is_overtaken))
+        });
+        // Without a majority, writes wait too, and find the object once it is published.
+        if replies.await.is_ok_and(|replies| replies.contains(&true)) {
+            self.invalidate(
+                UrlPurge { key, site: site.to_owned(), variants: 0 },
+                Invalidation::KeyOnly,
+            )
+            .await;
+        }
+    }
+
+    /// Like [`Directory::report_fill`], for an object that was filled without the tier.
+    pub async fn report_tierless_fill(&self, head: &ObjectHead) {
+        let requested_ms = head.freshness.response_time_ms.saturating_sub(ORIGIN_DELAY_MS);
+        self.report_fill(head.key, &head.site, &head.labels.hashes, requested_ms).await;
+    }
+
+    /// Returns the replies of at least a majority. A voter of an earlier version gives the default.
+    async fn call_voters<T: Default, F>(
+        &self,
+        call: impl Fn(SuperNodeClient) -> F,
+    ) -> Result<Vec<T>, RpcError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let (voters, mut calls) = (self.voters.read().clone(), FuturesUnordered::new());
+        for voter in voters.iter() {
+            let called = call(self.index_client(voter)?);
+            calls.push(with_deadline(ms(RPC_DEADLINE_MS), async {
+                match called.await {
+                    Err(status) if status.code() == Code::Unimplemented => {
+                        Ok(Response::new(T::default()))
+                    }
+                    reply => reply,
+                }
+            }));
+        }
+        let (mut replies, mut last_error) = (Vec::new(), RpcError::retry("no super-node is known"));
+        while 2 * replies.len() <= voters.len() {
+            match calls.next().await {
+                Some(Ok(reply)) => replies.push(reply),
+                Some(Err(error)) => last_error = error,
+                None => return Err(last_error),
+            }
+        }
+        while let Ok(Some(reply)) = tokio::time::timeout(ms(STRAGGLER_WAIT_MS), calls.next()).await
+        {
+            replies.extend(reply.ok());
+        }
+        Ok(replies)
+    }
+}
