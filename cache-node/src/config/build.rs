@@ -18,7 +18,7 @@ use super::settings::SettingsReader;
 use super::values::{self, choice, count};
 use super::{
     AccessLogConfig, AdminConfig, CacheConfig, ClusterConfig, ClusterSecret, Config, EdgeConfig,
-    LogConfig, LogFormat, NodeConfig, StoreConfig,
+    LogConfig, LogFormat, NodeConfig, StoreConfig, machine, memory,
 };
 use crate::admin::Trust;
 use crate::admin::tokens::Tokens;
@@ -273,7 +273,9 @@ impl SettingsReader<'_> {
             idle_timeout: self.value("edge.idle_timeout", "a duration of 1s to 1h", |text| {
                 duration(text, 1..=3_600)
             }),
-            buffer_bytes: self.value("edge.buffer_memory", SIZE_EXPECTED, parse_size),
+            buffer_bytes: self
+                .read_memory_size("edge.buffer_memory", memory::BUFFER_PART)
+                .unwrap_or_default(),
             stop_wait: self
                 .value("edge.stop_wait", "a duration of 0s to 10m", |text| duration(text, 0..=600)),
             finish_within: self.value("edge.finish_within", "a duration of 0s to 1h", |text| {
@@ -356,9 +358,18 @@ impl SettingsReader<'_> {
         Some(OtlpConfig { endpoint, ratio })
     }
 
+    /// Reads a size whose default takes at most this `part` of the memory.
+    fn read_memory_size(&mut self, key: &'static str, part: u64) -> Option<u64> {
+        let limit_bytes = machine::memory_bytes().filter(|_| !self.is_set(key));
+        Some(
+            self.optional(key, SIZE_EXPECTED, parse_size)?
+                .min(memory::share_bytes(limit_bytes, part)),
+        )
+    }
+
     pub(super) fn store(&mut self) -> StoreConfig {
         let budget_bytes = self.optional("store.budget", SIZE_EXPECTED, parse_size);
-        let memory = self.optional("store.memory", SIZE_EXPECTED, parse_size);
+        let memory = self.read_memory_size("store.memory", memory::STORE_PART);
         let objects_expected = format!("{OBJECTS_MIN} to {OBJECTS_MAX}");
         let objects = count(OBJECTS_MIN..=OBJECTS_MAX);
         let objects_max = self.optional("store.objects", &objects_expected, objects);

@@ -106,7 +106,8 @@ keys! {
     /// How long a client's connection stays open without a request, 1s to 1h; keep it longer than
     /// the load balancer's
     "edge.idle_timeout", "idle-timeout", "SHOAL_IDLE_TIMEOUT", "DURATION", "75s";
-    /// Memory for buffering the uploads and uncached responses of slow clients, for all sites
+    /// Memory for buffering the uploads and uncached responses of slow clients, for all sites; by
+    /// default at most 1/16 of the memory limit
     "edge.buffer_memory", "buffer-memory", "SHOAL_BUFFER_MEMORY", "SIZE", "64MiB";
     /// How long a node keeps serving after a stop signal, 0s to 10m
     "edge.stop_wait", "stop-wait", "SHOAL_STOP_WAIT", "DURATION", "5s";
@@ -148,10 +149,11 @@ keys! {
     /// Evict while less of the disk is free, 0 to 50; the store still keeps 1 % of the disk
     "store.keep_free_percent", "store-keep-free-percent", "SHOAL_STORE_KEEP_FREE_PERCENT",
         "PERCENT", "0";
-    /// Maximum bytes of bodies in memory, 1MiB to store.budget
+    /// Maximum bytes of bodies in memory, 1MiB to store.budget; by default at most 1/8 of the memory
+    /// limit
     "store.memory", "store-memory", "SHOAL_STORE_MEMORY", "SIZE", "192MiB";
     /// Maximum objects stored, 4096 to 67108864, each using up to 640 bytes of memory; by default
-    /// derived from the budget
+    /// derived from the budget and the memory limit
     "store.objects", "store-objects", "SHOAL_STORE_OBJECTS", "COUNT", "";
     /// Share of the store that pinned content may take, 0 to 90
     "store.pin_percent", "store-pin-percent", "SHOAL_STORE_PIN_PERCENT", "PERCENT", "50";

@@ -1,18 +1,15 @@
 //! Checks a valid configuration against this machine's disk and memory. It only warns, since disks
 //! and memory can grow.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::Config;
+use super::{Config, memory};
 use crate::text::units::format_size;
 
 /// Warnings about `config` on this machine.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
-    let Some(cache) = &config.cache else {
-        return Vec::new();
-    };
     let mut warnings = Vec::new();
-    if let Some(budget) = cache.store.budget_bytes
+    if let Some(budget) = config.cache.as_ref().and_then(|cache| cache.store.budget_bytes)
         && let Some(free) = free_bytes(&config.node.data_dir).filter(|free| *free < budget)
     {
         warnings.push(format!(
@@ -22,14 +19,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
             format_size(free),
         ));
     }
-    let memory = cache.store.memory_bytes;
-    if let Some(total) = memory_bytes().filter(|total| *total < memory) {
-        warnings.push(format!(
-            "store.memory is {}, the machine has {}; expected well below that",
-            format_size(memory),
-            format_size(total),
-        ));
-    }
+    warnings.extend(memory_bytes().and_then(|limit| memory::check_fit(config, limit)));
     warnings
 }
 
@@ -46,17 +36,24 @@ pub(crate) fn memory_bytes() -> Option<u64> {
     physical_memory_bytes().into_iter().chain(cgroup_limit_bytes()).min()
 }
 
-/// The memory limit of the process's cgroup, or of the root cgroup as a container sees it.
+/// The lowest memory limit of the process's cgroup and those above it.
 fn cgroup_limit_bytes() -> Option<u64> {
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let path = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
-    let files = [
-        format!("/sys/fs/cgroup{path}/memory.max"),
-        "/sys/fs/cgroup/memory.max".to_owned(),
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-    ];
-    let limit = |file: &String| std::fs::read_to_string(file).ok()?.trim().parse().ok();
-    files.iter().filter_map(limit).min()
+    let limit = |file| std::fs::read_to_string(file).ok()?.trim().parse().ok();
+    list_limit_files(&own).into_iter().filter_map(limit).min()
+}
+
+/// PURE. The files that may limit a process with this `/proc/self/cgroup`, in versions 1 and 2. A
+/// container sees its own cgroup as the root.
+fn list_limit_files(own: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for (controller, file) in [("", "memory.max"), ("memory", "memory.limit_in_bytes")] {
+        let mut groups = own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
+        let path = groups.find(|(name, _)| *name == controller).map_or("", |(_, path)| path);
+        let root = Path::new("/sys/fs/cgroup").join(controller);
+        files.extend(Path::new(path).ancestors().map(|group| root.join(group).join(file)));
+    }
+    files
 }
 
 fn physical_memory_bytes() -> Option<u64> {
@@ -69,6 +66,19 @@ fn physical_memory_bytes() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limits_are_read_from_every_enclosing_cgroup() {
+        let files = list_limit_files("5:cpu:/other\n4:memory:/pod\n0::/slice/unit\n");
+        let expected = [
+            "slice/unit/memory.max",
+            "slice/memory.max",
+            "memory.max",
+            "memory/pod/memory.limit_in_bytes",
+            "memory/memory.limit_in_bytes",
+        ];
+        assert_eq!(files, expected.map(|file| Path::new("/sys/fs/cgroup").join(file)));
+    }
 
     #[test]
     fn free_space_is_known_for_a_path_that_does_not_exist_yet() {

@@ -13,6 +13,7 @@ mod file;
 mod identity;
 pub mod keys;
 pub(crate) mod machine;
+mod memory;
 pub mod presets;
 mod problem;
 mod settings;

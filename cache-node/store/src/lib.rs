@@ -100,6 +100,7 @@ pub use object::{Hit, StoredObject};
 pub use partial::PartialObject;
 pub use pass_through::ReadPosition;
 pub use sizing::{BUDGET_BYTES_MIN, Sizing};
+pub use slices::HELD_BYTES_MIN;
 pub use slices::Slices;
 
 use memory::CachedManifest;

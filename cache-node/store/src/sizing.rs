@@ -3,7 +3,7 @@
 //!
 //! Invariants: a store leaves a tenth of its file system free, besides the space that other
 //! programs use. Stores on the same file system share the free space equally. Everything that
-//! earlier versions stored with their fixed defaults still fits.
+//! earlier versions stored with their fixed defaults still fits, if the memory allows it.
 
 use super::room::reserve_bytes;
 use super::{OBJECT_BYTES, OBJECTS_MAX, StoreConfig};
@@ -20,6 +20,10 @@ const FREE_PART: u64 = 10;
 const MEAN_OBJECT_BYTES: u64 = 32 * 1024;
 /// The entries of objects may use at most the memory divided by this number.
 const MEMORY_PART: u64 = 4;
+/// Not even [`FORMER_OBJECTS`] may take more than half of the memory beyond this, in bytes.
+const RESERVED_MEMORY_BYTES: u64 = 192 * 1024 * 1024;
+/// The default with the least memory.
+const FEWEST_OBJECTS: u64 = 16 * 1024;
 /// A store may keep the file system's size divided by this number, however much should stay free.
 /// Otherwise it would store nothing on a disk that other programs have filled.
 const KEPT_PART: u64 = 100;
@@ -93,7 +97,9 @@ fn budget_bytes(stored_bytes: u64, space: Option<Space>, nodes: u32) -> u64 {
 fn objects_max(budget_bytes: u64, memory_bytes: u64) -> usize {
     let within_memory = memory_bytes / MEMORY_PART / OBJECT_BYTES as u64;
     let objects = (budget_bytes / MEAN_OBJECT_BYTES).min(within_memory);
-    usize::try_from(objects).unwrap_or(OBJECTS_MAX).clamp(FORMER_OBJECTS, OBJECTS_MAX)
+    let fitting = memory_bytes.saturating_sub(RESERVED_MEMORY_BYTES) / 2 / OBJECT_BYTES as u64;
+    let objects = objects.max(FORMER_OBJECTS as u64).min(fitting.max(FEWEST_OBJECTS));
+    usize::try_from(objects).unwrap_or(OBJECTS_MAX).min(OBJECTS_MAX)
 }
 
 #[cfg(test)]
@@ -155,6 +161,7 @@ mod tests {
     fn object_limit_grows_with_the_budget_and_is_capped_by_memory() {
         let filled = |objects: usize| objects as u64 * 50 * 1024;
         assert!(filled(objects_max(1024 * GIB, 64 * GIB)) >= 1024 * GIB);
+        assert_eq!(objects_max(1024 * GIB, GIB / 4), (32 << 20) / OBJECT_BYTES);
         let few = objects_max(1024 * GIB, 8 * GIB);
         assert!(few > 3 << 20 && few * OBJECT_BYTES <= 2 << 30, "{few}");
     }

@@ -23,7 +23,7 @@ use crate::tasks;
 pub(super) const SLICE_BYTES: usize = 64 * 1024;
 /// Readers may hold at least this many bytes of chunks before slices are used; more if the memory
 /// cache is larger.
-const HELD_BYTES_MIN: u64 = 64 * 1024 * 1024;
+pub const HELD_BYTES_MIN: u64 = 32 * 1024 * 1024;
 
 /// Counts the bytes of chunks in memory.
 #[derive(Clone, Debug, Default)]

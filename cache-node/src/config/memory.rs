@@ -1,0 +1,55 @@
+//! PURE. Fits a member's default sizes to the memory that its process may use, and names the settings
+//! that do not fit. The figures are those of "Sizes" in `docs/operations.md`.
+
+use super::Config;
+use crate::membership::ConfiguredRole;
+use crate::store::{HELD_BYTES_MIN, OBJECT_BYTES};
+use crate::text::units::format_size;
+
+const MIB: u64 = 1024 * 1024;
+/// A node's program, RocksDB and transfers.
+const NODE_BYTES: u64 = 128 * MIB;
+/// The write buffers and caches of a large index.
+const INDEX_BYTES: u64 = 256 * MIB;
+/// By default, `store.memory` takes at most the limit divided by this number.
+pub(super) const STORE_PART: u64 = 8;
+/// The same for `edge.buffer_memory`.
+pub(super) const BUFFER_PART: u64 = 16;
+
+/// The largest default of a size that may take this `part` of the limit.
+pub(super) fn share_bytes(limit_bytes: Option<u64>, part: u64) -> u64 {
+    limit_bytes.map_or(u64::MAX, |limit| (limit / part / MIB).max(1) * MIB)
+}
+
+/// Warns if the member may need more than `limit_bytes`.
+pub(super) fn check_fit(config: &Config, limit_bytes: u64) -> Option<String> {
+    let mut needs = Vec::new();
+    if let Some(cache) = &config.cache {
+        let memory = cache.store.memory_bytes;
+        let objects = cache.store.objects_max.unwrap_or_default();
+        needs.extend([
+            (memory, "store.memory".to_owned()),
+            (memory.max(HELD_BYTES_MIN), "the chunks that slow clients hold of it".to_owned()),
+            (cache.edge.buffer_bytes, "edge.buffer_memory".to_owned()),
+            ((objects * OBJECT_BYTES) as u64, format!("store.objects = {objects}")),
+            (NODE_BYTES, "RocksDB and transfers".to_owned()),
+        ]);
+    }
+    if config.node.role != ConfiguredRole::Node {
+        needs
+            .push((INDEX_BYTES, format!("the index of node.role = {:?}", config.node.role.name())));
+    }
+    let total = needs.iter().map(|(bytes, _)| *bytes).fold(0, u64::saturating_add);
+    let parts = needs.iter().filter(|(bytes, _)| *bytes > 0);
+    let parts: Vec<_> =
+        parts.map(|(bytes, what)| format!("{} for {what}", format_size(*bytes))).collect();
+    (total > limit_bytes).then(|| {
+        format!(
+            "this process may use {} of memory, but can need {}: {}; lower these settings, or \
+             raise the limit",
+            format_size(limit_bytes),
+            format_size(total),
+            parts.join(", ")
+        )
+    })
+}
