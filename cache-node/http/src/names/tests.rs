@@ -285,6 +285,19 @@ fn endless_listings_and_lists_of_millions_are_refused() {
 }
 
 #[test]
+fn an_overlong_link_is_refused_before_it_is_resolved() {
+    let link = "a".repeat(1 << 20);
+    for (name, body) in [
+        ("sitemap:http://v.test/a", format!("<urlset><url><loc>{link}</loc></url></urlset>")),
+        ("hls:http://v.test/a", format!("#EXTM3U\n{link}\n")),
+    ] {
+        let error = expand(json!({ "name": name }), |_| (body.clone(), "")).unwrap_err();
+        assert!(error.contains("a link of 1048576 bytes") && error.len() < 200, "{error:.200}");
+    }
+    assert!(xml::decode(&vec![0xff; 2 << 20]).is_none() && xml::decode(b"caf\xe9").is_some());
+}
+
+#[test]
 fn whole_directories_are_purged_by_prefix() {
     let prefixes = |name: Value| {
         let urls = Expander::new(&sites_with(&[]), &spec(name)).unwrap().list_prefixes().unwrap();

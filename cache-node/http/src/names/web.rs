@@ -14,6 +14,9 @@ use crate::uri::target;
 /// The tags whose `URI` is another playlist.
 const PLAYLIST_TAGS: [&str; 2] = ["#EXT-X-MEDIA:", "#EXT-X-I-FRAME-STREAM-INF:"];
 
+/// Longest link in a document, in bytes. Resolving a link copies it several times.
+const LINK_BYTES_MAX: usize = 64 * 1024;
+
 impl Expander {
     pub(super) fn add_playlist(
         &mut self,
@@ -40,6 +43,7 @@ impl Expander {
                 true => continue,
             };
             let Some(reference) = reference else { continue };
+            self.check_link_length(url, reference)?;
             let Some(linked) = self.resolve_link(url, reference)? else {
                 let host = split_reference(reference).1.unwrap_or_default();
                 let host = host.rsplit('@').next().unwrap_or_default();
@@ -61,14 +65,16 @@ impl Expander {
         url: &ResolvedUrl,
         document: ReadDocument<'_>,
     ) -> Result<(), ResolveError> {
-        let text = String::from_utf8_lossy(document.body);
+        let text = xml::decode(document.body).ok_or_else(|| self.invalid_document(url, "UTF-8"))?;
         let (list, entry) = match xml::elements(&text, "sitemapindex").next() {
             Some(index) => (Some(index), "sitemap"),
             None => (xml::elements(&text, "urlset").next(), "url"),
         };
         let list = list.ok_or_else(|| self.invalid_document(url, "a complete sitemap"))?;
-        for location in xml::elements(list, entry).filter_map(|it| xml::find_text(it, "loc")) {
-            match self.resolve_link(url, location.trim())? {
+        for location in xml::elements(list, entry).filter_map(|it| xml::elements(it, "loc").next())
+        {
+            self.check_link_length(url, location)?;
+            match self.resolve_link(url, xml::read_text(location).trim())? {
                 None => self.skipped += 1,
                 Some(linked) if entry == "sitemap" => {
                     self.add_pointer(linked, DocumentKind::Sitemap)?;
@@ -80,6 +86,14 @@ impl Expander {
             }
         }
         Ok(())
+    }
+
+    fn check_link_length(&self, from: &ResolvedUrl, link: &str) -> Result<(), ResolveError> {
+        if link.len() <= LINK_BYTES_MAX {
+            return Ok(());
+        }
+        let problem = format!("{}: {} has a link of {} bytes", self.name, from.path(), link.len());
+        Err(name_error(problem, format!("shorten it to at most {LINK_BYTES_MAX}")))
     }
 
     /// The URL of a reference in the document at `from`; `None` if it is not on this site. A site

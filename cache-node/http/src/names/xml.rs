@@ -1,6 +1,16 @@
 //! PURE. Reads elements by name from the flat XML of listings and sitemaps. It resolves no document
 //! type, so no entity can expand or load anything.
 
+use std::borrow::Cow;
+
+/// Most invalid sequences in a document. Each grows to three bytes.
+const INVALID_MAX: usize = 1024 * 1024;
+
+/// The text of a document; `None` if much of it is not UTF-8.
+pub(super) fn decode(body: &[u8]) -> Option<Cow<'_, str>> {
+    body.utf8_chunks().nth(INVALID_MAX).is_none().then(|| String::from_utf8_lossy(body))
+}
+
 /// The contents of the complete elements called `name`, which must not contain one another.
 pub(super) fn elements<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     let (start, end, mut rest) = (format!("<{name}"), format!("</{name}>"), text);
@@ -24,9 +34,13 @@ pub(super) fn elements<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'
 
 /// The text of the first element called `name`.
 pub(super) fn find_text(text: &str, name: &str) -> Option<String> {
-    let content = elements(text, name).next()?;
+    elements(text, name).next().map(read_text)
+}
+
+/// The text that an element's content stands for.
+pub(super) fn read_text(content: &str) -> String {
     let literal = content.trim().strip_prefix("<![CDATA[").and_then(|it| it.strip_suffix("]]>"));
-    Some(literal.map_or_else(|| unescape(content), str::to_owned))
+    literal.map_or_else(|| unescape(content), str::to_owned)
 }
 
 fn unescape(text: &str) -> String {
