@@ -344,6 +344,19 @@ tests:
             exp_annotations:
               summary: 'Writes to the log of n are slow'
               description: 'One sync in a hundred takes 235ms or longer.'
+  - name: ShoalSlowLog while the log is idle or hangs
+    interval: 1m
+    input_series:
+      - {series: 'shoal_index_disk_delay_seconds{cluster="a", pod="n"}', values: '2x30'}
+      - {series: 'shoal_index_disk_delay_seconds{cluster="a", pod="fast"}', values: '0.004x30'}
+    alert_rule_test:
+      - alertname: ShoalSlowLog
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {cluster: a, pod: n, severity: warning}
+            exp_annotations:
+              summary: 'Writes to the log of n are slow'
+              description: 'One sync in a hundred takes 2s or longer.'
   - name: ShoalVotersMissing
     interval: 1m
     input_series:

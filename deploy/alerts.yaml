@@ -122,7 +122,9 @@ groups:
           summary: The index of {{ $labels.pod }} falls behind
           description: It is {{ $value | humanize }} positions behind.
       - alert: ShoalSlowLog
-        expr: shoal:index_sync_seconds:p99_5m > 0.1
+        expr: |
+          shoal:index_sync_seconds:p99_5m > 0.1 or
+            max by (namespace, cluster, pod) (shoal_index_disk_delay_seconds) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -200,7 +200,9 @@ spec:
         description: One sync in a hundred takes {{ $value | humanizeDuration }} or
           longer.
         summary: Writes to the log of {{ $labels.pod }} are slow
-      expr: shoal:index_sync_seconds:p99_5m > 0.1
+      expr: |
+        shoal:index_sync_seconds:p99_5m > 0.1 or
+          max by (namespace, cluster, pod) (shoal_index_disk_delay_seconds) > 0.1
       for: 10m
       labels:
         severity: warning
