@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use prost::Message;
-use shoal_proto::limits::RPC_DEADLINE_MS;
+
 /// The position of a batch that was committed and applied, and the results of its commands.
 pub use shoal_proto::wire::v1::ProposeReply as Proposed;
 use shoal_proto::wire::{WireError, v1};
@@ -17,7 +17,7 @@ use super::pacemaker::require_quorum;
 use super::wire::{EntryCommands, Types};
 use super::{Raft, RaftClient, TierState, closed};
 use crate::rpc::{MESSAGE_BYTES_MAX, with_deadline};
-use crate::{clock, ms};
+use crate::{as_ms, clock, ms};
 
 /// Largest batch that is proposed, in bytes.
 const BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
@@ -117,6 +117,11 @@ impl Raft {
     ) -> Result<T, RpcError> {
         self.expect_running()?;
         let mut last_error = String::from("no leader is known");
+        let started = clock::monotonic();
+        let attempt_deadline = || {
+            let waited_ms = as_ms(clock::since(started));
+            ms(self.pacemaker.pace.with(|pace, now_ms| pace.attempt_ms(now_ms, waited_ms)))
+        };
         let tries = async {
             let mut tier = self.watch();
             loop {
@@ -128,9 +133,7 @@ impl Raft {
                         Some(id) => {
                             let mut client = self.client(id)?;
                             let call = remote(&mut client, request.clone());
-                            with_deadline(self.stretch(RPC_DEADLINE_MS), call)
-                                .await
-                                .map_err(closed_as_retry)
+                            with_deadline(attempt_deadline(), call).await.map_err(closed_as_retry)
                         }
                     }
                 };

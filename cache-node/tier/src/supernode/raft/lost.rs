@@ -102,7 +102,7 @@ impl Raft {
                 self.metrics.lost_leaders.inc();
                 tracing::warn!(leader = %suspect.leader, "the leader's process has ended");
             }
-            self.pacemaker.pace.with(|pace, now_ms| pace.forget_leader(now_ms, suspect.vote));
+            self.pacemaker.pace.with(|pace, _| pace.end_lease(suspect.vote));
             if elect && let Err(error) = self.pacemaker.campaign(suspect.vote).await {
                 tracing::debug!(%error, "cannot start an election");
             }

@@ -8,6 +8,8 @@
 //!
 //! Invariant: these rules only withhold votes and messages, which Raft tolerates at any time.
 
+use shoal_proto::limits::RPC_DEADLINE_MS;
+
 use super::wire::{LogId, Vote};
 
 /// Interval between a leader's heartbeats, in milliseconds.
@@ -73,6 +75,9 @@ pub(super) struct Pace {
     vote: Option<Vote>,
     /// When the holder of the vote was last heard. On a leader: when a quorum last confirmed it.
     contact_ms: Option<u64>,
+    /// The lease from that contact is over, even if the margin grows. Otherwise a disk that turns
+    /// slow would take back a granted pre-vote.
+    has_lease_ended: bool,
     campaigned_ms: u64,
     /// When the process started with data, until it hears a leader.
     restarted_ms: Option<u64>,
@@ -122,24 +127,36 @@ impl Pace {
         2 * (self.judge_disk(now_ms).sync_ms.min(HUNG_MS) + self.round_trip.read_ms(now_ms))
     }
 
+    /// The deadline of an attempt at the leader, after `waited_ms` in earlier ones. It grows, since
+    /// the quorum may need slower disks than this one.
+    pub(super) fn attempt_ms(&self, now_ms: u64, waited_ms: u64) -> u64 {
+        RPC_DEADLINE_MS + self.margin_ms(now_ms).max(2 * waited_ms)
+    }
+
     /// Notes this super-node's vote. A new one restarts the timers.
     pub(super) fn record_vote(&mut self, now_ms: u64, vote: Vote) {
         if Some(vote) > self.vote {
-            (self.vote, self.contact_ms) = (Some(vote), Some(now_ms));
+            (self.vote, self.contact_ms, self.has_lease_ended) = (Some(vote), Some(now_ms), false);
         }
     }
 
     /// Notes that the leader was known to work at `at_ms`.
     pub(super) fn record_leader(&mut self, at_ms: u64) {
+        self.has_lease_ended &= Some(at_ms) <= self.contact_ms;
         (self.contact_ms, self.restarted_ms) = (self.contact_ms.max(Some(at_ms)), None);
     }
 
-    /// Ends the lease of the leader with this vote.
-    pub(super) fn forget_leader(&mut self, now_ms: u64, vote: Vote) {
-        let expired_ms = now_ms.saturating_sub(LEADER_LEASE_MS + self.margin_ms(now_ms));
-        if Some(vote) == self.vote {
-            self.contact_ms = self.contact_ms.min(Some(expired_ms));
+    /// Notes a message of the leader with this vote, unless it is outdated.
+    pub(super) fn record_message(&mut self, now_ms: u64, leader: Vote) {
+        if Some(leader) >= self.vote {
+            self.record_vote(now_ms, leader);
+            self.record_leader(now_ms);
         }
+    }
+
+    /// Ends the lease of the holder of this vote.
+    pub(super) fn end_lease(&mut self, vote: Vote) {
+        self.has_lease_ended |= Some(vote) == self.vote;
     }
 
     /// How long the leader has been silent; 0 until its first message.
@@ -189,6 +206,7 @@ impl Pace {
     pub(super) fn is_leased(&self, now_ms: u64, is_pre_vote: bool) -> bool {
         let lease_ms = if self.has_leader() { LEADER_LEASE_MS } else { CANDIDATE_LEASE_MS };
         (self.has_leader() || is_pre_vote)
+            && !self.has_lease_ended
             && self.contact_ms.is_some_and(|at| now_ms < at + lease_ms + self.margin_ms(now_ms))
     }
 
@@ -237,11 +255,17 @@ mod tests {
     fn a_lost_leader_has_no_lease_but_its_successor_has() {
         let (mut pace, lost) = (Pace::default(), Vote::new_committed(1, 2));
         pace.record_vote(5_000, lost);
-        pace.forget_leader(5_300, lost);
-        assert!(!pace.is_leased(5_300, true));
+        pace.end_lease(lost);
+        pace.begin_sync(5_000);
+        assert!(!pace.is_leased(5_300, true) && !pace.is_leased(7_000, false));
         pace.record_vote(5_310, Vote::new_committed(2, 3));
-        pace.forget_leader(5_320, lost);
+        pace.end_lease(lost);
         assert!(pace.is_leased(5_320, false));
+        pace.end_lease(Vote::new_committed(2, 3));
+        pace.record_message(5_330, lost);
+        assert!(!pace.is_leased(5_330, false));
+        pace.record_message(5_340, Vote::new_committed(2, 3));
+        assert!(pace.is_leased(5_340, false));
     }
 
     #[test]

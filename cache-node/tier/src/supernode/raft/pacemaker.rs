@@ -181,6 +181,9 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
         }
         reply.vote_granted =
             is_willing && request.last_log_id >= reply.last_log_id && request.vote >= reply.vote;
+        if reply.vote_granted {
+            self.pace.with(|pace, _| pace.end_lease(reply.vote));
+        }
         Ok(reply)
     }
 
@@ -192,7 +195,9 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
         self.pace.check_disk()?;
         let leader = request.vote;
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let is_confirmed = self.pace.with(|pace, _| {
+        let is_confirmed = self.pace.with(|pace, now_ms| {
+            // On a slow disk, the leader may cancel the call before it is answered.
+            pace.record_message(now_ms, leader);
             pace.record_committed(request.leader_commit);
             pace.has_confirmed(leader, last)
         });
@@ -202,10 +207,7 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
             Either::Right(_) => AppendEntriesResponse::Success,
         };
         self.pace.with(|pace, now_ms| {
-            if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-                pace.record_vote(now_ms, leader);
-                pace.record_leader(now_ms);
-            }
+            pace.record_message(now_ms, leader);
             if matches!(reply, AppendEntriesResponse::Success) {
                 pace.record_confirmed(leader, last);
             }

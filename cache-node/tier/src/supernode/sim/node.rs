@@ -155,7 +155,7 @@ impl SimSuperNode {
         let until_us = now_us() + ms * 1_000;
         while now_us() < until_us {
             let left_ms = (until_us - now_us()) / 1_000;
-            let try_ms = left_ms.min(self.raft.margin_ms() + RPC_DEADLINE_MS);
+            let try_ms = left_ms.min(self.raft.attempt_ms(ms - left_ms));
             let result = match self.raft.facts().leader {
                 None => None,
                 Some(id) if id == self.id => {

@@ -13,7 +13,7 @@ use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1;
 
 use super::super::raft::simulated::{
-    EntryFacts, Observer, RaftMessage, SimProcess, Transport, now_us, sleep_us,
+    EntryFacts, Observer, RaftMessage, SimProcess, Transport, now_us, sleep_us, within_ms,
 };
 use super::super::timing::Timing;
 use super::cache::SimNode;
@@ -354,7 +354,10 @@ impl Transport for SimTransport {
             let arrive = move || {
                 let node = world.upgrade()?.super_node(to)?;
                 let (raft, message) = (node.raft.clone(), message.clone());
-                delivery(node.process.clone(), async move { raft.handle(message).await.ok() })
+                // As in gRPC, a handler ends with its call.
+                delivery(node.process.clone(), async move {
+                    within_ms(ms, raft.handle(message)).await?.ok()
+                })
             };
             net.call((me, to), ms, true, arrive).await
         })

@@ -192,9 +192,9 @@ impl SimRaft {
         Ok((raft, index))
     }
 
-    /// What slow disks and long links add to a deadline now.
-    pub(in crate::supernode) fn margin_ms(&self) -> u64 {
-        self.pacemaker.pace.margin_ms()
+    /// See `Pace::attempt_ms`.
+    pub(in crate::supernode) fn attempt_ms(&self, waited_ms: u64) -> u64 {
+        self.pacemaker.pace.with(|pace, now_ms| pace.attempt_ms(now_ms, waited_ms))
     }
 
     /// The followers that have answered a heartbeat since [`SimRaft::forget_heartbeats`]. An idle
