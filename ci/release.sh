@@ -3,7 +3,7 @@
 # release.sh [PROGRAM...]. The folder has the release's `deploy/`, and each PROGRAM (shoal or
 # shoal-operator), which is built once, without optimisation.
 #
-#   RELEASE   the commit; the last release by default
+#   RELEASE   the commit; the last one of 0.1 by default
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

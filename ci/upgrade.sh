@@ -6,10 +6,12 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-previous=${PREVIOUS:-$(ci/release.sh shoal)/shoal}
+previous=${PREVIOUS:-$(RELEASE=${RELEASE:-4d7cdd6} ci/release.sh shoal)/shoal}
 
 . ci/env.sh
 UPGRADE_FROM=$(realpath --canonicalize-existing "$previous")
 export UPGRADE_FROM
 cargo build --workspace --locked --bins --test processes
-cargo test --workspace --locked --test processes -- --ignored --nocapture faults::upgrade::
+filters=(faults::upgrade::)
+[[ $("$UPGRADE_FROM" --version) == *" 0.1."* ]] || filters+=(--skip release_0_1)
+cargo test --workspace --locked --test processes -- --ignored --nocapture "${filters[@]}"

@@ -1,5 +1,5 @@
 //! A rolling upgrade from the last release under verified load. At every stage, members of both
-//! versions must apply the purges and site changes that any node accepts. Members of the release
+//! versions must apply the purges and site changes that any node accepts. Members of release 0.1
 //! must never be made to keep pins.
 
 use std::collections::BTreeSet;
@@ -13,6 +13,7 @@ use crate::common::{
     Client, Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, until, whole_turn,
     wide_turn,
 };
+use crate::hardware::await_purge;
 
 const NODES: usize = 3;
 /// The deadline for a site change to reach every node, and for a member to report its new version.
@@ -91,12 +92,18 @@ fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
     }
 }
 
-/// The members that report the version being built.
+/// The members that report the version being built. A build of 4d7cdd6 may report the same, but has
+/// no `log_disk` in its status.
 fn list_upgraded(cluster: &Cluster) -> BTreeSet<String> {
     let status = cluster.status("node-0");
     let members = status["members"].as_array().unwrap().iter();
     let upgraded = members.filter(|member| member["version"] == env!("CARGO_PKG_VERSION"));
-    upgraded.map(|member| member["name"].as_str().unwrap().to_owned()).collect()
+    let names = upgraded.map(|member| member["name"].as_str().unwrap().to_owned());
+    names
+        .filter(|name| {
+            cluster.fetch_own_status(name).is_some_and(|it| it.get("log_disk").is_some())
+        })
+        .collect()
 }
 
 fn find_release() -> PathBuf {
@@ -140,9 +147,11 @@ fn upgrade(order: [&str; 6]) {
             (list_upgraded(&cluster) == upgraded).then_some(())
         });
         check_stage(&cluster, &pages, member);
+        control(&cluster, 0, &["verify"]);
         load.assert_running();
     }
     load.assert_passes();
+    control(&cluster, 0, &["history", "--verify"]);
 }
 
 #[test]
@@ -157,7 +166,35 @@ fn nodes_first() {
     upgrade(["node-0", "node-1", "node-2", "super-2", "super-1", "super-0"]);
 }
 
-/// The release commits only the first publication of a batch, and ignores the batch's report to
+/// The release applies the log without the history, and must still agree with the others.
+#[test]
+#[ignore = "needs the last release: make upgrade"]
+fn the_history_begins_anew_after_a_super_node_was_rolled_back() {
+    let _turn = wide_turn();
+    let (folder, pages) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), pages.url()).members(3, 1).start();
+    let await_history = || {
+        until("all voters have one history", DEADLINE, || {
+            (cluster.control("node-0", &["history", "--verify"]).code == Some(0)).then_some(())
+        })
+    };
+    await_history();
+    cluster.stop_member("super-2");
+    let release = cluster.launch_program("super-2", &find_release());
+    cluster.until_ready("super-2");
+    await_purge(&cluster, &pages);
+    let report = cluster.call("node-0", ("POST", "/v1/verify"), &serde_json::Value::Null);
+    let digests =
+        report["super_nodes"].as_array().unwrap().iter().map(|it| it["running_digest"].as_str());
+    assert_eq!(BTreeSet::from_iter(digests).len(), 1, "{report}");
+    drop(release);
+    let _upgraded = cluster.revive("super-2");
+    await_history();
+    await_purge(&cluster, &pages);
+    control(&cluster, 0, &["verify"]);
+}
+
+/// Release 0.1 commits only the first publication of a batch, and ignores the batch's report to
 /// the homes. The node must publish the others again.
 #[test]
 #[ignore = "needs the last release: make upgrade"]
@@ -204,8 +241,8 @@ fn await_log_of_release(cluster: &Cluster, words: &str) {
 }
 
 #[test]
-#[ignore = "needs the last release: make upgrade"]
-fn members_of_the_release_keep_no_pins() {
+#[ignore = "needs release 0.1: make upgrade RELEASE=53f7af44"]
+fn members_of_release_0_1_keep_no_pins() {
     let _turn = wide_turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
