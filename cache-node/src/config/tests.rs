@@ -441,6 +441,20 @@ fn a_void_pattern_is_a_warning() {
 }
 
 #[test]
+fn default_sizes_fit_a_small_memory_limit_and_larger_settings_are_named() {
+    let (mut config, limit) = (ConfigFixture::new().load(&[]).unwrap(), 256 << 20);
+    let warning = memory::check_fit(&config, limit).unwrap();
+    assert!(
+        warning.contains("may use 256 MiB") && warning.contains("64 MiB for store.memory"),
+        "{warning}"
+    );
+    let cache = config.cache.as_mut().unwrap();
+    cache.store.memory_bytes = memory::share_bytes(Some(limit), memory::STORE_PART);
+    cache.edge.buffer_bytes = memory::share_bytes(Some(limit), memory::BUFFER_PART);
+    assert_eq!(memory::check_fit(&config, limit), None);
+}
+
+#[test]
 fn a_budget_beyond_the_disk_is_a_warning() {
     let huge = ConfigFixture::new().with("budget = \"1GiB\"", "budget = \"1000TiB\"");
     let warnings = huge.load(&[]).unwrap().warnings;

@@ -21,7 +21,7 @@ fn members(cluster: &Cluster, member: &str) -> Option<Value> {
 }
 
 /// Names of the tier's voters, sorted.
-fn voters(cluster: &Cluster, member: &str) -> Option<Vec<String>> {
+pub(crate) fn voters(cluster: &Cluster, member: &str) -> Option<Vec<String>> {
     let document = members(cluster, member)?;
     let voters = document["members"].as_array()?.iter().filter(|m| m["role"] == "voter");
     Some(voters.map(|m| m["name"].as_str().unwrap().to_owned()).collect())

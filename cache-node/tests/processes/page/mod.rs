@@ -120,6 +120,9 @@ fn check_content(browser: &mut Browser, cluster: &Cluster, origin: &Origin) {
     browser.await_text("#content-state", "1 of 1 names", PAGE_DEADLINE);
     let names = browser.text("#content [aria-label=Names]");
     assert!(names.contains(&format!("{MARKUP}\t2.00 KiB")), "{names}");
+    browser.fill("#history-token", token.trim());
+    click(browser, "#history-form button");
+    browser.await_text("#history", &format!("site set\t{}", site.name()), PAGE_DEADLINE);
 }
 
 /// Pins an object on all nodes, and checks that the page counts and lists the pin.

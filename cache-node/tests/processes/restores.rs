@@ -1,0 +1,99 @@
+//! Super-nodes whose disks are restored from a snapshot, while the nodes keep theirs.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::common::{
+    Cluster, ClusterSetup, VersionedOrigin, parse_version, run, shoal, turn, until,
+};
+use crate::hardware::{SUPER_NODES, await_leader, await_purge, list_others};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Copies the disk of a running member, once it has the history.
+fn take_snapshot(cluster: &Cluster, name: &str) {
+    until("the history has begun", DEADLINE, || {
+        (cluster.control(name, &["history"]).code == Some(0)).then_some(())
+    });
+    let (_paused, data) = (cluster.pause(name), cluster.member_data(name));
+    let copied = run(Command::new("cp").arg("-a").arg(&data).arg(data.with_extension("snapshot")));
+    assert_eq!(copied.code, Some(0), "{}", copied.errors);
+}
+
+fn kill_and_restore(cluster: &Cluster, name: &str) {
+    cluster.kill(name);
+    let data = cluster.member_data(name);
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(data.with_extension("snapshot"), data).unwrap();
+}
+
+#[test]
+fn a_restored_follower_catches_up() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
+    let follower = list_others(await_leader(&cluster, &SUPER_NODES))[0];
+    take_snapshot(&cluster, follower);
+    await_purge(&cluster, &origin);
+    kill_and_restore(&cluster, follower);
+    let _restored = cluster.revive(follower);
+    for check in [&["verify"][..], &["history", "--verify"]] {
+        let done = cluster.control("node-0", check);
+        assert_eq!(done.code, Some(0), "{}{}", done.output, done.errors);
+    }
+}
+
+#[test]
+fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_recovers_it() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    await_purge(&cluster, &origin);
+    take_snapshot(&cluster, "super-0");
+    await_purge(&cluster, &origin);
+    let lost = cluster.call("node-0", ("GET", "/v1/history"), &Value::Null)["entries"][0].clone();
+    cluster.stop_member("node-0");
+    let position = || cluster.metric("super-0", "shoal_index_applied_position");
+    let reached = position();
+    kill_and_restore(&cluster, "super-0");
+    let restored = cluster.revive("super-0");
+    until("the log passes its former end", DEADLINE, || {
+        cluster.call("super-0", ("POST", "/v1/verify"), &Value::Null);
+        (position() > reached).then_some(())
+    });
+    let anchored = cluster
+        .control("super-0", &["history", "--verify", "--expect", lost["hash"].as_str().unwrap()]);
+    assert!(
+        anchored.code == Some(1) && anchored.errors.contains("restored"),
+        "{}",
+        anchored.errors
+    );
+
+    let _node = cluster.launch("node-0");
+    for name in ["node-0", "super-0"] {
+        until("the command is named", DEADLINE, || {
+            cluster.readiness(name)?.1.find("shoal recover --restored")
+        });
+    }
+    let purge = cluster.control("node-0", &["purge", "--site", "default", "--yes"]);
+    assert_eq!(purge.code, Some(1));
+    assert!((purge.output + &purge.errors).contains("shoal recover --restored"));
+
+    drop(restored);
+    let recover = |more: &[&str]| {
+        let mut command = shoal(&["recover", "--restored", "--json", "--data-dir"]);
+        let done = run(command.arg(cluster.member_data("super-0")).args(more));
+        assert_eq!(done.code, Some(0), "{}", done.errors);
+        serde_json::from_str::<Value>(&done.output).unwrap()
+    };
+    recover(&["--confirm", recover(&[])["token"].as_str().unwrap()]);
+    let (version, _recovered) = (origin.change(), cluster.revive("super-0"));
+    cluster.until_ready("node-0");
+    let served = parse_version(&cluster.edge(0).get("/a").unwrap().body);
+    assert_eq!(served, version, "a node may have missed the lost purges, so it validates");
+    await_purge(&cluster, &origin);
+    assert!(cluster.control("node-0", &["history"]).output.contains("recover restored"));
+}

@@ -1,0 +1,110 @@
+//! Invalidations after clients' writes: which cost a fence, and that none is lost or waits for a dead
+//! member.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, OriginGate, ScriptedOrigin, turn, until, wide_turn,
+};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Every page is the number of `PUT`s so far. That of `/held` is sent when the gate opens.
+fn start_origin(gate: OriginGate) -> ScriptedOrigin {
+    let puts = Arc::new(AtomicU8::new(0));
+    ScriptedOrigin::start(move |request, out| {
+        let version = puts.fetch_add(request.head.starts_with("put ").into(), Ordering::SeqCst);
+        if request.head.starts_with("get /held") {
+            gate.wait();
+        }
+        let head = "HTTP/1.1 200 \r\ncache-control: max-age=3600\r\ncontent-length: 1";
+        write!(out, "{head}\r\n\r\n{version}").map(|()| AfterReply::Keep)
+    })
+}
+
+fn send(mut edge: Client, method: &str, path: &str) -> u8 {
+    let reply =
+        edge.request(method, path, &[("accept-language", "de"), ("content-length", "0")]).unwrap();
+    assert_eq!(reply.head.status, 200, "{method} {path}");
+    reply.body[0] - b'0'
+}
+
+fn await_version(edge: impl Fn() -> Client, path: &str, version: u8) {
+    until(&format!("{path} has version {version}"), DEADLINE, || {
+        (send(edge(), "GET", path) == version).then_some(())
+    });
+}
+
+/// With one copy, a node does not have what another has fetched.
+fn start_cluster(folder: &tempfile::TempDir, origin: &ScriptedOrigin) -> Cluster {
+    ClusterSetup::new(folder.path(), origin.url())
+        .members(1, 2)
+        .variable("SHOAL_COPIES", "1")
+        .start()
+}
+
+#[test]
+fn only_writes_to_cached_urls_cost_fences_and_they_reach_every_variant_and_fill() {
+    let (_turn, gate) = (turn(), OriginGate::default());
+    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin(gate.clone()));
+    let cluster = start_cluster(&folder, &origin);
+    let keyed =
+        cluster.add_site_with(origin.url(), json!({ "key": { "headers": ["accept-language"] } }));
+    let sites = [cluster.add_site(origin.url()), keyed];
+    for number in 0..100 {
+        send(sites[number % 2].edge(0), "POST", &format!("/cart/{number}"));
+    }
+    assert_eq!(cluster.metric("node-0", "shoal_fence_position"), 0.0);
+
+    for site in &sites {
+        let version = send(site.edge(1), "GET", "/page");
+        send(site.edge(0), "PUT", "/page");
+        await_version(|| site.edge(1), "/page", version + 1);
+    }
+    std::thread::scope(|scope| {
+        for site in &sites {
+            scope.spawn(|| send(site.edge(1), "GET", "/held"));
+        }
+        until("both fills run", DEADLINE, || {
+            (origin.requests_for("/held").len() == 2).then_some(())
+        });
+        for site in &sites {
+            send(site.edge(0), "PUT", "/held");
+        }
+        gate.open();
+    });
+    sites.iter().for_each(|site| await_version(|| site.edge(1), "/held", 4));
+}
+
+#[test]
+fn a_write_outlasts_the_tier_and_its_node_and_waits_for_no_dead_member() {
+    let _turn = wide_turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin(OriginGate::default()));
+    let cluster = start_cluster(&folder, &origin);
+    let await_metric = |name, metric, value| {
+        until(metric, DEADLINE, || (cluster.metric(name, metric) == value).then_some(()))
+    };
+    send(cluster.edge(1), "GET", "/page");
+    await_metric("super-0", "shoal_index_heads", 1.0);
+    cluster.kill("super-0");
+    send(cluster.edge(0), "PUT", "/page");
+    until("it is saved", DEADLINE, || {
+        cluster.member_data("node-0").join("invalidations").metadata().ok()
+    });
+    cluster.kill("node-0");
+    let _revived = ["super-0", "node-0"].map(|name| cluster.revive(name));
+    await_metric("node-1", "shoal_fences", 2.0);
+    await_version(|| cluster.edge(1), "/page", 1);
+    await_metric("node-0", "shoal_invalidations_pending", 0.0);
+
+    cluster.kill("node-1");
+    send(cluster.edge(0), "PUT", "/page");
+    let status = cluster.fetch_own_status("super-0").unwrap();
+    let mut members = status["members"].as_array().unwrap().iter();
+    assert!(members.all(|member| member["state"] == "up"), "the write outlasted a session lease");
+}
