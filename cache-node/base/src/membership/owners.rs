@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     fn build_view(nodes: u64) -> ClusterView {
-        let node = |id| Member { zone: (id % 3).to_string(), ..Member::node(NodeId(id), "a") };
+        let node = |id: u64| Member { zone: (id % 3).to_string(), ..Member::node(NodeId(id), "a") };
         ClusterView { members: (1..=nodes).map(node).collect(), ..ClusterView::default() }
     }
 

@@ -4,6 +4,7 @@
 //! It never contacts the origin for a caller, so it needs neither URLs nor credentials.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -16,6 +17,9 @@ use super::sources::failure::is_failure;
 use super::{Fetcher, FetcherState};
 use crate::membership::owners::find_owner;
 use crate::store::StoredObject;
+
+/// How long a client's write waits for the owner of its URL.
+const OWNER_WAIT: Duration = Duration::from_millis(100);
 
 impl ObjectOwner for Fetcher {
     fn read_small(&self, key: ObjectKey, kind: ExchangeKind) -> BoxFuture<'_, Option<SmallObject>> {
@@ -66,6 +70,16 @@ impl FetcherState {
         let object = self.exchange.read(owner, key, ExchangeKind::Read).await.ok()??;
         let _admission = self.admit_small(&object).await?;
         Some(self.store.borrow_whole(&object.manifest, &object.chunks))
+    }
+
+    /// Finds the objects that the index may not know, as when a node was lost before it had published one.
+    pub(super) async fn is_here_or_at_owner(&self, key: ObjectKey) -> bool {
+        let at_owner = async {
+            let owner = self.find_other_owner(&key)?;
+            self.exchange.report_uses(&owner, &[(key, 0)]).await.ok()?.pop()
+        };
+        self.store.get(&key).await.is_some()
+            || tokio::time::timeout(OWNER_WAIT, at_owner).await == Ok(Some(true))
     }
 
     async fn store_offered(&self, object: SmallObject, kind: ExchangeKind) -> Option<()> {

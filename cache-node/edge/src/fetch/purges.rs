@@ -340,7 +340,7 @@ impl Fetcher {
         let is_pinned = self.inner.directory.find_pinned(&lookup).is_some();
         let kind = if is_pinned && is_named {
             Invalidation::Soft
-        } else if is_pinned || self.inner.store.locate(&key).is_some() {
+        } else if is_pinned || Box::pin(self.inner.is_here_or_at_owner(key)).await {
             return self.invalidate(site, key).await;
         } else {
             Invalidation::IfCached

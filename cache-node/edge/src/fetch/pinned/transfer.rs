@@ -65,8 +65,15 @@ impl FlightJob {
         let (authority, target) = (String::new(), String::new());
         let source = Source { site, authority, target, part: None, secure: false };
         let holder = self.inner.directory.node_id();
-        let copy =
-            CopyRequest { key, object: Some(object), holder, lease: None, source, is_spare: false };
+        let copy = CopyRequest {
+            key,
+            object: Some(object),
+            holder,
+            lease: None,
+            source,
+            is_spare: false,
+            is_popular: false,
+        };
         self.purpose = FlightPurpose::Copy(Box::new(copy));
         self.vouch_for(object).await;
         let indexed = self.inner.directory.find_chunk_holders(&key, &object).await;

@@ -18,7 +18,7 @@ use crate::store::{PartialObject, StoreError, StoredObject};
 
 impl FetcherState {
     /// The key's owner, unless that is this node.
-    pub(super) fn find_other_owner(&self, key: &ObjectKey) -> Option<Member> {
+    pub(crate) fn find_other_owner(&self, key: &ObjectKey) -> Option<Member> {
         find_owner(&self.directory.view(), key)
             .filter(|it| it.id != self.directory.node_id())
             .cloned()

@@ -8,7 +8,7 @@
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 31] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
