@@ -100,6 +100,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
             format!(
                 "recovered: the log continues at position {position}, as generation {generation}\n\n\
                  Start the super-node of {} now. New super-nodes join it with empty data directories.\n\
+                 With role = \"auto\", remove only raft/ from them.\n\
                  Repeat the most recent purges and unpins. Nodes restore the pins that it lacks.\n",
                 args.data_dir.display()
             )
@@ -157,7 +158,8 @@ fn format_preview(found: &RecoveryPreview, args: &RecoverArgs) -> String {
             "{facts}\n{lost}\
              This makes {name} the only super-node. Nothing has been changed yet.\n\n\
              The sites return to their state in this data. Nodes keep their objects, and validate\n\
-             each once. Stop any other super-nodes, and empty their data directories first.\n\n\
+             each once. Stop any other super-nodes, and empty their data directories first.\n\
+             With role = \"auto\", remove only raft/ from them.\n\n\
              To recover:\n\n  shoal recover --restored --data-dir {dir} --confirm {token}\n"
         );
     }
@@ -168,7 +170,8 @@ fn format_preview(found: &RecoveryPreview, args: &RecoverArgs) -> String {
          in this log. Purges may be among them: repeat the most recent purges.\n\n\
          Recover only if {names} will not return. If they are running, or\n\
          return and reach each other but not {name}, they form a second cluster\n\
-         until they reach {name}. Stop them and empty their data directories first.\n\n\
+         until they reach {name}. Stop them and empty their data directories first.\n\
+         With role = \"auto\", remove only raft/ from them.\n\n\
          To recover:\n\n  shoal recover --data-dir {dir} --confirm {token}\n",
         last = last.1,
         names = names.join(" and "),

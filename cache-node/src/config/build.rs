@@ -50,7 +50,8 @@ impl SettingsReader<'_> {
         let node = self.node(role);
         let cluster = self.cluster(role);
         let admin = self.admin(tokens);
-        let (edge, store) = (self.edge(), self.store());
+        let limit_bytes = machine::memory_bytes().zip(role).map(|(limit, role)| memory::cache_limit_bytes(limit, role));
+let (edge, store) = (self.edge(limit_bytes), self.store(limit_bytes));
         let egress = self.egress(&variable);
         let log = LogConfig {
             format: self.value(
@@ -260,7 +261,7 @@ impl SettingsReader<'_> {
         }
     }
 
-    fn edge(&mut self) -> EdgeConfig {
+    fn edge(&mut self, limit_bytes: Option<u64>) -> EdgeConfig {
         const HEALTH_EXPECTED: &str =
             "a path in ASCII such as \"/healthy\", without a query, or off";
         let hosts = [("421", StatusCode::MISDIRECTED_REQUEST), ("404", StatusCode::NOT_FOUND)];
@@ -274,7 +275,7 @@ impl SettingsReader<'_> {
                 duration(text, 1..=3_600)
             }),
             buffer_bytes: self
-                .read_memory_size("edge.buffer_memory", memory::BUFFER_PART)
+                .read_memory_size("edge.buffer_memory", limit_bytes, memory::BUFFER_PART)
                 .unwrap_or_default(),
             stop_wait: self
                 .value("edge.stop_wait", "a duration of 0s to 10m", |text| duration(text, 0..=600)),
@@ -359,17 +360,16 @@ impl SettingsReader<'_> {
     }
 
     /// Reads a size whose default takes at most this `part` of the memory.
-    fn read_memory_size(&mut self, key: &'static str, part: u64) -> Option<u64> {
-        let limit_bytes = machine::memory_bytes().filter(|_| !self.is_set(key));
+    fn read_memory_size(&mut self, key: &'static str, limit_bytes: Option<u64>, part: u64) -> Option<u64> { let limit_bytes = limit_bytes.filter(|_| !self.is_set(key));
         Some(
             self.optional(key, SIZE_EXPECTED, parse_size)?
                 .min(memory::share_bytes(limit_bytes, part)),
         )
     }
 
-    pub(super) fn store(&mut self) -> StoreConfig {
+    pub(super) fn store(&mut self, limit_bytes: Option<u64>) -> StoreConfig {
         let budget_bytes = self.optional("store.budget", SIZE_EXPECTED, parse_size);
-        let memory = self.read_memory_size("store.memory", memory::STORE_PART);
+        let memory = self.read_memory_size("store.memory", limit_bytes, memory::STORE_PART);
         let objects_expected = format!("{OBJECTS_MIN} to {OBJECTS_MAX}");
         let objects = count(OBJECTS_MIN..=OBJECTS_MAX);
         let objects_max = self.optional("store.objects", &objects_expected, objects);

@@ -13,7 +13,7 @@ mod file;
 mod identity;
 pub mod keys;
 pub(crate) mod machine;
-mod memory;
+pub(crate) mod memory;
 pub mod presets;
 mod problem;
 mod settings;
@@ -241,7 +241,7 @@ pub struct StoreConfig {
 pub fn check(settings: &Settings) -> Result<(), ConfigErrors> {
     let mut problems = Vec::new();
     let mut reader = SettingsReader { settings, folder: Path::new(""), problems: &mut problems };
-    reader.store();
+    reader.store(None);
     reader.selection();
     if problems.is_empty() { Ok(()) } else { Err(ConfigErrors(problems)) }
 }

@@ -25,7 +25,7 @@ use super::prefetch_jobs::PrefetchJobs;
 use super::repair::repair;
 use super::sites::SiteKeeper;
 use super::{NodeError, RunningMember, certificates, disk, holdings, mode, purges, ready};
-use crate::config::{AccessLogConfig, CacheConfig, machine};
+use crate::config::{AccessLogConfig, CacheConfig, machine, memory};
 use crate::directory::{Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint};
 use crate::edge::{self, AccessLog, ClientListener, Edge, HealthCheck};
 use crate::fetch::{COPY_QUEUE_MAX, FetchParts, Fetcher, PREFETCH_QUEUE_MAX};
@@ -373,7 +373,7 @@ async fn open_store(running: &RunningMember, cache: &CacheConfig) -> Result<Arc<
         nodes_on_disk: config.budget_bytes.is_none().then_some(config.disk_nodes),
         objects_within_memory: match config.objects_max {
             Some(_) => None,
-            None => Some(machine::memory_bytes().unwrap_or(u64::MAX)),
+            None => Some(memory::cache_limit_bytes(machine::memory_bytes().unwrap_or(u64::MAX), running.config.node.role)),
         },
         keep_free_percent: config.keep_free_percent,
     };

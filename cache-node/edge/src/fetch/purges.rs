@@ -26,7 +26,7 @@ use super::flights::flight::FlightOutcome;
 use super::flights::job::FlightJob;
 use super::{Fetcher, FetcherState};
 use crate::directory::{
-    FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, UrlPurge,
+    FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, ReportedFill, UrlPurge,
 };
 
 /// Number of keys checked per batch in a pass.
@@ -225,8 +225,8 @@ impl FlightJob {
     ) {
         let (request, key) = (&self.request, self.key());
         let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
-        let is_leased = || {
-            self.origin.lease.is_some_and(|lease| lease.grantor == Grantor::Tier)
+        let grantor = self.origin.lease.map(|lease| lease.grantor);
+let is_leased = || { grantor == Some(Grantor::Tier)
                 && purged_keys(
                     &self.inner.secret,
                     &request.site,
@@ -237,9 +237,10 @@ impl FlightJob {
         };
         if may_be_stored && request.policy.digest.is_none() && !is_leased() {
             let labels = self.labels(&HeaderMap::new()).hashes;
-            let report =
-                self.inner.directory.report_fill(key, request.site.name(), &labels, requested_ms);
-            Box::pin(report).await;
+            let (directory, site) = (&self.inner.directory, request.site.name());
+let began_with_tier = grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
+let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
+Box::pin(directory.report_fill(fill)).await;
         }
     }
 }

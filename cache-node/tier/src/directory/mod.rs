@@ -68,7 +68,7 @@ pub use announce::{HeldChunks, HoldingChange};
 pub use backlog::{BacklogBatch, PendingChange};
 pub use followed::FollowedTier;
 pub use holders::{ChunkHolder, OTHERS_OBJECTS_MAX, OtherHolders};
-pub use invalidations::{Invalidation, UrlPurge};
+pub use invalidations::{Invalidation, ReportedFill, UrlPurge};
 pub use local_replica::LocalReplica;
 pub use tierless::HomeService;
 pub use types::{

@@ -120,6 +120,7 @@ impl PinMirror {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pins::mirror::GuestAccess;
     use crate::pins::tests::pinned;
 
     #[test]

@@ -26,6 +26,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use self::queue::InvalidationQueue;
 pub use self::queue::{Invalidation, UrlPurge};
+pub use self::voters::ReportedFill;
 use super::{Directory, FenceRule};
 use crate::files::{self, FileError};
 use crate::tasks::{self, Tasks};

@@ -6,7 +6,7 @@
 //! - it is published, and in every replica's filter;
 //! - it is being filled under a lease for the URL's key, which two homes know;
 //! - its node reports it to a majority before it is stored. If the write came first, the reply says
-//!   so, and that node commits the fence.
+//!   so, and that node commits the fence. It commits a soft one if the voters cannot tell.
 
 use std::collections::HashMap;
 
@@ -25,12 +25,15 @@ const GENERATION_HASHES_MAX: usize = 100_000;
 pub(in super::super) struct UnfencedWrites {
     newer: HashMap<u64, u64>,
     older: HashMap<u64, u64>,
+/// Writes up to this time may be forgotten. 0 is the start of the process.
+forgotten_ms: u64,
 }
 
 impl UnfencedWrites {
     fn record(&mut self, now_ms: u64, hash: u64) {
         if self.newer.len() >= GENERATION_HASHES_MAX {
-            self.older = std::mem::take(&mut self.newer);
+            self.forgotten_ms = self.older.values().copied().fold(self.forgotten_ms, u64::max);
+self.older = std::mem::take(&mut self.newer);
         }
         self.newer.insert(hash, now_ms);
     }
@@ -90,7 +93,9 @@ pub(in super::super) fn record_fill(
     }
     let hashes = || list_hashes(&fill.key, &fill.labels);
     env.index().url_filter(|filter| filter.insert(hashes()));
-    let written_ms =
-        env.unfenced_writes(|writes| hashes().filter_map(|it| writes.find_ms(it)).max());
-    Ok(v1::ReportFillReply { written_ago_ms: written_ms.map(|at| env.now_ms().saturating_sub(at)) })
+    let age_ms = |at| env.now_ms().saturating_sub(at);
+Ok(env.unfenced_writes(|writes| v1::ReportFillReply {
+written_ago_ms: hashes().filter_map(|it| writes.find_ms(it)).max().map(age_ms),
+remembered_ms: Some(age_ms(writes.forgotten_ms)),
+}))
 }

@@ -88,7 +88,7 @@ impl StopReason {
             Self::Restored => {
                 "the super-nodes lack entries that a node has seen, as after a restore of their \
                  disks; stop all super-nodes, run `shoal recover --restored --data-dir DIR` on one, \
-                 and start the others with empty data directories"
+                 and start the others with empty data directories (with role auto, remove only raft/)"
             }
         }
     }

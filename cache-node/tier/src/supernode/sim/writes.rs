@@ -9,7 +9,7 @@ use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1::{self, command::Command};
 
 use super::super::purge::{find_cached, record_fill};
-use super::super::raft::simulated::sleep_ms;
+use super::super::raft::simulated::{now_us, sleep_ms};
 use super::clients::random_route;
 use super::node::SimSuperNode;
 use super::planted::PlantedBug;
@@ -51,7 +51,7 @@ pub(super) async fn write_urls(world: Arc<SimWorld>) {
     }
 }
 
-/// Returns the answer of each process.
+/// Returns the answer of each super-node.
 async fn query(world: &Arc<SimWorld>, url: &v1::WrittenUrl) -> Vec<(u64, bool)> {
     let urls = [url.clone()];
     let find = move |node: Arc<SimSuperNode>| {
@@ -66,7 +66,7 @@ async fn query(world: &Arc<SimWorld>, url: &v1::WrittenUrl) -> Vec<(u64, bool)> 
             }
             let is_found = find_cached(&*node, &urls).await.ok()?.found[0];
             // After a snapshot, everything is found until the next scan.
-            (!is_found || !needs_scan()).then_some((node.number, is_found))
+            (!is_found || !needs_scan()).then_some((node.id, is_found))
         }
     };
     let calls = world
@@ -76,22 +76,27 @@ async fn query(world: &Arc<SimWorld>, url: &v1::WrittenUrl) -> Vec<(u64, bool)> 
     join_all(calls).await.into_iter().flatten().collect()
 }
 
-/// Returns whether a process has answered both a write and a fill without either seeing the other.
+/// Returns whether a super-node has answered both a write and a fill without either seeing the other.
+/// One that has restarted in between must admit that it does not remember.
 async fn race(world: &Arc<SimWorld>, url: &v1::WrittenUrl, fill: v1::ReportFillRequest) -> bool {
-    let delay_ms = url.variants % 20;
-    let report = move |node: Arc<SimSuperNode>| {
+let (delay_ms, began_us) = (url.variants % 20, now_us());
+let origin_ms = if url.variants.is_multiple_of(3) { WRITE_EVERY_MS } else { 0 };
+let report = move |node: Arc<SimSuperNode>| {
         let fill = fill.clone();
         async move {
             sleep_ms(delay_ms).await;
-            Some((node.number, record_fill(&*node, &fill).ok()?.written_ago_ms.is_some()))
+            let reply = record_fill(&*node, &fill).ok()?;
+let has_forgotten = reply.remembered_ms.is_some_and(|ms| ms * 1_000 <= now_us() - began_us);
+Some((node.id, reply.written_ago_ms.is_some() || has_forgotten))
         }
     };
     let calls = world
         .super_nodes()
         .into_iter()
         .map(|node| world.call_super_node((ME, node.id), RPC_DEADLINE_MS, report.clone()));
-    let (writes, fills) = join(query(world, url), join_all(calls)).await;
-    writes.iter().any(|(process, is_found)| !is_found && fills.contains(&Some((*process, false))))
+    let fills = async { sleep_ms(origin_ms).await; join_all(calls).await };
+let (writes, fills) = join(query(world, url), fills).await;
+writes.iter().any(|(id, is_found)| !is_found && fills.contains(&Some((*id, false))))
 }
 
 /// Returns whether the head is known to be in the index.
