@@ -47,8 +47,11 @@ pub(super) fn run(args: &HistoryArgs) -> Result<(), CliError> {
     if !args.verify {
         let list = control.run(fetch_pages(args))?;
         return print_as(control.json, &list, || match &args.site {
-Some(site) if list.entries.is_empty() => format!("no entries of site {site:?}; `shoal site list` shows the sites\n"),
-_ => format_list(&list) });
+            Some(site) if list.entries.is_empty() => {
+                format!("no entries of site {site:?}; `shoal site list` shows the sites\n")
+            }
+            _ => format_list(&list),
+        });
     }
     let query = args.expect.as_ref().map(|hash| format!("?expect={hash}")).unwrap_or_default();
     let path = format!("/v1/history/verify{query}");

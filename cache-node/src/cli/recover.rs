@@ -204,7 +204,8 @@ mod tests {
 
     #[test]
     fn dry_run_shows_possible_loss_and_the_confirm_command() {
-        let args = RecoverArgs { data_dir: "/data/s".into(), confirm: None, json: false };
+        let args =
+            RecoverArgs { data_dir: "/data/s".into(), confirm: None, json: false, restored: false };
         let text = format_preview(&sample_preview(), &args);
         let expected = [
             "super-0",

@@ -50,8 +50,10 @@ impl SettingsReader<'_> {
         let node = self.node(role);
         let cluster = self.cluster(role);
         let admin = self.admin(tokens);
-        let limit_bytes = machine::memory_bytes().zip(role).map(|(limit, role)| memory::cache_limit_bytes(limit, role));
-let (edge, store) = (self.edge(limit_bytes), self.store(limit_bytes));
+        let limit_bytes = machine::memory_bytes()
+            .zip(role)
+            .map(|(limit, role)| memory::cache_limit_bytes(limit, role));
+        let (edge, store) = (self.edge(limit_bytes), self.store(limit_bytes));
         let egress = self.egress(&variable);
         let log = LogConfig {
             format: self.value(
@@ -360,7 +362,13 @@ let (edge, store) = (self.edge(limit_bytes), self.store(limit_bytes));
     }
 
     /// Reads a size whose default takes at most this `part` of the memory.
-    fn read_memory_size(&mut self, key: &'static str, limit_bytes: Option<u64>, part: u64) -> Option<u64> { let limit_bytes = limit_bytes.filter(|_| !self.is_set(key));
+    fn read_memory_size(
+        &mut self,
+        key: &'static str,
+        limit_bytes: Option<u64>,
+        part: u64,
+    ) -> Option<u64> {
+        let limit_bytes = limit_bytes.filter(|_| !self.is_set(key));
         Some(
             self.optional(key, SIZE_EXPECTED, parse_size)?
                 .min(memory::share_bytes(limit_bytes, part)),

@@ -19,8 +19,8 @@ pub(super) const BUFFER_PART: u64 = 16;
 /// The part of the limit from which a cache takes its defaults. A member with the role `auto` may
 /// have to keep the index too.
 pub(crate) fn cache_limit_bytes(limit_bytes: u64, role: ConfiguredRole) -> u64 {
-let index_bytes = if role == ConfiguredRole::Auto { INDEX_BYTES } else { 0 };
-limit_bytes - index_bytes.min(limit_bytes / 2)
+    let index_bytes = if role == ConfiguredRole::Auto { INDEX_BYTES } else { 0 };
+    limit_bytes - index_bytes.min(limit_bytes / 2)
 }
 
 /// The largest default of a size that may take this `part` of the limit.

@@ -1,16 +1,12 @@
 //! Tests that the nodes' disks form one cache when the content does not fit twice.
 
-use std::time::Duration;
-
 use tempfile::TempDir;
 
 use crate::busy_nodes::sum_metric;
 use crate::common::{
-    Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, share_cluster, until,
-    whole_turn, wide_turn,
+    Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, share_cluster, whole_turn,
+    wide_turn,
 };
-
-const DEADLINE: Duration = Duration::from_secs(60);
 
 fn start(folder: &TempDir, origin: &Origin, budget: &str) -> Cluster {
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);

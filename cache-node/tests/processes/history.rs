@@ -58,8 +58,8 @@ fn every_member_lists_who_changed_what() {
     }
 
     let of_member = succeed(&cluster, "node-0", &["history", "--site", follower]);
-assert!(of_member.starts_with("no entries of site"), "{of_member}");
-let first = succeed(&cluster, "node-0", &["site", "get", name]);
+    assert!(of_member.starts_with("no entries of site"), "{of_member}");
+    let first = succeed(&cluster, "node-0", &["site", "get", name]);
     succeed(&cluster, "super-1", &["site", "set", name, "ttl.default_s=7"]);
     let changed = await_entry(&cluster, &json!({ "action": "site set", "member": "super-1" }));
     succeed(&cluster, "node-0", &["site", "delete", name, "--yes"]);

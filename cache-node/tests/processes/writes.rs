@@ -109,26 +109,28 @@ fn a_write_outlasts_the_tier_and_its_node_and_waits_for_no_dead_member() {
     assert!(members.all(|member| member["state"] == "up"), "the write outlasted a session lease");
 }
 
-
 #[test]
 fn a_fill_is_validated_if_the_voters_cannot_tell_whether_a_write_has_overtaken_it() {
-let _turn = turn();
-for restarts_first in [true, false] {
-let gate = OriginGate::default();
-let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin(gate.clone()));
-let cluster = start_cluster(&folder, &origin);
-let site = cluster.add_site_with(origin.url(), json!({ "key": { "headers": ["accept-language"] } }));
-let revived = std::thread::scope(|scope| {
-scope.spawn(|| send(site.edge(1), "GET", "/held"));
-until("the fill runs", DEADLINE, || origin.requests_for("/held").pop());
-send(site.edge(0), "PUT", "/held");
-cluster.kill("super-0");
-let revived = restarts_first.then(|| cluster.revive("super-0"));
-gate.open();
-revived
-});
-let _revived = revived.unwrap_or_else(|| cluster.revive("super-0"));
-until("a fence", DEADLINE, || (cluster.metric("node-1", "shoal_fences") > 0.0).then_some(()));
-await_version(|| site.edge(1), "/held", 1);
-}
+    let _turn = turn();
+    for restarts_first in [true, false] {
+        let gate = OriginGate::default();
+        let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin(gate.clone()));
+        let cluster = start_cluster(&folder, &origin);
+        let site = cluster
+            .add_site_with(origin.url(), json!({ "key": { "headers": ["accept-language"] } }));
+        let revived = std::thread::scope(|scope| {
+            scope.spawn(|| send(site.edge(1), "GET", "/held"));
+            until("the fill runs", DEADLINE, || origin.requests_for("/held").pop());
+            send(site.edge(0), "PUT", "/held");
+            cluster.kill("super-0");
+            let revived = restarts_first.then(|| cluster.revive("super-0"));
+            gate.open();
+            revived
+        });
+        let _revived = revived.unwrap_or_else(|| cluster.revive("super-0"));
+        until("a fence", DEADLINE, || {
+            (cluster.metric("node-1", "shoal_fences") > 0.0).then_some(())
+        });
+        await_version(|| site.edge(1), "/held", 1);
+    }
 }

@@ -226,7 +226,8 @@ impl FlightJob {
         let (request, key) = (&self.request, self.key());
         let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
         let grantor = self.origin.lease.map(|lease| lease.grantor);
-let is_leased = || { grantor == Some(Grantor::Tier)
+        let is_leased = || {
+            grantor == Some(Grantor::Tier)
                 && purged_keys(
                     &self.inner.secret,
                     &request.site,
@@ -238,9 +239,10 @@ let is_leased = || { grantor == Some(Grantor::Tier)
         if may_be_stored && request.policy.digest.is_none() && !is_leased() {
             let labels = self.labels(&HeaderMap::new()).hashes;
             let (directory, site) = (&self.inner.directory, request.site.name());
-let began_with_tier = grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
-let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
-Box::pin(directory.report_fill(fill)).await;
+            let began_with_tier =
+                grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
+            let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
+            Box::pin(directory.report_fill(fill)).await;
         }
     }
 }

@@ -49,8 +49,8 @@ pub enum Invalidation {
     Soft,
     /// A fence for the key alone.
     KeyOnly,
-/// A soft fence for the key alone.
-SoftKeyOnly,
+    /// A soft fence for the key alone.
+    SoftKeyOnly,
 }
 
 /// The callers that wait for an entry. Each wakes when the last clone of its sender is dropped.
@@ -121,11 +121,11 @@ impl InvalidationQueue {
         let matchers = match kind {
             Invalidation::IfCached => return self.urls.push(url, waiters),
             Invalidation::Hard | Invalidation::Soft => url.matchers().into(),
-            Invalidation::KeyOnly | Invalidation::SoftKeyOnly => vec![Matcher::Key(url.key)], };
-let soft = matches!(kind, Invalidation::Soft | Invalidation::SoftKeyOnly);
+            Invalidation::KeyOnly | Invalidation::SoftKeyOnly => vec![Matcher::Key(url.key)],
+        };
+        let soft = matches!(kind, Invalidation::Soft | Invalidation::SoftKeyOnly);
         for matcher in matchers {
-            self.fences
-                .push(FenceRule { matcher, soft }, waiters.clone());
+            self.fences.push(FenceRule { matcher, soft }, waiters.clone());
         }
     }
 

@@ -22,27 +22,36 @@ const ORIGIN_DELAY_MS: u64 = 60_000;
 /// A response that this node is about to store.
 #[derive(Clone, Copy, Debug)]
 pub struct ReportedFill<'a> {
-/// Its key.
-pub key: ObjectKey,
-/// Its site.
-pub site: &'a str,
-/// The labels of its URL.
-pub labels: &'a [u64],
-/// When it was requested from the origin, in Unix milliseconds.
-pub requested_ms: u64,
-/// The tier worked at that time, so voters may have seen a write since.
-pub began_with_tier: bool,
+    /// Its key.
+    pub key: ObjectKey,
+    /// Its site.
+    pub site: &'a str,
+    /// The labels of its URL.
+    pub labels: &'a [u64],
+    /// When it was requested from the origin, in Unix milliseconds.
+    pub requested_ms: u64,
+    /// The tier worked at that time, so voters may have seen a write since.
+    pub began_with_tier: bool,
 }
 
 /// Whether a write has overtaken a fill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Overtaken { #[default] No, Unknown, Yes }
+enum Overtaken {
+    #[default]
+    No,
+    Unknown,
+    Yes,
+}
 
 /// PURE. What one voter knows about a fill that began `age_ms` ago.
 fn judge_fill(reply: v1::ReportFillReply, age_ms: u64) -> Overtaken {
-if reply.written_ago_ms.is_some_and(|ago| ago <= age_ms) { Overtaken::Yes }
-else if reply.remembered_ms.is_some_and(|span| span <= age_ms) { Overtaken::Unknown }
-else { Overtaken::No }
+    if reply.written_ago_ms.is_some_and(|ago| ago <= age_ms) {
+        Overtaken::Yes
+    } else if reply.remembered_ms.is_some_and(|span| span <= age_ms) {
+        Overtaken::Unknown
+    } else {
+        Overtaken::No
+    }
 }
 
 impl Directory {
@@ -60,29 +69,38 @@ impl Directory {
     }
 
     /// Lets later writes find a fill, and invalidates it if an earlier one may have overtaken it.
-pub async fn report_fill(&self, fill: ReportedFill<'_>) {
-let kind = match self.check_fill(fill).await {
-Overtaken::Yes => Invalidation::KeyOnly,
-Overtaken::Unknown if fill.began_with_tier => Invalidation::SoftKeyOnly,
-Overtaken::Unknown | Overtaken::No => return,
-};
-self.invalidate(UrlPurge { key: fill.key, site: fill.site.to_owned(), variants: 0 }, kind).await;
-}
+    pub async fn report_fill(&self, fill: ReportedFill<'_>) {
+        let kind = match self.check_fill(fill).await {
+            Overtaken::Yes => Invalidation::KeyOnly,
+            Overtaken::Unknown if fill.began_with_tier => Invalidation::SoftKeyOnly,
+            Overtaken::Unknown | Overtaken::No => return,
+        };
+        self.invalidate(UrlPurge { key: fill.key, site: fill.site.to_owned(), variants: 0 }, kind)
+            .await;
+    }
 
-async fn check_fill(&self, fill: ReportedFill<'_>) -> Overtaken {
-if !self.has_session_lease() { return Overtaken::Unknown; }
-let request = &v1::ReportFillRequest { node_id: self.config.me.node_id, key: fill.key.to_wire(),
-labels: fill.labels.iter().copied().take(PORTABLE_LABELS_MAX).collect() };
-let judge = |reply| judge_fill(reply, clock::unix_ms().saturating_sub(fill.requested_ms));
-let replies = self.call_voters(|mut client| async move { Ok(client.report_fill(request.clone()).await?.map(judge)) });
-replies.await.ok().and_then(|all| all.into_iter().max()).unwrap_or(Overtaken::Unknown)
-}
+    async fn check_fill(&self, fill: ReportedFill<'_>) -> Overtaken {
+        if !self.has_session_lease() {
+            return Overtaken::Unknown;
+        }
+        let request = &v1::ReportFillRequest {
+            node_id: self.config.me.node_id,
+            key: fill.key.to_wire(),
+            labels: fill.labels.iter().copied().take(PORTABLE_LABELS_MAX).collect(),
+        };
+        let judge = |reply| judge_fill(reply, clock::unix_ms().saturating_sub(fill.requested_ms));
+        let replies = self.call_voters(|mut client| async move {
+            Ok(client.report_fill(request.clone()).await?.map(judge))
+        });
+        replies.await.ok().and_then(|all| all.into_iter().max()).unwrap_or(Overtaken::Unknown)
+    }
 
-/// Like [`Directory::report_fill`], for an object that was filled without the tier.
+    /// Like [`Directory::report_fill`], for an object that was filled without the tier.
     pub async fn report_tierless_fill(&self, head: &ObjectHead) {
         let requested_ms = head.freshness.response_time_ms.saturating_sub(ORIGIN_DELAY_MS);
         let (key, site, labels) = (head.key, &head.site, &head.labels.hashes);
-self.report_fill(ReportedFill { key, site, labels, requested_ms, began_with_tier: false }).await;
+        self.report_fill(ReportedFill { key, site, labels, requested_ms, began_with_tier: false })
+            .await;
     }
 
     /// Returns the replies of at least a majority. A voter of an earlier version gives the default.

@@ -90,7 +90,9 @@ impl HistoryChain {
         let mut matching = older.filter(|entry| {
             let event = v1::HistoryEvent::decode(entry.event.clone()).unwrap_or_default();
             let mut sites = event.site_before.iter().chain(&event.site_after);
-            let is_of_site = query.subject == event.subject && !event.action.starts_with("members "); (query.subject.is_empty() || is_of_site)
+            let is_of_site =
+                query.subject == event.subject && !event.action.starts_with("members ");
+            (query.subject.is_empty() || is_of_site)
                 && (query.revision == 0 || sites.any(|site| site.position == query.revision))
         });
         let page = matching.by_ref().take(HISTORY_PAGE_MAX.min(query.limit as usize));

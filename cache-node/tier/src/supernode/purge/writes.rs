@@ -25,15 +25,15 @@ const GENERATION_HASHES_MAX: usize = 100_000;
 pub(in super::super) struct UnfencedWrites {
     newer: HashMap<u64, u64>,
     older: HashMap<u64, u64>,
-/// Writes up to this time may be forgotten. 0 is the start of the process.
-forgotten_ms: u64,
+    /// Writes up to this time may be forgotten. 0 is the start of the process.
+    forgotten_ms: u64,
 }
 
 impl UnfencedWrites {
     fn record(&mut self, now_ms: u64, hash: u64) {
         if self.newer.len() >= GENERATION_HASHES_MAX {
             self.forgotten_ms = self.older.values().copied().fold(self.forgotten_ms, u64::max);
-self.older = std::mem::take(&mut self.newer);
+            self.older = std::mem::take(&mut self.newer);
         }
         self.newer.insert(hash, now_ms);
     }
@@ -94,8 +94,8 @@ pub(in super::super) fn record_fill(
     let hashes = || list_hashes(&fill.key, &fill.labels);
     env.index().url_filter(|filter| filter.insert(hashes()));
     let age_ms = |at| env.now_ms().saturating_sub(at);
-Ok(env.unfenced_writes(|writes| v1::ReportFillReply {
-written_ago_ms: hashes().filter_map(|it| writes.find_ms(it)).max().map(age_ms),
-remembered_ms: Some(age_ms(writes.forgotten_ms)),
-}))
+    Ok(env.unfenced_writes(|writes| v1::ReportFillReply {
+        written_ago_ms: hashes().filter_map(|it| writes.find_ms(it)).max().map(age_ms),
+        remembered_ms: Some(age_ms(writes.forgotten_ms)),
+    }))
 }

@@ -79,24 +79,28 @@ async fn query(world: &Arc<SimWorld>, url: &v1::WrittenUrl) -> Vec<(u64, bool)> 
 /// Returns whether a super-node has answered both a write and a fill without either seeing the other.
 /// One that has restarted in between must admit that it does not remember.
 async fn race(world: &Arc<SimWorld>, url: &v1::WrittenUrl, fill: v1::ReportFillRequest) -> bool {
-let (delay_ms, began_us) = (url.variants % 20, now_us());
-let origin_ms = if url.variants.is_multiple_of(3) { WRITE_EVERY_MS } else { 0 };
-let report = move |node: Arc<SimSuperNode>| {
+    let (delay_ms, began_us) = (url.variants % 20, now_us());
+    let origin_ms = if url.variants.is_multiple_of(3) { WRITE_EVERY_MS } else { 0 };
+    let report = move |node: Arc<SimSuperNode>| {
         let fill = fill.clone();
         async move {
             sleep_ms(delay_ms).await;
             let reply = record_fill(&*node, &fill).ok()?;
-let has_forgotten = reply.remembered_ms.is_some_and(|ms| ms * 1_000 <= now_us() - began_us);
-Some((node.id, reply.written_ago_ms.is_some() || has_forgotten))
+            let has_forgotten =
+                reply.remembered_ms.is_some_and(|ms| ms * 1_000 <= now_us() - began_us);
+            Some((node.id, reply.written_ago_ms.is_some() || has_forgotten))
         }
     };
     let calls = world
         .super_nodes()
         .into_iter()
         .map(|node| world.call_super_node((ME, node.id), RPC_DEADLINE_MS, report.clone()));
-    let fills = async { sleep_ms(origin_ms).await; join_all(calls).await };
-let (writes, fills) = join(query(world, url), fills).await;
-writes.iter().any(|(id, is_found)| !is_found && fills.contains(&Some((*id, false))))
+    let fills = async {
+        sleep_ms(origin_ms).await;
+        join_all(calls).await
+    };
+    let (writes, fills) = join(query(world, url), fills).await;
+    writes.iter().any(|(id, is_found)| !is_found && fills.contains(&Some((*id, false))))
 }
 
 /// Returns whether the head is known to be in the index.
