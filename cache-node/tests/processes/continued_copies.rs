@@ -10,11 +10,11 @@ use serde_json::json;
 use crate::common::{AfterReply, ClusterSetup, ScriptedOrigin, generate_bytes, turn, until};
 
 const DEADLINE: Duration = Duration::from_secs(30);
-/// Small enough that the other node copies the chunks as they arrive.
-const LENGTH: usize = 900_000;
+/// Too large to be sent whole. The origin is slow, so the other node copies the chunks as they arrive.
+const LENGTH: usize = 1_048_577;
 const TOKEN: [(&str, &str); 1] = [("authorization", "Bearer ann")];
 
-/// Starts an origin that requires the token, and stalls halfway through any response that is not a
+/// Starts an origin that requires the token, and stalls in any response that is not a
 /// range.
 fn start_origin() -> ScriptedOrigin {
     let content = generate_bytes(1, LENGTH);
@@ -26,7 +26,7 @@ fn start_origin() -> ScriptedOrigin {
         }
         let Some((first, last)) = asked.range else {
             write!(out, "HTTP/1.1 200 OK\r\n{LINES}: {LENGTH}\r\n\r\n")?;
-            out.write_all(&content[..LENGTH / 2])?;
+            out.write_all(&content[..LENGTH / 3])?;
             thread::sleep(DEADLINE * 2);
             return Ok(AfterReply::Close);
         };

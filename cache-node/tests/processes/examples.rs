@@ -9,7 +9,7 @@ use crate::common::{Cluster, ClusterSetup, Origin, binary, run, shoal, turn};
 use crate::names::start_upstreams;
 
 /// Commands whose examples run.
-const RUN: [&str; 20] = [
+const RUN: [&str; 21] = [
     "status",
     "get",
     "ls",
@@ -26,6 +26,7 @@ const RUN: [&str; 20] = [
     "sign",
     "members",
     "members list",
+    "history",
     "verify",
     "certs",
     "completion",

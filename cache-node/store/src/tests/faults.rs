@@ -95,11 +95,13 @@ async fn object_is_never_stored_after_a_failed_sync() {
     for errno in [Errno::IO, Errno::NOSPC] {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), 64 * MIB, 0).await;
-        let partial = store.begin(head(1, Some(CHUNK))).await.unwrap();
-        write(&partial, 0, body(1, CHUNK)).await.unwrap();
+        let partial = store.begin(head(1, Some(SYNCED))).await.unwrap();
+        for (index, chunk) in chunks(&body(1, SYNCED)) {
+            write(&partial, index, chunk).await.unwrap();
+        }
         fail_next(&store, FileOperation::Sync, errno);
-        partial.finish(CHUNK as u64).await.unwrap_err();
-        let error = partial.finish(CHUNK as u64).await.unwrap_err();
+        partial.finish(SYNCED as u64).await.unwrap_err();
+        let error = partial.finish(SYNCED as u64).await.unwrap_err();
         assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
         assert!(store.get(&key(1)).await.is_none());
         drop(partial);
@@ -200,11 +202,11 @@ fn cut_power(store: &Store, from: &Path, to: &Path, seed: u64) {
 #[tokio::test]
 async fn power_failure_loses_only_the_newest_objects_and_corrupts_none() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path(), 3 * MIB, 0).await;
+    let store = open(dir.path(), 12 * MIB, 0).await;
     let mut found = 0;
     for seed in 0..20 {
         for number in seed * 6..seed * 6 + 6 {
-            put(&store, number, [300, CHUNK + 1, 70 * KIB][(number % 3) as usize]).await;
+            put(&store, number, [300, SYNCED, 70 * KIB][(number % 3) as usize]).await;
         }
         let filling = store.begin(head(10_000 + seed, Some(2 * CHUNK))).await.unwrap();
         write(&filling, 0, body(1, CHUNK)).await.unwrap();
@@ -212,15 +214,21 @@ async fn power_failure_loses_only_the_newest_objects_and_corrupts_none() {
         cut_power(&store, dir.path(), after.path(), seed);
         drop(filling);
 
-        let store = open(after.path(), 3 * MIB, 0).await;
-        assert!(store.usage().bytes <= 3 * MIB as u64);
+        let store = open(after.path(), 12 * MIB, 0).await;
+        assert!(store.usage().bytes <= 12 * MIB as u64);
         scrub::done(&store.shared).await;
         for (key, _) in store.list(None, LIST_MAX) {
             let number = u64::from_be_bytes(key.as_bytes()[..8].try_into().unwrap());
             assert!(number < 10_000, "never finished");
-            assert_stored(&store, number, [300, CHUNK + 1, 70 * KIB][(number % 3) as usize]).await;
+            // A small file may not have reached the disk. Its first read then drops it.
+            if number % 3 == 2 && read(&store.get(&key).await.unwrap()).await.is_err() {
+                assert!(store.get(&key).await.is_none());
+                continue;
+            }
+            assert_stored(&store, number, [300, SYNCED, 70 * KIB][(number % 3) as usize]).await;
             found += 1;
         }
+        store.shared.disk.reclaim_waiting();
         let large = |number: u64| !number.is_multiple_of(3);
         let listed = store.list(None, LIST_MAX).into_iter();
         let stored = listed
@@ -228,4 +236,14 @@ async fn power_failure_loses_only_the_newest_objects_and_corrupts_none() {
         assert_eq!(files(after.path()).len(), stored.count(), "no leftovers");
     }
     assert!(found > 100, "{found} objects survived");
+}
+
+#[tokio::test]
+async fn a_small_protected_file_survives_a_power_failure() {
+    let (dir, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = open(dir.path(), 3 * MIB, 0).await;
+    let object = put(&store, 1, CHUNK).await.object_id();
+    store.protect(vec![(key(1), object)]).await.unwrap();
+    cut_power(&store, dir.path(), after.path(), 0);
+    assert_stored(&*open(after.path(), 3 * MIB, 0).await, 1, CHUNK).await;
 }

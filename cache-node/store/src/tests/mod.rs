@@ -38,6 +38,8 @@ use crate::metrics::Metrics;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * 1024;
 const CHUNK: usize = shoal_proto::limits::CHUNK_BYTES_MIN as usize;
+/// The shortest body that is synced before it is stored.
+const SYNCED: usize = shoal_proto::limits::SMALL_OBJECT_BYTES_MAX as usize + 1;
 
 fn key(number: u64) -> ObjectKey {
     let mut bytes = [0; 32];

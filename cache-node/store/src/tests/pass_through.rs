@@ -71,7 +71,7 @@ async fn unstorable_object_without_readers_is_abandoned() {
 async fn a_small_object_that_cannot_be_stored_is_whole_in_memory() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
-    let body = body(1, 3 * CHUNK);
+    let body = body(1, SYNCED);
     let partial = store.begin(head(1, None)).await.unwrap();
     pass(&partial, &body).await.unwrap();
     fail_next(&store, FileOperation::Sync, Errno::IO);

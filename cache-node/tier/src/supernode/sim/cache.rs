@@ -233,7 +233,9 @@ impl SimNode {
 
     /// Returns an object that may be served without a call.
     pub(super) fn local(&self, key: u8) -> Option<SimObject> {
-        let found = self.stored(key).filter(|found| self.is_current(found));
+        let is_unchecked = self.world.is_planted(PlantedBug::BorrowedIgnoresFences)
+            && self.memory(|soft| soft.borrowed.contains_key(&key));
+        let found = self.stored(key).filter(|found| is_unchecked || self.is_current(found));
         found.filter(|_| self.lease_holds())
     }
 

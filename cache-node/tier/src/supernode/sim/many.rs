@@ -121,7 +121,11 @@ pub(super) fn run_many(
                         if seed >= first + count {
                             return;
                         }
-                        let outcome = run(SimPlan::from_seed(seed), planted, false);
+                        let plan = SimPlan::from_seed(seed);
+                        if planted.is_some_and(|bug| !bug.may_show_in(&plan)) {
+                            continue;
+                        }
+                        let outcome = run(plan, planted, false);
                         let mut summary = lock();
                         summary.add(outcome);
                         let failures_max = if planted.is_some() { 1 } else { FAILURES_MAX };

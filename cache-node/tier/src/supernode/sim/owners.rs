@@ -8,7 +8,7 @@ use shoal_proto::NodeId;
 use super::super::raft::simulated::now_us;
 use super::cache::{SimNode, SimObject};
 use super::clocks::DatedObject;
-use super::planted::PlantedBug;
+
 use super::world::object_key;
 use crate::clock;
 use crate::fences::FenceVerdict;
@@ -85,9 +85,6 @@ impl SimNode {
 
     /// The part of a pass of the fences that concerns borrowed objects.
     pub(super) fn forget_purged_borrowed(&self) {
-        if self.world.is_planted(PlantedBug::PassSkipsBorrowed) {
-            return;
-        }
         self.memory(|soft| {
             soft.borrowed.retain(|_, it| !it.with_fence_subject(|of| soft.fences.should_remove(of)))
         });

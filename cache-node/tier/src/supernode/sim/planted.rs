@@ -7,6 +7,8 @@
 //! harmless, because a node uses it only under a session lease. A lease that is counted from its
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
+use super::plan::{SimAccident, SimFault, SimPlan};
+
 /// All bugs, each with the invariants that may catch it.
 pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
@@ -36,7 +38,7 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
     (PlantedBug::LeaseEndedBeforeApplied, &[super::batches::LEASE_OUTLASTS]),
     (PlantedBug::TrustWithoutLease, &[PURGE]),
     (PlantedBug::AckWithoutFences, &[PURGE]),
-    (PlantedBug::PassSkipsBorrowed, &[PURGE]),
+    (PlantedBug::BorrowedIgnoresFences, &[PURGE]),
     (
         PlantedBug::ReusedNodeId,
         &[DURABLE, "one vote per term", "no panic", "election safety", INDEX],
@@ -103,8 +105,8 @@ pub(in crate::supernode) enum PlantedBug {
     TrustWithoutLease,
     /// A node acknowledges fences that it did not apply.
     AckWithoutFences,
-    /// A node forgets fences without applying them to its borrowed objects.
-    PassSkipsBorrowed,
+    /// A node checks only the objects on its disk against fences.
+    BorrowedIgnoresFences,
     /// A super-node that lost its disk comes back under its old id.
     ReusedNodeId,
     /// A voter is removed although the remaining voters are not a quorum.
@@ -129,4 +131,20 @@ pub(in crate::supernode) enum PlantedBug {
     PinReleasedBeforeCopy,
     /// A keeper releases a pinned object although it confirmed its copy during the survey.
     PinReleasedAfterConfirming,
+}
+
+impl PlantedBug {
+    /// False if the bug needs a rare accident that the plan lacks.
+    pub(super) fn may_show_in(self, plan: &SimPlan) -> bool {
+        let mut faults = plan.faults.iter().map(|(_, fault)| fault);
+        match self {
+            Self::RestoreJudgedByPosition => faults.any(|it| {
+                matches!(it, SimFault::Accident(SimAccident::RestoredTier { away_ms: 1.., .. }))
+            }),
+            Self::RestoredVoterTrustsItsLog => faults.any(|it| {
+                matches!(it, SimFault::Accident(SimAccident::RestoredFollower { tempts: true, .. }))
+            }),
+            _ => true,
+        }
+    }
 }
