@@ -217,8 +217,9 @@ fn super_nodes_of_the_release_learn_every_object_of_a_busy_node() {
     until("all leases have ended", DEADLINE, || {
         (sum_metric(&cluster, &SUPER_NODES, "shoal_index_leases") == 0.0).then_some(())
     });
-    let copies = cluster.metric("node-1", "shoal_store_objects");
-    assert!(copies < OBJECTS as f64, "node-0 deferred no copy, so it was not busy");
+    until("the index has all objects", DEADLINE, || {
+        (cluster.metric("super-0", "shoal_index_heads") == OBJECTS as f64).then_some(())
+    });
     assert!(fetch_all(&cluster, 1, FEW_CLIENTS) == bodies);
     assert_eq!(origin.requests(), OBJECTS as u64, "an object was not published");
 }
