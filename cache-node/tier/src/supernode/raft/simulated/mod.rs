@@ -131,7 +131,6 @@ pub(in crate::supernode) struct SimRaft {
     id: u64,
     core: SimRaftCore,
     pacemaker: Arc<Pacemaker<Types, machine::SimStateMachine>>,
-    planted: Option<PlantedBug>,
     applied: openraft::alias::WatchReceiverOf<Types, u64>,
     observer: Arc<dyn Observer>,
     probe: StateProbe,
@@ -177,13 +176,12 @@ impl SimRaft {
         let core = SimRaftCore::new(parts.id, Arc::new(settings), network, log, machine).await;
         let core = core.map_err(|error| error.to_string())?;
         let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(|error| error.message)?;
-        let (mut rng, planted) = (parts.rng, parts.planted);
+        let mut rng = parts.rng;
         Types::spawn(Arc::clone(&pacemaker).run(move || rng.next().to_le_bytes()[0]));
         let raft = Self {
             id: parts.id,
             core,
             pacemaker,
-            planted,
             answered,
             applied,
             observer: parts.observer,
