@@ -173,6 +173,12 @@ impl Pace {
         self.longest = self.longest.max(last);
     }
 
+    /// Plants a bug: a vote depends only on the local log.
+    #[cfg(test)]
+    pub(super) fn forget_other_logs(&mut self) {
+        (self.restarted_ms, self.committed) = (None, None);
+    }
+
     /// Notes that the log is durable up to `last`, and matches that of `leader`.
     pub(super) fn record_confirmed(&mut self, leader: Vote, last: Option<LogId>) {
         if !self.has_confirmed(leader, last) {

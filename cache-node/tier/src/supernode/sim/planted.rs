@@ -10,7 +10,7 @@
 use super::plan::{SimAccident, SimFault, SimPlan};
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 31] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
@@ -50,6 +50,7 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 31] = [
     (PlantedBug::HeartbeatDeadlineFixed, &[super::hardware::WORKS]),
     (PlantedBug::HungDiskUnnoticed, &[super::hardware::WORKS]),
     (PlantedBug::RestoredFollowerIgnored, &["no panic", "heals"]),
+    (PlantedBug::RestoredVoterTrustsItsLog, &["leader completeness"]),
     (PlantedBug::FounderAsksNobody, &["a cluster has one tier"]),
     (PlantedBug::PinReleasedBeforeCopy, &[super::pins::LAST_COPY]),
     (PlantedBug::PinReleasedAfterConfirming, &[super::pins::LAST_COPY]),
@@ -120,6 +121,8 @@ pub(in crate::supernode) enum PlantedBug {
     HungDiskUnnoticed,
     /// A leader does not send entries again that a follower has acknowledged before.
     RestoredFollowerIgnored,
+    /// A voter whose disk was restored judges candidates by its own log alone.
+    RestoredVoterTrustsItsLog,
     /// A restored log counts as intact once it has grown beyond a node's newest fence.
     RestoreJudgedByPosition,
     /// A founder with an empty disk founds a tier without asking the others for theirs.
@@ -134,9 +137,14 @@ impl PlantedBug {
     /// False if the bug needs a rare accident that the plan lacks.
     pub(super) fn may_show_in(self, plan: &SimPlan) -> bool {
         let mut faults = plan.faults.iter().map(|(_, fault)| fault);
-        self != Self::RestoreJudgedByPosition
-            || faults.any(|it| {
+        match self {
+            Self::RestoreJudgedByPosition => faults.any(|it| {
                 matches!(it, SimFault::Accident(SimAccident::RestoredTier { away_ms: 1.., .. }))
-            })
+            }),
+            Self::RestoredVoterTrustsItsLog => faults.any(|it| {
+                matches!(it, SimFault::Accident(SimAccident::RestoredFollower { tempts: true, .. }))
+            }),
+            _ => true,
+        }
     }
 }

@@ -12,6 +12,9 @@ use super::planted::PlantedBug;
 
 /// How long a lagging voter stays cut off from the leader after the restore, in milliseconds.
 const TEMPTED_MS: u64 = 4_000;
+/// How long the restored voter then hears only the lagging one, in milliseconds. A leader needs about as
+/// long to reconnect to a restarted process.
+const UNHEARD_MS: u64 = 1_300;
 
 /// How long a restored tier is down, in milliseconds. No message is under way for so long.
 const DOWN_MS: u64 = 500;
@@ -113,7 +116,8 @@ impl SimFaultInjector {
         let restore = async {
             sleep_ms(age_ms).await;
             self.restore_disks(restored, snapshot);
-            self.restart(restored).await;
+            let unheard = if tempts { vec![(leader, restored)] } else { Vec::new() };
+            futures::future::join(self.cut(unheard, UNHEARD_MS), self.restart(restored)).await;
         };
         futures::future::join(self.cut(links, age_ms + TEMPTED_MS), restore).await;
         true

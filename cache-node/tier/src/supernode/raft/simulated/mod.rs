@@ -131,6 +131,7 @@ pub(in crate::supernode) struct SimRaft {
     id: u64,
     core: SimRaftCore,
     pacemaker: Arc<Pacemaker<Types, machine::SimStateMachine>>,
+    planted: Option<PlantedBug>,
     applied: openraft::alias::WatchReceiverOf<Types, u64>,
     observer: Arc<dyn Observer>,
     probe: StateProbe,
@@ -176,12 +177,13 @@ impl SimRaft {
         let core = SimRaftCore::new(parts.id, Arc::new(settings), network, log, machine).await;
         let core = core.map_err(|error| error.to_string())?;
         let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(|error| error.message)?;
-        let mut rng = parts.rng;
+        let (mut rng, planted) = (parts.rng, parts.planted);
         Types::spawn(Arc::clone(&pacemaker).run(move || rng.next().to_le_bytes()[0]));
         let raft = Self {
             id: parts.id,
             core,
             pacemaker,
+            planted,
             answered,
             applied,
             observer: parts.observer,

@@ -142,6 +142,10 @@ impl Link<Types> for SimLink {
 /// Handles a message from another super-node.
 pub(super) async fn handle(raft: &SimRaft, message: RaftMessage) -> Result<RaftMessage, String> {
     let (core, pacemaker) = (&raft.core, &raft.pacemaker);
+    let is_election = matches!(message, RaftMessage::Vote(_) | RaftMessage::PreVote(_));
+    if is_election && raft.planted == Some(PlantedBug::RestoredVoterTrustsItsLog) {
+        pacemaker.pace.with(|pace, _| pace.forget_other_logs());
+    }
     let reply = match message {
         RaftMessage::Append(bytes) => {
             let request = wire::append_from_wire(decode(&bytes)?).map_err(text)?;
