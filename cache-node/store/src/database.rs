@@ -29,7 +29,10 @@ const WRITE_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The most memory of all write buffers, as a multiple of one buffer.
 const WRITE_BUFFERS_MAX: usize = 3;
 /// The largest write-ahead log, as a multiple of one write buffer.
-const LOG_BUFFERS_MAX: u64 = 4;
+const LOG_BUFFERS_MAX: u64 = 2;
+/// Flushed write buffers that start a compaction. Each compaction rewrites most small bodies of a full
+/// store, so fewer of them save writes, and keep evicted bodies on disk for longer.
+const COMPACT_AFTER_BUFFERS: i32 = 6;
 const TABLE_FILES_OPEN_MAX: i32 = 128;
 const BACKGROUND_JOBS_MAX: i32 = 2;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
@@ -136,6 +139,7 @@ fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
         options.set_block_based_table_factory(&table);
         options.set_write_buffer_size(write_buffer_bytes);
         options.set_compression_type(compression);
+        options.set_level_zero_file_num_compaction_trigger(COMPACT_AFTER_BUFFERS);
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(WRITE_BUFFER_FILTER_SHARE);
         ColumnFamilyDescriptor::new(name, options)

@@ -339,6 +339,11 @@ impl Store {
         write(&self.shared.table).set_duplicates(duplicates);
     }
 
+    /// Adds to the list of [`Store::set_duplicates`].
+    pub fn add_duplicate(&self, key: ObjectKey, object: ObjectId) {
+        write(&self.shared.table).add_duplicate(key, object);
+    }
+
     /// Whether an object has been used often enough to outlast new ones.
     pub fn is_popular(&self, key: &ObjectKey) -> bool {
         read(&self.shared.table).is_popular(key)

@@ -298,7 +298,7 @@ impl ObjectTable {
     /// Inserts an object and returns the one that it replaces.
     pub(super) fn insert(&mut self, key: ObjectKey, entry: TableEntry) -> Option<TableEntry> {
         self.written_bytes += entry.bytes();
-        entry.on_use(self.written_bytes);
+        entry.on_use(self.written_bytes.max(self.find_last_use(&key).unwrap_or(0)));
         self.departed.recall(&key);
         if entry.is_protected {
             let replaced = self.take(&key);
@@ -376,6 +376,15 @@ impl ObjectTable {
 
     pub(super) fn set_duplicates(&mut self, duplicates: Vec<(ObjectKey, ObjectId)>) {
         self.duplicates = duplicates.into();
+    }
+
+    /// Adds a new duplicate. It leaves the small queue, where it would shorten the stay of last copies.
+    pub(super) fn add_duplicate(&mut self, key: ObjectKey, object: ObjectId) {
+        if let Some(bytes) = self.get(&key).filter(|it| !it.is_protected).map(TableEntry::bytes) {
+            self.eviction.on_remove(&key_prefix(&key));
+            self.eviction.on_restore(key_prefix(&key), bytes);
+            self.duplicates.push_back((key, object));
+        }
     }
 
     /// Removes a duplicate that is cold once `needed_bytes` are stored.

@@ -1,11 +1,13 @@
 //! Tests that the nodes' disks form one cache when the content does not fit twice.
 
+use std::time::Duration;
+
 use tempfile::TempDir;
 
 use crate::busy_nodes::sum_metric;
 use crate::common::{
-    Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, share_cluster, whole_turn,
-    wide_turn,
+    Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, share_cluster, until,
+    whole_turn, wide_turn,
 };
 
 fn start(folder: &TempDir, origin: &Origin, budget: &str) -> Cluster {
@@ -132,4 +134,21 @@ fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
         assert!(status.contains("hit") && !status.contains("peer"), "{status}");
     }
     assert_eq!(count_misses(at, &[1], POPULAR), 0);
+}
+
+/// The index forgets such objects, so a client's write might not invalidate them.
+#[test]
+fn objects_do_not_stay_in_memory_after_the_loss_of_their_only_disk() {
+    const POPULAR: (usize, usize) = (36, 2_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    let at = (&cluster, &origin);
+    count_misses(at, &[0, 1, 2], (200, 300_000));
+    for _ in 0..4 {
+        count_misses(at, &[0], POPULAR);
+    }
+    cluster.kill("node-1");
+    until("node-0 fetches them again", Duration::from_secs(30), || {
+        (count_misses(at, &[0], POPULAR) > 0).then_some(())
+    });
 }

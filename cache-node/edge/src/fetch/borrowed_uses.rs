@@ -1,7 +1,8 @@
 //! Tells owners how often this node has served their objects from its memory. They would otherwise evict
 //! the most popular objects, for which nobody calls them.
 //!
-//! An object that its owner has evicted is dropped here too, since the index no longer knows it.
+//! An object that its owner has evicted or lost is dropped here too: the index no longer knows it, so a
+//! client's write might not invalidate it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use futures::StreamExt;
 use shoal_proto::ObjectKey;
 
 use super::{Fetcher, FetcherState};
+use crate::clock;
 use crate::membership::Member;
 use crate::membership::owners::find_owner;
 
@@ -18,6 +20,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// A report is due once the budget divided by this number was stored. The owners have stored as much,
 /// and evict an unused object after a tenth.
 const REPORT_AFTER_PART: u64 = 24;
+/// Otherwise the pause after a report is at least this long, and this many times as long as the report.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_FACTOR: u32 = 50;
 /// Most keys per call.
 const KEYS_PER_CALL_MAX: usize = 4_096;
 const OWNERS_AT_ONCE: usize = 8;
@@ -27,14 +32,24 @@ impl Fetcher {
     pub async fn report_borrowed_uses(self) {
         let inner = &self.inner;
         let step_bytes = inner.store.usage().budget_bytes / REPORT_AFTER_PART;
+        let (mut pause, mut epoch) = (PAUSE_MIN, inner.directory.view().epoch);
         loop {
-            let due_bytes = inner.store.written_bytes() + step_bytes;
-            while inner.store.written_bytes() <= due_bytes {
+            let (due_bytes, paused_at) =
+                (inner.store.written_bytes() + step_bytes, clock::monotonic());
+            let is_due =
+                || inner.store.written_bytes() > due_bytes || clock::since(paused_at) >= pause;
+            while !is_due() || !inner.directory.has_session_lease() {
                 tokio::time::sleep(TICK).await;
             }
             let (view, mut by_owner) = (inner.directory.view(), HashMap::<_, Vec<_>>::new());
+            // Unused objects are checked only if their owners may have lost them.
+            let checks_all = std::mem::replace(&mut epoch, view.epoch) != view.epoch
+                || inner.store.written_bytes() > due_bytes;
+            let begun = clock::monotonic();
             for (key, count) in inner.store.take_borrowed_uses() {
-                if let Some(owner) = find_owner(&view, &key) {
+                if (count > 0 || checks_all)
+                    && let Some(owner) = find_owner(&view, &key)
+                {
                     by_owner.entry(owner.id).or_default().push((key, count));
                 }
                 tokio::task::coop::consume_budget().await;
@@ -44,12 +59,16 @@ impl Fetcher {
                 .filter_map(|(owner, uses)| Some(inner.report_uses(view.member(owner)?, uses)))
                 .collect();
             futures::stream::iter(reports).buffer_unordered(OWNERS_AT_ONCE).count().await;
+            pause = PAUSE_MIN.max(clock::since(begun) * PAUSE_FACTOR);
         }
     }
 }
 
 impl FetcherState {
     async fn report_uses(&self, owner: &Member, uses: Vec<(ObjectKey, u8)>) {
+        if owner.id == self.directory.node_id() {
+            return uses.iter().for_each(|(key, _)| self.store.forget_borrowed(key));
+        }
         for uses in uses.chunks(KEYS_PER_CALL_MAX) {
             let Ok(are_stored) = self.exchange.report_uses(owner, uses).await else { return };
             for ((key, _), _) in uses.iter().zip(are_stored).filter(|(_, is_stored)| !is_stored) {

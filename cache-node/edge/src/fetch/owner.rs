@@ -28,7 +28,8 @@ impl ObjectOwner for Fetcher {
             let stored = if kind == ExchangeKind::Relay {
                 Box::pin(inner.relay(key)).await
             } else {
-                inner.store.get(&key).await
+                // Only what the index knows: a write may miss what this node has borrowed from a lost owner.
+                inner.store.get(&key).await.filter(|it| !it.is_borrowed())
             };
             inner.pack(&*stored?).await
         };

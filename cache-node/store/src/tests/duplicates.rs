@@ -30,7 +30,8 @@ fn mark(store: &Store, numbers: &[u64]) {
 async fn duplicates_are_evicted_first() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path()).await;
-    mark(&store, &[1, 3, 5, 7, 9]);
+    mark(&store, &[1, 3, 5, 7]);
+    store.add_duplicate(key(9), store.locate(&key(9)).unwrap());
     for number in 0..ROOM / 2 {
         put(&store, 100 + number, SMALL).await;
     }
@@ -47,6 +48,8 @@ async fn duplicates_stay_while_they_are_read_or_expected() {
     }
     mark(&store, &[0, 1, 2]);
     store.expect_use(&key(1));
+    // A copy that replaces the object is expected too.
+    put(&store, 1, SMALL).await;
     for number in 100..110 {
         drop(store.get(&key(0)).await.unwrap());
         put(&store, number, SMALL).await;

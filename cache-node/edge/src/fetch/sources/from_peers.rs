@@ -80,13 +80,30 @@ impl FlightJob {
             }
         };
         match pulled {
-            Ok(()) => self.finish_pull(&live, manifest.length()).await,
+            Ok(()) => {
+                let step = self.finish_pull(&live, manifest.length()).await;
+                self.mark_if_duplicate(&holders);
+                step
+            }
             Err(GatherError::Slow) => self.leave_slow_holders(holders),
             Err(GatherError::Stuck { last }) => {
                 tracing::debug!(error = %last, "no holder sent the whole object");
                 self.exclude_holders(holders.ids())
             }
             Err(error) => self.end_gathering(error),
+        }
+    }
+
+    /// Marks a pulled copy before the next search for duplicates: the client's next download needs room
+    /// at once, and would evict last copies.
+    fn mark_if_duplicate(&self, holders: &ObjectHolders) {
+        let (store, key) = (&self.inner.store, self.key());
+        let owner = self
+            .inner
+            .find_other_owner(&key)
+            .filter(|_| !store.has_spare_room(store.usage().budget_bytes / 2));
+        if owner.is_some_and(|owner| holders.nodes.iter().any(|node| node.id == owner.id)) {
+            store.add_duplicate(key, holders.object);
         }
     }
 
