@@ -3,11 +3,11 @@
 # release.sh [PROGRAM...]. The folder has the release's `deploy/`, and each PROGRAM (shoal or
 # shoal-operator), which is built once, without optimisation.
 #
-#   RELEASE   the commit; the last one of 0.1 by default
+#   RELEASE   the commit; the last release by default
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-release=${RELEASE:-53f7af44}
+release=${RELEASE:-4d7cdd6}
 commit=$(git rev-parse --verify --quiet "$release^{commit}") || {
     printf 'ci/release.sh: this clone has no commit %s: run git fetch --unshallow\n' "$release" >&2
     exit 69

@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-previous=${PREVIOUS:-$(RELEASE=${RELEASE:-4d7cdd6} ci/release.sh shoal)/shoal}
+previous=${PREVIOUS:-$(ci/release.sh shoal)/shoal}
 
 . ci/env.sh
 UPGRADE_FROM=$(realpath --canonicalize-existing "$previous")

@@ -249,7 +249,7 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
         graph("Evictions and last copies spared", "ops", [
             (rate("shoal_store_evictions_total", "pod", POD), "{{pod}} evicted"),
             (rate("shoal_store_last_copies_spared_total", "pod", POD), "{{pod}} spared")],
-              "Spared: the last copy in the cluster of an object that is wanted."),
+              "Spared: a duplicate was evicted instead of what may be the cluster's last copy."),
         graph("Came in and stayed", "ops", [
             (rate("shoal_store_objects_stored_total", "pod", POD), "{{pod}} came in"),
             (rate("shoal_store_admitted_total", "pod", POD), "{{pod}} admitted")],
@@ -433,6 +433,8 @@ OPERATOR = ("shoal-operator", "Shoal: operator", None, [
         stat("Certificates in a day", "short",
              "sum(increase(shoal_operator_certificates_issued_total[1d]))",
              "Certificates issued to members."),
+        stat("Unpinned images", "short", "sum(shoal_operator_unpinned_images)",
+             "Images in use that pinImages could not pin."),
         graph("Steps done", "ops", [
             ("sum by (step) (rate(shoal_operator_steps_total[$__rate_interval]))", "{{step}}")],
               "Pods made, members taken in, nodes drained: what changes clusters."),

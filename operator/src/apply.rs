@@ -2,11 +2,12 @@
 //! in the desired state causes no writes.
 //!
 //! Invariant: the operator neither uses nor changes objects that belong to someone else, or to an
-//! earlier owner of the same name.
+//! earlier owner of the same name. It adopts its own objects that have no owner, as after a restore.
 
 use std::fmt::Debug;
 
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::Status;
 use kube::core::object::HasStatus;
@@ -56,10 +57,14 @@ impl Context {
     pub async fn ensure<K: Writable>(&self, wanted: &K) -> kube::Result<()> {
         let (name, mut body) = (wanted.name_any(), to_json(wanted)?);
         body["metadata"]["annotations"][names::FIELDS] = field_names_hash(&body).into();
-        if let Some(existing) = self.get_owned(wanted).await?
-            && covers(&body, &to_json(&existing)?)
-        {
-            return Ok(());
+        if let Some(existing) = self.get_owned(wanted).await? {
+            if existing.owner_references().is_empty() {
+                // Its adoption was refused.
+                body["metadata"]["ownerReferences"] = json!([]);
+            }
+            if covers(&body, &to_json(&existing)?) {
+                return Ok(());
+            }
         }
         self.count_write::<K>("apply", &name);
         let by = PatchParams::apply(MANAGER).force();
@@ -95,15 +100,41 @@ impl Context {
         }
     }
 
-    /// Reads the existing object with the name of `wanted`.
+    /// Reads and adopts the existing object with the name of `wanted`.
     ///
     /// # Errors
     /// When the API server refuses, or the object belongs to somebody else.
     pub async fn get_owned<K: Writable>(&self, wanted: &K) -> kube::Result<Option<K>> {
         match self.api::<K>(wanted).get_opt(&wanted.name_any()).await? {
             Some(existing) if !is_ours(&existing, wanted) => Err(name_taken_error(wanted)),
-            there => Ok(there),
+            Some(existing) => {
+                Box::pin(self.adopt(existing, wanted.owner_references())).await.map(Some)
+            }
+            None => Ok(None),
         }
+    }
+
+    /// Gives an object `owners` if it has none. Some API servers allow that only to those who may
+    /// delete it, which the operator may not do with Secrets; the object then stays as it is.
+    ///
+    /// # Errors
+    /// When the API server fails.
+    pub async fn adopt<K: Writable>(
+        &self,
+        mut object: K,
+        owners: &[OwnerReference],
+    ) -> kube::Result<K> {
+        const PART: &str = "adoption";
+        let is_refused = self.last_failure(&object, PART).is_some();
+        if object.owner_references().is_empty() && !owners.is_empty() && !is_refused {
+            match self.merge(&object, json!({ "metadata": { "ownerReferences": owners } })).await {
+                Err(kube::Error::Api(status)) if status.code == 403 => {
+                    self.record_failure(&object, PART, Some(("Forbidden", status.message)));
+                }
+                merged => *object.owner_references_mut() = merged.map(|()| owners.to_vec())?,
+            }
+        }
+        Ok(object)
     }
 
     /// Creates `wanted`. An existing object is left as it is.
@@ -115,12 +146,7 @@ impl Context {
         let by = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
         match self.api::<K>(wanted).create(&by, wanted).await {
             Err(kube::Error::Api(status)) if status.is_already_exists() => {
-                let existing = self.api::<K>(wanted).get(&wanted.name_any()).await?;
-                if is_ours(&existing, wanted) {
-                    Ok(existing)
-                } else {
-                    Err(name_taken_error(wanted))
-                }
+                Box::pin(self.get_owned(wanted)).await?.ok_or(kube::Error::Api(status))
             }
             created => created.inspect(|created| self.pods.record_write(created)),
         }
@@ -131,12 +157,36 @@ impl Context {
     /// # Errors
     /// When the API server refuses.
     pub async fn merge<K: Writable>(&self, object: &K, patch: Value) -> kube::Result<()> {
+        self.patch(object, Patch::Merge(patch)).await.map(drop)
+    }
+
+    /// Changes the metadata of exactly this object. It is not an error if it no longer exists.
+    ///
+    /// # Errors
+    /// When the API server refuses.
+    pub async fn patch_metadata<K: Writable>(
+        &self,
+        object: &K,
+        mut metadata: Value,
+    ) -> kube::Result<()> {
+        metadata["uid"] = json!(object.uid());
+        match self.merge(object, json!({ "metadata": metadata })).await {
+            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Changes an object, and returns the result.
+    ///
+    /// # Errors
+    /// When the API server refuses.
+    pub async fn patch<K: Writable>(&self, object: &K, patch: Patch<Value>) -> kube::Result<K> {
         let name = object.name_any();
         self.count_write::<K>("merge", &name);
         let by = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-        let patched = self.api::<K>(object).patch(&name, &by, &Patch::Merge(patch)).await?;
+        let patched = self.api::<K>(object).patch(&name, &by, &patch).await?;
         self.pods.record_write(&patched);
-        Ok(())
+        Ok(patched)
     }
 
     /// Deletes exactly this object, never a later one with the same name. It is not an error if the
@@ -171,13 +221,13 @@ impl Context {
         status.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
         let body = json!({
             "apiVersion": K::api_version(&()), "kind": K::kind(&()),
-            "metadata": { "name": name }, "status": status,
+            "metadata": { "name": name, "uid": object.uid() }, "status": status,
         });
         self.count_write::<K>("status", &name);
         let by = PatchParams::apply(MANAGER).force();
         match self.api::<K>(object).patch_status(&name, &by, &Patch::Apply(&body)).await {
-            // The object was deleted in the meantime.
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            // The object was deleted in the meantime. A successor must not inherit its status.
+            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
             other => other.map(drop),
         }
     }
@@ -209,7 +259,7 @@ fn to_json(value: &impl Serialize) -> kube::Result<Value> {
 }
 
 /// Whether an existing object may be used for `wanted`: it has the same controller, or none and was
-/// written by the operator.
+/// written by the operator. A backup may keep only the labels.
 fn is_ours<K: Resource>(existing: &K, wanted: &K) -> bool {
     let controller = |object: &K| {
         let mut owners = object.owner_references().iter();
@@ -217,7 +267,10 @@ fn is_ours<K: Resource>(existing: &K, wanted: &K) -> bool {
     };
     let Some(existing_uid) = controller(existing) else {
         let fields = existing.meta().managed_fields.iter().flatten();
-        return fields.into_iter().any(|entry| entry.manager.as_deref() == Some(MANAGER));
+        let has_label =
+            |key| existing.labels().get(key).is_some_and(|it| Some(it) == wanted.labels().get(key));
+        return (has_label(names::MANAGED_BY) && has_label(names::CLUSTER))
+            || fields.into_iter().any(|entry| entry.manager.as_deref() == Some(MANAGER));
     };
     // An object that should have no owner, such as a retained volume, may still have one.
     controller(wanted).is_none_or(|wanted| wanted == existing_uid)

@@ -9,6 +9,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, SanType,
 };
+use shoal_base::tls::GROUP_SUFFIX;
 
 use crate::own_ca::OwnCa;
 
@@ -51,9 +52,14 @@ pub struct CertLifetime {
     pub renew_before_s: i64,
 }
 
-/// The names in the certificate of the member `name`.
-pub fn names(name: &str) -> [String; 3] {
-    [format!("{name}.{NODE_SUFFIX}"), MEMBER_NAME.to_owned(), "localhost".to_owned()]
+/// The names in the certificate of the member `name`, or of all members `GROUP-*`.
+pub fn names(name: &str) -> Vec<String> {
+    let mut all = match name.strip_suffix("-*") {
+        Some(group) => vec![format!("*.{NODE_SUFFIX}"), format!("{group}{GROUP_SUFFIX}")],
+        None => vec![format!("{name}.{NODE_SUFFIX}")],
+    };
+    all.extend([MEMBER_NAME, "localhost"].map(str::to_owned));
+    all
 }
 
 /// Creates an authority for the cluster `cluster_id`.

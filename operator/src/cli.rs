@@ -7,11 +7,14 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use kube::Client;
 use shoal_proto::levels::{LEVEL_EXPECTED, parse_levels};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tracing_subscriber::EnvFilter;
 
 use crate::run::{self, OperatorOptions, RunError};
 use crate::{crd, hooks};
+
+/// Unoptimised builds copy Kubernetes objects in every frame, and exceed the default of 2 MiB.
+const WORKER_STACK_BYTES: usize = 4 << 20;
 
 /// sysexits.h: the command was used incorrectly.
 const EX_USAGE: u8 = 64;
@@ -47,7 +50,7 @@ Examples:
   shoal-operator run --namespaces shoal,shoal-test --log-level debug")]
     Run {
         #[command(flatten)]
-        options: OperatorOptions,
+        options: Box<OperatorOptions>,
         /// Format of log lines
         #[arg(long, env = "SHOAL_OPERATOR_LOG_FORMAT", default_value = "human")]
         log_format: LogFormat,
@@ -139,8 +142,12 @@ fn execute(command: Command) -> Result<(), Failure> {
                 LogFormat::Human => log.init(),
                 LogFormat::Json => log.json().init(),
             }
-            let runtime = Runtime::new().map_err(Failure::start)?;
-            runtime.block_on(run::run(options)).map_err(Failure::ended)?;
+            let runtime = Builder::new_multi_thread()
+                .thread_stack_size(WORKER_STACK_BYTES)
+                .enable_all()
+                .build()
+                .map_err(Failure::start)?;
+            runtime.block_on(run::run(*options)).map_err(Failure::ended)?;
         }
         Command::Completion { shell } => {
             let mut script = Vec::new();

@@ -17,9 +17,10 @@ use tokio::sync::OwnedMutexGuard;
 use crate::apply::Writable;
 use crate::autoscale::{PendingScale, ScaleBound};
 use crate::control::CallError;
-use crate::crd::CachePool;
+use crate::crd::{CacheCluster, CachePool};
 use crate::metrics::OperatorMetrics;
 use crate::observe::cache::PodCache;
+use crate::observe::machines::MachineCache;
 use crate::observe::workloads::WorkloadCache;
 use crate::plan::Step;
 use crate::reconcile::mirror::MirrorChecks;
@@ -182,6 +183,8 @@ pub struct Context {
     pub pins: PinCache,
     /// The pods of pools.
     pub pods: PodCache,
+    /// The Kubernetes nodes.
+    pub machines: MachineCache,
     /// The images of pods and workloads, for `pinImages`.
     pub workloads: WorkloadCache,
     /// By the pool's namespace and name.
@@ -212,6 +215,7 @@ impl Context {
             mirror_checks: MirrorChecks::default(),
             pins: PinCache::default(),
             pods: PodCache::default(),
+            machines: MachineCache::default(),
             workloads: WorkloadCache::default(),
             pools: Mutex::default(),
             recorder,
@@ -342,6 +346,8 @@ impl Context {
         self.metrics.set_waiting(kind, (namespace, name), Vec::new());
         if kind == CachePool::kind(&()) {
             self.pools.lock().remove(&format!("{namespace}/{name}"));
+        } else if kind == CacheCluster::kind(&()) {
+            self.metrics.set_unpinned((namespace, name), 0);
         }
     }
 

@@ -5,11 +5,13 @@
 //! controller of CachePins waits alone for its CRD and permissions.
 
 use std::fmt::Debug;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self as queue, Action, Config, Controller};
@@ -63,6 +65,7 @@ fn config() -> Config {
 
 /// Starts the controllers of all kinds for these namespaces, or for all if there are none.
 pub fn start(tasks: &Tasks, context: &Arc<Context>, namespaces: &[String]) {
+    tasks.spawn_until_stopped("machines", context.machines.clone().run(context.client.clone()));
     if namespaces.is_empty() {
         start_in(tasks, context, None);
     }
@@ -131,8 +134,27 @@ fn start_pools(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>
         });
         stream::iter(own.into_iter().map(Ok::<_, watcher::Error>))
     });
-    let triggers =
-        stream::select_all([by_pods.boxed(), by_spec.boxed(), by_cluster.try_flatten().boxed()]);
+    let sets = watcher(scope::<DaemonSet>(client, namespace), all().labels(names::POOL));
+    let by_set = sets
+        .default_backoff()
+        .touched_objects()
+        .predicate_filter(hash_plan_inputs, Default::default());
+    let by_set = by_set.map_ok(|set| {
+        ObjectRef::new(set.labels().get(names::POOL).map_or("", String::as_str))
+            .within(&names::namespace(&set))
+    });
+    let known = store.clone();
+    let by_machines = context
+        .machines
+        .changes()
+        .flat_map(move |()| stream::iter(matching(&known, |_| true)).map(Ok));
+    let triggers = stream::select_all([
+        by_pods.boxed(),
+        by_set.boxed(),
+        by_machines.boxed(),
+        by_spec.boxed(),
+        by_cluster.try_flatten().boxed(),
+    ]);
     let outcomes = applier(
         |pool, context| Box::pin(reconcile_with_backoff(KIND, pool, context, pool::reconcile)),
         |pool, error, context| retry(KIND, &pool, error, &context),
@@ -142,6 +164,13 @@ fn start_pools(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>
         config(),
     );
     spawn(tasks, context, KIND, outcomes);
+}
+
+/// Changes when a DaemonSet is edited or counts other Kubernetes nodes, but not with each of its pods.
+fn hash_plan_inputs(set: &DaemonSet) -> Option<u64> {
+    let counted =
+        set.status.as_ref().map(|it| (it.observed_generation, it.desired_number_scheduled));
+    Some(BuildHasherDefault::<DefaultHasher>::new().hash_one((set.metadata.generation, counted)))
 }
 
 /// Returns the cached objects that match `predicate`.
@@ -231,7 +260,7 @@ where
     }
     let (namespace, name) = (names::namespace(object), object.name_any());
     context.metrics.set_started(kind, (&namespace, &name), Some(unix_s()));
-    let done = reconcile(Arc::new(object.clone()), Arc::clone(&context)).await;
+    let done = Box::pin(reconcile(Arc::new(object.clone()), Arc::clone(&context))).await;
     context.metrics.set_started(kind, (&namespace, &name), None);
     match &done {
         Ok(_) => {

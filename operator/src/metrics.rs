@@ -37,6 +37,7 @@ pub struct OperatorMetrics {
     /// Certificates issued.
     pub certificates: IntCounter,
     waiting: IntGaugeVec,
+    unpinned: IntGauge,
     started: IntGaugeVec,
     objects: Arc<Mutex<ObjectMetrics>>,
 }
@@ -48,6 +49,8 @@ struct ObjectMetrics {
     gates: BTreeMap<ObjectKey, Vec<String>>,
     /// The start of each running reconciliation, in Unix seconds.
     started_s: BTreeMap<ObjectKey, i64>,
+    /// The images in use without a pin, by cluster.
+    unpinned: BTreeMap<String, i32>,
 }
 
 impl OperatorMetrics {
@@ -96,6 +99,10 @@ impl OperatorMetrics {
             )?,
             certificates: m
                 .counter("shoal_operator_certificates_issued_total", "Certificates issued.")?,
+            unpinned: m.gauge(
+                "shoal_operator_unpinned_images",
+                "Images in use that pinImages selects, and could not pin.",
+            )?,
             objects: Arc::default(),
             registry: m.clone(),
         };
@@ -130,6 +137,14 @@ impl OperatorMetrics {
             true => objects.gates.remove(&key),
             false => objects.gates.insert(key, gates),
         };
+    }
+
+    /// Stores how many images a cluster could not pin. `cluster` is its namespace and name.
+    pub fn set_unpinned(&self, cluster: (&str, &str), images: i32) {
+        let all = &mut self.objects.lock().unpinned;
+        all.insert(format!("{}/{}", cluster.0, cluster.1), images);
+        all.retain(|_, images| *images > 0);
+        self.unpinned.set(all.values().copied().map(i64::from).sum());
     }
 
     /// Formats all metrics as Prometheus text.

@@ -21,6 +21,7 @@ use crate::lease::{Election, RENEW_INTERVAL};
 use crate::metrics::OperatorMetrics;
 use crate::observe::workloads::WorkloadCache;
 use crate::plan::Op;
+use crate::reconcile::startup_taints::remove_startup_taints;
 use crate::resources::platform::Platform;
 use crate::{clock, controller};
 
@@ -59,6 +60,12 @@ pub struct OperatorOptions {
     /// The pod's own address; it determines whether members must listen on IPv6
     #[arg(long, env = "POD_IP", hide = true)]
     pod_ip: Option<IpAddr>,
+    /// All addresses of the pod; with two, members listen on both families
+    #[arg(long, env = "POD_IPS", value_delimiter = ',', hide = true)]
+    pod_ips: Vec<IpAddr>,
+    /// Remove the taint shoal.dev/starting from a Kubernetes node once its node is ready, or after this many seconds
+    #[arg(long, env = "SHOAL_OPERATOR_STARTUP_TAINT_TIMEOUT", value_name = "SECONDS")]
+    startup_taint_timeout: Option<u32>,
 }
 
 /// Why the operator ended.
@@ -123,11 +130,22 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
         }
         metrics.leading.set(1);
         tracing::info!(identity, lease = options.lease, "leading");
-        let platform = Platform { assigns_users: assigns_users(&client).await, ipv6 };
+        let platform = Platform {
+            assigns_users: assigns_users(&client).await,
+            ipv6,
+            dual_stack: options.pod_ips.len() > 1,
+        };
         let (port, identity) = (options.admin_port, identity.clone());
         let mut context = Context::new(client.clone(), metrics.clone(), port, platform, identity);
         context.workloads = WorkloadCache::start(&tasks, &client, options.pin_namespaces.clone());
-        controller::start(&tasks, &Arc::new(context), &options.namespaces);
+        let context = Arc::new(context);
+        if let Some(timeout_s) = options.startup_taint_timeout {
+            tasks.spawn_until_stopped(
+                "taints",
+                remove_startup_taints(Arc::clone(&context), timeout_s),
+            );
+        }
+        controller::start(&tasks, &context, &options.namespaces);
         while election.acquire_or_renew().await {
             tokio::time::sleep(RENEW_INTERVAL).await;
         }

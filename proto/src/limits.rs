@@ -93,6 +93,10 @@ pub const SITES_REMOVED_MAX: usize = 1_024;
 pub const PINS_MAX: usize = 10_000;
 /// Maximum number of objects in all pins together. Every node keeps their list in memory.
 pub const PINNED_OBJECTS_MAX: u64 = 500_000;
+/// The remedy for a pin that does not fit. The operator recognises that failure by it, also at members of
+/// release 0.2, so it must not change.
+pub const PIN_QUOTA_REMEDY: &str =
+    "pin less or with fewer copies, unpin other content, add nodes, or raise store.pin_percent";
 /// Maximum number of copies that a pin may want.
 pub const PIN_COPIES_MAX: u32 = 16;
 /// Maximum number of objects in one page of a pin, and in one query between their keepers.

@@ -42,6 +42,8 @@ use crate::secrets::{SecretError, SecretFile};
 /// The name in every member's certificate.
 pub const MEMBER_NAME: &str = "member.shoal.internal";
 const NODE_SUFFIX: &str = "node.shoal.internal";
+/// A certificate with the name `GROUP` before this suffix is shared by the members `GROUP-*`.
+pub const GROUP_SUFFIX: &str = ".group.shoal.internal";
 /// The ALPN name of HTTP/2, and therefore of gRPC (RFC 7301).
 pub const HTTP2: &[u8] = b"h2";
 /// The configuration keys of an identity's files.
@@ -286,18 +288,24 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The member's name in its certificate.
+/// The member's name in its certificate, unless a group shares it.
 pub fn member_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let end_entity = webpki::EndEntityCert::try_from(certificate).ok()?;
     let suffix = format!(".{NODE_SUFFIX}");
-    end_entity.valid_dns_names().find_map(|name| name.strip_suffix(&suffix).map(str::to_owned))
+    let mut names = end_entity.valid_dns_names().filter_map(|name| name.strip_suffix(&suffix));
+    names.find(|name| *name != "*").map(str::to_owned)
 }
 
-/// Whether a certificate belongs to the member called `name`.
+/// Whether a certificate belongs to the member called `name`. A group's certificate has a wildcard,
+/// which X.509 cannot limit to a prefix, so that limit is checked here.
 pub fn claims_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     let certificate = webpki::EndEntityCert::try_from(certificate);
+    let group = name.rsplit_once('-').map(|(group, _)| group);
     let name = ServerName::try_from(node_name(name));
     certificate.is_ok_and(|certificate| {
-        name.is_ok_and(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok())
+        let mut groups =
+            certificate.valid_dns_names().filter_map(|it| it.strip_suffix(GROUP_SUFFIX));
+        groups.all(|own| Some(own) == group)
+            && name.is_ok_and(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok())
     })
 }

@@ -13,7 +13,7 @@ use shoal_proto::limits::HISTORY_PAGE_MAX;
 use shoal_proto::wire::v1::HistoryEvent;
 use shoal_proto::{ObjectKey, RpcError};
 use shoal_swarm::Sealer;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use crate::clock;
 
@@ -21,6 +21,8 @@ use crate::clock;
 const QUEUE_MAX: usize = 4_096;
 /// How long a call waits until its event is committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
+/// How long a stop waits for running calls. A purge may wait 10 s for a silent member.
+const CALLS_WAIT: Duration = Duration::from_secs(12);
 /// Pause after a failed delivery.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// A longer target is cut, in bytes.
@@ -43,12 +45,15 @@ pub struct HistoryWriter {
     pending: Mutex<(mpsc::Receiver<QueuedEvent>, Vec<QueuedEvent>)>,
     /// The last delivery failed, so calls do not wait.
     is_failing: AtomicBool,
+    /// Has one receiver per running call.
+    calls: watch::Sender<()>,
 }
 
 /// A running call. If it is dropped, as when its client leaves, its result is `unknown`.
 pub struct PendingEvent<'a> {
     writer: &'a HistoryWriter,
     event: Option<HistoryEvent>,
+    _call: watch::Receiver<()>,
 }
 
 fn cut(text: &str, bytes_max: usize) -> String {
@@ -60,7 +65,14 @@ impl HistoryWriter {
     pub fn new(member: String, sealer: Option<Sealer>) -> Arc<Self> {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let pending = Mutex::new((receiver, Vec::new()));
-        Arc::new(Self { member, sealer, sender, pending, is_failing: false.into() })
+        Arc::new(Self {
+            member,
+            sealer,
+            sender,
+            pending,
+            is_failing: false.into(),
+            calls: watch::Sender::new(()),
+        })
     }
 
     /// Describes a call that begins now. `subject` names a site or a super-node, and `target`, which
@@ -97,7 +109,21 @@ impl HistoryWriter {
         target: &str,
     ) -> PendingEvent<'_> {
         let action = format!("{}purge {by}", if soft { "soft " } else { "" });
-        PendingEvent { writer: self, event: Some(self.describe(caller, &action, site, target)) }
+        PendingEvent {
+            writer: self,
+            event: Some(self.describe(caller, &action, site, target)),
+            _call: self.track_call(),
+        }
+    }
+
+    /// Marks a call as running until the result is dropped.
+    pub fn track_call(&self) -> watch::Receiver<()> {
+        self.calls.subscribe()
+    }
+
+    /// Waits until the running calls are recorded. Their changes may have taken effect already.
+    pub async fn wait_for_calls(&self) {
+        let _ = tokio::time::timeout(CALLS_WAIT, self.calls.closed()).await;
     }
 
     /// Decrypts an event's target; `None` without the secret that has encrypted it.

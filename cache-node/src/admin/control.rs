@@ -228,7 +228,7 @@ impl From<RpcError> for ControlError {
                 (StatusCode::INTERNAL_SERVER_ERROR, "internal", remedy)
             }
             ErrorKind::Retry | ErrorKind::Busy | ErrorKind::Redirect | ErrorKind::Closed => {
-                let remedy = "try again; `shoal status` shows whether the tier has a leader";
+                let remedy = "try again once `shoal status` shows that the tier has a leader";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", remedy)
             }
         };

@@ -124,10 +124,11 @@ impl ControlArgs {
         let request = ControlRequest { method, path: path.to_owned(), body, token: self.token()? };
         let answer = client::call((&address, &trust), request, self.timeout).await;
         let (code, body) = answer.map_err(|error| {
-            CliError::run(format!(
-                "no answer from {shown}: {error}\n\
-                 Give the admin address of a running member with --admin or SHOAL_ADMIN."
-            ))
+            let remedy = match error {
+                client::AdminClientError::Deadline(_) => "The call may still take effect. Check the address and `shoal status`, or raise --timeout.",
+                _ => "Give the admin address of a running member with --admin or SHOAL_ADMIN.",
+            };
+            CliError::run(format!("no answer from {shown}: {error}\n{remedy}"))
         })?;
         if code.is_success() {
             let invalid = |error| CliError::run(format!("invalid answer from {shown}: {error}"));

@@ -115,7 +115,7 @@ fn format_verdict(verdict: &HistoryVerdict) -> String {
 }
 
 fn format_remedy(verdict: &HistoryVerdict) -> String {
-    const REPLACE: &str = "keep a copy of its data directory, empty it, and start it again";
+    const REPLACE: &str = "keep a copy of its data directory, empty it (with role auto, only raft/), and start it again";
     let voters = verdict.voters.iter().filter_map(
         |VoterVerdict { name, verdict, failure, .. }| match verdict.as_str() {
             "same" => None,

@@ -97,6 +97,7 @@ impl SettingsReader<'_> {
             role: role.unwrap_or_default(),
             data_dir: data_dir.unwrap_or_default(),
             zone,
+            zone_file: self.path("node.zone_file"),
             advertise: advertise.unwrap_or_default(),
             secrets_dir,
         }

@@ -47,6 +47,8 @@ keys! {
     "node.data_dir", "data-dir", "SHOAL_DATA_DIR", "DIR", "";
     /// Failure zone; nodes of the same zone are preferred as sources
     "node.zone", "zone", "SHOAL_ZONE", "ZONE", "";
+    /// File with the zone, if node.zone is unset; a start waits up to 15 s while it is empty
+    "node.zone_file", "zone-file", "SHOAL_ZONE_FILE", "FILE", "";
     /// Host name or address at which other members reach this one [default: cluster.listen's]
     "node.advertise", "advertise", "SHOAL_ADVERTISE", "HOST", "";
     /// Directory with the secrets that sites may name: credentials for origins, and signing keys

@@ -47,7 +47,9 @@ fn cgroup_limit_bytes() -> Option<u64> {
 /// container sees its own cgroup as the root.
 fn list_limit_files(own: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for (controller, file) in [("", "memory.max"), ("memory", "memory.limit_in_bytes")] {
+    for (controller, file) in
+        [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")]
+    {
         let mut groups = own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
         let path = groups.find(|(name, _)| *name == controller).map_or("", |(_, path)| path);
         let root = Path::new("/sys/fs/cgroup").join(controller);
@@ -74,6 +76,9 @@ mod tests {
             "slice/unit/memory.max",
             "slice/memory.max",
             "memory.max",
+            "slice/unit/memory.high",
+            "slice/memory.high",
+            "memory.high",
             "memory/pod/memory.limit_in_bytes",
             "memory/memory.limit_in_bytes",
         ];

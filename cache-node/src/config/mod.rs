@@ -21,6 +21,7 @@ mod sites;
 mod tokens;
 mod values;
 pub(crate) mod wording;
+pub(crate) mod zone;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -80,6 +81,8 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// Its failure zone; empty when unknown.
     pub zone: String,
+    /// The file from which a start reads the zone, if it is unknown.
+    pub zone_file: Option<PathBuf>,
     /// The host, without port, that it advertises to other members; see [`Config::address`].
     pub advertise: String,
     /// The directory of the secrets that sites may refer to; without it, sites cannot use secrets.

@@ -116,6 +116,7 @@ pub(super) async fn run(
             () = any_group_stopped(&groups) => {}
         }
     }
+    running.history.wait_for_calls().await;
     for (name, group, deadline) in [
         ("edge", &groups.edge, cache.edge.finish_within + EDGE_GRACE),
         ("flights", &groups.flights, STOP_DEADLINE),
@@ -262,6 +263,7 @@ impl CacheNode {
         let may_stop = MayStopCall {
             node: self.auto.as_ref().map(|auto| auto.super_node()),
             copies: Some((self.drain.status(), store.clone())),
+            directory: Some(self.directory.clone()),
         };
         let access = TierAccess::Node(self.directory.clone());
         let tier = TierCalls { access, history: running.history.clone() };

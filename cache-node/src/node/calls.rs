@@ -39,6 +39,8 @@ pub(super) fn build_router(
             .route(drain, "GET /v1/drain", Verb::Read, DrainHandle::show)
             .route(drain, "POST /v1/drain", Verb::Drain, DrainHandle::start)
             .route(drain, "DELETE /v1/drain", Verb::Drain, DrainHandle::cancel)
+            .route(drain, "POST /v1/cordon", Verb::Drain, DrainHandle::cordon)
+            .route(drain, "DELETE /v1/cordon", Verb::Drain, DrainHandle::uncordon)
             .route(content, "POST /v1/content", Verb::Read, ContentCalls::list_content)
             .route(content, "POST /v1/swarm", Verb::Read, ContentCalls::show_swarm)
             .route(content, "POST /v1/purge", Verb::Purge, ContentCalls::purge)
@@ -60,6 +62,12 @@ pub(super) fn build_router(
     if let Some(members) = members {
         control = control.route(members, "GET /v1/members", Verb::Read, MemberCalls::list);
         control = control.route(members, "POST /v1/members", Verb::Members, MemberCalls::change);
+        control = control.route(
+            members,
+            "DELETE /v1/nodes/{name}",
+            Verb::Members,
+            MemberCalls::declare_lost,
+        );
     }
     control
         .route(tier, "GET /v1/sites", Verb::Read, TierCalls::list)

@@ -8,6 +8,9 @@
 //! and a `preStop` sleep cannot inform clients. A connection that stays idle is simply closed at
 //! the end.
 //!
+//! A *cordoned* node only announces a drain. It hands off its pinned copies and takes no copies, but
+//! stays ready for the clients on its machine.
+//!
 //! Invariant: `drained` is reported only after every object of the store was checked since the last
 //! one was stored, and each has a holder that stays, which also protects it if it is pinned.
 //! Clients are served throughout.
@@ -47,6 +50,7 @@ pub(super) struct DrainParts {
 #[derive(Clone)]
 pub(super) struct DrainHandle {
     wanted: watch::Sender<bool>,
+    cordoned: watch::Sender<bool>,
     status: watch::Receiver<DrainStatus>,
     /// The super-node that this process can run.
     auto: Option<Arc<AutoRole>>,
@@ -62,8 +66,9 @@ impl DrainHandle {
         let (wanted, requested) = watch::channel(false);
         let (status_sender, status) = watch::channel(DrainStatus::serving());
         let worker = DrainWorker { parts, status_sender, stalled_after };
-        tasks.spawn_until_stopped("drain", worker.run(requested));
-        Self { wanted, status, auto: None }
+        let cordoned = watch::Sender::new(false);
+        tasks.spawn_until_stopped("drain", worker.run(requested, cordoned.subscribe()));
+        Self { wanted, cordoned, status, auto: None }
     }
 
     /// The progress.
@@ -99,6 +104,22 @@ impl DrainHandle {
         self.set_wanted(&call, false).await
     }
 
+    pub(super) async fn cordon(self, call: ControlCall) -> CallResult {
+        self.set_cordoned(&call, true)
+    }
+
+    pub(super) async fn uncordon(self, call: ControlCall) -> CallResult {
+        self.set_cordoned(&call, false)
+    }
+
+    fn set_cordoned(&self, call: &ControlCall, cordoned: bool) -> CallResult {
+        call.authorize(Target::Everything)?;
+        if self.cordoned.send_replace(cordoned) != cordoned {
+            tracing::info!(caller = call.caller(), cordoned, "cordon set or removed");
+        }
+        Ok(serde_json::json!({ "cordoned": cordoned }))
+    }
+
     async fn set_wanted(mut self, call: &ControlCall, wanted: bool) -> CallResult {
         call.authorize(Target::Everything)?;
         if self.wanted.send_replace(wanted) != wanted {
@@ -118,8 +139,14 @@ struct DrainWorker {
 }
 
 impl DrainWorker {
-    async fn run(mut self, mut wanted: watch::Receiver<bool>) {
-        while wanted.wait_for(|wanted| *wanted).await.is_ok() {
+    async fn run(mut self, mut wanted: watch::Receiver<bool>, mut cordoned: watch::Receiver<bool>) {
+        loop {
+            self.parts.handoff.directory.set_draining(*cordoned.borrow_and_update());
+            tokio::select! {
+                Ok(()) = cordoned.changed() => continue,
+                Ok(_) = wanted.wait_for(|wanted| *wanted) => {}
+                else => return,
+            }
             self.begin();
             tokio::select! {
                 () = self.drain() => {}
@@ -145,7 +172,6 @@ impl DrainWorker {
     }
 
     fn end(&self) {
-        self.parts.handoff.directory.set_draining(false);
         self.parts.leaving.store(false, Ordering::Relaxed);
         self.parts.metrics.draining.set(0);
         self.parts.metrics.objects_left.set(0);

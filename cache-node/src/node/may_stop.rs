@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::calls::CallResult;
 use crate::admin::{ControlCall, DrainStatus};
+use crate::directory::Directory;
 use crate::store::Store;
 use crate::supernode::SuperNode;
 use crate::supernode::raft::CAUGHT_UP_ENTRIES;
@@ -38,6 +39,8 @@ pub(super) struct MayStopCall {
     pub(super) node: Option<watch::Receiver<Option<Arc<SuperNode>>>>,
     /// The drain and the objects of a caching member.
     pub(super) copies: Option<(watch::Receiver<DrainStatus>, Arc<Store>)>,
+    /// A caching member's access to the tier.
+    pub(super) directory: Option<Arc<Directory>>,
 }
 
 impl MayStopCall {
@@ -50,6 +53,14 @@ impl MayStopCall {
         gates.extend(
             self.copies.map(|(drain, store)| last_copies(&drain.borrow(), store.usage().objects)),
         );
+        // With a session lease, the tier commits them while the node stops.
+        let cut_off = self.directory.filter(|directory| !directory.has_session_lease());
+        if let Some(count @ 1..) = cut_off.map(|directory| directory.count_pending_invalidations())
+        {
+            let why =
+                format!("{count} invalidations wait for the tier; restore the connection to it");
+            gates.push(StopCondition::new("invalidations", false, why));
+        }
         Ok(json!({ "safe": gates.iter().all(|gate| gate.open), "gates": gates }))
     }
 }

@@ -71,6 +71,14 @@ impl MemberCalls {
         }
     }
 
+    pub(super) async fn declare_lost(self, call: ControlCall) -> CallResult {
+        self.node()?.declare_lost(call.name()).await?;
+        tracing::info!(caller = call.caller(), node = call.name(), "a node was declared lost");
+        let event = self.history.describe(call.caller(), "members lost", call.name(), "");
+        self.history.record(event, true).await;
+        Ok(serde_json::json!({ "lost": call.name() }))
+    }
+
     fn describe_change(&self, change: &Asked, call: &ControlCall) -> v1::HistoryEvent {
         let name = |id: NodeId| match change {
             Asked::Add(info) => info.name.clone(),

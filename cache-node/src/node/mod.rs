@@ -77,6 +77,7 @@ use tokio::sync::watch;
 use crate::admin::tokens::Tokens;
 use crate::admin::{self, AdminHandle, AdminState, ControlRouter, Readiness, StatusDocument};
 use crate::clock;
+use crate::config::zone::wait_for_zone;
 use crate::config::{CacheConfig, Config};
 use crate::current::Current;
 use crate::edge::ClientListener;
@@ -217,11 +218,14 @@ struct RunningMember {
 /// # Errors
 /// When it cannot start, or one of its tasks fails.
 pub async fn run(
-    config: Config,
+    mut config: Config,
     tokens: Arc<Current<Tokens>>,
     signals: Signals,
 ) -> Result<(), NodeError> {
     open_files::raise_limit(&config);
+    if let Some(file) = config.node.zone_file.as_ref().filter(|_| config.node.zone.is_empty()) {
+        config.node.zone = wait_for_zone(file).await;
+    }
     // Listeners are bound before anything on disk is touched.
     let admin = listen("admin.listen", config.admin.listen).await?;
     let cluster = listen("cluster.listen", config.cluster.listen).await?;

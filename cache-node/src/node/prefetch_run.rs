@@ -42,7 +42,7 @@ const COPY_SILENCE_MAX: Duration = Duration::from_secs(120);
 #[serde(deny_unknown_fields)]
 pub(super) struct PrefetchTargets {
     zone: Option<String>,
-    /// The nodes called `POOL-SUFFIX`, as the operator names the nodes of a pool.
+    /// The nodes called `POOL-SUFFIX` or `POOL-machines-SUFFIX`, as the operator names the nodes of a pool.
     pool: Option<String>,
     #[serde(default)]
     nodes: Vec<String>,
@@ -64,9 +64,8 @@ impl PrefetchTargets {
             }
         }
         let wanted = |node: &&Member| {
-            let pool = node.name.rsplit_once('-').map(|(pool, _)| pool);
             self.zone.as_ref().is_none_or(|zone| node.zone == *zone)
-                && self.pool.as_deref().is_none_or(|wanted| pool == Some(wanted))
+                && self.pool.as_deref().is_none_or(|pool| is_in_pool(&node.name, pool))
                 && (self.nodes.is_empty() || self.nodes.contains(&node.name))
         };
         let nodes: Vec<_> = view.nodes_up().filter(wanted).cloned().collect();
@@ -283,6 +282,13 @@ impl ContentCalls {
     }
 }
 
+fn is_in_pool(node: &str, pool: &str) -> bool {
+    matches!(
+        node.rsplit_once('-').and_then(|(prefix, _)| prefix.strip_prefix(pool)),
+        Some("" | "-machines")
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -300,6 +306,11 @@ mod tests {
         let targets: PrefetchTargets = serde_json::from_value(targets).unwrap();
         let nodes = targets.select(&view, &ObjectKey::new([key; 32])).map_err(|it| it.message)?;
         Ok(nodes.into_iter().map(|node| node.name).collect())
+    }
+
+    #[test]
+    fn the_pods_of_a_daemon_set_belong_to_its_pool() {
+        assert!(is_in_pool("gpu-machines-a1", "gpu") && !is_in_pool("gpu-big-machines-a1", "gpu"));
     }
 
     #[test]

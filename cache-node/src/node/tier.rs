@@ -108,6 +108,7 @@ async fn run_once(
         () = ready => true,
     };
     running.set_ready(false, "stopping");
+    running.history.wait_for_calls().await;
     let failure = node.disk_failure().filter(|_| died);
     node.shutdown().await;
     if !serving.shutdown(STOP_DEADLINE).await || !tasks.shutdown(STOP_DEADLINE).await {
@@ -143,7 +144,7 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     });
     let node_watch = watch::channel(Some(node.clone())).1;
     let cluster_id = running.config.cluster.id.clone();
-    let may_stop = MayStopCall { node: Some(node_watch.clone()), copies: None };
+    let may_stop = MayStopCall { node: Some(node_watch.clone()), copies: None, directory: None };
     let admin = &running.config.admin;
     let relay =
         Relay { view: view.clone(), trust: admin.trust.clone(), is_secure: admin.tls.is_some() };

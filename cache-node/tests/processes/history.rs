@@ -90,3 +90,19 @@ fn every_member_lists_who_changed_what() {
     await_entry(&cluster, &json!({ "action": "members replace", "caller": "(the tier)" }));
     succeed(&cluster, follower, &["history", "--verify"]);
 }
+
+#[test]
+fn a_purge_is_listed_although_its_member_stops_while_it_waits() {
+    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    cluster.edge(0).get("/o/100/a").unwrap();
+    let _silent = cluster.pause("node-2");
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.control("node-1", &["purge", "--site", "default", "--yes"]));
+        until("the purge takes effect", DEADLINE, || {
+            cluster.edge(0).get("/o/100/a").ok().filter(|_| origin.requests_for("/o/100/a") > 1)
+        });
+        cluster.stop_member("node-1");
+    });
+    await_entry(&cluster, &json!({ "action": "purge site", "member": "node-1" }));
+}

@@ -120,6 +120,32 @@ fn lost_copies_are_replaced_without_the_origin_or_reported() {
 }
 
 #[test]
+fn a_cordoned_node_hands_over_but_stays_ready_and_a_lost_one_is_replaced_at_once() {
+    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, origin.url());
+    read_report(&pin(&cluster, TARGET, &["--id", "a"]));
+    drop(origin);
+    let keeper = wait_for_bodies(&cluster, &NODES, 2)[0];
+    cluster.call(keeper, ("POST", "/v1/cordon"), &json!({}));
+    wait_for_bodies(&cluster, &except(keeper), 2);
+    wait_for_bodies(&cluster, &[keeper], 0);
+    assert_eq!(cluster.readiness(keeper).unwrap().0, 200);
+    cluster.call(keeper, ("DELETE", "/v1/cordon"), &json!({}));
+    wait_for_bodies(&cluster, &except(keeper), 1);
+
+    cluster.kill(keeper);
+    until("the tier notices", DEADLINE, || {
+        let members = cluster.fetch_own_status("super-0")?["members"].take();
+        members.as_array()?.iter().any(|it| it["state"] == "down").then_some(())
+    });
+    cluster.call("super-0", ("DELETE", &format!("/v1/nodes/{keeper}")), &json!({}));
+    // The deadline is half of `repair_after`.
+    wait_for_bodies(&cluster, &except(keeper), 2);
+    let _returned = cluster.revive(keeper);
+    wait_for_bodies(&cluster, &except(keeper), 1);
+}
+
+#[test]
 fn every_object_has_a_copy_in_each_zone() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let origin = start_pages(usize::MAX, OriginGate::default());

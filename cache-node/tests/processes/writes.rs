@@ -134,3 +134,16 @@ fn a_fill_is_validated_if_the_voters_cannot_tell_whether_a_write_has_overtaken_i
         await_version(|| site.edge(1), "/held", 1);
     }
 }
+
+#[test]
+fn a_node_may_not_stop_with_an_invalidation_that_the_tier_lacks() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let origin = start_origin(OriginGate::default());
+    let cluster = start_cluster(&folder, &origin);
+    cluster.kill("super-0");
+    send(cluster.edge(0), "PUT", "/page");
+    until("the node objects", DEADLINE, || {
+        let answer = cluster.call("node-0", ("GET", "/v1/may-stop"), &json!({}));
+        (answer["safe"] == false && answer["gates"][1]["name"] == "invalidations").then_some(())
+    });
+}

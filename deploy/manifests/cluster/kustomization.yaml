@@ -5,3 +5,5 @@ kind: Kustomization
 resources:
   - namespace.yaml
   - cluster.yaml
+configurations:
+  - images.yaml

@@ -6,7 +6,7 @@ metadata:
   name: shoal-load-test-origin
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -29,7 +29,7 @@ metadata:
   name: shoal-load-test-origin
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -49,6 +49,7 @@ spec:
         app.kubernetes.io/component: load-test-origin
     spec:
       automountServiceAccountToken: false
+      nodeSelector: {kubernetes.io/os: linux}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -58,7 +59,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: origin
-          image: shoal-loadtest:0.2.0-dev
+          image: shoal-loadtest:0.3.0-dev
           args: [origin, --listen=0.0.0.0:9000]
           ports:
             - name: http
@@ -86,7 +87,7 @@ metadata:
   name: shoal-load-test
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -112,6 +113,7 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
+      nodeSelector: {kubernetes.io/os: linux}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -123,7 +125,7 @@ spec:
       # site.
       initContainers:
         - name: ready
-          image: shoal-loadtest:0.2.0-dev
+          image: shoal-loadtest:0.3.0-dev
           args:
             - run
             - --edge=http://shoal.shoal.svc
@@ -146,7 +148,7 @@ spec:
               drop: [ALL]
       containers:
         - name: load-test
-          image: shoal-loadtest:0.2.0-dev
+          image: shoal-loadtest:0.3.0-dev
           args:
             - play
             - quick-look
@@ -174,7 +176,7 @@ metadata:
   name: shoal-load-test
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

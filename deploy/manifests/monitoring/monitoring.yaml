@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -28,7 +28,7 @@ metadata:
   name: shoal-members
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -55,7 +55,7 @@ metadata:
   name: shoal
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -398,7 +398,7 @@ metadata:
   name: shoal-dashboard-nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -1189,7 +1189,7 @@ data:
        "id": 15,
        "type": "timeseries",
        "title": "Evictions and last copies spared",
-       "description": "Spared: the last copy in the cluster of an object that is wanted.",
+       "description": "Spared: a duplicate was evicted instead of what may be the cluster's last copy.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -2170,7 +2170,7 @@ metadata:
   name: shoal-dashboard-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -2466,6 +2466,57 @@ data:
       },
       {
        "id": 6,
+       "type": "stat",
+       "title": "Unpinned images",
+       "description": "Images in use that pinImages could not pin.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "short",
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "green",
+            "value": null
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "lastNotNull"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "area"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(shoal_operator_unpinned_images)",
+         "legendFormat": "__auto"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 5,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 7,
        "type": "timeseries",
        "title": "Steps done",
        "description": "Pods made, members taken in, nodes drained: what changes clusters.",
@@ -2511,13 +2562,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 5,
+        "y": 9,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 7,
+       "id": 8,
        "type": "timeseries",
        "title": "Steps that wait, by gate",
        "description": "The object's status.plan says what was found at each gate.",
@@ -2563,26 +2614,26 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 5,
+        "y": 9,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 8,
+       "id": 9,
        "type": "row",
        "title": "Whether it is well",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 13,
+        "y": 17,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 9,
+       "id": 10,
        "type": "timeseries",
        "title": "Looks",
        "description": "Objects looked at with nothing against them.",
@@ -2628,13 +2679,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 14,
+        "y": 18,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 10,
+       "id": 11,
        "type": "timeseries",
        "title": "Failures",
        "description": "Looks that failed and are repeated, and objects that cannot be read.",
@@ -2689,13 +2740,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 14,
+        "y": 18,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 11,
+       "id": 12,
        "type": "timeseries",
        "title": "Writes to the API server",
        "description": "A cluster that is as wanted causes none.",
@@ -2741,13 +2792,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 22,
+        "y": 26,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 12,
+       "id": 13,
        "type": "timeseries",
        "title": "Longest look under way",
        "description": "Of the oldest look of each kind; it is a matter of moments.",
@@ -2793,13 +2844,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 22,
+        "y": 26,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 13,
+       "id": 14,
        "type": "timeseries",
        "title": "Processor",
        "description": "Of each operator; one is a whole processor.",
@@ -2845,13 +2896,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 30,
+        "y": 34,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 14,
+       "id": 15,
        "type": "timeseries",
        "title": "Memory",
        "description": "Resident; the chart's limit is 256 MiB.",
@@ -2897,7 +2948,7 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 30,
+        "y": 34,
         "w": 12,
         "h": 8
        }
@@ -2911,7 +2962,7 @@ metadata:
   name: shoal-dashboard-overview
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -4660,7 +4711,7 @@ metadata:
   name: shoal-dashboard-sites
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -5636,7 +5687,7 @@ metadata:
   name: shoal-dashboard-super-nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -6940,7 +6991,7 @@ metadata:
   name: shoal-dashboard-swarm
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

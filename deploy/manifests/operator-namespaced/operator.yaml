@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -19,7 +19,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -55,6 +55,10 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, create, patch, delete]
+  # Before a member stops, the operator checks that its next pod fits.
+  - apiGroups: [""]
+    resources: [resourcequotas]
+    verbs: [list]
   # A cluster may select by label the namespaces whose sites it accepts.
   - apiGroups: [""]
     resources: [namespaces]
@@ -78,7 +82,7 @@ rules:
   # A pool with perMachine has a DaemonSet.
   - apiGroups: [apps]
     resources: [daemonsets]
-    verbs: [get, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
@@ -94,7 +98,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -114,7 +118,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -134,7 +138,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -154,7 +158,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -174,7 +178,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -204,7 +208,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: shoal-operator:0.2.0-dev
+          image: shoal-operator:0.3.0-dev
           args:
             - run
             - --namespaces=shoal
@@ -225,6 +229,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+            - name: POD_IPS
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIPs
           ports:
             - name: metrics
               containerPort: 8081
@@ -265,6 +273,8 @@ spec:
               app.kubernetes.io/name: shoal
               app.kubernetes.io/instance: shoal
               app.kubernetes.io/component: operator
+      nodeSelector:
+        kubernetes.io/os: linux
 ---
 # Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
 # the chart cannot know.
@@ -274,7 +284,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

@@ -128,7 +128,7 @@ spec:
                   moreSecretNames:
                     description: |-
                       Further such Secrets, whose certificates clients select by host name. They may be created
-                      later. If this list changes, the nodes are restarted one by one.
+                      later. A change of this list restarts no node.
                     items:
                       maxLength: 253
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -321,7 +321,9 @@ spec:
                     maxItems: 8
                     type: array
                   repository:
-                    description: Registry and repository, as in `registry.example.com/shoal`.
+                    description: |-
+                      Registry and repository, as in `registry.example.com/shoal`. A tag or digest in it, as
+                      Kustomize's `images` writes them, overrides the other fields.
                     maxLength: 255
                     minLength: 1
                     type: string
@@ -2528,7 +2530,9 @@ spec:
                     maxItems: 8
                     type: array
                   repository:
-                    description: Registry and repository, as in `registry.example.com/shoal`.
+                    description: |-
+                      Registry and repository, as in `registry.example.com/shoal`. A tag or digest in it, as
+                      Kustomize's `images` writes them, overrides the other fields.
                     maxLength: 255
                     minLength: 1
                     type: string
@@ -2588,8 +2592,8 @@ spec:
                 default: false
                 description: |-
                   Whether to run one node on each Kubernetes node that `pod` allows, instead of `replicas`
-                  nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns
-                  their pods, and they are replaced without a surge.
+                  nodes: for clients that use the node on their own Kubernetes node. A DaemonSet creates
+                  their pods, unless they have volumes. They are replaced without a surge.
                 type: boolean
               pod:
                 default: {}
@@ -3710,6 +3714,8 @@ spec:
               rule: "!self.perMachine || !has(self.autoscaling)"
             - message: "registryMirror needs perMachine: true, so that every Kubernetes node has a node of its own"
               rule: "!has(self.registryMirror) || self.perMachine"
+            - message: "a pool with perMachine cannot be scaled: leave replicas as it is, and choose its Kubernetes nodes with pod.nodeSelector, or set perMachine to false"
+              rule: "!self.perMachine || !oldSelf.perMachine || self.replicas == oldSelf.replicas"
           status:
             default:
               observedGeneration: -1

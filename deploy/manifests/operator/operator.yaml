@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -18,7 +18,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -54,6 +54,10 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, create, patch, delete]
+  # Before a member stops, the operator checks that its next pod fits.
+  - apiGroups: [""]
+    resources: [resourcequotas]
+    verbs: [list]
   # A cluster may select by label the namespaces whose sites it accepts.
   - apiGroups: [""]
     resources: [namespaces]
@@ -77,7 +81,7 @@ rules:
   # A pool with perMachine has a DaemonSet.
   - apiGroups: [apps]
     resources: [daemonsets]
-    verbs: [get, create, patch, delete]
+    verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, create, patch, delete]
@@ -85,14 +89,14 @@ rules:
     resources: [events]
     verbs: [create, patch]
 ---
-# The operator reads Kubernetes nodes to give Shoal nodes their zones, and to check registry mirrors.
-# Only operators of version 0.1 list them, as after a rollback of the image alone.
+# The operator watches Kubernetes nodes for their zones, cordons and labels, and to check registry mirrors.
+# It changes them only to remove the startup taint.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: shoal-operator-machines
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -100,7 +104,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [nodes]
-    verbs: [get, list]
+    verbs: [get, list, watch]
 ---
 # For users: aggregated to the built-in roles admin, edit and view.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -108,7 +112,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-edit
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -132,7 +136,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-view
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -158,7 +162,7 @@ kind: ClusterRoleBinding
 metadata:
   name: shoal-operator
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -177,7 +181,7 @@ kind: ClusterRoleBinding
 metadata:
   name: shoal-operator-machines
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -199,7 +203,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -219,7 +223,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -239,7 +243,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -259,7 +263,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -289,7 +293,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: shoal-operator:0.2.0-dev
+          image: shoal-operator:0.3.0-dev
           args:
             - run
             - --listen=0.0.0.0:8081
@@ -308,6 +312,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+            - name: POD_IPS
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIPs
           ports:
             - name: metrics
               containerPort: 8081
@@ -348,6 +356,8 @@ spec:
               app.kubernetes.io/name: shoal
               app.kubernetes.io/instance: shoal
               app.kubernetes.io/component: operator
+      nodeSelector:
+        kubernetes.io/os: linux
 ---
 # Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
 # the chart cannot know.
@@ -357,7 +367,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.3.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

@@ -1,6 +1,8 @@
 //! The parts of members' control API that the operator reads. Unknown fields are ignored: later
 //! versions of members send more.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -38,12 +40,14 @@ pub struct TierMember {
     pub lag: Option<u64>,
 }
 
-/// `GET /status`, of which the operator needs only the versions.
+/// `GET /status`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct StatusResponse {
     /// The members.
     pub members: Vec<MemberVersion>,
+    /// The number of pins by state. Only nodes report it.
+    pub pins: Option<BTreeMap<String, u64>>,
 }
 
 /// A member in [`StatusResponse`].
@@ -56,6 +60,10 @@ pub struct MemberVersion {
     pub state: String,
     /// Its version.
     pub version: String,
+    /// `node` or `super`.
+    pub role: String,
+    /// It has begun a drain, or was declared lost.
+    pub draining: bool,
 }
 
 /// `GET /v1/may-stop`.

@@ -25,7 +25,8 @@ pub struct LocalRef {
     "image needs exactly one of tag and digest: set the digest where you have it"
 ))]
 pub struct Image {
-    /// Registry and repository, as in `registry.example.com/shoal`.
+    /// Registry and repository, as in `registry.example.com/shoal`. A tag or digest in it, as
+    /// Kustomize's `images` writes them, overrides the other fields.
     #[schemars(length(min = 1, max = 255))]
     pub repository: String,
     /// A tag, as in `0.1.0`.
@@ -48,7 +49,9 @@ pub struct Image {
 impl Image {
     /// The image's name for a container.
     pub fn reference(&self) -> String {
+        let has_version = self.repository.rsplit('/').next().is_some_and(|it| it.contains(':'));
         match (&self.digest, &self.tag) {
+            _ if has_version => self.repository.clone(),
             (Some(digest), _) => format!("{}@{digest}", self.repository),
             (None, Some(tag)) => format!("{}:{tag}", self.repository),
             (None, None) => self.repository.clone(),

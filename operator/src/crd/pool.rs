@@ -56,6 +56,10 @@ use super::pod::PodOptions;
 ), validation = (
     "!has(self.registryMirror) || self.perMachine",
     "registryMirror needs perMachine: true, so that every Kubernetes node has a node of its own"
+), validation = (
+    "!self.perMachine || !oldSelf.perMachine || self.replicas == oldSelf.replicas",
+    "a pool with perMachine cannot be scaled: leave replicas as it is, and choose its Kubernetes \
+     nodes with pod.nodeSelector, or set perMachine to false"
 ))]
 pub struct CachePoolSpec {
     /// The cluster. It cannot change.
@@ -65,8 +69,8 @@ pub struct CachePoolSpec {
     #[schemars(range(min = 0, max = 1_000))]
     pub replicas: i32,
     /// Whether to run one node on each Kubernetes node that `pod` allows, instead of `replicas`
-    /// nodes: for clients that use the node on their own Kubernetes node. A DaemonSet then owns
-    /// their pods, and they are replaced without a surge.
+    /// nodes: for clients that use the node on their own Kubernetes node. A DaemonSet creates
+    /// their pods, unless they have volumes. They are replaced without a surge.
     #[serde(default)]
     pub per_machine: bool,
     /// The nodes' image; the cluster's by default.
@@ -122,6 +126,13 @@ pub struct CachePoolSpec {
     /// save.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscaling: Option<Autoscaling>,
+}
+
+impl CachePoolSpec {
+    /// Whether a DaemonSet creates the pods.
+    pub fn has_daemon_set(&self) -> bool {
+        self.per_machine && self.storage.r#type == StorageType::Ephemeral
+    }
 }
 
 fn memory() -> Quantity {

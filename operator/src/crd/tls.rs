@@ -111,7 +111,7 @@ pub struct ClientTls {
     #[schemars(length(min = 1, max = 253))]
     pub secret_name: String,
     /// Further such Secrets, whose certificates clients select by host name. They may be created
-    /// later. If this list changes, the nodes are restarted one by one.
+    /// later. A change of this list restarts no node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 256))]
     #[schemars(inner(length(max = 253), regex(pattern = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$")))]

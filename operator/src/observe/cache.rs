@@ -22,7 +22,7 @@ use tokio::sync::{Notify, watch};
 use super::Pods;
 use crate::context::{Error, Result};
 use crate::resources::pods::CONTAINER;
-use crate::resources::{daemon_set, names};
+use crate::resources::{names, placement};
 
 /// Pods per page of the first list. A page is in memory whole.
 const PAGE_PODS_MAX: u32 = 250;
@@ -77,7 +77,16 @@ impl PodCache {
         }
     }
 
-    /// The nodes and placeholders in the namespace of `neighbour` that have these labels.
+    /// The nodes of all namespaces, as far as the watches have delivered them.
+    pub fn list_everywhere(&self) -> Vec<Arc<Pod>> {
+        let mut all = Vec::new();
+        for watch in self.watches.lock().values() {
+            all.extend(watch.by_namespace.lock().values().flat_map(Pods::values).cloned());
+        }
+        all
+    }
+
+    /// The nodes in the namespace of `neighbour` that have these labels.
     ///
     /// # Errors
     /// When the watch does not catch up in time.
@@ -105,7 +114,7 @@ impl PodCache {
 impl PodWatch {
     /// Follows the pods; never returns.
     pub async fn run(self: Arc<Self>, api: Api<Pod>) {
-        let roles = format!("{} in ({},{})", names::ROLE, names::NODE, names::PLACEHOLDER);
+        let roles = format!("{}={}", names::ROLE, names::NODE);
         let config = watcher::Config::default().labels(&roles).page_size(PAGE_PODS_MAX);
         let mut events = pin!(watcher(api, config).default_backoff());
         let (mut listed, mut version) = (HashMap::new(), 0);
@@ -162,8 +171,7 @@ fn resource_version(object: &impl ResourceExt) -> u64 {
 }
 
 fn find_pool(pod: &Pod) -> Option<(String, String)> {
-    let pool = pod.labels().get(names::POOL).or_else(|| pod.labels().get(names::PLACEHOLDER_FOR));
-    Some((pod.namespace()?, pool?.clone()))
+    Some((pod.namespace()?, pod.labels().get(names::POOL)?.clone()))
 }
 
 fn insert_pod(all: &mut HashMap<String, Pods>, pod: Pod) {
@@ -180,22 +188,24 @@ fn remove_pod(all: &mut HashMap<String, Pods>, pod: Pod) {
     }
 }
 
-/// Drops the fields that the operator does not read: PURE. A placeholder keeps only its metadata,
-/// and gets its Kubernetes node as the annotation that the pods of nodes have.
+/// Drops the fields that the operator does not read: PURE. The pod of a DaemonSet gets its Kubernetes
+/// node as the annotation that the operator's own pods have.
 fn slim(mut pod: Pod) -> Pod {
-    let is_placeholder = pod.labels().contains_key(names::PLACEHOLDER_FOR);
-    if let Some(machine) = daemon_set::pinned_machine(&pod).filter(|_| is_placeholder) {
+    if let Some(machine) =
+        placement::find_pinned(&pod).filter(|_| super::pods::is_from_daemon_set(&pod))
+    {
         pod.annotations_mut().insert(names::MACHINE.to_owned(), machine);
     }
     let mut metadata = ObjectMeta { managed_fields: None, ..pod.metadata };
+    let is_used = |key: &str| {
+        names::is_own(key) || [names::ZONE, names::GENERATION, names::RESTARTED_AT].contains(&key)
+    };
     let annotations = metadata.annotations.take().into_iter().flatten();
-    metadata.annotations = Some(annotations.filter(|(key, _)| names::is_own(key)).collect());
+    metadata.annotations = Some(annotations.filter(|(key, _)| is_used(key)).collect());
     let labels = metadata.labels.take().into_iter().flatten();
-    let is_used = |key: &str| names::is_own(key) || [names::ZONE, names::GENERATION].contains(&key);
+
     metadata.labels = Some(labels.filter(|(key, _)| is_used(key)).collect());
-    if is_placeholder {
-        return Pod { metadata, ..Pod::default() };
-    }
+
     Pod { metadata, spec: pod.spec.map(slim_spec), status: pod.status.map(slim_status) }
 }
 

@@ -1,8 +1,10 @@
 //! Reads the state of a cluster: objects directly from the API server, never from a cache that may
 //! be outdated, and the tier's own report through the control API. Only the pods of pools, which
-//! may be thousands, come from `cache`, and the images of users' pods from `workloads`.
+//! may be thousands, come from `cache`, Kubernetes nodes from `machines`, and the images
+//! of users' pods from `workloads`.
 
 pub mod cache;
+pub mod machines;
 pub mod pods;
 pub mod workloads;
 
@@ -47,6 +49,8 @@ pub struct ClusterSnapshot {
     pub tier: Option<(AdminListener, TierReport)>,
     /// The number of nodes in that report.
     pub nodes: usize,
+    /// The nodes that went down without a drain.
+    pub down_nodes: Vec<String>,
     /// The versions of members, by name.
     pub versions: BTreeMap<String, String>,
     /// For each super-node that may be stopped next, by name: whether it consents.
@@ -83,6 +87,11 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         Some((host, _)) => caller.get::<StatusResponse>(*host, "/status").await.unwrap_or_default(),
         None => StatusResponse::default(),
     };
+    let down = versions
+        .members
+        .iter()
+        .filter(|it| it.role == "node" && it.state == "down" && !it.draining);
+    let down_nodes = down.map(|node| node.name.clone()).collect();
     let versions = versions.members.into_iter();
     let versions = versions.filter(|member| member.state == "up" && !member.version.is_empty());
     let template = template::super_template(cluster);
@@ -106,6 +115,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         volumes,
         tier,
         nodes,
+        down_nodes,
         versions,
         stop_consents: words,
         caller,
@@ -227,6 +237,7 @@ impl ClusterSnapshot {
             tier: tier.cloned(),
             leader_since_s: leader.map(|_| since_s.unwrap_or(self.now_s)),
             tier_away_since_s: away_since_s.filter(|_| tier.is_none()),
+            refusal: None,
         }
     }
 

@@ -43,7 +43,12 @@ pub fn is_unreachable(pod: &Pod) -> bool {
         && condition(pod, "ContainersReady").is_some_and(|ready| ready.status == "True")
 }
 
-/// The Kubernetes node to which a placeholder or the pod of a `perMachine` pool belongs. Earlier
+/// Whether a DaemonSet has created the pod. The operator names its own pods itself.
+pub fn is_from_daemon_set(pod: &Pod) -> bool {
+    pod.metadata.generate_name.is_some() || pod.annotations().contains_key(names::ZONE_LINE)
+}
+
+/// The Kubernetes node to which the pod of a `perMachine` pool belongs. Earlier
 /// operators left that choice to the scheduler.
 pub fn machine(pod: &Pod) -> Option<String> {
     let scheduled = pod.spec.as_ref().and_then(|spec| spec.node_name.as_ref());

@@ -67,6 +67,9 @@ pub struct ObservedTier {
     pub leader_since_s: Option<i64>,
     /// Since when the tier has not answered, in Unix seconds.
     pub tier_away_since_s: Option<i64>,
+    /// Why the API server would refuse a pod with the current settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
 }
 
 /// A super-node of the cluster.

@@ -1,7 +1,8 @@
 //! PURE. The plan for `pinImages`: which images get a CachePin, and when it is deleted.
 //!
 //! Invariants: an image that is in use is never released. Its delay starts when the operator first
-//! sees it unused, so a pause of the operator only lengthens the delay.
+//! sees it unused, so a pause of the operator only lengthens the delay. It ends early only if an image
+//! in use needs the room; the image that has been unused for longest goes first.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ pub type UsedImages = BTreeMap<String, Option<String>>;
 /// The parts of an image's CachePin that change over time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImagePinMarks {
-    /// The digest that last caused the tag to be resolved again.
+    /// What last caused another attempt: the digest of a moved tag, or a release that made room.
     pub refresh: Option<String>,
     /// Since when no pod or workload has used the image, in Unix seconds.
     pub unused_since_s: Option<i64>,
@@ -29,6 +30,10 @@ pub struct ImagePinFacts {
     pub resolved: Option<String>,
     /// Its options differ from those in `pinImages`.
     pub is_outdated: bool,
+    /// Its last attempt has failed, or its content is gone.
+    pub has_failed: bool,
+    /// It has failed for lack of quota, also after earlier releases had time to take effect.
+    pub lacks_room: bool,
 }
 
 /// A change to the CachePin of an image.
@@ -47,6 +52,8 @@ pub struct ImagePinPlan {
     pub steps: Vec<(String, ImagePinStep)>,
     /// Images in use that get no CachePin because of [`IMAGE_PINS_MAX`].
     pub left_out: usize,
+    /// Images in use whose CachePin has failed.
+    pub failed: Vec<String>,
 }
 
 /// Compares the images in use with the existing CachePins.
@@ -56,19 +63,35 @@ pub fn plan_image_pins(
     release_after_s: i64,
     now_s: i64,
 ) -> ImagePinPlan {
-    let mut new = used.keys().filter(|image| !pins.contains_key(*image));
-    let create = |image: &String| (image.clone(), ImagePinStep::Write(ImagePinMarks::default()));
-    let room = IMAGE_PINS_MAX.saturating_sub(pins.len());
-    let mut steps: Vec<_> = new.by_ref().take(room).map(create).collect();
+    let new: Vec<_> = used.keys().filter(|image| !pins.contains_key(*image)).collect();
+    let mut unused: Vec<_> = pins.iter().filter(|(image, _)| !used.contains_key(*image)).collect();
+    unused.sort_by_key(|(_, pin)| pin.marks.unused_since_s.unwrap_or(now_s));
+    let excess = (pins.len() + new.len()).saturating_sub(IMAGE_PINS_MAX);
+    let left_out = excess.saturating_sub(unused.len()).min(new.len());
+    let in_use = || pins.iter().filter(|(image, _)| used.contains_key(*image));
+    let needy = in_use().find(|(_, pin)| pin.lacks_room).map(|(image, _)| image);
+    unused.truncate(excess.max(usize::from(needy.is_some())));
+    let mut steps = Vec::new();
     for (image, pin) in pins {
-        let marks = wanted_marks(pin, used.get(image), now_s);
-        if marks.unused_since_s.is_some_and(|at_s| now_s.saturating_sub(at_s) >= release_after_s) {
+        let mut marks = wanted_marks(pin, used.get(image), now_s);
+        if needy == Some(image) && !unused.is_empty() {
+            marks.refresh = Some(format!("room-{now_s}"));
+        }
+        let is_due =
+            marks.unused_since_s.is_some_and(|at_s| now_s.saturating_sub(at_s) >= release_after_s);
+        if is_due || unused.iter().any(|(released, _)| *released == image) {
             steps.push((image.clone(), ImagePinStep::Release));
         } else if pin.is_outdated || marks != pin.marks {
             steps.push((image.clone(), ImagePinStep::Write(marks)));
         }
     }
-    ImagePinPlan { steps, left_out: new.count() }
+    let created = new[..new.len() - left_out].iter();
+    steps.extend(
+        created.map(|image| ((*image).clone(), ImagePinStep::Write(ImagePinMarks::default()))),
+    );
+    let failed =
+        in_use().filter(|(_, pin)| pin.has_failed).map(|(image, _)| image.clone()).collect();
+    ImagePinPlan { steps, left_out, failed }
 }
 
 fn wanted_marks(pin: &ImagePinFacts, usage: Option<&Option<String>>, now_s: i64) -> ImagePinMarks {
@@ -92,7 +115,7 @@ mod tests {
     /// The step at the time 1,000, with a delay of 100 s, for an image that is pinned as `old`.
     fn step(usage: Option<Option<&str>>, marks: ImagePinMarks) -> Option<ImagePinStep> {
         let used = usage.map(|digest| ("a".to_owned(), digest.map(str::to_owned)));
-        let pin = ImagePinFacts { marks, resolved: Some("old".to_owned()), is_outdated: false };
+        let pin = ImagePinFacts { marks, resolved: Some("old".to_owned()), ..Default::default() };
         let pins = [("a".to_owned(), pin)].into();
         let mut plan = plan_image_pins(&used.into_iter().collect(), &pins, 100, 1_000);
         plan.steps.pop().map(|(_, step)| step)
@@ -116,6 +139,22 @@ mod tests {
         assert_eq!(step(Some(Some("new")), marks(None, None)), write);
         assert_eq!(step(Some(Some("new")), refreshed()), None);
         assert_eq!(step(Some(None), refreshed()), None, "scaled to zero");
+    }
+
+    #[test]
+    fn the_longest_unused_pin_makes_room_at_the_limit() {
+        let unused = |n: usize| ImagePinFacts {
+            marks: marks(None, Some(i64::from(n != 7))),
+            ..Default::default()
+        };
+        let pins = (0..IMAGE_PINS_MAX).map(|n| (n.to_string(), unused(n))).collect();
+        let plan = plan_image_pins(&[("new".to_owned(), None)].into(), &pins, 100, 2);
+        let create = ImagePinStep::Write(marks(None, None));
+        assert_eq!(
+            plan.steps,
+            [("7".to_owned(), ImagePinStep::Release), ("new".to_owned(), create)]
+        );
+        assert_eq!(plan.left_out, 0);
     }
 
     #[test]

@@ -1,6 +1,5 @@
-//! The plan for a pool with one node per Kubernetes node. Its DaemonSet marks each Kubernetes node
-//! that needs a node with a placeholder, and itself deletes the pods that have ended or whose
-//! Kubernetes node no longer matches.
+//! The plan for a pool with one node per Kubernetes node. Its DaemonSet creates the pods, and deletes
+//! those whose Kubernetes node no longer matches. For nodes with volumes, this plan does both.
 //!
 //! A roll works on `max_unavailable` Kubernetes nodes at a time, each from the drain of its old
 //! node until the new one is available. Only these count. So a bad spec stops the roll, but a
@@ -9,16 +8,16 @@
 use std::collections::BTreeSet;
 
 use super::pool::{self, DesiredPool, ObservedPool, PoolNodeFacts};
-use super::{Gate, GateResult, Op, Plan, gate};
+use super::{Gate, GateResult, Op, Plan, admitted, gate};
 
 /// The maximum number of Kubernetes nodes in a roll at a time. The pool's status lists them.
 const REPLACING_MAX: usize = 500;
 
-/// What the DaemonSet and the pool's status report.
+/// The Kubernetes nodes of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedMachines {
-    /// The Kubernetes nodes that have a placeholder.
-    pub placeholders: BTreeSet<String>,
+    /// Those on which the operator itself creates pods; none if a DaemonSet does.
+    pub to_fill: BTreeSet<String>,
     /// [`MachinePlan::replacing`] of the previous plan, without the Kubernetes nodes that are gone.
     pub replacing: BTreeSet<String>,
 }
@@ -39,9 +38,9 @@ pub fn plan(
     wanted: &DesiredPool,
 ) -> MachinePlan {
     let mut plan = Plan::default();
-    fill_machines(observed, &machines.placeholders, wanted, &mut plan);
+    fill_machines(observed, &machines.to_fill, wanted, &mut plan);
     for node in observed.nodes.iter().filter(|node| node.pod && !node.terminating) {
-        place_pod(observed, node, &machines.placeholders, wanted, &mut plan);
+        remove_idle(observed, node, wanted, &mut plan);
     }
     // Every leaving node with the current settings is still needed on its Kubernetes node.
     pool::remove_leaving(observed, wanted, usize::MAX, &mut plan);
@@ -50,14 +49,14 @@ pub fn plan(
     MachinePlan { plan: pool::hold_if_paused(plan, wanted), replacing }
 }
 
-/// Starts a node for each placeholder, on the volume that its Kubernetes node had before, if any.
+/// Starts a node on each empty Kubernetes node, on the volume that it had before, if any.
 fn fill_machines(
     observed: &ObservedPool,
-    placeholders: &BTreeSet<String>,
+    to_fill: &BTreeSet<String>,
     wanted: &DesiredPool,
     plan: &mut Plan,
 ) {
-    let mut empty: BTreeSet<&String> = placeholders.iter().collect();
+    let mut empty: BTreeSet<&String> = to_fill.iter().collect();
     for machine in observed.nodes.iter().filter(|node| node.pod).flat_map(|node| &node.machine) {
         empty.remove(machine);
     }
@@ -74,24 +73,19 @@ fn fill_machines(
     }
 }
 
-/// Passes a scheduled pod to the DaemonSet, or deletes an unscheduled one that is obsolete.
-fn place_pod(
+/// Deletes a pod that does not run, and never will as it should.
+fn remove_idle(
     observed: &ObservedPool,
     node: &PoolNodeFacts,
-    placeholders: &BTreeSet<String>,
     wanted: &DesiredPool,
     plan: &mut Plan,
 ) {
-    let name = || node.name.clone();
-    let is_awaited = node.machine.as_ref().is_some_and(|machine| placeholders.contains(machine));
-    if node.scheduled {
-        // The DaemonSet would delete an outdated pod that its new options exclude, without a drain.
-        let matches = is_awaited || (node.current && node.machine.is_some());
-        if matches && !node.adopted && !node.leaving {
-            plan.push_ready(Op::AdoptNode { node: name() }, "it is on its Kubernetes node");
-        }
-    } else if !is_awaited || !node.current {
-        plan.push_ready(Op::DeletePod { member: name() }, "it is not scheduled, and obsolete");
+    let delete = Op::DeletePod { member: node.name.clone() };
+    if node.ended && node.volume {
+        plan.push_ready(delete, "its pod ended and will not run again");
+    } else if !node.running && !node.current && !node.leaving {
+        // An outdated DaemonSet would create the same pod again.
+        plan.push_gated(delete, super::roll::STUCK, has_machines(wanted));
     } else if let Some(since_s) = node.away_since_s {
         pool::delete_if_lost(observed, node, since_s, wanted, plan);
     }
@@ -108,11 +102,11 @@ fn still_replacing(
         let Some(machine) = &node.machine else { continue };
         if node.current && observed.is_available(wanted, node) {
             replacing.remove(machine);
-        } else if node.leaving && node.running && !node.terminating {
-            // An operator that kept no list may have begun the roll.
-            replacing.insert(machine.clone());
         }
     }
+    // An operator that kept no list may have begun the roll.
+    let leaving = observed.nodes.iter().filter(|it| it.leaving && it.running && !it.terminating);
+    replacing.extend(leaving.filter_map(|node| node.machine.clone()));
     replacing
 }
 
@@ -125,13 +119,13 @@ fn roll(
     plan: &mut Plan,
 ) {
     let staying = || observed.nodes.iter().filter(|it| it.pod && !it.terminating && !it.leaving);
-    let reachable = || staying().filter(|node| node.scheduled && !node.unreachable);
+    let reachable = || staying().filter(|node| node.running && !node.unreachable);
     let mut outdated: Vec<_> = reachable().filter(|node| !node.current).collect();
     outdated.sort_by_key(|node| node.ready_since_s.is_none());
     let in_roll = |node: &PoolNodeFacts, replacing: &BTreeSet<String>| {
         node.machine.as_ref().is_some_and(|machine| replacing.contains(machine))
     };
-    let mut serving = reachable().filter(|node| node.running && !in_roll(node, replacing)).count();
+    let mut serving = reachable().filter(|node| !in_roll(node, replacing)).count();
     let mut is_surplus_leaving = observed.nodes.iter().any(|it| it.leaving && it.machine.is_none());
     let mut is_waiting = false;
     for node in outdated {
@@ -141,18 +135,21 @@ fn roll(
             false => Op::DrainNode { node: name },
         };
         let why = "its settings are outdated";
-        if !node.running || in_roll(node, replacing) {
-            plan.push_ready(op, why);
+        let has_successor = admitted(observed.refusal.as_ref()).and_then(|()| has_machines(wanted));
+        if in_roll(node, replacing) {
+            plan.push_gated(op, why, has_successor);
             continue;
         }
         // The plan shows only the first node that waits.
         if is_waiting {
             continue;
         }
-        let gates = has_room(wanted, replacing.len(), serving).and_then(|()| match &node.machine {
-            Some(_) => Ok(()),
-            None => may_remove_surplus(observed, node, wanted, is_surplus_leaving),
-        });
+        let gates = has_successor
+            .and_then(|()| has_room(wanted, replacing.len(), serving))
+            .and_then(|()| match &node.machine {
+                Some(_) => Ok(()),
+                None => may_remove_surplus(observed, node, wanted, is_surplus_leaving),
+            });
         is_waiting = gates.is_err();
         if !is_waiting && !wanted.paused && !wanted.plan_only {
             replacing.extend(node.machine.clone());
@@ -163,12 +160,15 @@ fn roll(
     }
 }
 
+fn has_machines(wanted: &DesiredPool) -> GateResult {
+    gate(Gate::Available, wanted.size > 0, || {
+        "the pool has no current DaemonSet, or no Kubernetes node matches spec.pod".to_owned()
+    })
+}
+
 /// Whether one more Kubernetes node may enter the roll. At least as many nodes keep serving as are
 /// replaced, because they take the last copies.
 fn has_room(wanted: &DesiredPool, replacing: usize, serving: usize) -> GateResult {
-    gate(Gate::Available, wanted.size > 0, || {
-        "the pool has no DaemonSet, or no Kubernetes node matches spec.pod".to_owned()
-    })?;
     let limit = wanted.max_unavailable.clamp(1, REPLACING_MAX);
     gate(Gate::Available, replacing < limit && (replacing == 0 || serving > replacing + 1), || {
         "it waits for the Kubernetes nodes in status.replacing".to_owned()

@@ -122,11 +122,7 @@ pub enum Op {
         /// The Kubernetes node.
         machine: String,
     },
-    /// Make the pool's DaemonSet the controller of a node's pod.
-    AdoptNode {
-        /// The node.
-        node: String,
-    },
+
     /// Create the pod of a node that has a volume.
     RestoreNode {
         /// The node.
@@ -179,7 +175,6 @@ impl Op {
             | Self::DeletePod { member: name }
             | Self::DeleteMember { member: name }
             | Self::CreateNodeOn { machine: name }
-            | Self::AdoptNode { node: name }
             | Self::RestoreNode { node: name }
             | Self::DrainNode { node: name }
             | Self::KeepNode { node: name }
@@ -233,6 +228,8 @@ pub enum Gate {
     HandOff,
     /// A node's hand-off makes no progress.
     Stalled,
+    /// The API server would refuse the member's next pod.
+    Admission,
     /// Too few nodes would remain.
     Available,
     /// The Kubernetes node that has a node's volume is unavailable, and may return.
@@ -311,6 +308,11 @@ impl Plan {
 /// Passes if `open`; otherwise the gate is closed for the reason `detail`.
 fn gate(by: Gate, open: bool, detail: impl FnOnce() -> String) -> GateResult {
     if open { Ok(()) } else { shut(by, detail()) }
+}
+
+/// Passes unless a dry run of the next pod was refused.
+fn admitted(refusal: Option<&String>) -> GateResult {
+    refusal.map_or(Ok(()), |refusal| shut(Gate::Admission, refusal))
 }
 
 /// A closed gate.

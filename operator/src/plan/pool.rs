@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Gate, GateResult, Op, Plan, Step, gate, shut};
+use super::{Gate, GateResult, Op, Plan, Step, admitted, gate, shut};
 
 /// How long to wait for a node whose process has ended to restart with its data.
 const RESTART_WAIT_S: i64 = 60;
@@ -49,6 +49,9 @@ pub struct ObservedPool {
     pub nodes: Vec<PoolNodeFacts>,
     /// Nodes of the cluster's other pools that can take copies.
     pub other_nodes: usize,
+    /// Why the API server would refuse a pod with the current settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
 }
 
 /// A node.
@@ -89,10 +92,6 @@ pub struct PoolNodeFacts {
     pub machine: Option<String>,
     /// Its Kubernetes node has stopped reporting.
     pub unreachable: bool,
-    /// Its pod is bound to a Kubernetes node.
-    pub scheduled: bool,
-    /// The pool's DaemonSet controls its pod.
-    pub adopted: bool,
 }
 
 /// What a node reports about its drain: `GET /v1/drain`.
@@ -356,6 +355,7 @@ fn drain_next(observed: &ObservedPool, wanted: &DesiredPool, replaced: &[String]
     let few = gate(Gate::OneAtATime, !node.running || draining < limit, || {
         format!("{draining} nodes are already handing off")
     });
+    let few = few.and(admitted(observed.refusal.as_ref().filter(|_| !surplus && node.running)));
     let gates = few.and_then(|()| enough_without(observed, wanted, node, wanted.max_unavailable));
     Some(Step { op: Op::DrainNode { node: node.name.clone() }, why, blocked: gates.err() })
 }
@@ -367,7 +367,8 @@ fn restart_next(observed: &ObservedPool, wanted: &DesiredPool) -> Option<Step> {
         |node: &&PoolNodeFacts| node.keeps_volume() && !node.current && !node.will_restart();
     let order = |node: &&PoolNodeFacts| (node.ready_since_s.is_some(), node.name.clone());
     let node = observed.staying().filter(outdated).min_by_key(order)?;
-    let gates = enough_without(observed, wanted, node, wanted.max_unavailable.max(1));
+    let gates = admitted(observed.refusal.as_ref())
+        .and_then(|()| enough_without(observed, wanted, node, wanted.max_unavailable.max(1)));
     let why = "its pod is outdated; it keeps its volume".to_owned();
     Some(Step { op: Op::DeletePod { member: node.name.clone() }, why, blocked: gates.err() })
 }

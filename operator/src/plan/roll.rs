@@ -61,6 +61,9 @@ fn may_restart(
     member: &SuperNodeFacts,
     it: &TierMemberState,
 ) -> GateResult {
+    if member.is_running() {
+        super::admitted(observed.refusal.as_ref())?;
+    }
     // A member that is down can be restarted at any time. So can the only voter: nodes can work
     // without the tier for a while.
     if (!it.up && !member.is_running()) || (it.voter && tier.voters().count() == 1) {

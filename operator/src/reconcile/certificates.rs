@@ -12,7 +12,7 @@ use super::authority;
 use crate::apply::Writable;
 use crate::certs::{self, CertLifetime};
 use crate::clock::unix_s;
-use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
+use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::crd::tls::Issuer;
 use crate::crd::{CacheCluster, CacheMember};
 use crate::observe;
@@ -49,8 +49,7 @@ pub(super) async fn ensure<K: Writable>(
     let due = seconds(names::RENEW_AT).map(|renew_at_s| due_at_s(renew_at_s, issued_at_s, since_s));
     if let Some(due_at_s) = due.filter(|due_at_s| now_s < *due_at_s) {
         // The certificate of an earlier pod with this name is about to be deleted.
-        let is_own = existing.is_some_and(|secret| observe::is_owned(owner, &secret));
-        return Ok(if is_own { due_at_s } else { 0 });
+        return Ok(if adopt(context, owner, existing).await? { due_at_s } else { 0 });
     }
     // Read the CA after the clock, so that a certificate from the previous CA always predates the
     // change.
@@ -74,31 +73,6 @@ pub(super) async fn ensure<K: Writable>(
 /// From when a certificate is to be replaced: PURE.
 fn due_at_s(renew_at_s: i64, issued_at_s: i64, since_s: i64) -> i64 {
     if since_s > 0 && issued_at_s <= since_s { renew_at_s.min(since_s + 1) } else { renew_at_s }
-}
-
-/// Checks the Secret with the certificate for clients, and returns any problem. Users write that
-/// Secret, and only nodes read it.
-pub(super) async fn check_client_tls(
-    context: &Context,
-    cluster: &CacheCluster,
-) -> Result<Option<ConditionReason>> {
-    let Some(tls) = &cluster.spec.client_tls else { return Ok(None) };
-    let name = &tls.secret_name;
-    let data = context.secret(cluster, name).await.during("read the clients' certificate")?;
-    let fault = match data {
-        None => "does not exist",
-        Some(data) if data.contains_key("tls.crt") && data.contains_key("tls.key") => {
-            return Ok(None);
-        }
-        Some(_) => "lacks tls.crt or tls.key",
-    };
-    let message = format!(
-        "spec.clientTls of the CacheCluster {} names the secret {name}, which {fault}: create \
-         it with the type kubernetes.io/tls; nodes that start wait for it, the others keep \
-         serving",
-        cluster.name_any()
-    );
-    Ok(Some(("ClientCertificate", message)))
 }
 
 /// Copies the CA of cert-manager's certificates to the secret where the operator's own CA would be,
@@ -159,8 +133,23 @@ async fn request<K: Writable>(
         read => read.during("read a cert-manager Certificate")?,
     };
     if let Some(existing) = existing.filter(|existing| covers(&spec, &existing.data["spec"])) {
-        let is_issued = adopt(context, owner, &certificate_name).await?;
-        return Ok(is_issued && observe::is_owned(owner, &existing));
+        // By default, cert-manager leaves secrets behind, and with them the members' keys.
+        let secret = context.api::<Secret>(owner).get_opt(&certificate_name).await;
+        let secret = secret.during("read a certificate")?;
+        let is_issued = secret.is_some();
+        let is_own = |it: &Secret| {
+            it.annotations().get("cert-manager.io/certificate-name") == Some(&certificate_name)
+        };
+        adopt(context, owner, secret.filter(is_own)).await?;
+        let is_restored = existing.owner_references().is_empty();
+        return Ok(is_issued && (is_restored || observe::is_owned(owner, &existing)));
+    }
+    // cert-manager fills an existing secret. An owner cannot be added later on every API server.
+    if context.secret(cluster, &certificate_name).await.during("read a certificate")?.is_none() {
+        let keys = [("tls.crt", ""), ("tls.key", "")];
+        let mut empty = shared::secret(owner, &cluster.name_any(), certificate_name.clone(), &keys);
+        empty.type_ = Some("kubernetes.io/tls".to_owned());
+        context.create(&empty).await.during("create the secret for a certificate")?;
     }
     let manifest = json!({
         "apiVersion": "cert-manager.io/v1", "kind": "Certificate",
@@ -174,19 +163,12 @@ async fn request<K: Writable>(
         .map(|_| false)
 }
 
-/// Makes cert-manager's secret belong to the certificate's member. By default, cert-manager leaves
-/// secrets behind, and with them the members' keys. Returns whether the secret exists.
-async fn adopt<K: Writable>(context: &Context, owner: &K, certificate: &str) -> Result<bool> {
-    let secret = context.api::<Secret>(owner).get_opt(certificate).await;
-    let Some(secret) = secret.during("read a certificate")? else { return Ok(false) };
-    let annotation = secret.annotations().get("cert-manager.io/certificate-name");
-    if annotation.map(String::as_str) != Some(certificate) || !secret.owner_references().is_empty()
-    {
-        return Ok(true);
-    }
-    let patch = json!({ "metadata": { "ownerReferences": names::owned_by(owner) } });
-    context.merge(&secret, patch).await.during("set the owner of a certificate")?;
-    Ok(true)
+/// Adopts a secret without an owner. Returns false if it is missing, or has another owner.
+async fn adopt<K: Writable>(context: &Context, owner: &K, secret: Option<Secret>) -> Result<bool> {
+    let Some(secret) = secret else { return Ok(false) };
+    let adopted = context.adopt(secret, &names::owned_by(owner).unwrap_or_default()).await;
+    let secret = adopted.during("set the owner of a certificate")?;
+    Ok(secret.owner_references().is_empty() || observe::is_owned(owner, &secret))
 }
 
 #[cfg(test)]

@@ -5,19 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kube::ResourceExt;
+use kube::api::ListParams;
 use kube::runtime::controller::Action;
 
 use super::parts::ReconcileParts;
-use super::{authority, certificates, image_pins, objects, pin_list, site, starting, steps};
+use super::{
+    admission, adoption, authority, certificates, client_tls, departures, image_pins, objects,
+    pin_list, site, starting, steps,
+};
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::crd::cluster::{ClusterStatus, RecoveryStatus};
 use crate::crd::member::{MemberRole, MemberStatus};
-use crate::crd::{CacheCluster, CacheMember};
-use crate::observe::{self, ClusterSnapshot};
+use crate::crd::{CacheCluster, CacheMember, CachePool};
+use crate::observe::{self, ClusterSnapshot, pods};
 use crate::plan::facts::{ObservedTier, SuperNodeFacts, TierReport};
 use crate::plan::loss::{self, MajorityLoss};
 use crate::plan::{Gate, Plan, supers};
-use crate::resources::{monitor, names};
+use crate::resources::{self, monitor, names};
 use crate::status::{self, ConditionUpdate, condition_update, count};
 use crate::versions::{self, VERSION, skew};
 
@@ -36,11 +40,16 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
         return Ok(Action::await_change());
     }
     let (context, cluster, name) = (&*context, &*cluster, cluster.name_any());
+    if !cluster.status.as_ref().is_some_and(|status| status.founded) {
+        adoption::adopt_super_nodes(context, cluster).await?;
+    }
     let seen = observe::cluster(context, cluster).await?;
-    let facts = seen.facts(cluster);
+    let mut facts = seen.facts(cluster);
+    let refusal = find_refusal(context, cluster, &seen, &facts).await;
+    facts.refusal = refusal.clone().map(|(_, message)| message);
     let mut plan = supers::plan(&facts, &observe::wanted(cluster));
-    let mut tidy = site::remove_obsolete(context, cluster).await;
-    let refused = certificates::check_client_tls(context, cluster).await?;
+    let tidy = site::remove_obsolete(context, cluster).await;
+    let refused = client_tls::check_default(context, cluster).await?.or(refusal);
     let mut parts = ReconcileParts::new(context, cluster);
     if observe::may_act(cluster) {
         objects::ensure(&mut parts, &seen, &facts).await?;
@@ -71,14 +80,9 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     }
     let copied = certificates::copy_ca(context, cluster, &seen.members);
     parts.run(&names::authority_secret(&name), copied).await;
-    if observe::may_act(cluster) {
-        let pins = async {
-            tidy &= image_pins::reconcile_image_pins(context, cluster).await?;
-            Ok(())
-        };
-        parts.run("pins", pins).await;
-    }
-    let problem = refused.or(parts.refused).or_else(|| context.last_failure(cluster, ""));
+    let service = reconcile_service(&mut parts, &seen).await?;
+    let problem =
+        refused.or(parts.refused).or(service.problem).or_else(|| context.last_failure(cluster, ""));
     // Record the founding in the status first, so that a second tier can never be founded.
     for (member, fact) in seen.members.iter().zip(&facts.members) {
         if member.uid().is_some() {
@@ -86,7 +90,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
             context.write_status(member, &status).await.during("write a super-node's status")?;
         }
     }
-    let status = cluster_status(cluster, &seen, &facts, &plan, problem);
+    let status = cluster_status(cluster, &seen, &facts, &plan, problem, service.lacks_nodes);
     context.write_status(cluster, &status).await.during("write the cluster's status")?;
     for step in plan.ready() {
         if steps::execute(context, cluster, &seen, step).await? {
@@ -97,7 +101,74 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     pin_list::update_pin_list(context, cluster).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CacheCluster", (&names::namespace(cluster), &name), gates);
-    Ok(Action::requeue(if plan.is_done() && tidy && !parts.failed { IDLE_WAIT } else { BUSY_WAIT }))
+    let is_idle = plan.is_done() && tidy && service.is_settled && !parts.failed;
+    Ok(Action::requeue(if is_idle { IDLE_WAIT } else { BUSY_WAIT }))
+}
+
+/// Why the next pod of an outdated super-node would be refused.
+async fn find_refusal(
+    context: &Context,
+    cluster: &CacheCluster,
+    seen: &ClusterSnapshot,
+    facts: &ObservedTier,
+) -> Option<ConditionReason> {
+    let is_outdated =
+        |it: &SuperNodeFacts| it.pod.as_ref().is_some_and(|pod| !pod.current && !pod.terminating);
+    let member = seen.members.get(facts.members.iter().position(is_outdated)?)?;
+    let mut pod = resources::pods::super_node(cluster, member, false);
+    context.platform.adapt(&mut pod);
+    admission::find_refusal(context, pod, Some(&member.name_any())).await
+}
+
+fn wants_nodes(pool: &CachePool) -> bool {
+    let status =
+        pool.status.as_ref().filter(|it| it.observed_generation == pool.metadata.generation);
+    status.is_none_or(|it| {
+        it.desired_replicas > 0
+            || it.conditions.iter().any(|it| it.type_ == "Ready" && it.status != "True")
+    })
+}
+
+/// How a cluster serves its clients.
+struct ServiceState {
+    /// A pool wants nodes, and none is ready.
+    lacks_nodes: bool,
+    problem: Option<ConditionReason>,
+    is_settled: bool,
+}
+
+/// Reconciles what clients depend on besides the tier: nodes, pins and certificates.
+async fn reconcile_service(
+    parts: &mut ReconcileParts<'_, CacheCluster>,
+    seen: &ClusterSnapshot,
+) -> Result<ServiceState> {
+    let (context, cluster, name) = (parts.context, parts.object, parts.object.name_any());
+    let nodes = context.pods.list(cluster, &[(names::CLUSTER, &name)]).await?;
+    let is_down = |name: &String| seen.down_nodes.contains(name);
+    let ready = nodes.iter().find(|(name, pod)| {
+        pods::address(pod).is_some() && pods::unready_since(pod).is_none() && !is_down(name)
+    });
+    let (mut lacks_nodes, mut lost) = (false, None);
+    if let Some((_, node)) = ready {
+        lost = departures::find_lost_pins(seen, node).await;
+    } else {
+        let own = ListParams::default().fields(&format!("spec.clusterRef.name={name}"));
+        let pools = context.api::<CachePool>(cluster).list(&own).await;
+        lacks_nodes = pools.iter().flatten().any(wants_nodes);
+    }
+    parts.run("lost nodes", departures::declare_lost(context, cluster, seen, &nodes)).await;
+    let (mut unusable, mut pinned) = (None, (true, None));
+    let copied = async { client_tls::copy_further(context, cluster).await.map(|it| unusable = it) };
+    parts.run("client certificates", copied).await;
+    if observe::may_act(cluster) {
+        let pins = async {
+            image_pins::reconcile_image_pins(context, cluster).await.map(|it| pinned = it)
+        };
+        parts.run("pins", pins).await;
+    }
+    let (has_all_pins, unpinned) = pinned;
+    let is_settled = has_all_pins && !lacks_nodes && !nodes.keys().any(is_down);
+    Ok(ServiceState { lacks_nodes, problem: lost.or(unusable).or(unpinned), is_settled })
 }
 
 /// The cluster's status: PURE.
@@ -107,6 +178,7 @@ fn cluster_status(
     facts: &ObservedTier,
     plan: &Plan,
     problem: Option<ConditionReason>,
+    lacks_nodes: bool,
 ) -> ClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
@@ -114,7 +186,7 @@ fn cluster_status(
     let (voters, up) = tier.map_or((0, 0), |tier| (tier.voters().count(), tier.voters_up()));
     let loss = loss::loss(facts, &observe::wanted(cluster));
     let degraded = degraded(cluster, seen, plan, problem);
-    let conditions = conditions(cluster, facts, plan, up, voters, loss.as_ref(), degraded);
+    let conditions = conditions(cluster, facts, plan, loss.as_ref(), degraded, lacks_nodes);
     ClusterStatus {
         observed_generation: generation,
         cluster_id: facts.founded.then(|| names::cluster_id(cluster)),
@@ -154,23 +226,37 @@ fn conditions(
     cluster: &CacheCluster,
     facts: &ObservedTier,
     plan: &Plan,
-    up: usize,
-    voters: usize,
     loss: Option<&MajorityLoss>,
     degraded: Option<ConditionReason>,
+    lacks_nodes: bool,
 ) -> Vec<ConditionUpdate> {
+    let (voters, up) =
+        facts.tier.as_ref().map_or((0, 0), |tier| (tier.voters().count(), tier.voters_up()));
     let wanted = usize::try_from(cluster.spec.super_nodes.replicas).unwrap_or_default();
     let quorum = voters > 0 && up > voters / 2;
-    let is_ready = plan.is_done() && quorum && up == wanted;
+    // The tier counts a super-node as up until some time after its pod has begun to stop.
+    let runs = |it: &SuperNodeFacts| {
+        it.pod.as_ref().is_some_and(|pod| pod.ready_since_s.is_some() && !pod.terminating)
+    };
+    let is_ready = plan.is_done() && quorum && up == wanted && facts.members.iter().all(runs);
     let at_risk = facts.tier.is_some() && voters > 1 && up <= voters / 2 + 1 && up < voters;
     let summary = format!("{up} of {voters} voters are up, {wanted} are wanted");
     vec![
-        condition_update(
-            "Ready",
-            is_ready,
-            if is_ready { "AsWanted" } else { "NotYet" },
-            summary.clone(),
-        ),
+        if is_ready && lacks_nodes {
+            condition_update(
+                "Ready",
+                false,
+                "NoNodes",
+                "no node is ready: see `kubectl get cachepools`",
+            )
+        } else {
+            condition_update(
+                "Ready",
+                is_ready,
+                if is_ready { "AsWanted" } else { "NotYet" },
+                summary.clone(),
+            )
+        },
         condition_update(
             "Available",
             quorum,
@@ -292,13 +378,14 @@ mod tests {
             volumes: BTreeMap::new(),
             tier: None,
             nodes: 0,
+            down_nodes: Vec::new(),
             versions: BTreeMap::new(),
             stop_consents: BTreeMap::new(),
             caller: ControlClient::new(None, 0),
         };
         let facts = ObservedTier { members, ..seen.facts(&cluster) };
         let plan = supers::plan(&facts, &observe::wanted(&cluster));
-        cluster_status(&cluster, &seen, &facts, &plan, None)
+        cluster_status(&cluster, &seen, &facts, &plan, None, false)
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::listed::{self, SiteList};
 use super::parts::ReconcileParts;
 use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::{CacheCluster, CachePool, CacheSite};
+use crate::resources::foreign::HTTPRoute;
 use crate::resources::{front, names};
 
 /// Names the operation in error messages.
@@ -28,8 +29,19 @@ pub(super) async fn ensure(parts: &mut ReconcileParts<'_, CachePool>, cluster: &
         let hosts = if routed { hosts(context, cluster).await? } else { BTreeSet::new() };
         let ingress = front::ingress(pool, &hosts);
         context.ensure_or_delete(pool, &name, ingress).await.during(OPERATION)?;
-        let route = front::route(pool, &hosts);
-        context.ensure_or_delete(pool, &name, route).await.during(OPERATION)
+        let mut routes = Vec::new();
+        loop {
+            let (name, route) = front::route(pool, &hosts, routes.len());
+            if route.is_none() && context.api::<HTTPRoute>(pool).get(&name).await.is_err() {
+                break;
+            }
+            routes.push((name, route));
+        }
+        // From the end, so that a host that moves to a later route is never without one.
+        for (name, route) in routes.into_iter().rev() {
+            context.ensure_or_delete(pool, &name, route).await.during(OPERATION)?;
+        }
+        Ok(())
     };
     parts.run("routes", routes).await;
 }

@@ -10,7 +10,7 @@ use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::clock::unix_s;
-use crate::context::{Context, Error, KubeResultExt, Result};
+use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
 use crate::crd::pin::PinImages;
 use crate::crd::{CacheCluster, CachePin};
 use crate::observe::is_owned;
@@ -18,6 +18,7 @@ use crate::observe::workloads::ALL_NAMESPACES;
 use crate::plan::images::{IMAGE_PINS_MAX, ImagePinStep, UsedImages, plan_image_pins};
 use crate::resources::image_pins::{find_registry, image_pin, read_facts};
 use crate::resources::names;
+use crate::status::count;
 
 /// The maximum number of CachePins that one reconciliation of a cluster changes.
 const CHANGES_MAX: usize = 100;
@@ -26,11 +27,13 @@ fn report(message: String) -> Error {
     Error::Report(("PinImages", message))
 }
 
-/// Creates, updates and deletes the cluster's own CachePins. Returns false if work remains.
+/// Creates, updates and deletes the cluster's own CachePins. Returns whether no work remains, and the
+/// report about images without a pin.
 pub(super) async fn reconcile_image_pins(
     context: &Context,
     cluster: &CacheCluster,
-) -> Result<bool> {
+) -> Result<(bool, Option<ConditionReason>)> {
+    let (namespace, name) = (names::namespace(cluster), cluster.name_any());
     let objects = context.pins.find_objects(cluster);
     let own = objects.iter().filter_map(|it| it.0.as_ref().ok());
     let own = own.filter(|pin| is_owned(cluster, *pin));
@@ -39,9 +42,10 @@ pub(super) async fn reconcile_image_pins(
         for pin in own.values().take(CHANGES_MAX) {
             release(context, cluster, pin).await?;
         }
-        return Ok(own.is_empty());
+        context.metrics.set_unpinned((&namespace, &name), 0);
+        return Ok((own.is_empty(), None));
     };
-    let Some(used) = find_used_images(context, settings).await? else { return Ok(false) };
+    let Some(used) = find_used_images(context, settings).await? else { return Ok((false, None)) };
     let facts =
         own.iter().map(|(image, pin)| ((*image).clone(), read_facts(cluster, settings, pin)));
     let release_after_s = settings.release_after_seconds.into();
@@ -58,14 +62,19 @@ pub(super) async fn reconcile_image_pins(
             (ImagePinStep::Release, None) => {}
         }
     }
+    context.metrics.set_unpinned((&namespace, &name), count(plan.left_out + plan.failed.len()));
     if plan.left_out > 0 {
         return Err(report(format!(
             "{} images are not pinned, because the limit is {IMAGE_PINS_MAX}; narrow \
-             namespaceSelector or registries in spec.pinImages, or lower releaseAfterSeconds",
+             namespaceSelector or registries in spec.pinImages",
             plan.left_out
         )));
     }
-    Ok(plan.steps.is_empty())
+    let message = format!(
+        "`kubectl get cachepins` shows why these images in use are not pinned: {}",
+        plan.failed.join(", ")
+    );
+    Ok((plan.steps.is_empty(), (!plan.failed.is_empty()).then_some(("ImagesNotPinned", message))))
 }
 
 async fn create(context: &Context, pin: &CachePin) -> Result {

@@ -1,102 +1,155 @@
-//! Pools with `perMachine`: keeps their DaemonSet up to date, reads which Kubernetes nodes it has
-//! chosen, and passes that to `plan::machines`. The operator never lists Kubernetes nodes.
+//! Pools with `perMachine`: keeps their DaemonSet up to date, undoes edits of it, and finds their
+//! Kubernetes nodes for `plan::machines`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use kube::api::PostParams;
+use kube::api::Patch;
 use serde_json::json;
 
+use super::nodes;
 use super::pool::PoolSnapshot;
 use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::{CacheCluster, CachePool};
-use crate::observe::{self, pods};
+use crate::observe::{self, Pods, pods};
 use crate::plan::machines::ObservedMachines;
 use crate::plan::pool::ObservedPool;
-use crate::resources::{daemon_set, names};
+use crate::resources::{daemon_set, names, shared};
 
-/// A Kubernetes node without a pod or placeholder leaves the roll after this many seconds. For a
-/// moment, every Kubernetes node in the roll has neither.
+/// A Kubernetes node without a pod leaves the roll after this many seconds. For a moment, every
+/// Kubernetes node in the roll has none.
 const GONE_AFTER_S: i64 = 5;
-/// Interval between two calls of [`recount`] that write, in seconds.
-const RECOUNT_EVERY_S: i64 = 15;
+/// The label of the pods with which the DaemonSets of release 0.2 marked Kubernetes nodes.
+const PLACEHOLDER_FOR: &str = "shoal.dev/placeholder-for";
 
 /// The Kubernetes nodes of a pool.
 pub(super) struct PoolMachines {
     pub(super) observed: ObservedMachines,
-    /// How many need a node.
-    pub(super) count: usize,
-    /// The DaemonSet has counted its Kubernetes nodes, and each has a pod or a placeholder.
-    pub(super) complete: bool,
+    /// How many need a node; `None` until the current DaemonSet has counted them.
+    pub(super) count: Option<usize>,
 }
 
-/// Creates or updates the pool's DaemonSet, unless the cluster is paused. Returns it if it is for
-/// the Kubernetes nodes of the current spec.
+/// Creates or updates the pool's DaemonSet, unless the cluster is paused. Returns it if it is current.
 pub(super) async fn ensure_daemon_set(
     context: &Context,
     cluster: &CacheCluster,
     pool: &CachePool,
+    pods: &Pods,
 ) -> Result<Option<DaemonSet>> {
-    let wanted = daemon_set::build(pool, &daemon_set::placeholder(cluster, pool, context.platform));
-    let read = || async { context.get_owned(&wanted).await.during("read the pool's DaemonSet") };
-    let mut existing = read().await?;
+    const OPERATION: &str = "apply the pool's DaemonSet";
+    let pod = nodes::build_pod(context, cluster, pool, &names::daemon_set(&pool.name_any()));
+    let build = |existing: Option<&DaemonSet>| daemon_set::build(pool, pod.clone(), existing);
+    let existing = context.get_owned(&build(None)).await.during(OPERATION)?;
+    let wanted = build(existing.as_ref());
     let is_current = existing.as_ref().is_some_and(|set| daemon_set::is_current(set, &wanted));
-    if !is_current && observe::may_act(cluster) {
-        // After an update, the DaemonSet would at once delete the pods that it no longer allows.
-        // A new DaemonSet leaves them to the roll.
-        if let Some(old) = existing.filter(|set| !daemon_set::has_same_placement(set, &wanted)) {
-            context.delete(&old).await.during("replace the pool's DaemonSet")?;
-        }
-        context.ensure(&wanted).await.during("apply the pool's DaemonSet")?;
-        existing = read().await?;
+    if is_current || !observe::may_act(cluster) {
+        return Ok(existing.filter(|set| is_current && set.metadata.deletion_timestamp.is_none()));
     }
-    Ok(existing.filter(|set| {
-        set.metadata.deletion_timestamp.is_none() && daemon_set::has_same_placement(set, &wanted)
-    }))
+    // A pod that is created before the account's annotations never receives its cloud identity.
+    context.ensure(&shared::account(cluster)).await.during("apply the account")?;
+    let Some(set) = existing else {
+        return context.create(&wanted).await.during(OPERATION).map(Some);
+    };
+    let has_moved = !daemon_set::has_same_placement(&set, &wanted);
+    if has_moved {
+        // The DaemonSet replaces the pods that are released below. Those replacements must not start.
+        let gates = json!({ "schedulingGates": [{ "name": names::PLACEMENT }] });
+        let template =
+            json!({ "metadata": { "annotations": { names::TEMPLATE: null } }, "spec": gates });
+        context.merge(&set, json!({ "spec": { "template": template } })).await.during(OPERATION)?;
+    }
+    for pod in pods.values().filter(|pod| daemon_set::selects(&set, pod)) {
+        let machine =
+            context.machines.list().and_then(|all| all.get(&pods::machine(pod)?).cloned());
+        let stays = !has_moved || machine.is_some_and(|machine| machine.accepts(&pool.spec.pod));
+        let patch = if !stays {
+            // The updated DaemonSet would delete it without a drain.
+            json!({ "labels": { names::PLACEMENT: null }, "ownerReferences": names::owned_by(pool) })
+        } else if daemon_set::is_from_edit(&set, pod) {
+            json!({ "annotations": { names::TEMPLATE: null } })
+        } else {
+            continue;
+        };
+        context.patch_metadata(&**pod, patch).await.during("mark a node as outdated")?;
+    }
+    // Unlike an apply, this also removes the fields that others have added.
+    let mut patch =
+        json!({ "metadata": { "annotations": wanted.annotations() }, "spec": wanted.spec });
+    patch["spec"]["$patch"] = "replace".into();
+    let set = context.patch(&set, Patch::Strategic(patch)).await.during(OPERATION)?;
+    let written = json!({ "annotations": build(Some(&set)).annotations() });
+    context.patch_metadata(&set, written).await.during(OPERATION).map(|()| Some(set))
 }
 
-/// Reads the pool's Kubernetes nodes, and records in `facts` since when volumes are unused.
+/// Deletes the placeholders of release 0.2, which keep a DaemonSet from creating a pod.
+pub(super) async fn delete_placeholders(context: &Context, pool: &CachePool) -> Result {
+    let found = context.list::<Pod>(pool, &[(PLACEHOLDER_FOR, &pool.name_any())]).await;
+    for pod in found.during("list placeholders")? {
+        context.delete(&pod).await.during("delete a placeholder")?;
+    }
+    Ok(())
+}
+
+/// Reads the pool's Kubernetes nodes, and records in `facts` which nodes and volumes have none.
 pub(super) async fn observe_machines(
     context: &Context,
     pool: &CachePool,
     seen: &PoolSnapshot,
     facts: &mut ObservedPool,
 ) -> Result<PoolMachines> {
-    let placement = daemon_set::placement(pool);
-    let labels = [(names::ROLE, names::PLACEHOLDER), (names::PLACEMENT, &placement)];
-    let found = context.pods.list(pool, &labels).await?;
-    let found = found.values().filter(|pod| pod.metadata.deletion_timestamp.is_none());
-    let placeholders: BTreeSet<String> = found.filter_map(|pod| pods::machine(pod)).collect();
+    let mut to_fill = BTreeSet::new();
+    let (count, is_complete) = if let Some(set) = &seen.daemon_set {
+        let own = seen.pods.values().filter(|pod| daemon_set::selects(set, pod));
+        let staying = own.clone().filter(|pod| pod.metadata.deletion_timestamp.is_none()).count();
+        let status =
+            set.status.as_ref().filter(|it| it.observed_generation == set.metadata.generation);
+        let counted = status.and_then(|it| usize::try_from(it.desired_number_scheduled).ok());
+        // A pod stays on a Kubernetes node whose taints admit no new one.
+        (counted.map(|it| it.max(staying)), counted.is_some_and(|it| own.count() >= it))
+    } else if pool.spec.has_daemon_set() {
+        (None, false)
+    } else {
+        to_fill = select_machines(context, pool, facts);
+        (Some(to_fill.len()), true)
+    };
     // The watch may not have delivered the last status yet.
     let latest = context.api::<CachePool>(pool).get(&pool.name_any()).await;
     let mut replacing = latest.during("read the pool")?.status.unwrap_or_default().replacing;
-
-    let with_pod = || facts.nodes.iter().filter(|node| node.pod);
-    let present: BTreeSet<_> = with_pod().flat_map(|it| &it.machine).chain(&placeholders).collect();
-    let staying = with_pod().filter(|it| !it.terminating && (it.adopted || it.current));
-    let chosen: BTreeSet<_> = staying.flat_map(|it| &it.machine).chain(&placeholders).collect();
-    let counted = seen.daemon_set.as_ref().and_then(count_machines);
-    let count = chosen.len().max(counted.unwrap_or_default());
-    let complete = counted.is_some_and(|counted| present.len() >= counted);
-
-    let idle = facts.nodes.iter().filter(|node| !node.pod);
-    let idle = idle.map(|node| names::volume(&node.name));
-    let absent = replacing.iter().filter(|machine| complete && !present.contains(machine));
+    let with_pod = facts.nodes.iter().filter(|node| node.pod);
+    let present: BTreeSet<_> = with_pod.flat_map(|it| &it.machine).chain(&to_fill).collect();
+    let idle = facts.nodes.iter().filter(|node| !node.pod).map(|node| names::volume(&node.name));
+    let absent = replacing.iter().filter(|machine| is_complete && !present.contains(machine));
     let since = record_absent(context, pool, seen.now_s, absent.cloned().chain(idle));
     replacing.retain(|machine| since.get(machine).is_none_or(|s| seen.now_s - s < GONE_AFTER_S));
     for node in facts.nodes.iter_mut().filter(|node| !node.pod) {
         node.away_since_s = since.get(&names::volume(&node.name)).copied();
     }
-    let observed = ObservedMachines { placeholders, replacing: replacing.into_iter().collect() };
-    Ok(PoolMachines { observed, count, complete })
+    let observed = ObservedMachines { to_fill, replacing: replacing.into_iter().collect() };
+    Ok(PoolMachines { observed, count })
 }
 
-/// The number of Kubernetes nodes that match a DaemonSet; `None` before it has counted them: PURE.
-fn count_machines(set: &DaemonSet) -> Option<usize> {
-    let status = set.status.as_ref().filter(|status| status.observed_generation.is_some())?;
-    usize::try_from(status.desired_number_scheduled).ok()
+/// The Kubernetes nodes of a pool with volumes. Nodes on others become outdated. While they are unknown,
+/// the pool keeps those that it has.
+fn select_machines(
+    context: &Context,
+    pool: &CachePool,
+    facts: &mut ObservedPool,
+) -> BTreeSet<String> {
+    let Some(all) = context.machines.list() else {
+        return facts.nodes.iter().filter_map(|node| node.machine.clone()).collect();
+    };
+    let open = all.values().filter(|machine| machine.accepts(&pool.spec.pod));
+    let mut selected: BTreeSet<_> = open.map(|machine| machine.name.clone()).collect();
+    for node in facts.nodes.iter_mut().filter(|node| node.pod) {
+        let machine = node.machine.as_ref().and_then(|name| all.get(name));
+        match machine.filter(|machine| machine.is_selected_by(&pool.spec.pod)) {
+            Some(machine) => drop(selected.insert(machine.name.clone())),
+            None => node.current = false,
+        }
+    }
+    selected
 }
 
 /// Returns since when each of `absent` has been absent without a break, in Unix seconds.
@@ -114,28 +167,4 @@ fn record_absent(
         memory.absent_since_s = absent.map(since).collect();
         memory.absent_since_s.clone()
     })
-}
-
-/// Makes Kubernetes check the DaemonSet's Kubernetes nodes again. It does not do so when one is
-/// deleted, so the placeholder and the unscheduled pod of a full one would stay.
-pub(super) async fn recount(context: &Context, set: &DaemonSet, now_s: i64) -> Result {
-    let last_s = set.annotations().get(names::RECOUNTED_AT).and_then(|at| at.parse::<i64>().ok());
-    if last_s.is_some_and(|last_s| (now_s - last_s).abs() < RECOUNT_EVERY_S) {
-        return Ok(());
-    }
-    let patch =
-        json!({ "metadata": { "annotations": { names::RECOUNTED_AT: now_s.to_string() } } });
-    context.merge(set, patch).await.during("annotate the pool's DaemonSet")
-}
-
-/// Finds out whether the namespace refuses placeholders. The DaemonSet reports that only in events.
-pub(super) async fn check_admission(
-    context: &Context,
-    cluster: &CacheCluster,
-    pool: &CachePool,
-) -> Result {
-    let placeholder = daemon_set::placeholder(cluster, pool, context.platform);
-    let dry_run = PostParams { dry_run: true, ..PostParams::default() };
-    let created = context.api::<Pod>(pool).create(&dry_run, &placeholder).await;
-    created.during("create the pods of the pool's DaemonSet").map(drop)
 }

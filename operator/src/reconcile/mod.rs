@@ -9,6 +9,11 @@
 //! | `steps` | carries out the steps of a cluster's plan |
 //! | `authority` | creates and replaces the CA of a cluster |
 //! | `certificates` | issues and renews members' certificates |
+//! | `client_tls` | checks and copies the certificates for clients |
+//! | `admission` | the dry run before a member stops |
+//! | `adoption` | takes over restored objects, and the pods of DaemonSets |
+//! | `departures` | cordoned and lost nodes, and lost pins |
+//! | `startup_taints` | removes the startup taint of Kubernetes nodes |
 //! | `pool` | CachePool |
 //! | `front` | services, Ingresses and routes of pools |
 //! | `nodes` | carries out the steps of a pool's plan |
@@ -28,9 +33,13 @@
 //! | `login` | reads the Secret of `loginSecretName` |
 //! | `failures` | reports failures in conditions |
 
+mod admission;
+mod adoption;
 mod authority;
 mod certificates;
+mod client_tls;
 pub mod cluster;
+mod departures;
 pub mod failures;
 mod front;
 mod image_pins;
@@ -49,6 +58,7 @@ pub mod run;
 mod scaling;
 pub mod site;
 mod starting;
+pub mod startup_taints;
 mod steps;
 mod takeover;
 mod zones;

@@ -3,32 +3,32 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use serde_json::{Value, json};
 
+use super::certificates;
+use super::parts::ReconcileParts;
 use super::pool::PoolSnapshot;
-use super::{certificates, zones};
 use crate::clock::random_suffix;
-use crate::context::{Context, Error, KubeResultExt, Result};
-use crate::control::CallError;
+use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
+use crate::control::{CallError, ControlClient};
 use crate::crd::{CacheCluster, CachePool};
 use crate::observe::pods;
+use crate::plan::pool::DrainState;
 use crate::plan::{Op, Plan, Step};
-use crate::resources::{daemon_set, names, pods as templates, shared, sizes, template};
+use crate::resources::{names, placement, pods as templates, shared, sizes};
 
 /// The maximum number of steps of one kind in one reconciliation, so that no kind delays another
 /// for long. The steps' own writes cause the next reconciliation.
 const STEPS_PER_KIND_MAX: usize = 64;
-/// Steps that run at a time.
-const CONCURRENT_STEPS_MAX: usize = 16;
+
 /// The maximum number of steps of one reconciliation that are reported in events.
 const EVENTS_MAX: usize = 8;
-/// Timeout for starting or cancelling a drain. The whole pool waits meanwhile.
-const DRAIN_CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for a call to a node. The whole pool waits meanwhile.
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What the steps of one reconciliation work on.
 pub(super) struct NodeSteps<'a> {
@@ -38,21 +38,45 @@ pub(super) struct NodeSteps<'a> {
     pub(super) seen: &'a PoolSnapshot,
 }
 
+/// The pod of the node `name`, for this Kubernetes cluster.
+pub(super) fn build_pod(
+    context: &Context,
+    cluster: &CacheCluster,
+    pool: &CachePool,
+    name: &str,
+) -> Pod {
+    let mut pod = templates::node(cluster, pool, name);
+    context.platform.adapt(&mut pod);
+    pod
+}
+
+/// The steps that are ready, with the names under which their failures are remembered.
+fn name_steps(plan: &Plan) -> impl Iterator<Item = (String, &Step)> {
+    plan.ready().enumerate().map(|(index, step)| match step.op.target() {
+        "" => (format!("{} {index}", step.op.name()), step),
+        target => (format!("{} {target}", step.op.name()), step),
+    })
+}
+
 impl NodeSteps<'_> {
-    /// Carries out the steps that are ready. One that fails stops no other; the first error is
-    /// returned.
-    pub(super) async fn execute_all(&self, plan: &Plan) -> Result {
+    /// Carries out the steps that are ready. One that fails backs off alone.
+    pub(super) async fn execute_all(&self, plan: &Plan) {
         let (mut counts, mut work) = (HashMap::new(), Vec::new());
-        for step in plan.ready() {
+        for (name, step) in name_steps(plan) {
             let count = counts.entry(step.op.name()).or_insert(0);
-            *count += 1;
-            if *count <= STEPS_PER_KIND_MAX {
-                work.push(self.execute_and_record(step, work.len() < EVENTS_MAX));
+            if *count < STEPS_PER_KIND_MAX
+                && self.context.remaining_backoff(self.pool, &name).is_none()
+            {
+                *count += 1;
+                work.push((name, self.execute_and_record(step, work.len() < EVENTS_MAX)));
             }
         }
-        let results: Vec<_> =
-            stream::iter(work).buffer_unordered(CONCURRENT_STEPS_MAX).collect().await;
-        results.into_iter().collect()
+        ReconcileParts::new(self.context, self.pool).run_all(work).await;
+    }
+
+    /// Why a step that is still planned has failed.
+    pub(super) fn find_failure(&self, plan: &Plan) -> Option<ConditionReason> {
+        name_steps(plan).find_map(|(name, _)| self.context.last_failure(self.pool, &name))
     }
 
     async fn execute_and_record(&self, step: &Step, with_event: bool) -> Result {
@@ -77,37 +101,39 @@ impl NodeSteps<'_> {
                 let machine = volume.and_then(|volume| volume.annotations().get(names::MACHINE));
                 self.start(node, machine.filter(|_| pool.spec.per_machine)).await
             }
-            (Op::AdoptNode { .. }, Some(pod)) => {
-                let Some(set) = &seen.daemon_set else { return Ok(()) };
-                self.record_machine(pod).await?;
-                let current =
-                    pods::is_current(cluster, pod, &template::node_template(cluster, pool));
-                let adoption = daemon_set::adoption(pool, set, current);
-                self.patch_metadata(pod, adoption, "pass a node to the pool's DaemonSet").await
-            }
+
             (Op::DrainNode { .. }, Some(pod)) => {
                 if !pod.annotations().contains_key(names::LEAVING) {
                     let patch = json!({ "annotations": { names::LEAVING: "true" } });
-                    self.patch_metadata(pod, patch, "mark a node as leaving").await?;
+                    context.patch_metadata(pod, patch).await.during("mark a node as leaving")?;
                 }
                 // The next plan reports a node that does not respond, and repeats the call.
                 if !pods::is_from_earlier_cluster(cluster, pod) {
-                    self.call_drain(pod, Method::POST).await?;
+                    call_node(&seen.caller, pod, Method::POST, "/v1/drain").await?;
                 }
                 Ok(())
             }
             (Op::KeepNode { .. }, Some(pod)) => {
-                if !self.call_drain(pod, Method::DELETE).await? {
+                if call_node(&seen.caller, pod, Method::DELETE, "/v1/drain").await?.is_none() {
                     return Ok(());
                 }
                 let patch = json!({ "annotations": { names::LEAVING: null } });
-                self.patch_metadata(pod, patch, "keep a node").await
+                context.patch_metadata(pod, patch).await.during("keep a node")
             }
             (Op::DeletePod { .. }, Some(pod)) => {
                 self.record_machine(pod).await?;
                 context.delete(pod).await.during("delete a node's pod")
             }
-            (Op::DeleteNode { .. }, pod) => {
+            (Op::DeleteNode { node }, pod) => {
+                // A drained node still serves, and may have stored another last copy.
+                if let Some(pod) = pod.filter(|_| {
+                    seen.drains.get(node).is_some_and(|it| it.state == DrainState::Drained)
+                }) {
+                    let consent = call_node(&seen.caller, pod, Method::GET, "/v1/may-stop").await?;
+                    if consent.is_none_or(|consent| consent["safe"] == false) {
+                        return Ok(());
+                    }
+                }
                 if let Some(volume) = volume {
                     context.delete(volume).await.during("delete a node's volume")?;
                 }
@@ -117,15 +143,6 @@ impl NodeSteps<'_> {
                 }
             }
             _ => Ok(()),
-        }
-    }
-
-    /// Changes exactly this pod. It is not an error if the pod no longer exists.
-    async fn patch_metadata(&self, pod: &Pod, mut metadata: Value, doing: &'static str) -> Result {
-        metadata["uid"] = json!(pod.uid());
-        match self.context.merge(pod, json!({ "metadata": metadata })).await {
-            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
-            other => other.during(doing),
         }
     }
 
@@ -146,10 +163,9 @@ impl NodeSteps<'_> {
             // A pod that is created before the annotations never receives its cloud identity.
             context.ensure(&shared::account(cluster)).await.during("apply the account")?;
         }
-        let mut pod = templates::node(cluster, pool, name);
-        context.platform.adapt(&mut pod);
+        let mut pod = build_pod(context, cluster, pool, name);
         if let Some(machine) = machine {
-            daemon_set::pin(&mut pod, machine, &zones::machine_zone(context, machine).await?);
+            placement::pin(&mut pod, machine);
         }
         if let Some(mut volume) = shared::node_volume(pool, name) {
             volume.metadata.annotations = machine.map(|it| names::map([(names::MACHINE, it)]));
@@ -167,19 +183,26 @@ impl NodeSteps<'_> {
         let pod = context.create(&pod).await.during("create a node's pod")?;
         certificates::ensure(context, cluster, &pod, name, 0).await.map(drop)
     }
+}
 
-    /// Starts or cancels a drain. Returns false if the node runs but does not respond: that is no
-    /// error, because the whole pool would back off.
-    async fn call_drain(&self, pod: &Pod, method: Method) -> Result<bool> {
-        let Some(host) = pods::address(pod) else { return Ok(true) };
-        let call = self.seen.caller.send::<Value>(host, &method, "/v1/drain", &Value::Null);
-        match tokio::time::timeout(DRAIN_CALL_TIMEOUT, call).await {
-            Ok(Ok(_) | Err(CallError::InvalidResponse { .. })) => Ok(true),
-            Ok(Err(refused @ CallError::Refused { .. })) => Err(refused.into()),
-            Ok(Err(CallError::Unreachable { .. })) | Err(_) => {
-                tracing::warn!(node = pod.name_any(), "no response to a call about its drain");
-                Ok(false)
-            }
+/// Calls a node. Returns `None` if it runs but does not respond, and null if it does not run or its
+/// version lacks the call.
+pub(super) async fn call_node(
+    caller: &ControlClient,
+    pod: &Pod,
+    method: Method,
+    path: &str,
+) -> Result<Option<Value>> {
+    let Some(host) = pods::address(pod) else { return Ok(Some(Value::Null)) };
+    match tokio::time::timeout(CALL_TIMEOUT, caller.send(host, &method, path, &Value::Null)).await {
+        Ok(Ok(answer)) => Ok(Some(answer)),
+        Ok(Err(CallError::InvalidResponse { .. } | CallError::Refused { status: 404, .. })) => {
+            Ok(Some(Value::Null))
+        }
+        Ok(Err(refused @ CallError::Refused { .. })) => Err(refused.into()),
+        Ok(Err(CallError::Unreachable { .. })) | Err(_) => {
+            tracing::warn!(node = pod.name_any(), path, "no response to a call");
+            Ok(None)
         }
     }
 }

@@ -39,7 +39,19 @@ pub(super) async fn ensure(
     parts.require("ClientService", founded, service).await?;
     let members: Vec<String> = facts.members.iter().map(|member| member.name.clone()).collect();
     let configuration = async {
-        let map = shared::config_map(cluster, config::render(cluster, &members)?);
+        let secret = context.secret(cluster, &names::shared_secret(&cluster.name_any())).await;
+        let token =
+            secret.during("read the shared secret")?.and_then(|mut it| it.remove(TOKEN_KEY));
+        let missing = || {
+            Error::Report((
+                "Failed",
+                format!("the shared secret has no {TOKEN_KEY}; raise spec.tokenRevision"),
+            ))
+        };
+        let map = shared::config_map(
+            cluster,
+            config::render(cluster, &members, &token.ok_or_else(missing)?.0)?,
+        );
         apply(context, map, "apply the configuration").await
     };
     parts.require("Configuration", founded, configuration).await?;

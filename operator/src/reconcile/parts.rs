@@ -10,7 +10,7 @@ use crate::apply::Writable;
 use crate::context::{ConditionReason, Context, Result};
 
 /// Parts that run at a time.
-const CONCURRENT_PARTS_MAX: usize = 8;
+const CONCURRENT_PARTS_MAX: usize = 16;
 
 /// The parts of one reconciliation.
 pub(super) struct ReconcileParts<'a, K> {
@@ -43,7 +43,7 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
 
     /// Runs the part `name`, unless it is still backing off after a failure.
     pub(super) async fn run(&mut self, name: &str, work: impl Future<Output = Result>) {
-        let outcome = attempt(self.context, self.object, name.to_owned(), work).await;
+        let outcome = attempt(self.context, self.object, name.to_owned(), Box::pin(work)).await;
         self.record(outcome);
     }
 
@@ -51,7 +51,8 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
     pub(super) async fn run_all(&mut self, parts: Vec<(String, impl Future<Output = Result>)>) {
         let mut attempts = Vec::new();
         for (name, work) in parts {
-            attempts.push(attempt(self.context, self.object, name, work));
+            // Boxed, because streams copy their futures on the stack.
+            attempts.push(Box::pin(attempt(self.context, self.object, name, Box::pin(work))));
         }
         let outcomes: Vec<_> =
             stream::iter(attempts).buffered(CONCURRENT_PARTS_MAX).collect().await;

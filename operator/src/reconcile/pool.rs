@@ -10,10 +10,13 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
-use super::nodes::NodeSteps;
+use super::nodes::{NodeSteps, build_pod};
 use super::parts::ReconcileParts;
 use super::scaling::{self, DesiredSize};
-use super::{certificates, front, get_cluster, machines, mirror, renewals, starting, zones};
+use super::{
+    admission, adoption, client_tls, departures, front, get_cluster, machines, mirror, renewals,
+    starting, zones,
+};
 use crate::clock::unix_s;
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::control::ControlClient;
@@ -42,7 +45,7 @@ pub(super) struct PoolSnapshot {
     pub(super) daemon_set: Option<DaemonSet>,
     /// The running nodes of the cluster's other pools that are not leaving.
     other_nodes: usize,
-    drains: BTreeMap<String, DrainReport>,
+    pub(super) drains: BTreeMap<String, DrainReport>,
     pub(super) caller: ControlClient,
 }
 
@@ -53,8 +56,10 @@ struct PoolDecision {
     plan: Plan,
     /// The Kubernetes nodes in the roll of a pool with `perMachine`.
     replacing: BTreeSet<String>,
-    /// The DaemonSet has not created all placeholders yet.
-    lacks_placeholders: bool,
+    /// The number of its Kubernetes nodes is not known.
+    is_uncounted: bool,
+    /// Why the pool gets no further pods.
+    problem: Option<ConditionReason>,
 }
 
 /// Reconciles a pool.
@@ -78,9 +83,16 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     }
     let mut parts = ReconcileParts::new(context, pool);
     let mut seen = observe_pool(context, pool, cluster).await?;
-    if pool.spec.per_machine {
+    if adoption::adopt_nodes(&mut parts, cluster, &seen.pods).await {
+        seen = observe_pool(context, pool, cluster).await?;
+    }
+    // Certificates are renewed even if everything else is paused.
+    let has_backlog = renewals::renew(&mut parts, cluster, &seen.pods).await?;
+    departures::follow_cordons(&mut parts, &seen).await;
+    if pool.spec.has_daemon_set() {
         let ensured = async {
-            seen.daemon_set = machines::ensure_daemon_set(context, cluster, pool).await?;
+            seen.daemon_set =
+                machines::ensure_daemon_set(context, cluster, pool, &seen.pods).await?;
             Ok(())
         };
         parts.run("DaemonSet", ensured).await;
@@ -89,22 +101,23 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     if observe::may_act(cluster) {
         ensure_objects(&mut parts, cluster, &seen, &decision).await;
     }
-    // Certificates are renewed even if everything else is paused.
-    let has_backlog = renewals::renew(&mut parts, cluster, &seen.pods).await?;
+
     parts.run("zones", zones::write(context, pool, &seen.pods)).await;
     let mirror_problem = mirror::find_problem(context, pool, &seen.pods, &seen.caller).await;
-    let trouble = certificates::check_client_tls(context, cluster).await?;
+    let (plan, steps) = (&decision.plan, NodeSteps { context, cluster, pool, seen: &seen });
+    let trouble = client_tls::check_default(context, cluster).await?;
     let trouble = trouble
         .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
         .or(parts.refused)
+        .or_else(|| steps.find_failure(plan))
+        .or_else(|| decision.problem.clone())
         .or_else(|| context.last_failure(pool, ""))
         .or(mirror_problem);
     let silent = seen.pods.values().filter(|pod| !seen.drains.contains_key(&pod.name_any()));
     let overdue = starting::first_overdue(seen.now_s, cluster, silent);
     let status = pool_status(pool, &decision, trouble, overdue);
     context.write_status(pool, &status).await.during("write the pool's status")?;
-    let plan = &decision.plan;
-    NodeSteps { context, cluster, pool, seen: &seen }.execute_all(plan).await?;
+    steps.execute_all(plan).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CachePool", (&namespace, &pool.name_any()), gates);
     let idle = plan.is_done() && decision.is_ready() && pool.spec.autoscaling.is_none();
@@ -122,18 +135,39 @@ async fn decide(
     seen: &PoolSnapshot,
 ) -> Result<PoolDecision> {
     let mut facts = seen.facts(cluster, pool);
-    if !pool.spec.per_machine {
+    let machines = if pool.spec.per_machine {
+        Some(machines::observe_machines(context, pool, seen, &mut facts).await?)
+    } else {
+        None
+    };
+    let (count, mut problem) = (machines.as_ref().and_then(|it| it.count), None);
+    let outdated =
+        facts.nodes.iter().find(|node| node.running && !node.current && !node.terminating);
+    // A DaemonSet reports refused pods only in events.
+    let lacks_pods = pool.spec.has_daemon_set() && count > Some(seen.pods.len());
+    if outdated.is_some() || lacks_pods {
+        let next = build_pod(context, cluster, pool, &pool.name_any());
+        problem = admission::find_refusal(context, next, outdated.map(|node| &*node.name)).await;
+        facts.refusal = problem.clone().map(|(_, message)| message);
+    }
+    let Some(machines) = machines else {
         let desired = scaling::desired_size(context, pool, seen).await;
         let plan = plan::pool::plan(&facts, &wanted(cluster, pool, desired.size));
         let replacing = BTreeSet::new();
-        return Ok(PoolDecision { facts, desired, plan, replacing, lacks_placeholders: false });
+        return Ok(PoolDecision { facts, desired, plan, replacing, is_uncounted: false, problem });
+    };
+    let is_blind = !pool.spec.has_daemon_set() && context.machines.list().is_none();
+    if is_blind {
+        let message = "new Kubernetes nodes get no node with a volume, because the operator cannot \
+                       watch them; set operator.machines in the chart";
+        problem = problem.or(Some(("Forbidden", message.to_owned())));
     }
-    let machines = machines::observe_machines(context, pool, seen, &mut facts).await?;
     // Without the DaemonSet, a node that leaves would get no successor.
-    let wanted = wanted(cluster, pool, seen.daemon_set.as_ref().map_or(0, |_| machines.count));
+    let wanted = wanted(cluster, pool, count.unwrap_or(0));
     let MachinePlan { plan, replacing } = plan::machines::plan(&facts, &machines.observed, &wanted);
-    let desired = DesiredSize::fixed(machines.count);
-    Ok(PoolDecision { facts, desired, plan, replacing, lacks_placeholders: !machines.complete })
+    let desired = DesiredSize::fixed(count.unwrap_or(seen.pods.len()));
+    let is_uncounted = count.is_none() || (is_blind && count == Some(0));
+    Ok(PoolDecision { facts, desired, plan, replacing, is_uncounted, problem })
 }
 
 /// Applies the objects that the pool has besides its nodes, and deletes those of the other kind of
@@ -150,16 +184,12 @@ async fn ensure_objects(
     let budget = (!pool.spec.per_machine).then(|| shared::pool_budget(pool, size, ready));
     let applied = context.ensure_or_delete(pool, &name, budget);
     parts.run("budget", async { applied.await.during("apply the pool's budget") }).await;
-    if !pool.spec.per_machine {
+    if !pool.spec.has_daemon_set() {
         let set = names::daemon_set(&name);
         let deleted = context.ensure_or_delete(pool, &set, None::<DaemonSet>);
         parts.run("DaemonSet", async { deleted.await.during("delete the pool's DaemonSet") }).await;
-    } else if decision.lacks_placeholders {
-        parts.run("placeholders", machines::check_admission(context, cluster, pool)).await;
-    }
-    let is_unplaced = decision.facts.nodes.iter().any(|node| node.pod && !node.scheduled);
-    if let Some(set) = seen.daemon_set.as_ref().filter(|_| is_unplaced) {
-        parts.run("recount", machines::recount(context, set, seen.now_s)).await;
+    } else if seen.count_unknown_pods() > 0 {
+        parts.run("placeholders", machines::delete_placeholders(context, pool)).await;
     }
     front::ensure(parts, cluster).await;
 }
@@ -209,6 +239,10 @@ async fn observe_pool(
     };
     // No node can start on a volume that is being deleted.
     volumes.retain(|volume| volume.metadata.deletion_timestamp.is_none());
+    for volume in volumes.iter().filter(|volume| volume.owner_references().is_empty()) {
+        let owners = names::owned_by(pool).unwrap_or_default();
+        context.adopt(volume.clone(), &owners).await.during("adopt a restored volume")?;
+    }
     let caller = observe::caller(context, cluster).await?;
     let leaving = pods.iter().filter(|(_, pod)| {
         pod.annotations().contains_key(names::LEAVING)
@@ -236,14 +270,23 @@ fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> DesiredPool 
 }
 
 impl PoolSnapshot {
+    /// The pods that the DaemonSet counts, and that are not nodes.
+    fn count_unknown_pods(&self) -> i32 {
+        let Some(set) = &self.daemon_set else { return 0 };
+        let known = self.pods.values().filter(|pod| daemon_set::selects(set, pod)).count();
+        set.status.as_ref().map_or(0, |status| status.current_number_scheduled) - count(known)
+    }
+
     /// The observed state: PURE.
     fn facts(&self, cluster: &CacheCluster, pool: &CachePool) -> ObservedPool {
         let template = template::node_template(cluster, pool);
         let with_pod = self.pods.iter().map(|(name, pod)| {
             let facts = pods::facts(pod, &template);
-            let current = pods::is_current(cluster, pod, &template);
+            let is_of = |set| daemon_set::selects(set, pod) && !daemon_set::needs_restart(set, pod);
+            let current = pods::is_current(cluster, pod, &template)
+                && self.daemon_set.as_ref().is_none_or(is_of);
             let volume = self.volumes.get(&names::volume(name));
-            let set = self.daemon_set.as_ref();
+
             PoolNodeFacts {
                 name: name.clone(),
                 leaving: pod.annotations().contains_key(names::LEAVING),
@@ -261,8 +304,6 @@ impl PoolSnapshot {
                 drain: self.drains.get(name).copied(),
                 machine: pods::machine(pod),
                 unreachable: pods::is_unreachable(pod),
-                scheduled: facts.machine.is_some(),
-                adopted: set.is_some_and(|set| daemon_set::has_adopted(set, pod, current)),
             }
         });
         let alone = self.volumes.iter().filter_map(|(name, volume)| {
@@ -275,7 +316,7 @@ impl PoolSnapshot {
             })
         });
         let nodes = with_pod.chain(alone).collect();
-        ObservedPool { now_s: self.now_s, nodes, other_nodes: self.other_nodes }
+        ObservedPool { now_s: self.now_s, nodes, other_nodes: self.other_nodes, refusal: None }
     }
 }
 
@@ -286,7 +327,7 @@ impl PoolDecision {
         pods().count() == self.desired.size
             && pods().all(|node| node.current && node.ready_since_s.is_some() && !node.leaving)
             && self.plan.ready().next().is_none()
-            && !self.lacks_placeholders
+            && !self.is_uncounted
     }
 }
 

@@ -85,8 +85,17 @@ pub(super) async fn renew(
 ) -> Result<bool> {
     let (context, pool) = (parts.context, parts.object);
     let since_s = authority::read(context, cluster).await?.map_or(0, |ca| ca.since_s);
+    if pool.spec.has_daemon_set() || all.values().any(|pod| pods::is_from_daemon_set(pod)) {
+        // The pool outlives its cluster, whose successor has another CA.
+        let since_s = since_s.max(cluster.creation_timestamp().map_or(0, |at| at.0.as_second()));
+        let group = format!("{}-*", names::daemon_set(&pool.name_any()));
+        let shared = certificates::ensure(context, cluster, pool, &group, since_s);
+        parts.run(&group, async { shared.await.map(drop) }).await;
+    }
     let all = all.values().map(Arc::as_ref).filter(|pod| {
-        pod.metadata.deletion_timestamp.is_none() && !pods::is_from_earlier_cluster(cluster, pod)
+        !pods::is_from_daemon_set(pod)
+            && pod.metadata.deletion_timestamp.is_none()
+            && !pods::is_from_earlier_cluster(cluster, pod)
     });
     let (all, settings) = (all.collect(), (cluster.metadata.generation, since_s));
     let (selected, has_more) =

@@ -1,7 +1,7 @@
 //! Zones: each node learns the zone of its Kubernetes node. The zone is known only after the pod
 //! was scheduled, and only newer versions of Kubernetes copy it to pods. Therefore the pod reads it
 //! from a ConfigMap, and its container does not start before the operator has written it there.
-//! A pod that is created for one Kubernetes node has the zone in its spec instead.
+//! The pods of a DaemonSet must start without the operator, and get an annotation instead (`adoption`).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use serde_json::{Map, Value, json};
 use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::CachePool;
 use crate::observe::Pods;
-use crate::resources::names::{MACHINE, ZONE};
+use crate::observe::pods::is_from_daemon_set;
+use crate::resources::names::{PLACEMENT, ZONE};
 use crate::resources::shared;
 
 /// Writes the zones of nodes that were scheduled recently, and removes those of nodes without a
@@ -45,7 +46,8 @@ fn placed<'a>(
     pods: &'a Pods,
 ) -> impl Iterator<Item = (&'a str, &'a str, &'a Pod)> {
     let new = pods.iter().filter(|(name, _)| !known.contains_key(*name));
-    let new = new.filter(|(_, pod)| !pod.annotations().contains_key(MACHINE));
+    let new =
+        new.filter(|(_, pod)| !is_from_daemon_set(pod) && !pod.labels().contains_key(PLACEMENT));
     new.filter_map(|(name, pod)| Some((&**name, pod.spec.as_ref()?.node_name.as_deref()?, &**pod)))
 }
 
@@ -59,6 +61,9 @@ fn obsolete<'a>(
 
 /// The zone of a Kubernetes node; empty if it has none, or the operator may not read it.
 pub(super) async fn machine_zone(context: &Context, machine: &str) -> Result<String> {
+    if let Some(known) = context.machines.list().as_ref().and_then(|all| all.get(machine)) {
+        return Ok(known.labels.get(ZONE).cloned().unwrap_or_default());
+    }
     let node = match Api::<Node>::all(context.client.clone()).get_opt(machine).await {
         Err(kube::Error::Api(status)) if status.code == 403 => None,
         read => read.during("read the zone of a Kubernetes node")?,

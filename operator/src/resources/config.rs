@@ -2,6 +2,7 @@
 //! are environment variables of its pod. Sites are not part of the file: the tier keeps them.
 
 use kube::ResourceExt;
+use sha2::{Digest, Sha256};
 use toml::Value;
 
 use super::names;
@@ -15,7 +16,7 @@ pub const CONFIG_DIR: &str = "/etc/shoal/config";
 pub const TLS_DIR: &str = "/etc/shoal/tls";
 /// The folder with the certificate that nodes show to clients.
 pub const CLIENT_TLS_DIR: &str = "/etc/shoal/client-tls";
-/// The folder with further certificates for clients, in one subfolder per Secret.
+/// The folder with further certificates for clients.
 pub const MORE_CLIENT_TLS_DIR: &str = "/etc/shoal/more-client-tls";
 /// The folder with the secrets that all members share.
 pub const SHARED_DIR: &str = "/etc/shoal/shared";
@@ -32,11 +33,16 @@ pub const CA_KEY: &str = "ca.crt";
 /// The maximum number of addresses in `cluster.super_nodes`.
 const SEEDS_MAX: usize = 64;
 
-/// The file for a cluster whose super-nodes are `members`.
+/// The file for a cluster whose super-nodes are `members`. It has only the hash of the operator's
+/// `token`.
 ///
 /// # Errors
 /// When a setting cannot be written as TOML.
-pub fn render(cluster: &CacheCluster, members: &[String]) -> Result<String, toml::ser::Error> {
+pub fn render(
+    cluster: &CacheCluster,
+    members: &[String],
+    token: &[u8],
+) -> Result<String, toml::ser::Error> {
     let (name, namespace) = (cluster.name_any(), names::namespace(cluster));
     let mut seeds = vec![format!("{}.{namespace}.svc:7400", names::tier_service(&name))];
     let known = members.iter().map(|member| names::address(&name, &namespace, member));
@@ -58,7 +64,7 @@ key = "{TLS_DIR}/tls.key"
 
 [[admin.tokens]]
 name = "operator"
-file = "{SHARED_DIR}/{TOKEN_KEY}"
+sha256 = "{hash}"
 scopes = ["*"]
 
 [log]
@@ -67,6 +73,7 @@ level = {level}
 "#,
         id = Value::from(names::cluster_id(cluster)),
         seeds = Value::from(seeds),
+        hash = names::hex(&Sha256::digest(token.trim_ascii())),
         copies = cluster.spec.copies,
         level = Value::from(cluster.spec.log_level.clone()),
     );

@@ -67,19 +67,26 @@ pub fn ingress(pool: &CachePool, hosts: &BTreeSet<String>) -> Option<Ingress> {
     })))
 }
 
-/// The pool's HTTPRoute, for the hosts of all sites. If there are more hosts than a route allows,
-/// or one is `*`, the route inherits the host names of its listeners.
-pub fn route(pool: &CachePool, hosts: &BTreeSet<String>) -> Option<HTTPRoute> {
-    if pool.spec.gateways.is_empty() {
-        return None;
+/// The name of the pool's HTTPRoute with this index, and the route if it is needed. A route without host
+/// names takes all hosts of its listeners, so only a site with the host `*` gets one.
+pub fn route(
+    pool: &CachePool,
+    hosts: &BTreeSet<String>,
+    index: usize,
+) -> (String, Option<HTTPRoute>) {
+    let service = names::front(&pool.name_any());
+    let name = if index == 0 { service.clone() } else { format!("{service}-{}", index + 1) };
+    let own: Vec<_> = hosts.iter().skip(index * ROUTE_HOSTS_MAX).take(ROUTE_HOSTS_MAX).collect();
+    let has_all = hosts.contains(ANY_HOST);
+    if pool.spec.gateways.is_empty() || own.is_empty() || (has_all && index > 0) {
+        return (name, None);
     }
-    let backend = json!({ "name": names::front(&pool.name_any()), "port": HTTP });
     let mut spec = json!({
         "parentRefs": pool.spec.gateways,
-        "rules": [{ "backendRefs": [backend] }],
+        "rules": [{ "backendRefs": [{ "name": service, "port": HTTP }] }],
     });
-    if !hosts.contains(ANY_HOST) && (1..=ROUTE_HOSTS_MAX).contains(&hosts.len()) {
-        spec["hostnames"] = json!(hosts);
+    if !has_all {
+        spec["hostnames"] = json!(own);
     }
-    Some(object(json!({ "metadata": metadata(pool, &BTreeMap::new()), "spec": spec })))
+    (name.clone(), Some(object(json!({ "metadata": names::pool_meta(pool, name), "spec": spec }))))
 }

@@ -2,6 +2,7 @@
 
 use kube::ResourceExt;
 use shoal_http::names::ContentName;
+use shoal_proto::limits::PIN_QUOTA_REMEDY;
 
 use super::names;
 use crate::crd::common::LocalRef;
@@ -51,7 +52,14 @@ pub fn read_facts(cluster: &CacheCluster, settings: &PinImages, pin: &CachePin) 
         refresh: pin.spec.refresh.clone(),
         unused_since_s: pin.annotations().get(names::UNUSED_SINCE).and_then(|it| it.parse().ok()),
     };
+    let status = pin.status.as_ref().filter(|it| it.observed_generation == pin.metadata.generation);
+    let ready = status.and_then(|it| it.conditions.iter().find(|it| it.type_ == "Ready"));
+    let reason = ready.map_or("Fetching", |ready| &ready.reason);
+    let is_repeated =
+        status.and_then(|it| it.last_request.as_ref()).is_some_and(|it| it.retries > 0);
     ImagePinFacts {
+        has_failed: !matches!(reason, "Fetching" | "Pinned" | "Repairing"),
+        lacks_room: is_repeated && ready.is_some_and(|it| it.message.contains(PIN_QUOTA_REMEDY)),
         is_outdated: image_pin(cluster, settings, &pin.spec.content.name, &marks).spec != pin.spec,
         resolved: pin.status.as_ref().and_then(|status| status.resolved.clone()),
         marks,

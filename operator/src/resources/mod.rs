@@ -7,6 +7,7 @@
 //! | `config` | the members' configuration file |
 //! | `pods` | pods of super-nodes and nodes, with what users add, and where they run |
 //! | `daemon_set` | the DaemonSet of a pool with `perMachine` |
+//! | `placement` | the Kubernetes nodes of such a pool |
 //! | `template` | hashes the settings that restart pods |
 //! | `platform` | adapts pods to OpenShift and IPv6 |
 //! | `sizes` | quantities in bytes, and the memory and disk that members need |
@@ -29,6 +30,7 @@ pub(crate) mod manifest;
 pub mod mirror;
 pub mod monitor;
 pub mod names;
+pub mod placement;
 pub mod platform;
 pub mod pods;
 pub mod shared;

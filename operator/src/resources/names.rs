@@ -17,15 +17,15 @@ pub const CLUSTER: &str = "shoal.dev/cluster";
 pub const POOL: &str = "shoal.dev/pool";
 /// Label of pods of a pool that runs at most one node per Kubernetes node.
 pub const PER_MACHINE: &str = "shoal.dev/per-machine";
-/// Label by which a pool's DaemonSet selects its pods.
+/// Label by which a pool's DaemonSet selects its pods. As its annotation: a hash of the options
+/// that select Kubernetes nodes.
 pub const PLACEMENT: &str = "shoal.dev/placement";
-/// Label of placeholders: their pool.
-pub const PLACEHOLDER_FOR: &str = "shoal.dev/placeholder-for";
+
 /// Kubernetes' label of a DaemonSet's pods: the generation of their template.
 pub const GENERATION: &str = "pod-template-generation";
 /// Kubernetes' label of its nodes, and in newer versions of their pods: the zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
-/// Label: the role of a pod, [`SUPER`], [`NODE`] or [`PLACEHOLDER`].
+/// Label: the role of a pod, [`SUPER`] or [`NODE`].
 pub const ROLE: &str = "shoal.dev/role";
 /// Label of super-nodes that can vote.
 pub const VOTER: &str = "shoal.dev/voter";
@@ -33,14 +33,18 @@ pub const VOTER: &str = "shoal.dev/voter";
 pub const SUPER: &str = "super";
 /// Value of [`ROLE`]: a node.
 pub const NODE: &str = "node";
-/// Value of [`ROLE`]: a pod that a pool's DaemonSet created, which never runs.
-pub const PLACEHOLDER: &str = "placeholder";
-/// The scheduling gate of placeholders.
-pub const PLACEHOLDER_GATE: &str = "shoal.dev/placeholder";
+/// The taint that the operator removes from a Kubernetes node once its node is ready.
+pub const STARTUP_TAINT: &str = "shoal.dev/starting";
+/// Label: [`MANAGER`], on everything that the operator creates.
+pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+/// Annotation of a DaemonSet's pod: a line with its zone, which may be empty.
+pub const ZONE_LINE: &str = "shoal.dev/zone";
+/// Annotation of a cordoned node's pod: the start of the process that was cordoned.
+pub const CORDONED: &str = "shoal.dev/cordoned";
 /// Annotation of a node's pod and volume: the Kubernetes node to which they belong.
 pub const MACHINE: &str = "shoal.dev/machine";
-/// Annotation of a DaemonSet: when the operator last made Kubernetes check it, in Unix seconds.
-pub const RECOUNTED_AT: &str = "shoal.dev/recounted-at";
+/// The annotation that `kubectl rollout restart` adds to a DaemonSet's template.
+pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// Annotation: the hash of the settings from which a pod was created.
 pub const TEMPLATE: &str = "shoal.dev/template";
 /// Annotation of the pod of a node that is leaving.
@@ -118,6 +122,11 @@ pub fn authority_secret(cluster: &str) -> String {
     format!("{cluster}-ca")
 }
 
+/// The copies of the Secrets in `clientTls.moreSecretNames`. One Secret would be too small.
+pub fn client_certificates(cluster: &str) -> [String; 4] {
+    [0, 1, 2, 3].map(|number| format!("{cluster}-client-tls-{number}"))
+}
+
 /// The members' configuration.
 pub fn config_map(cluster: &str) -> String {
     format!("{cluster}-config")
@@ -148,9 +157,9 @@ pub fn zones(pool: &str) -> String {
     format!("{pool}-zones")
 }
 
-/// A member's certificate.
+/// The certificate of a member, or of the members `GROUP-*`.
 pub fn certificate(member: &str) -> String {
-    format!("{member}-tls")
+    format!("{}-tls", member.trim_end_matches("-*"))
 }
 
 /// A member's volume.
@@ -193,7 +202,7 @@ pub fn meta<K: Resource<DynamicType = ()>>(
     let mut labels = map([
         ("app.kubernetes.io/name", "shoal"),
         (INSTANCE, cluster),
-        ("app.kubernetes.io/managed-by", MANAGER),
+        (MANAGED_BY, MANAGER),
         (CLUSTER, cluster),
     ]);
     labels.extend(role.map(|role| (ROLE.to_owned(), role.to_owned())));

@@ -4,8 +4,8 @@ use k8s_openapi::api::core::v1::{EnvVar, Pod};
 
 use super::mirror;
 
-/// The variables with members' listen addresses, and the ports. They are set only for IPv6: by
-/// default, members listen on IPv4 and see their clients' plain IPv4 addresses.
+/// The variables with members' listen addresses, and the ports. They are set only if pods have
+/// IPv6, since a kernel without it would refuse them.
 const LISTENERS: [(&str, u16); 3] =
     [("SHOAL_CLUSTER_LISTEN", 7400), ("SHOAL_ADMIN_LISTEN", 9400), ("SHOAL_EDGE_LISTEN", 8080)];
 /// The same for nodes that serve clients by TLS, which have the variable [`TLS_CERT`].
@@ -19,6 +19,8 @@ pub struct Platform {
     pub assigns_users: bool,
     /// Pods have IPv6 as their primary or only address family.
     pub ipv6: bool,
+    /// Pods have an address of each family.
+    pub dual_stack: bool,
 }
 
 impl Platform {
@@ -31,7 +33,7 @@ impl Platform {
         if let Some(security) = spec.security_context.as_mut().filter(|_| self.assigns_users) {
             (security.run_as_user, security.run_as_group, security.fs_group) = (None, None, None);
         }
-        for container in spec.containers.iter_mut().filter(|_| self.ipv6) {
+        for container in spec.containers.iter_mut().filter(|_| self.ipv6 || self.dual_stack) {
             let env = container.env.get_or_insert_default();
             let tls = env.iter().any(|variable| variable.name == TLS_CERT);
             let all = LISTENERS.into_iter().chain(tls.then_some(TLS_LISTENER));

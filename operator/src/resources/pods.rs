@@ -4,7 +4,7 @@
 //! The *readiness* probe succeeds while the member can do its work. The *liveness* probe only needs
 //! a response, because a tier without a quorum is not a reason to restart members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -13,12 +13,13 @@ use kube::api::ObjectMeta;
 use serde_json::{Value, json};
 
 use super::config::{
-    CLIENT_TLS_DIR, CONFIG_DIR, CONFIG_FILE, DATA_DIR, MORE_CLIENT_TLS_DIR, SHARED_DIR, TLS_DIR,
+    CA_KEY, CLIENT_TLS_DIR, CONFIG_DIR, CONFIG_FILE, DATA_DIR, MORE_CLIENT_TLS_DIR, SECRET_KEY,
+    SHARED_DIR, TLS_DIR,
 };
 use super::manifest::{object, unless_empty};
 use super::sizes::{MemoryNeed, STORE_BUDGET, memory, share_machine_disk, store_budget};
 use super::template::{node_template, super_template};
-use super::{mirror, names};
+use super::{mirror, names, placement};
 use crate::crd::common::{Image, Resources};
 use crate::crd::options::{self, Options};
 use crate::crd::pod::PodOptions;
@@ -28,7 +29,11 @@ use crate::crd::{CacheCluster, CacheMember, CachePool};
 /// The name of a member's own container.
 pub const CONTAINER: &str = "shoal";
 /// The variable with a member's zone.
-pub(super) const ZONE: &str = "SHOAL_ZONE";
+const ZONE: &str = "SHOAL_ZONE";
+/// Newer versions of Kubernetes copy this label from the Kubernetes node to its pods.
+const ZONE_LABEL: &str = "metadata.labels['topology.kubernetes.io/zone']";
+/// The folder with the zone of a DaemonSet's pod.
+const ZONE_DIR: &str = "/etc/shoal/zone";
 /// The user and group of members.
 const USER: i64 = 65_532;
 /// A node that is told to stop still serves for this long and asks clients to reconnect. By then,
@@ -57,8 +62,8 @@ pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) ->
     let (spec, super_spec) = (&cluster.spec, &cluster.spec.super_nodes);
     let (name, cluster_name) = (member.name_any(), cluster.name_any());
     let mut parts = PodParts::new(cluster, &name, volume_claim(&name));
-    // Only shown in status. Newer versions of Kubernetes copy the label to pods.
-    parts.env.push(from_field(ZONE, "metadata.labels['topology.kubernetes.io/zone']"));
+    // Only shown in status.
+    parts.env.push(from_field(ZONE, ZONE_LABEL));
     parts.set("SHOAL_ROLE", "super");
     let address = names::address(&cluster_name, &names::namespace(cluster), &name);
     parts.set("SHOAL_ADVERTISE", address.trim_end_matches(":7400"));
@@ -89,7 +94,7 @@ pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) ->
     object(json!({ "metadata": metadata, "spec": pod }))
 }
 
-/// The pod of the node `name`.
+/// The pod of the node `name`, or the template of the DaemonSet `name`.
 pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
     let (spec, pool_name) = (&pool.spec, pool.name_any());
     let data = match spec.storage.r#type {
@@ -97,9 +102,17 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
         StorageType::Volume => volume_claim(name),
     };
     let mut parts = PodParts::new(cluster, name, data);
-    // The operator writes the zone when the pod is scheduled. The container waits for it.
-    let zone = json!({ "configMapKeyRef": { "name": names::zones(&pool_name), "key": name } });
-    parts.env.push(json!({ "name": ZONE, "valueFrom": zone }));
+    if spec.has_daemon_set() {
+        parts.env.push(from_field(ZONE, ZONE_LABEL));
+        let line = json!({ "fieldPath": format!("metadata.annotations['{}']", names::ZONE_LINE) });
+        let source = json!({ "downwardAPI": { "items": [{ "path": "zone", "fieldRef": line }] } });
+        parts.mount("zone", source, ZONE_DIR, true);
+        parts.set("SHOAL_ZONE_FILE", &format!("{ZONE_DIR}/zone"));
+    } else {
+        // The operator writes the zone when the pod is scheduled. The container waits for it.
+        let zone = json!({ "configMapKeyRef": { "name": names::zones(&pool_name), "key": name } });
+        parts.env.push(json!({ "name": ZONE, "valueFrom": zone }));
+    }
     parts.set("SHOAL_ROLE", "node");
     parts.env.push(from_field("SHOAL_ADVERTISE", "status.podIP"));
     parts.set("SHOAL_STOP_WAIT", &format!("{STOP_WAIT_S}s"));
@@ -119,24 +132,26 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
         parts.ports.push(port("https", 8443));
         parts.set("SHOAL_EDGE_TLS_CERT", &format!("{CLIENT_TLS_DIR}/tls.crt"));
         parts.set("SHOAL_EDGE_TLS_KEY", &format!("{CLIENT_TLS_DIR}/tls.key"));
-        if !tls.more_secret_names.is_empty() {
-            let source = project_certificates(&tls.more_secret_names);
-            parts.mount("more-client-tls", source, MORE_CLIENT_TLS_DIR, true);
-            parts.set("SHOAL_EDGE_TLS_DIR", MORE_CLIENT_TLS_DIR);
-        }
+        let copies = names::client_certificates(&cluster.name_any())
+            .map(|name| json!({ "secret": { "name": name, "optional": true } }));
+        let source = json!({ "projected": { "sources": copies, "defaultMode": 0o440 } });
+        parts.mount("more-client-tls", source, MORE_CLIENT_TLS_DIR, true);
+        parts.set("SHOAL_EDGE_TLS_DIR", MORE_CLIENT_TLS_DIR);
     }
     let image = spec.image.as_ref().unwrap_or(&cluster.spec.image);
     let memory = MemoryNeed::for_node(cluster, pool);
     let mut pod = parts.spec(cluster, image, &spec.pod, &spec.resources, memory);
     share_machine_disk(pool, &mut pod["containers"][0]);
-    let selector = names::pool_selector(pool);
-    pod["topologySpreadConstraints"] = json!(spread(&spec.pod, &selector));
+
     let mut metadata = names::pool_meta(pool, name.to_owned());
     if spec.per_machine {
         metadata
             .labels
             .get_or_insert_default()
             .insert(names::PER_MACHINE.to_owned(), "true".to_owned());
+        pod["tolerations"] = json!(placement::list_tolerations(&spec.pod));
+    } else {
+        pod["topologySpreadConstraints"] = json!(spread(&spec.pod, &names::pool_selector(pool)));
     }
     decorate(&mut metadata, cluster, &spec.pod, node_template(cluster, pool));
     let annotations = metadata.annotations.get_or_insert_default();
@@ -169,8 +184,12 @@ impl PodParts {
         parts.mount("tmp", json!({ "emptyDir": {} }), "/tmp", false);
         let config = json!({ "configMap": { "name": names::config_map(&cluster_name) } });
         parts.mount("config", config, CONFIG_DIR, true);
-        parts.mount("tls", secret(&names::certificate(name)), TLS_DIR, true);
-        parts.mount("shared", secret(&names::shared_secret(&cluster_name)), SHARED_DIR, true);
+        // The kubelet waits until the secret has these keys.
+        let tls = secret_keys(&names::certificate(name), &[CA_KEY, "tls.crt", "tls.key"]);
+        parts.mount("tls", tls, TLS_DIR, true);
+        // Without the operator's token: the configuration has its hash.
+        let shared = secret_keys(&names::shared_secret(&cluster_name), &[SECRET_KEY]);
+        parts.mount("shared", shared, SHARED_DIR, true);
         if cluster.spec.tls.admin_https {
             parts.set("SHOAL_ADMIN_TLS_CERT", &format!("{TLS_DIR}/tls.crt"));
             parts.set("SHOAL_ADMIN_TLS_KEY", &format!("{TLS_DIR}/tls.key"));
@@ -239,7 +258,7 @@ impl PodParts {
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
             "serviceAccountName": cluster.name_any(),
-            "nodeSelector": unless_empty(&options.node_selector),
+            "nodeSelector": placement::build_selector(options),
             "tolerations": unless_empty(&options.tolerations),
             "affinity": options.affinity,
             "priorityClassName": options.priority_class_name,
@@ -374,15 +393,10 @@ pub(super) fn secret(name: &str) -> Value {
     json!({ "secret": { "secretName": name, "defaultMode": 0o440 } })
 }
 
-/// The source of a volume with one subfolder per TLS Secret. The Secrets are optional, because an
-/// ACME challenge for a new certificate needs running nodes.
-fn project_certificates(secret_names: &[String]) -> Value {
-    let sources = BTreeSet::from_iter(secret_names).into_iter().map(|name| {
-        let items = ["tls.crt", "tls.key"]
-            .map(|key| json!({ "key": key, "path": format!("{name}/{key}") }));
-        json!({ "secret": { "name": name, "items": items, "optional": true } })
-    });
-    json!({ "projected": { "sources": sources.collect::<Vec<_>>(), "defaultMode": 0o440 } })
+fn secret_keys(name: &str, keys: &[&str]) -> Value {
+    let mut source = secret(name);
+    source["secret"]["items"] = keys.iter().map(|key| json!({ "key": key, "path": key })).collect();
+    source
 }
 
 fn volume_claim(member: &str) -> Value {

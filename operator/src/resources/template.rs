@@ -4,8 +4,6 @@
 //! restarts nothing, unless [`TEMPLATE_REVISION`] changes. Settings that were added later are part
 //! of it only if they are used.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -49,9 +47,8 @@ pub fn node_template(cluster: &CacheCluster, pool: &CachePool) -> String {
     }
     if let Some(tls) = &cluster.spec.client_tls {
         more["clientTls"] = tls.secret_name.clone().into();
-        if !tls.more_secret_names.is_empty() {
-            more["moreClientTls"] = json!(BTreeSet::from_iter(&tls.more_secret_names));
-        }
+        // Pods of release 0.2 do not mount the copies of further certificates.
+        more["moreClientTls"] = true.into();
     }
     if let Some(mirror) = &spec.registry_mirror {
         more["registryMirror"] = json!(mirror);

@@ -78,7 +78,8 @@ async fn issue(client: &Client, authority: &Authority, again: bool) {
     for certificate in requested {
         let spec = &certificate.data["spec"];
         let secret = spec["secretName"].as_str().unwrap().to_owned();
-        if !again && secrets.get_opt(&secret).await.unwrap().is_some() {
+        let data = secrets.get_opt(&secret).await.unwrap().and_then(|it| it.data);
+        if !again && data.is_some_and(|data| !data["tls.crt"].0.is_empty()) {
             continue;
         }
         let member = secret.strip_suffix("-tls").unwrap();

@@ -144,3 +144,19 @@ async fn all_manifests_and_examples_are_accepted() {
     assert!(refused.is_empty(), "{}", refused.join("\n"));
     assert!(taken >= 9, "only {taken} folders were found");
 }
+
+#[test]
+fn kustomize_changes_the_image_of_the_members() {
+    let (plane, folder) = (ControlPlane::shared(), tempfile::tempdir().unwrap());
+    // Kustomize accepts only relative paths.
+    let up = "../".repeat(folder.path().components().count());
+    let base = format!("{up}{}/../deploy/examples/web-origin", env!("CARGO_MANIFEST_DIR"));
+    let text = format!(
+        "resources: [{base}]\nimages: [{{name: shoal, newName: 'a.test:5/s', newTag: v9}}]"
+    );
+    std::fs::write(folder.path().join("kustomization.yaml"), text).unwrap();
+    let rendered = kubectl(&plane, &["kustomize", folder.path().to_str().unwrap()]).unwrap();
+    let cluster = rendered.split("\n---\n").find(|it| it.contains("kind: CacheCluster")).unwrap();
+    let cluster: shoal_operator::crd::CacheCluster = serde_saphyr::from_str(cluster).unwrap();
+    assert_eq!(cluster.spec.image.reference(), "a.test:5/s:v9");
+}

@@ -2,6 +2,7 @@
 //! read its conditions and events.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::events::v1::Event;
@@ -11,7 +12,8 @@ use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
 use shoal_operator::crd::{CacheCluster, CachePool};
 
-use crate::members::{FakeKubelet, SharedFakeTier, locked};
+use crate::kubelet::FakeKubelet;
+use crate::members::{SharedFakeTier, locked};
 use crate::operator::OperatorEnv;
 use crate::plane::{ControlPlane, eventually, free_port, install_crds, namespace, operators_token};
 
@@ -62,6 +64,39 @@ impl OperatorFixture {
     {
         let object: K = serde_json::from_value(object).unwrap();
         self.api::<K>().create(&PostParams::default(), &object).await.unwrap();
+    }
+
+    /// Creates the cluster `demo` and, once it is ready, the pool `edge`.
+    pub(crate) async fn create_cluster_and_pool(&self, super_nodes: u32, pool: Value) {
+        let cluster = json!({
+            "image": { "repository": "registry.example.com/shoal", "tag": "1" },
+            "superNodes": { "replicas": super_nodes }, "upgrade": { "minReadySeconds": 0 },
+        });
+        self.create::<CacheCluster>(object(self.space, "CacheCluster", "demo", cluster)).await;
+        self.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
+        self.create::<CachePool>(object(self.space, "CachePool", "edge", with_cluster_ref(pool)))
+            .await;
+    }
+
+    /// Reconciles the cluster until its condition `kind` has this reason, and returns the message.
+    pub(crate) async fn wait_for_reason(&self, kind: &str, reason: &str) -> String {
+        eventually(&format!("{kind}: {reason} (log: {})", self.log.display()), || async {
+            self.touch().await;
+            tokio::time::sleep(Duration::from_millis(400)).await;
+            let cluster = self.api::<CacheCluster>().get("demo").await.unwrap();
+            let found = cluster.status?.conditions.into_iter().find(|it| it.type_ == kind)?;
+            (found.reason == reason && found.observed_generation == cluster.metadata.generation)
+                .then_some(found.message)
+        })
+        .await
+    }
+
+    /// Runs `kubectl` in the namespace. The arguments contain no spaces.
+    pub(crate) fn kubectl(&self, plane: &ControlPlane, line: &str) -> Result<String, String> {
+        crate::examples::kubectl(
+            plane,
+            &["-n", self.space].into_iter().chain(line.split(' ')).collect::<Vec<_>>(),
+        )
     }
 
     pub(crate) async fn patch_cluster(&self, spec: Value) {

@@ -32,7 +32,7 @@ pub(crate) async fn acceptor(client: Client, pod: &Pod) -> Option<Option<TlsAcce
     }
     let secrets: Api<Secret> = Api::namespaced(client, &pod.namespace().unwrap());
     let secret = secrets.get_opt(&format!("{}-tls", pod.name_any())).await.ok()??;
-    let data = secret.data?;
+    let data = secret.data.filter(|data| data.contains_key("ca.crt"))?;
     let chain = CertificateDer::pem_slice_iter(&data.get("tls.crt")?.0);
     let key = PrivateKeyDer::from_pem_slice(&data.get("tls.key")?.0).unwrap();
     let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))

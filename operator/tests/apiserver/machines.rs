@@ -31,7 +31,7 @@ impl OperatorFixture {
         let room = json!({
             "pods": pods.to_string(), "cpu": "8", "memory": "64Gi", "ephemeral-storage": "100Gi",
         });
-        let labels = json!({ RESERVED: self.space, names::ZONE: name, "name": name });
+        let labels = json!({ RESERVED: self.space, names::ZONE: name, "name": name, "kubernetes.io/os": "linux" });
         let machine = serde_json::from_value(json!({
             "metadata": { "name": format!("{}-{name}", self.space), "labels": labels },
             "spec": { "taints": [{ "key": RESERVED, "effect": "NoSchedule" }] },
@@ -79,18 +79,19 @@ impl OperatorFixture {
 
     /// Waits until the DaemonSet controls one ready node on exactly these Kubernetes nodes, and
     /// returns the nodes' names.
-    async fn wait_for_nodes(&self, machines: &[&str]) -> Vec<String> {
+    pub(crate) async fn wait_for_nodes(&self, machines: &[&str]) -> Vec<String> {
         eventually(&format!("nodes on {machines:?} (log: {})", self.log.display()), || async {
             let set = self.api::<DaemonSet>().get_opt("edge-machines").await.unwrap()?.uid()?;
             let mut found = BTreeMap::new();
             for pod in self.list_pods("shoal.dev/pool=edge").await {
                 let Some(machine) = pod.spec.as_ref()?.node_name.clone() else { continue };
+                pod.metadata.deletion_timestamp.is_none().then_some(())?;
                 let mut owners = pod.owner_references().iter();
                 owners.find(|owner| owner.controller == Some(true) && owner.uid == set)?;
                 pod.status.as_ref()?.pod_ip.as_ref()?;
                 assert_eq!(found.insert(machine, pod.name_any()), None, "two on one machine");
             }
-            let wanted = machines.iter().map(|name| format!("{SPACE}-{name}"));
+            let wanted = machines.iter().map(|name| format!("{}-{name}", self.space));
             found.keys().cloned().eq(wanted).then(|| found.into_values().collect())
         })
         .await
@@ -112,7 +113,8 @@ async fn a_daemon_set_owns_one_node_per_machine() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
-    let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get"] });
+    let read_nodes =
+        json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list", "watch"] });
     grant(&fixture.client, SPACE, read_nodes).await;
     let log_requests = ["--log-level", "info,shoal_operator=debug,kube_client=debug"];
     let operator = Operator::start_with(&plane, SPACE, &operator_env, &log_requests);
@@ -125,7 +127,7 @@ async fn a_daemon_set_owns_one_node_per_machine() {
     }
     fixture.add_machine("full", 0).await;
 
-    adopts_the_pods_of_an_earlier_operator(&fixture).await;
+    replaces_the_pods_of_version_0_1(&fixture).await;
     a_full_machine_blocks_no_eviction(&fixture).await;
     rolls_a_percentage_at_a_time(&fixture).await;
     a_wrong_image_stalls_the_roll(&fixture).await;
@@ -141,7 +143,7 @@ async fn a_daemon_set_owns_one_node_per_machine() {
 }
 
 /// Version 0.1 left the pods to the scheduler, and one stayed pending for each full machine.
-async fn adopts_the_pods_of_an_earlier_operator(fixture: &OperatorFixture) {
+async fn replaces_the_pods_of_version_0_1(fixture: &OperatorFixture) {
     fixture.patch_cluster(json!({ "paused": true })).await;
     let spec = with_cluster_ref(json!({ "perMachine": true, "pod": fixture.on_own_machines() }));
     fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", spec)).await;
@@ -157,14 +159,13 @@ async fn adopts_the_pods_of_an_earlier_operator(fixture: &OperatorFixture) {
     }
     fixture.create::<PodDisruptionBudget>(json!(shared::pool_budget(&pool, 5, 4))).await;
     fixture.patch_cluster(json!({ "paused": false })).await;
-    assert_eq!(fixture.wait_for_nodes(&FIRST).await, ["edge-a", "edge-b", "edge-c", "edge-d"]);
-    eventually("the end of the pending pod and of all placeholders but one", || async {
-        let gone = !fixture.pods("node").await.contains(&"edge-pending".to_owned());
-        (gone && fixture.pods("placeholder").await.len() == 1).then_some(())
-    })
-    .await;
-    let history = locked(&fixture.tier).history.clone();
-    assert!(history.iter().all(|line| !line.contains("edge")), "no restart: {history:?}");
+    fixture
+        .wait_for_status("new pods", |it| {
+            (it.updated_replicas, it.replicas) == (5, 5) && it.plan.is_empty()
+        })
+        .await;
+    fixture.wait_for_nodes(&FIRST).await;
+    fixture.assert_no_faults();
 }
 
 async fn a_full_machine_blocks_no_eviction(fixture: &OperatorFixture) {
@@ -181,7 +182,7 @@ async fn a_full_machine_blocks_no_eviction(fixture: &OperatorFixture) {
     );
     let post_options = PostParams { dry_run: true, ..PostParams::default() };
     let dry_run = EvictParams { post_options, ..EvictParams::default() };
-    fixture.api::<Pod>().evict("edge-a", &dry_run).await.unwrap();
+    fixture.api::<Pod>().evict(&fixture.wait_for_nodes(&FIRST).await[0], &dry_run).await.unwrap();
     // The cluster autoscaler moves no other pod of a custom controller without this.
     for pod in fixture.list_pods("shoal.dev/role=super").await {
         assert_eq!(pod.annotations()["cluster-autoscaler.kubernetes.io/safe-to-evict"], "true");
@@ -196,7 +197,10 @@ async fn rolls_a_percentage_at_a_time(fixture: &OperatorFixture) {
     fixture.wait_for_status("two drains", |status| status.draining_replicas >= 2).await;
     let status = fixture.wait_for_status("a new pending pod", |it| it.updated_replicas == 1).await;
     assert_eq!(status.draining_replicas, 2, "{status:?}");
-    assert_eq!(status.replacing, ["machines-a", "machines-b"]);
+    assert!(
+        status.replacing.len() == 2 && !status.replacing.concat().contains("full"),
+        "{status:?}"
+    );
     assert!(reason(&status, "Reconciling").is_some() && !is_ready(&status), "{status:?}");
     locked(&fixture.tier).drains_hang = false;
     fixture.wait_for_status("the roll", |it| (it.updated_replicas, it.replicas) == (5, 5)).await;
@@ -293,18 +297,24 @@ async fn follows_machines(fixture: &OperatorFixture) {
         fixture.add_machine(name, 9).await;
     }
     let nodes = fixture.wait_for_nodes(&all).await;
-    let pod = json!(fixture.api::<Pod>().get(&nodes[3]).await.unwrap());
-    let variables = pod["spec"]["containers"][0]["env"].as_array().unwrap();
-    assert!(variables.contains(&json!({ "name": "SHOAL_ZONE", "value": "e" })), "{variables:?}");
-    let own = pod["spec"]["volumes"].as_array().unwrap().iter().find(|it| it["name"] == "tls");
-    assert_eq!(own.unwrap()["secret"]["secretName"], names::certificate(&nodes[3]));
+    let zone = eventually("a zone", || async {
+        fixture
+            .api::<Pod>()
+            .get(&nodes[3])
+            .await
+            .unwrap()
+            .annotations()
+            .get(names::ZONE_LINE)
+            .cloned()
+    });
+    assert_eq!(zone.await, "e\n");
 }
 
 /// Counts the operator's requests in its log. A Secret that is deleted is still replaced.
 async fn an_idle_pass_reads_no_object_per_node(fixture: &OperatorFixture) {
     fixture.wait_for_status("a ready pool", is_ready).await;
     let read_log = || std::fs::read_to_string(&fixture.log).unwrap();
-    let secret = names::certificate(&fixture.pods("node").await[0]);
+    let secret = names::certificate("edge-machines");
     fixture.api::<Secret>().delete(&secret, &DeleteParams::default()).await.unwrap();
     eventually("another certificate", || async {
         fixture.wait_for_status("a pass", is_ready).await;
@@ -322,12 +332,12 @@ async fn an_idle_pass_reads_no_object_per_node(fixture: &OperatorFixture) {
     .await;
     let (passes, secrets) =
         (count(&log, "/daemonsets/edge-machines"), count(&log, "/secrets/edge-"));
-    assert!(secrets > 0 && secrets <= 4 * (passes + 1), "{secrets} reads in {passes} passes");
-    assert_eq!(count(&log, "/nodes"), 0);
-    assert_eq!(count(&log, "shoal.dev%2Fpool"), 0, "the pool's pods are not listed");
+    assert!(secrets > 0 && secrets <= passes + 1, "{secrets} reads in {passes} passes");
+    assert_eq!(count(&log, "/nodes/"), 0);
+    assert_eq!(count(&log, "shoal.dev%2Fpool%3D"), 0, "the pool's pods are not listed");
 }
 
-/// Kubernetes would delete the pods at once if the DaemonSet were changed in place.
+/// Kubernetes would delete the pods at once if they were still the DaemonSet's.
 async fn excluded_nodes_drain_first(fixture: &OperatorFixture) {
     let term = json!([{ "key": "name", "operator": "In", "values": ["a", "b", "c"] }]);
     let required = json!({ "nodeSelectorTerms": [{ "matchExpressions": term }] });

@@ -3,13 +3,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod admission;
 mod authority;
 mod cert_manager;
 mod chart;
+mod daemon_sets;
 mod deletion;
 mod examples;
 mod fixture;
+mod fronts;
 mod https;
+mod kubelet;
 mod lifecycle;
 mod machines;
 mod members;
@@ -23,6 +27,7 @@ mod plugin;
 mod pools;
 mod refused;
 mod resilience;
+mod restores;
 mod rules;
 mod runs;
 mod site_schema;

@@ -56,7 +56,7 @@ async fn mistakes_are_reported_and_serving_members_are_left_alone() {
     an_origin_without_an_address(&fixture).await;
     a_missing_client_certificate(&fixture).await;
     a_missing_permission_for_daemon_sets(&fixture).await;
-    a_namespace_that_refuses_placeholders(&fixture).await;
+    a_namespace_that_refuses_its_pods(&fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -187,7 +187,7 @@ async fn a_missing_permission_for_daemon_sets(fixture: &OperatorFixture) {
 }
 
 /// A mirror's pods need the Pod Security level `privileged`. Only the DaemonSet meets the refusal.
-async fn a_namespace_that_refuses_placeholders(fixture: &OperatorFixture) {
+async fn a_namespace_that_refuses_its_pods(fixture: &OperatorFixture) {
     let (spaces, by) = (Api::<Namespace>::all(fixture.client.clone()), PatchParams::default());
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });
     let restrict = Patch::Merge(json!({ "metadata": { "labels": labels } }));
@@ -197,8 +197,7 @@ async fn a_namespace_that_refuses_placeholders(fixture: &OperatorFixture) {
     pools.patch("every", &by, &Patch::Merge(mirror)).await.unwrap();
     fixture.wait_for_condition::<CachePool>("every", "Ready", "True").await;
     fixture.add_machine("a", 9).await;
-    // No pod changes, so the operator would notice only at its next idle pass.
-    pools.patch("every", &by, &Patch::Merge(json!({ "spec": { "replicas": 3 } }))).await.unwrap();
+
     let reported = fixture.wait_for_condition::<CachePool>("every", "Stalled", "True").await;
     assert!(text(&reported).contains("violates PodSecurity"), "{reported}");
 }

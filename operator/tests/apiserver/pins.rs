@@ -13,6 +13,7 @@ use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
 use shoal_operator::crd::{CacheCluster, CachePin, CachePool, CachePrefetch, CachePurge};
+use shoal_proto::limits::PIN_QUOTA_REMEDY;
 
 use crate::examples::kubectl;
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
@@ -37,6 +38,8 @@ pub(crate) struct FakeContent {
     reads: u64,
     /// The upstream is down.
     is_down: bool,
+    /// The number of pins that fit the quota.
+    room: Option<usize>,
 }
 
 /// Whether [`FakeContent`] answers a call.
@@ -60,6 +63,9 @@ impl FakeContent {
         }
         self.bodies.push(body.clone());
         match path {
+            _ if self.room.is_some_and(|room| self.pins.len() >= room) => {
+                refusal(409, PIN_QUOTA_REMEDY)
+            }
             _ if self.is_down => refusal(503, "the registry is down"),
             "/v1/purge" => (200, json!({ "purges": [{ "position": 1 }], "failed": 0 })),
             "/v1/prefetch" => (200, json!({ "id": "n", "total_bytes": 9, "finished": true })),
@@ -120,6 +126,7 @@ async fn content_is_pinned_by_name_and_by_use() {
     unchanged_pin_costs_no_request(&fixture, &operator).await;
     create_workloads(&fixture).await;
     images_are_pinned_with_the_charts_roles(&plane, &fixture).await;
+    an_unused_image_makes_room(&plane, &fixture, &operator).await;
     images_follow_their_use(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
@@ -349,4 +356,22 @@ async fn images_follow_their_use(plane: &ControlPlane, fixture: &OperatorFixture
     apply_chart_roles(plane, &[], &["roles"]);
     fixture.patch_cluster(json!({ "pinImages": null })).await;
     wait_for_pins(fixture, &["by hand", "model:a/b"]).await;
+}
+
+async fn an_unused_image_makes_room(
+    plane: &ControlPlane,
+    fixture: &OperatorFixture,
+    operator: &Operator,
+) {
+    let set_image = |image| kubectl(plane, &["-n", APPS, "set", "image", "deployment/idle", image]);
+    locked(&fixture.tier).content.room = Some(4);
+    for (image, pinned) in [("a=nginx:2", "image:docker.io/library/nginx:2"), ("a=nginx:1", NGINX)]
+    {
+        set_image(image).unwrap();
+        assert!(fixture.wait_for_reason("Degraded", "ImagesNotPinned").await.contains(pinned));
+        assert_eq!(operator.metric("shoal_operator_unpinned_images"), 1.0);
+        wait_for_pins(fixture, &["by hand", APP, pinned, "model:a/b"]).await;
+        fixture.wait_for_reason("Degraded", "Sound").await;
+    }
+    locked(&fixture.tier).content.room = None;
 }

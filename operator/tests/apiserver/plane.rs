@@ -70,9 +70,7 @@ impl ControlPlane {
         let folder = tempfile::tempdir().unwrap();
         let mut plane = Self { children: Vec::new(), folder, port: free_port() };
         let programs = programs();
-        plane.accounts_key();
-        fs::write(plane.file("tokens.csv"), format!("{ADMIN},admin,admin,\"system:masters\"\n"))
-            .unwrap();
+        plane.create_accounts();
         let (client, peer) = (free_port(), free_port());
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         plane.run(
@@ -103,6 +101,7 @@ impl ControlPlane {
                 "--authorization-mode=RBAC",
                 &format!("--token-auth-file={}", plane.file("tokens.csv").display()),
                 "--allow-privileged=true",
+                "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
                 // Behave like the oldest supported version, which does not copy zone labels to
                 // pods.
                 "--disable-admission-plugins=PodTopologyLabels",
@@ -141,7 +140,9 @@ impl ControlPlane {
         plane
     }
 
-    fn accounts_key(&self) {
+    fn create_accounts(&self) {
+        fs::write(self.file("tokens.csv"), format!("{ADMIN},admin,admin,\"system:masters\"\n"))
+            .unwrap();
         let made = Command::new("openssl")
             .args(["genrsa", "-out"])
             .arg(self.file("accounts.key"))

@@ -40,7 +40,8 @@ def make_machine(number):
     name = f"machine-{number}"
     room = {"cpu": "8", "memory": "32Gi", "pods": "110", "ephemeral-storage": "200Gi"}
     images = (f"registry.example.com/team/application-{image}" for image in range(IMAGES))
-    labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": f"zone-{number % 3}"}
+    labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": f"zone-{number % 3}",
+              "kubernetes.io/os": "linux"}
     return {
         "metadata": {"name": name, "labels": labels},
         "status": {
@@ -131,7 +132,7 @@ class Machines:
             version = pod["spec"]["containers"][0]["image"].rsplit(":", 1)[1]
             is_node = metadata["labels"]["shoal.dev/role"] == "node"
             member = Member(name, is_node, version, next(self.addresses))
-            member.starting = self.tasks.create_task(self.start(member, find_machine(pod)))
+            member.starting = self.tasks.create_task(self.start(member, pod))
             self.members[metadata["uid"]] = member
         elif member and not member.is_stopping and (kind == "DELETED" or "deletionTimestamp" in metadata):
             member.is_stopping = True
@@ -139,10 +140,12 @@ class Machines:
             member.starting.cancel()
             self.tasks.create_task(self.stop(member, metadata["uid"]))
 
-    async def start(self, member, machine):
+    async def start(self, member, pod):
+        machine = find_machine(pod)
+        tls = next(volume for volume in pod["spec"]["volumes"] if volume["name"] == "tls")
         binding = {"metadata": {"name": member.name}, "target": {"kind": "Node", "name": machine}}
         await self.api.send("POST", f"{PODS}/{member.name}/binding", binding, allowed=(404, 409))
-        await self.certificates.setdefault(f"{member.name}-tls", asyncio.Event()).wait()
+        await self.certificates.setdefault(tls["secret"]["secretName"], asyncio.Event()).wait()
         await asyncio.sleep(START_S)
         member.listener = await asyncio.start_server(
             lambda reader, writer: self.serve(member, reader, writer), member.address, self.admin_port)

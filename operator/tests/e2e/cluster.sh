@@ -151,7 +151,7 @@ start_control_plane() {
         --cert-dir="$dir/api" --bind-address="$control_address" --secure-port=6443 \
         --advertise-address="$control_address" --service-cluster-ip-range="$(in_all_families services_of)" \
         --authorization-mode=Node,RBAC --token-auth-file="$dir/tokens.csv" \
-        --allow-privileged=true --enable-admission-plugins=NodeRestriction \
+        --allow-privileged=true --enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement \
         --kubelet-preferred-address-types=InternalIP \
         --service-account-issuer=https://kubernetes.default.svc \
         --service-account-key-file="$dir/accounts.key" \

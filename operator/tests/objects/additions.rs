@@ -8,8 +8,7 @@ use crate::{assert_restricted, cluster, member, pool, variable};
 
 fn with_options(options: &serde_json::Value) -> [Pod; 2] {
     let cluster = cluster(json!({ "superNodes": { "pod": options } }));
-    let pool =
-        pool(json!({ "clusterRef": { "name": "demo" }, "pod": options, "perMachine": true }));
+    let pool = pool(json!({ "clusterRef": { "name": "demo" }, "pod": options }));
     [pods::super_node(&cluster, &member(), false), pods::node(&cluster, &pool, "edge-x")]
 }
 

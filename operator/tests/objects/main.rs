@@ -86,7 +86,7 @@ fn pods_are_restricted() {
         let user = |pod: &Pod| pod.spec.as_ref()?.security_context.as_ref()?.run_as_user;
         assert!(user(&pod).is_some_and(|user| user > 0));
         // OpenShift assigns the user id.
-        Platform { assigns_users: true, ipv6: false }.adapt(&mut pod);
+        Platform { assigns_users: true, ..Platform::default() }.adapt(&mut pod);
         assert_restricted(&pod);
         assert_eq!(user(&pod), None);
     }
@@ -163,7 +163,7 @@ fn client_tls_enables_https_on_nodes() {
     assert_eq!(template::super_template(&plain), template::super_template(&with));
 }
 
-/// Nodes find each further Secret in a subfolder of `edge.tls.dir`, and start without it.
+/// Nodes find the copies of further Secrets in `edge.tls.dir`, and start without them.
 #[test]
 fn more_client_certificates_are_mounted_in_one_directory() {
     let with = |names: &[&str]| {
@@ -171,25 +171,13 @@ fn more_client_certificates_are_mounted_in_one_directory() {
     };
     let [super_node, node] = both(&with(&["shop", "blog", "shop"]));
     assert_eq!(variable(&super_node, "SHOAL_EDGE_TLS_DIR"), None);
-    assert_eq!(variable(&both(&with(&[]))[1], "SHOAL_EDGE_TLS_DIR"), None);
+    assert_eq!(both(&with(&[]))[1], node, "the list restarts nothing");
     let (folder, spec) = (variable(&node, "SHOAL_EDGE_TLS_DIR").unwrap(), node.spec.unwrap());
     let mounts = spec.containers[0].volume_mounts.as_ref().unwrap();
     let mount = mounts.iter().find(|mount| mount.mount_path == folder).unwrap();
     let volume = spec.volumes.iter().flatten().find(|volume| volume.name == mount.name).unwrap();
     let sources = &json!(volume)["projected"]["sources"];
-    assert_eq!(sources.as_array().unwrap().len(), 2, "Kubernetes refuses a path twice");
-    assert_eq!(
-        sources[0]["secret"],
-        json!({ "name": "blog", "optional": true, "items": [
-            { "key": "tls.crt", "path": "blog/tls.crt" },
-            { "key": "tls.key", "path": "blog/tls.key" },
-        ] })
-    );
-
-    let pool = pool(json!({ "clusterRef": { "name": "demo" } }));
-    let hash = |names: &[&str]| template::node_template(&with(names), &pool);
-    assert_ne!(hash(&["blog"]), hash(&["blog", "shop"]));
-    assert_eq!(hash(&["shop", "blog"]), hash(&["blog", "shop"]), "the order restarts nothing");
+    assert_eq!(sources[3]["secret"], json!({ "name": "demo-client-tls-3", "optional": true }));
 }
 
 /// Each pod declares its admin listener's scheme to the member, the kubelet, Prometheus and the
@@ -288,7 +276,7 @@ fn unused_settings_do_not_change_the_hash() {
 fn config_file_contains_the_otlp_settings() {
     let text = |telemetry: serde_json::Value| {
         let cluster = cluster(json!({ "telemetry": telemetry }));
-        config::render(&cluster, &[]).unwrap()
+        config::render(&cluster, &[], b"").unwrap()
     };
     let url = "http://otel.monitoring.svc:4317";
     assert!(!text(json!({})).contains("telemetry"));
@@ -313,12 +301,12 @@ fn only_the_founder_bootstraps() {
 #[test]
 fn config_file_lists_seeds_and_secret_paths() {
     let members = ["demo-super-b2c4d".to_owned()];
-    let text = config::render(&cluster(json!({})), &members).unwrap();
+    let text = config::render(&cluster(json!({})), &members, b"abc\n").unwrap();
     for part in [
         "id = \"web.demo\"",
         "demo-super.web.svc:7400",
         "demo-super-b2c4d.demo-super.web.svc:7400",
-        "file = \"/etc/shoal/shared/operator-token\"",
+        "sha256 = \"ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad\"",
         "secret_file = \"/etc/shoal/shared/cluster-secret\"",
     ] {
         assert!(text.contains(part), "{part} is missing in\n{text}");
@@ -475,7 +463,7 @@ fn store_budget_fits_the_existing_volume() {
 fn members_listen_on_ipv6_in_ipv6_clusters() {
     for mut pod in both(&cluster(json!({}))) {
         assert_eq!(variable(&pod, "SHOAL_CLUSTER_LISTEN"), None);
-        Platform { assigns_users: false, ipv6: true }.adapt(&mut pod);
+        Platform { ipv6: true, ..Platform::default() }.adapt(&mut pod);
         for (name, port) in [("CLUSTER", 7400), ("ADMIN", 9400), ("EDGE", 8080)] {
             let listen = variable(&pod, &format!("SHOAL_{name}_LISTEN"));
             assert_eq!(listen, Some(format!("[::]:{port}")));

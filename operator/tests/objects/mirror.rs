@@ -66,7 +66,7 @@ fn sidecar_follows_admin_https_and_ipv6() {
     assert_eq!(ca_volume["secret"]["items"], json!([{ "key": "ca.crt", "path": "ca.crt" }]));
 
     let mut pod = node(json!({}), Some(mirror));
-    Platform { assigns_users: false, ipv6: true }.adapt(&mut pod);
+    Platform { ipv6: true, ..Platform::default() }.adapt(&mut pod);
     let sidecar = sidecar(&mut pod);
     assert!(command(&sidecar).contains("--address $(SHOAL_MIRROR_ADDRESS)"), "{sidecar:?}");
     let port = pod.spec.unwrap().containers[0].ports.clone().unwrap().remove(0);

@@ -12,7 +12,7 @@ use shoal_operator::plan::{Op, Plan};
 
 const ROUNDS_MAX: usize = 400;
 
-/// A Kubernetes node. It has a placeholder unless the DaemonSet controls its pod.
+/// A Kubernetes node.
 #[derive(Clone, Debug, Default)]
 struct ModelMachine {
     full: bool,
@@ -23,7 +23,7 @@ struct ModelMachine {
 struct ModelPod {
     version: u32,
     scheduled: bool,
-    adopted: bool,
+
     leaving: bool,
     last_copies: u64,
 }
@@ -50,9 +50,6 @@ impl MachinesModel {
     fn plan(&mut self) -> Plan {
         let (mut observed, mut machines) = (ObservedPool::default(), ObservedMachines::default());
         for (number, machine) in self.machines.iter().enumerate() {
-            if machine.pod.as_ref().is_none_or(|pod| !pod.adopted) {
-                machines.placeholders.insert(number.to_string());
-            }
             observed.nodes.extend(machine.pod.as_ref().map(|pod| self.facts(number, pod)));
         }
         machines.replacing = self.replacing.clone();
@@ -69,10 +66,10 @@ impl MachinesModel {
             name: number.to_string(),
             machine: Some(number.to_string()),
             pod: true,
-            scheduled: pod.scheduled,
+
             running: pod.scheduled,
             ready_since_s: (pod.scheduled && !pod.leaving).then_some(0),
-            adopted: pod.adopted,
+
             leaving: pod.leaving,
             current: pod.version == self.version,
             drain: pod.leaving.then_some(DrainReport { state, ..DrainReport::default() }),
@@ -86,10 +83,6 @@ impl MachinesModel {
         for step in plan.ready().take(steps_before_crash) {
             let slot = &mut self.machines[step.op.target().parse::<usize>().unwrap()].pod;
             match (&step.op, slot.as_mut()) {
-                (Op::CreateNodeOn { .. }, None) => {
-                    *slot = Some(ModelPod { version: self.version, ..ModelPod::default() });
-                }
-                (Op::AdoptNode { .. }, Some(pod)) if pod.scheduled => pod.adopted = true,
                 (Op::DrainNode { .. }, Some(pod)) => pod.leaving = true,
                 (Op::KeepNode { .. }, Some(pod)) => pod.leaving = false,
                 (Op::DeleteNode { .. } | Op::DeletePod { .. }, Some(pod)) => {
@@ -101,7 +94,9 @@ impl MachinesModel {
         }
         let has_takers = self.serving() > 0;
         for machine in &mut self.machines {
-            let Some(pod) = &mut machine.pod else { continue };
+            let pod = machine
+                .pod
+                .get_or_insert(ModelPod { version: self.version, ..ModelPod::default() });
             pod.scheduled |= !machine.full && self.too_large != Some(pod.version);
             if pod.scheduled && !pod.leaving {
                 pod.last_copies = 9;
@@ -122,7 +117,7 @@ impl MachinesModel {
         let rounds = (0..ROUNDS_MAX).find(|_| self.round(usize::MAX).is_done());
         let is_good = |machine: &ModelMachine| {
             let pod = machine.pod.as_ref();
-            pod.is_some_and(|pod| pod.version == self.version && pod.adopted != machine.full)
+            pod.is_some_and(|pod| pod.version == self.version && pod.scheduled != machine.full)
         };
         assert!(self.machines.iter().all(is_good) && self.replacing.is_empty(), "{self:?}");
         rounds.unwrap()
@@ -176,7 +171,7 @@ fn a_tenth_at_a_time_takes_as_long_for_any_size() {
 #[test]
 fn an_unreachable_machine_stays_out_of_the_roll() {
     let model = MachinesModel { version: 1, ..MachinesModel::default() };
-    let pod = ModelPod { scheduled: true, adopted: true, ..ModelPod::default() };
+    let pod = ModelPod { scheduled: true, ..ModelPod::default() };
     let down = PoolNodeFacts { unreachable: true, ready_since_s: None, ..model.facts(0, &pod) };
     let observed = ObservedPool { nodes: vec![down], ..ObservedPool::default() };
     let wanted = DesiredPool { size: 1, ..DesiredPool::default() };

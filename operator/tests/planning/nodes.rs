@@ -61,6 +61,7 @@ impl PoolModel {
 
     pub(crate) fn observe(&self) -> ObservedPool {
         ObservedPool {
+            refusal: None,
             now_s: self.now,
             nodes: self.nodes.iter().map(|it| self.node_of(it)).collect(),
             // Another pool has a node, so a pool that shrinks to zero must hand over too.

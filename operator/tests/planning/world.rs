@@ -121,6 +121,7 @@ impl ClusterModel {
             word: self.stop_consent(m),
         });
         ObservedTier {
+            refusal: None,
             now_s: self.now,
             founded: self.founded,
             members: members.collect(),

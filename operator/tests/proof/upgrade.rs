@@ -10,10 +10,10 @@ use crate::kube::{CLUSTER, Kube, POOL, name};
 use crate::{StepOutcome, machines, per_machine, pools, private, steps, versions};
 
 pub(crate) const OPERATOR_STEP: &str = "upgrade: operator";
-/// The last release accepts only a folder of this name.
+/// Release 0.1 accepts only a folder of this name.
 const HOSTS_DIR: &str = "run/containerd/certs.d";
 
-/// The new operator hands the running pods of a `perMachine` pool to a DaemonSet, and restarts no
+/// The new operator rewrites the DaemonSet of a `perMachine` pool, and restarts no
 /// member.
 pub(crate) fn upgrade_operator(kube: &Kube) -> StepOutcome {
     machines::set_pod_security(kube, "privileged")?;
@@ -34,7 +34,7 @@ pub(crate) fn upgrade_operator(kube: &Kube) -> StepOutcome {
     if versions::uids(kube) != before {
         return Err(format!("the operator of version {new} restarted members of {old}"));
     }
-    Ok(format!("{old} to {new}; a DaemonSet adopted {} running pods, none restarted", all.len()))
+    Ok(format!("{old} to {new}; the DaemonSet kept {} running pods, none restarted", all.len()))
 }
 
 /// Rolls all members to this version, then deletes the `perMachine` pool.

@@ -12,13 +12,14 @@ use std::sync::atomic::Ordering;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use shoal_http::names::{CallerLogin, NamedRequest};
-use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
+use shoal_proto::limits::{PIN_PAGE_OBJECTS_MAX, PIN_QUOTA_REMEDY};
+
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_tier::pins::{PinnedObject, encode_page};
 
 use super::PinKeeper;
-use super::quota::{PinQuota, QUOTA_REMEDY};
+use super::quota::PinQuota;
 use crate::fetch::CapturedRequest;
 
 /// Most requests of one build that are fetched at the same time.
@@ -151,7 +152,7 @@ impl PinKeeper {
         fit.map_err(|error| format!("{}; {}", error.message, error.remedy))?;
         let page = v1::PinPage { serial: 0, number, objects: encode_page(objects) };
         let refusal = self.change_build(build, Change::AddPage(page)).await?;
-        refusal.map_or(Ok(()), |refusal| Err(format!("{refusal}; {QUOTA_REMEDY}")))
+        refusal.map_or(Ok(()), |refusal| Err(format!("{refusal}; {PIN_QUOTA_REMEDY}")))
     }
 
     /// Places captured objects, which are in the index now. Returns the fewest copies of one that
@@ -213,6 +214,6 @@ impl PinKeeper {
 pub(super) fn describe_shortage(present: usize, copies: usize) -> String {
     format!(
         "only {present} of {copies} copies could be placed, because nodes are full, down or \
-         draining; {QUOTA_REMEDY}"
+         draining; {PIN_QUOTA_REMEDY}"
     )
 }

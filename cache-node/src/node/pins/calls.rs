@@ -8,13 +8,14 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::json;
 use shoal_http::names::{CallerLogin, NameSpec, redact_message};
-use shoal_proto::limits::PIN_COPIES_MAX;
+use shoal_proto::limits::{PIN_COPIES_MAX, PIN_QUOTA_REMEDY};
+
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_tier::pins::records::charged_bytes;
 
 use super::build::PinBuild;
-use super::quota::{PinQuota, QUOTA_REMEDY};
+use super::quota::PinQuota;
 use super::site_changes::{SITE_CHANGED, choose_sample};
 use super::states::{PinGroup, derive_state, group_by_id, is_disconnected};
 use super::{PinKeeper, open_description, redact_pin_name, sealing_key};
@@ -120,7 +121,7 @@ impl PinCalls {
         if let Some(refusal) =
             self.keeper.change(serial, quota_bytes, Change::Begin(record)).await?
         {
-            return Err(ControlError::conflict(refusal, QUOTA_REMEDY));
+            return Err(ControlError::conflict(refusal, PIN_QUOTA_REMEDY));
         }
         tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
         let (requests, resolved) = (expansion.requests, expansion.resolved);

@@ -1,14 +1,10 @@
 //! PURE. Checks that the nodes could keep a pin if it were the only one. The index checks it
 //! against the other pins.
 
-use shoal_proto::limits::PINNED_OBJECTS_MAX;
+use shoal_proto::limits::{PIN_QUOTA_REMEDY, PINNED_OBJECTS_MAX};
 use shoal_proto::units::format_size;
 
 use crate::admin::ControlError;
-
-/// The remedy for a pin that does not fit.
-pub(super) const QUOTA_REMEDY: &str =
-    "pin less or with fewer copies, unpin other content, add nodes, or raise store.pin_percent";
 
 /// The shares of the quota of the nodes that can keep pins now.
 #[derive(Clone, Debug)]
@@ -54,7 +50,7 @@ impl PinQuota {
             let message = format!(
                 "the pin needs {needed} for all its copies, and the quota has room for {usable}"
             );
-            return Err(ControlError::conflict(message, QUOTA_REMEDY));
+            return Err(ControlError::conflict(message, PIN_QUOTA_REMEDY));
         }
         self.check_object(sizes.iter().copied().max().unwrap_or(0), copies)
     }

@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
+use shoal_proto::limits::{PIN_PAGE_OBJECTS_MAX, PIN_QUOTA_REMEDY};
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_tier::pins::{PinnedObject, encode_page};
 
 use super::build::{BuildRegistration, describe_shortage};
 use super::place::{SLOWEST_BYTES_S, STALLED_AFTER};
-use super::quota::QUOTA_REMEDY;
 use super::{PinKeeper, TICK, open_description, sealing_key};
 use crate::admin::ControlError;
 use crate::clock;
@@ -52,7 +51,7 @@ impl PinKeeper {
             ..wanted.clone()
         };
         match self.change(registration.serial, quota_bytes, Change::Begin(record)).await? {
-            Some(refusal) => Err(ControlError::conflict(refusal, QUOTA_REMEDY)),
+            Some(refusal) => Err(ControlError::conflict(refusal, PIN_QUOTA_REMEDY)),
             None => Ok(PinRelisting { wanted, objects: Vec::new(), pages: 0, registration }),
         }
     }

@@ -163,6 +163,7 @@ impl TierCalls {
         call: &ControlCall,
         plan: impl Fn(&v1::SiteTable) -> Result<(Vec<v1::SiteDefinition>, Vec<String>), ControlError>,
     ) -> Result<(v1::SiteTable, v1::ChangeSitesReply), ControlError> {
+        let _running = self.history.track_call();
         let mut table = self.read_sites().await?;
         for _ in 0..TRIES_MAX {
             let (put, drop) = plan(&table)?;

@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use shoal_proto::limits::RPC_DEADLINE_MS;
+
 use futures::future::join_all;
-use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::command::Command;
+use shoal_proto::{NodeId, RpcError};
 
 use super::SuperNode;
 use super::environment::SuperNodeEnv;
@@ -73,6 +75,28 @@ fn find_expired_sessions(env: &impl SuperNodeEnv, now_ms: u64) -> Vec<v1::Member
 fn is_orphan(env: &impl SuperNodeEnv, record: &MemberEntry) -> bool {
     let ours = record.member.role == Role::Node && record.super_node == env.me();
     record.member.up && ours && !env.ledger(|ledger| ledger.contains(record.session_id))
+}
+
+impl SuperNode {
+    /// Records that a node that is down will not return, as if it had drained. Keepers then replace its
+    /// pinned copies at once. If it returns nevertheless, its session replaces this record.
+    ///
+    /// # Errors
+    /// `Invalid` unless a node of this name is down; otherwise when the tier does not commit.
+    pub async fn declare_lost(&self, name: &str) -> Result<(), RpcError> {
+        self.read_barrier(RPC_DEADLINE_MS).await?;
+        let record = self.index.members_snapshot().find_named(name).cloned();
+        let Some(record) = record.filter(|it| it.member.role == Role::Node && !it.member.up) else {
+            return Err(RpcError::invalid(format!(
+                "no node {name:?} is down; `shoal status` lists the nodes"
+            )));
+        };
+        // Two commands that earlier releases apply too.
+        let node = Some(v1::NodeInfo { draining: true, ..(&*record.member).into() });
+        let put = v1::PutMember { node, session_id: record.session_id, super_node_id: self.me().0 };
+        self.submit(Command::PutMember(put)).await?;
+        self.submit(Command::MemberDown(record.down())).await.map(drop)
+    }
 }
 
 async fn declare_down(node: &SuperNode, down: v1::MemberDown) {

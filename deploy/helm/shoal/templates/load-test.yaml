@@ -38,6 +38,7 @@ spec:
       {{- with include "shoal.pull" . }}
       {{- . | nindent 6 }}
       {{- end }}
+      nodeSelector: {kubernetes.io/os: linux}
       securityContext:
         {{- include "shoal.podSecurity" . | nindent 8 }}
       containers:
@@ -141,6 +142,7 @@ spec:
       {{- with include "shoal.pull" . }}
       {{- . | nindent 6 }}
       {{- end }}
+      nodeSelector: {kubernetes.io/os: linux}
       securityContext:
         {{- include "shoal.podSecurity" . | nindent 8 }}
       # Fetches one object through the cluster before the load starts: nodes are then ready and know the

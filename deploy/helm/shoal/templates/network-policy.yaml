@@ -21,6 +21,9 @@ spec:
       {{- if $policy.clients }}
       from:
         {{- toYaml $policy.clients | nindent 8 }}
+        - podSelector:
+            matchLabels:
+              {{- include "shoal.selector" (list . "test") | nindent 14 }}
         {{- if .Values.loadTest.enabled }}
         - podSelector:
             matchLabels:

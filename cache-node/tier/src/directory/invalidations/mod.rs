@@ -35,7 +35,7 @@ use crate::{gauge, ms};
 /// The file in the data directory.
 pub(super) const FILE: &str = "invalidations";
 /// How long a caller waits for all nodes, in milliseconds. Its response then leaves within a second.
-const WAIT_MS: u32 = 900;
+const WAIT_MS: u32 = 850;
 /// Interval between writes of the file, in milliseconds. A caller that waits in vain outlasts it.
 const SAVE_INTERVAL_MS: u64 = 200;
 /// Pause after a failure, and between checks for the session lease, in milliseconds.
@@ -88,6 +88,11 @@ impl Directory {
             _ = tokio::time::timeout(ms(WAIT_MS.into()), finished) => {}
             _ = saved.wait_for(|saved| *saved >= version), if !self.has_session_lease() => {}
         }
+    }
+
+    /// The invalidations that the tier has not committed, as of the last write of their file.
+    pub fn count_pending_invalidations(&self) -> i64 {
+        self.metrics.invalidations.get()
     }
 
     /// Works through the queue whenever this node has a session lease.

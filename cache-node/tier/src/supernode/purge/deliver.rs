@@ -14,6 +14,8 @@ use crate::membership::{Member, Role};
 
 /// Pause before another super-node is asked again, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 100;
+/// Deadline of a call that only corrects the reported number of nodes, in milliseconds.
+const RECOUNT_MS: u64 = 500;
 
 /// Returns the fences after `offered` that must be sent on a session now, and records them as sent.
 pub(in super::super) fn take_new_fences(
@@ -44,9 +46,9 @@ pub(super) async fn confirm_everywhere(env: &impl SuperNodeEnv, position: u64) -
     // From the same records: a super-node that leaves meanwhile is either asked or waited for.
     let members = records.into_iter().map(|record| record.member);
     let others = members.filter(|m| m.role == Role::Super && m.up && m.id != env.me());
-    let others = others.map(Arc::unwrap_or_clone);
+    let others: Vec<_> = others.map(Arc::unwrap_or_clone).collect();
     let confirmations =
-        others.map(|other| confirm_at(env, other, position, committed_ms + wait_ms));
+        others.iter().map(|other| confirm_at(env, other, position, committed_ms + wait_ms));
     let absent = async {
         if let Some(until_ms) = absent_until {
             env.sleep(until_ms.saturating_sub(committed_ms)).await;
@@ -54,19 +56,37 @@ pub(super) async fn confirm_everywhere(env: &impl SuperNodeEnv, position: u64) -
     };
     let (local, remote, ()) =
         join3(confirm_here(env, position), join_all(confirmations), absent).await;
-    remote.into_iter().fold(local, |sum, reply| FencesAckedReply {
+    let mut total = remote.iter().flatten().fold(local, add_counts);
+    if absent_until.is_some() || remote.contains(&None) {
+        // The members of a silent super-node have moved to the others meanwhile, and count there.
+        let answered = others.iter().zip(&remote).filter(|(_, reply)| reply.is_some());
+        let again =
+            answered.map(|(other, _)| env.request_confirmation(other, position, RECOUNT_MS));
+        let (acks, _) = env.fence_acks(position);
+        let here = acks.values().filter(|state| **state == FenceAckState::Acked).count();
+        let elsewhere =
+            join_all(again).await.iter().flatten().fold(FencesAckedReply::default(), add_counts);
+        let recounted =
+            elsewhere.nodes_acknowledged.saturating_add(u32::try_from(here).unwrap_or(u32::MAX));
+        total.nodes_acknowledged = total.nodes_acknowledged.max(recounted);
+    }
+    total
+}
+
+fn add_counts(sum: FencesAckedReply, reply: &FencesAckedReply) -> FencesAckedReply {
+    FencesAckedReply {
         nodes_acknowledged: sum.nodes_acknowledged.saturating_add(reply.nodes_acknowledged),
         nodes_expired: sum.nodes_expired.saturating_add(reply.nodes_expired),
-    })
+    }
 }
 
 /// Asks another super-node until it confirms, or until its members' leases have ended anyway.
 async fn confirm_at(
     env: &impl SuperNodeEnv,
-    other: Member,
+    other: &Member,
     position: u64,
     leases_end_ms: u64,
-) -> FencesAckedReply {
+) -> Option<FencesAckedReply> {
     loop {
         let left_ms = leases_end_ms.saturating_sub(env.now_ms());
         if left_ms == 0 {
@@ -75,10 +95,10 @@ async fn confirm_at(
                 position,
                 "purge completed without this super-node's confirmation"
             );
-            return FencesAckedReply::default();
+            return None;
         }
-        match env.request_confirmation(&other, position, left_ms).await {
-            Ok(reply) => return reply,
+        match env.request_confirmation(other, position, left_ms).await {
+            Ok(reply) => return Some(reply),
             Err(error) => {
                 tracing::debug!(name = other.name, %error, "a super-node did not confirm a fence");
                 env.sleep(RETRY_PAUSE_MS.min(left_ms)).await;

@@ -88,10 +88,8 @@ spec:
               memory: 128Mi
           securityContext:
             {{- include "shoal.containerSecurity" . | nindent 12 }}
-      {{- with $operator.nodeSelector }}
       nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- merge dict ($operator.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toYaml | nindent 8 }}
       {{- with $operator.tolerations }}
       tolerations:
         {{- toYaml . | nindent 8 }}

@@ -31,6 +31,10 @@ cannot list secrets. */}}
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, create, patch, delete]
+# Before a member stops, the operator checks that its next pod fits.
+- apiGroups: [""]
+  resources: [resourcequotas]
+  verbs: [list]
 # A cluster may select by label the namespaces whose sites it accepts.
 - apiGroups: [""]
   resources: [namespaces]
@@ -54,7 +58,7 @@ cannot list secrets. */}}
 # A pool with perMachine has a DaemonSet.
 - apiGroups: [apps]
   resources: [daemonsets]
-  verbs: [get, create, patch, delete]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, create, patch, delete]

@@ -46,6 +46,9 @@ spec:
             {{- with $operator.pinNamespaces }}
             - --pin-namespaces={{ join "," . }}
             {{- end }}
+            {{- with $operator.startupTaintSeconds }}
+            - --startup-taint-timeout={{ . }}
+            {{- end }}
             - --listen=0.0.0.0:8081
             - --log-level={{ $operator.logLevel }}
             - --log-format={{ $operator.logFormat }}
@@ -65,6 +68,10 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+            - name: POD_IPS
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIPs
             {{- with $operator.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -98,11 +105,10 @@ spec:
           labelSelector:
             matchLabels:
               {{- include "shoal.selector" (list . "operator") | nindent 14 }}
-      {{- with $operator.nodeSelector }}
       nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $operator.tolerations }}
+        {{- merge dict ($operator.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toYaml | nindent 8 }}
+      {{- $starting := $operator.startupTaintSeconds | empty | ternary list (list (dict "key" "shoal.dev/starting" "operator" "Exists")) }}
+      {{- with concat ($operator.tolerations | default list) $starting }}
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -57,10 +57,10 @@ subjects:
     name: {{ $account }}
     namespace: {{ .Release.Namespace }}
 {{- end }}
-{{- if or (not .Values.operator.namespaces) .Values.operator.machines }}
+{{- if or (not .Values.operator.namespaces) .Values.operator.machines .Values.operator.startupTaintSeconds }}
 ---
-# The operator reads Kubernetes nodes to give Shoal nodes their zones, and to check registry mirrors.
-# Only operators of version 0.1 list them, as after a rollback of the image alone.
+# The operator watches Kubernetes nodes for their zones, cordons and labels, and to check registry mirrors.
+# It changes them only to remove the startup taint.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -70,7 +70,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [nodes]
-    verbs: [get, list]
+    verbs: [get, list, watch{{ if .Values.operator.startupTaintSeconds }}, patch{{ end }}]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

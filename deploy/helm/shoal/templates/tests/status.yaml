@@ -1,6 +1,7 @@
 {{- if .Values.cluster.enabled }}
 {{- $https := include "shoal.adminHttps" . }}
-# `helm test`: a super-node responds and reports all members.
+# `helm test`: a super-node responds and reports all members, and a node answers a request at the clients'
+# Service.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -13,6 +14,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   restartPolicy: Never
+  nodeSelector: {kubernetes.io/os: linux}
   automountServiceAccountToken: false
   {{- with include "shoal.pull" . }}
   {{- . | nindent 2 }}
@@ -20,6 +22,33 @@ spec:
   securityContext:
     {{- include "shoal.podSecurity" . | nindent 4 }}
   containers:
+    {{- $service := printf "%s.%s.svc" (include "shoal.cluster" .) .Release.Namespace }}
+    {{- $url := (.Values.test | default dict).url }}
+    {{- $hosts := list }}
+    {{- range .Values.sites }}
+    {{- $hosts = concat $hosts (.hosts | default list) }}
+    {{- end }}
+    - name: request
+      image: {{ include "shoal.image" (list . .Values.image) }}
+      {{- with .Values.image.pullPolicy }}
+      imagePullPolicy: {{ . }}
+      {{- end }}
+      args:
+        - get
+        - --head
+        - --connect-to={{ $service }}:80
+        {{- if $url }}
+        - --fail
+        {{- end }}
+        - {{ $url | default (printf "http://%s/" (first $hosts | default $service | replace "*" "test")) | quote }}
+      resources:
+        requests:
+          cpu: 10m
+          memory: 32Mi
+        limits:
+          memory: 128Mi
+      securityContext:
+        {{- include "shoal.containerSecurity" . | nindent 8 }}
     - name: status
       image: {{ include "shoal.image" (list . .Values.image) }}
       {{- with .Values.image.pullPolicy }}

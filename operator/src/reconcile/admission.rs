@@ -1,0 +1,73 @@
+//! Finds out by a dry run whether the API server would accept a pod, before a member stops for it.
+
+use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use kube::ResourceExt;
+use kube::api::PostParams;
+
+use super::failures;
+use crate::context::{ConditionReason, Context, KubeResultExt};
+use crate::resources::sizes::parse_bytes;
+
+/// The API server's error has no other sign of a quota. It checks quotas after all other rules.
+const OVER_QUOTA: &str = "exceeded quota";
+
+/// Why `pod` would be refused once the pod `replaced` is gone.
+pub(super) async fn find_refusal(
+    context: &Context,
+    mut pod: Pod,
+    replaced: Option<&str>,
+) -> Option<ConditionReason> {
+    pod.metadata.name = Some(format!("{}-next", pod.name_any()));
+    let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+    let created = context.api::<Pod>(&pod).create(&dry_run, &pod).await;
+    if let (Err(kube::Error::Api(status)), Some(replaced)) = (&created, replaced)
+        && status.message.contains(OVER_QUOTA)
+        && let Ok(old) = context.api::<Pod>(&pod).get(replaced).await
+        && let Ok(quotas) = context.list::<ResourceQuota>(&pod, &[]).await
+    {
+        // A quota with scopes may not count this pod.
+        let applies = |quota: &&ResourceQuota| {
+            quota.spec.as_ref().is_some_and(|it| it.scopes.is_none() && it.scope_selector.is_none())
+                || status.message.contains(&format!("{OVER_QUOTA}: {},", quota.name_any()))
+        };
+        if quotas.iter().filter(applies).all(|quota| fits_instead(quota, &pod, &old)) {
+            return None;
+        }
+    }
+    let error = created.during("create the next pod (a dry run)").err()?;
+    Some(failures::condition_reason(&error).unwrap_or_else(|| ("Failed", error.to_string())))
+}
+
+/// PURE. Whether the quota has room for `new` without `old`.
+fn fits_instead(quota: &ResourceQuota, new: &Pod, old: &Pod) -> bool {
+    let Some(status) = &quota.status else { return true };
+    status.hard.iter().flatten().all(|(key, limit)| {
+        let used = status.used.as_ref().and_then(|used| used.get(key)).map_or(0, parse_thousandths);
+        let needed = sum_charge(new, key);
+        needed == 0 || used + needed <= parse_thousandths(limit) + sum_charge(old, key)
+    })
+}
+
+/// What a pod counts against one key of a quota, in thousandths.
+fn sum_charge(pod: &Pod, key: &str) -> u128 {
+    if matches!(key, "pods" | "count/pods") {
+        return 1_000;
+    }
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let amounts = containers.flat_map(|it| &it.resources).filter_map(|resources| {
+        let limit = |name| resources.limits.as_ref()?.get(name);
+        let name = key.trim_start_matches("requests.");
+        let request = resources.requests.as_ref().and_then(|all| all.get(name));
+        request.or_else(|| limit(name.trim_start_matches("limits.")))
+    });
+    amounts.map(parse_thousandths).sum()
+}
+
+fn parse_thousandths(Quantity(text): &Quantity) -> u128 {
+    match text.strip_suffix('m') {
+        Some(number) => parse_bytes(number).into(),
+        None if text.ends_with(char::is_alphabetic) => u128::from(parse_bytes(text)) * 1_000,
+        None => parse_bytes(&format!("{text}k")).into(),
+    }
+}

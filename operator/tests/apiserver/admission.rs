@@ -1,0 +1,77 @@
+//! Tests that no member stops for a pod that would be refused, and that `Ready` is true.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ResourceQuota;
+use serde_json::json;
+use shoal_base::tasks::Tasks;
+use shoal_operator::crd::pool::PoolStatus;
+
+use crate::fixture::OperatorFixture;
+use crate::machines::is_ready;
+use crate::members::locked;
+use crate::operator::Operator;
+use crate::plane::{ControlPlane, eventually};
+
+const SPACE: &str = "admission";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_keep_running_if_their_next_pods_would_be_refused() {
+    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+
+    let operator = Operator::start(&plane, SPACE, &operator_env);
+    let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
+    locked(&fixture.tier).never_run_prefix = Some("edge".to_owned());
+    fixture.create_cluster_and_pool(3, json!({ "storage": { "type": "Volume" } })).await;
+    fixture.wait_for_reason("Ready", "NoNodes").await;
+    locked(&fixture.tier).never_run_prefix = None;
+    fixture.wait_for_status("a ready pool", is_ready).await;
+    fixture.wait_for_reason("Ready", "AsWanted").await;
+
+    kubectl("create quota exact --hard=pods=5,requests.cpu=600m");
+    eventually("a counted quota", || async {
+        fixture.api::<ResourceQuota>().get("exact").await.ok()?.status?.used
+    })
+    .await;
+    let count_stops =
+        || locked(&fixture.tier).history.iter().filter(|it| it.starts_with("end ")).count();
+    let request = |cpu| json!({ "resources": { "requests": { "cpu": cpu } }, "pod": null });
+    let unknown_class = json!({ "pod": { "priorityClassName": "missing" } });
+    for (change, cause) in [(unknown_class, "PriorityClass"), (request("0.21"), "exceeded quota")] {
+        fixture.patch_cluster(json!({ "superNodes": change })).await;
+        fixture.patch_pool("edge", change).await;
+        assert!(fixture.wait_for_reason("Degraded", "Refused").await.contains(cause));
+        let waits = |it: &PoolStatus| it.plan.iter().any(|step| step.blocked_by == "Admission");
+        assert!(
+            fixture.wait_for_status("a closed gate", waits).await.plan[0].detail.contains(cause)
+        );
+        assert_eq!(count_stops(), 0);
+    }
+    // Each of these fits only instead of its predecessor.
+    fixture.patch_cluster(json!({ "superNodes": request("120m") })).await;
+    fixture.patch_pool("edge", request("120m")).await;
+    fixture.wait_for_status("a ready pool", is_ready).await;
+    fixture.wait_for_reason("Ready", "AsWanted").await;
+    assert_eq!(count_stops(), 5);
+
+    // The tier still counts a super-node whose pod terminates.
+    let pod = fixture.pods("super").await.remove(0);
+    kubectl(&format!(r#"patch pod {pod} -p {{"metadata":{{"finalizers":["example.com/slow"]}}}}"#));
+    kubectl(&format!("delete pod {pod} --wait=false"));
+    assert!(fixture.wait_for_reason("Ready", "NotYet").await.starts_with("3 of 3"));
+
+    // Reconciliations go on while one step is refused.
+    fixture.scale(4).await;
+    fixture
+        .wait_for_status("a refusal", |it| {
+            json!(it.conditions).to_string().contains("exceeded quota")
+        })
+        .await;
+    let count_passes = || operator.metric("shoal_operator_reconciles_total{kind=\"CachePool\"");
+    let wanted = count_passes() + 5.0;
+    fixture.wait_for_status("further passes", |_| count_passes() >= wanted).await;
+    fixture.assert_no_faults();
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
+}
