@@ -210,6 +210,10 @@ impl ControlError {
 
 impl From<RpcError> for ControlError {
     fn from(error: RpcError) -> Self {
+        // gRPC gives no message for an unknown method.
+        if error.kind == ErrorKind::Invalid && error.message.is_empty() {
+            return Self::invalid("another member does not know this call", "upgrade all members");
+        }
         // The tier appends its own remedy after a semicolon.
         if error.kind == ErrorKind::Invalid
             && let Some((message, remedy)) = error.message.rsplit_once("; ")

@@ -91,13 +91,18 @@ impl DrainHandle {
     }
 
     pub(super) async fn start(self, call: ControlCall) -> CallResult {
+        self.check_not_in_tier()?;
+        self.set_wanted(&call, true).await
+    }
+
+    fn check_not_in_tier(&self) -> Result<(), ControlError> {
         if self.auto.as_ref().is_some_and(|auto| auto.super_node().borrow().is_some()) {
             return Err(ControlError::conflict(
                 "this node keeps the index too: the tier would lose a member",
                 "remove it from the tier first: shoal members replace or remove",
             ));
         }
-        self.set_wanted(&call, true).await
+        Ok(())
     }
 
     pub(super) async fn cancel(self, call: ControlCall) -> CallResult {
@@ -105,6 +110,7 @@ impl DrainHandle {
     }
 
     pub(super) async fn cordon(self, call: ControlCall) -> CallResult {
+        self.check_not_in_tier()?;
         self.set_cordoned(&call, true)
     }
 
@@ -195,7 +201,7 @@ impl DrainWorker {
         loop {
             let stored = store.stored();
             self.hand_off_all().await;
-            self.wait_for_pins().await;
+            self.wait_for_other_tasks().await;
             if stored == store.stored() {
                 self.status_sender.send_modify(|status| {
                     let why = "every object has reached a remaining node: this one may be stopped";
@@ -204,7 +210,7 @@ impl DrainWorker {
                     (status.objects_left, status.stalled) = (0, false);
                 });
                 self.parts.metrics.objects_left.set(0);
-                while stored == store.stored() && (self.parts.are_pins_placed)() {
+                while stored == store.stored() && self.find_unfinished().is_none() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 self.status_sender.send_modify(|status| "draining".clone_into(&mut status.state));
@@ -212,11 +218,19 @@ impl DrainWorker {
         }
     }
 
-    /// The keeper of pins places their copies by itself as soon as this node drains.
-    async fn wait_for_pins(&self) {
-        while !(self.parts.are_pins_placed)() {
+    /// Describes what other tasks must finish first. The keeper of pins places their copies by itself as
+    /// soon as this node drains.
+    fn find_unfinished(&self) -> Option<&'static str> {
+        if !(self.parts.are_pins_placed)() {
+            return Some("pinned objects are being placed on nodes with room in their pin quota");
+        }
+        (self.parts.handoff.directory.count_pending_invalidations() > 0)
+            .then_some("invalidations wait for the tier")
+    }
+
+    async fn wait_for_other_tasks(&self) {
+        while let Some(why) = self.find_unfinished() {
             self.status_sender.send_modify(|status| {
-                let why = "pinned objects are being placed on nodes with room in their pin quota";
                 why.clone_into(&mut status.why);
                 status.stalled = self.parts.handoff.idle() > self.stalled_after;
             });

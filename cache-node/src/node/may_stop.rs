@@ -53,12 +53,11 @@ impl MayStopCall {
         gates.extend(
             self.copies.map(|(drain, store)| last_copies(&drain.borrow(), store.usage().objects)),
         );
-        // With a session lease, the tier commits them while the node stops.
-        let cut_off = self.directory.filter(|directory| !directory.has_session_lease());
-        if let Some(count @ 1..) = cut_off.map(|directory| directory.count_pending_invalidations())
+
+        if let Some(count @ 1..) =
+            self.directory.map(|directory| directory.count_pending_invalidations())
         {
-            let why =
-                format!("{count} invalidations wait for the tier; restore the connection to it");
+            let why = format!("{count} invalidations wait for the tier");
             gates.push(StopCondition::new("invalidations", false, why));
         }
         Ok(json!({ "safe": gates.iter().all(|gate| gate.open), "gates": gates }))

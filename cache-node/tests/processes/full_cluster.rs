@@ -136,9 +136,9 @@ fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
     assert_eq!(count_misses(at, &[1], POPULAR), 0);
 }
 
-/// The index forgets such objects, so a client's write might not invalidate them.
+/// The index would forget such objects, so a client's write might not invalidate them.
 #[test]
-fn objects_do_not_stay_in_memory_after_the_loss_of_their_only_disk() {
+fn popular_objects_return_from_memory_after_the_loss_of_their_only_disk() {
     const POPULAR: (usize, usize) = (36, 2_000);
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "16MiB");
@@ -147,8 +147,14 @@ fn objects_do_not_stay_in_memory_after_the_loss_of_their_only_disk() {
     for _ in 0..4 {
         count_misses(at, &[0], POPULAR);
     }
+    let count_stored =
+        || sum_metric(&cluster, &["node-0", "node-2"], "shoal_store_objects_stored_total");
+    let (before, mut last) = (count_stored(), 0.0);
     cluster.kill("node-1");
-    until("node-0 fetches them again", Duration::from_secs(30), || {
-        (count_misses(at, &[0], POPULAR) > 0).then_some(())
+    until("the new owners have them", Duration::from_secs(60), || {
+        std::thread::sleep(Duration::from_secs(1));
+        let stored = count_stored();
+        (std::mem::replace(&mut last, stored) == stored && stored > before).then_some(())
     });
+    assert_eq!(count_misses(at, &[2], POPULAR), 0);
 }

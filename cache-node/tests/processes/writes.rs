@@ -140,10 +140,14 @@ fn a_node_may_not_stop_with_an_invalidation_that_the_tier_lacks() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let origin = start_origin(OriginGate::default());
     let cluster = start_cluster(&folder, &origin);
-    cluster.kill("super-0");
+    assert_eq!(cluster.control("node-0", &["drain"]).code, Some(0));
+    let paused = cluster.pause("super-0");
     send(cluster.edge(0), "PUT", "/page");
+    let get = |path| cluster.call("node-0", ("GET", path), &json!({}));
     until("the node objects", DEADLINE, || {
-        let answer = cluster.call("node-0", ("GET", "/v1/may-stop"), &json!({}));
-        (answer["safe"] == false && answer["gates"][1]["name"] == "invalidations").then_some(())
+        let is_named = get("/v1/may-stop")["gates"][1]["name"] == "invalidations";
+        (is_named && get("/v1/drain")["state"] == "draining").then_some(())
     });
+    drop(paused);
+    until("the node agrees", DEADLINE, || (get("/v1/may-stop")["safe"] == true).then_some(()));
 }

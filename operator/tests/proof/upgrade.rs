@@ -83,7 +83,8 @@ fn wait_for_rollout(kube: &Kube) -> StepOutcome {
     // The last member that left counts as up until its lease expires.
     kube.wait(60.0, "the version that members report", || {
         let version = kube.get("cachecluster", CLUSTER)["status"]["version"].clone();
-        match version.as_str() == Some(new) {
+        // A release build appends its commit.
+        match version.as_str().and_then(|it| it.split('+').next()) == Some(new) {
             true => Ok(()),
             false => Err(format!("they report version {version}, not {new}")),
         }

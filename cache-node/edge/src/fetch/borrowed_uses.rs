@@ -1,8 +1,8 @@
 //! Tells owners how often this node has served their objects from its memory. They would otherwise evict
 //! the most popular objects, for which nobody calls them.
 //!
-//! An object that its owner has evicted or lost is dropped here too: the index no longer knows it, so a
-//! client's write might not invalidate it.
+//! An object that its owner has evicted is dropped here too: the index no longer knows it, so a
+//! client's write might not invalidate it. After a change of the nodes, its new owner gets it instead.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,12 +20,14 @@ const TICK: Duration = Duration::from_millis(100);
 /// A report is due once the budget divided by this number was stored. The owners have stored as much,
 /// and evict an unused object after a tenth.
 const REPORT_AFTER_PART: u64 = 24;
-/// Otherwise the pause after a report is at least this long, and this many times as long as the report.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// Otherwise the pause after a report is this many times as long as the report, within these bounds.
 const PAUSE_FACTOR: u32 = 50;
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Most keys per call.
 const KEYS_PER_CALL_MAX: usize = 4_096;
 const OWNERS_AT_ONCE: usize = 8;
+const RETURNS_AT_ONCE: usize = 32;
 
 impl Fetcher {
     /// Reports the uses of borrowed objects, for as long as it is polled.
@@ -43,8 +45,8 @@ impl Fetcher {
             }
             let (view, mut by_owner) = (inner.directory.view(), HashMap::<_, Vec<_>>::new());
             // Unused objects are checked only if their owners may have lost them.
-            let checks_all = std::mem::replace(&mut epoch, view.epoch) != view.epoch
-                || inner.store.written_bytes() > due_bytes;
+            let is_new_view = std::mem::replace(&mut epoch, view.epoch) != view.epoch;
+            let checks_all = is_new_view || inner.store.written_bytes() > due_bytes;
             let begun = clock::monotonic();
             for (key, count) in inner.store.take_borrowed_uses() {
                 if (count > 0 || checks_all)
@@ -58,22 +60,32 @@ impl Fetcher {
                 .into_iter()
                 .filter_map(|(owner, uses)| Some(inner.report_uses(view.member(owner)?, uses)))
                 .collect();
-            futures::stream::iter(reports).buffer_unordered(OWNERS_AT_ONCE).count().await;
-            pause = PAUSE_MIN.max(clock::since(begun) * PAUSE_FACTOR);
+            let orphans =
+                futures::stream::iter(reports).buffer_unordered(OWNERS_AT_ONCE).concat().await;
+            pause = (clock::since(begun) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+            let settle = |key| async move {
+                if !is_new_view || Box::pin(inner.return_to_owner(key)).await.is_none() {
+                    inner.store.forget_borrowed(&key);
+                }
+            };
+            futures::stream::iter(orphans).for_each_concurrent(RETURNS_AT_ONCE, settle).await;
         }
     }
 }
 
 impl FetcherState {
-    async fn report_uses(&self, owner: &Member, uses: Vec<(ObjectKey, u8)>) {
+    /// Returns the keys that the owner's disk lacks.
+    async fn report_uses(&self, owner: &Member, uses: Vec<(ObjectKey, u8)>) -> Vec<ObjectKey> {
         if owner.id == self.directory.node_id() {
-            return uses.iter().for_each(|(key, _)| self.store.forget_borrowed(key));
+            return uses.into_iter().map(|(key, _)| key).collect();
         }
+        let mut orphans = Vec::new();
         for uses in uses.chunks(KEYS_PER_CALL_MAX) {
-            let Ok(are_stored) = self.exchange.report_uses(owner, uses).await else { return };
-            for ((key, _), _) in uses.iter().zip(are_stored).filter(|(_, is_stored)| !is_stored) {
-                self.store.forget_borrowed(key);
-            }
+            let Ok(are_stored) = self.exchange.report_uses(owner, uses).await else { break };
+            orphans.extend(
+                uses.iter().zip(are_stored).filter(|(_, is)| !is).map(|((key, _), _)| *key),
+            );
         }
+        orphans
     }
 }

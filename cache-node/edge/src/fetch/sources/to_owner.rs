@@ -41,6 +41,21 @@ impl FetcherState {
         Some(stored)
     }
 
+    /// Stores a fresh borrowed object at its new owner, and publishes it. `None` if that fails.
+    pub(crate) async fn return_to_owner(&self, key: ObjectKey) -> Option<()> {
+        let stored =
+            self.store.get(&key).await.filter(|it| it.is_borrowed() && self.may_serve(it))?;
+        let owner = self.find_other_owner(&key);
+        match &owner {
+            Some(owner) => {
+                self.send_object(owner, &stored, ExchangeKind::FirstCopy).await.then_some(())?
+            }
+            None => drop(self.keep_on_disk(Arc::clone(&stored)).await?),
+        }
+        let published = self.directory.publish(owner.map(|it| it.id), None, stored.manifest());
+        published.await.ok()?.then_some(())
+    }
+
     /// Returns whether the node has stored the object.
     async fn send_object(&self, node: &Member, stored: &StoredObject, kind: ExchangeKind) -> bool {
         let Some(object) = self.pack(stored).await else { return false };
