@@ -12,6 +12,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the zone; an empty one if the file has only white space, stays empty, or is invalid.
 pub(crate) async fn wait_for_zone(file: &Path) -> String {
+    read_within(file, ZONE_WAIT).await
+}
+
+async fn read_within(file: &Path, limit: Duration) -> String {
     let written = async {
         loop {
             match std::fs::read_to_string(file) {
@@ -20,7 +24,7 @@ pub(crate) async fn wait_for_zone(file: &Path) -> String {
             }
         }
     };
-    tokio::time::timeout(ZONE_WAIT, written).await.ok().flatten().unwrap_or_else(|| {
+    tokio::time::timeout(limit, written).await.ok().flatten().unwrap_or_else(|| {
         let file = file.display();
         tracing::warn!(%file, "node.zone_file has no zone; running without one until a restart");
         String::new()
@@ -31,12 +35,12 @@ pub(crate) async fn wait_for_zone(file: &Path) -> String {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn a_late_zone_is_used_and_a_missing_one_only_delays_the_start() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        assert_eq!(wait_for_zone(file.path()).await, "");
+        assert_eq!(read_within(file.path(), POLL_INTERVAL).await, "");
         let write = async {
-            tokio::time::sleep(ZONE_WAIT / 2).await;
+            tokio::time::sleep(POLL_INTERVAL * 2).await;
             std::fs::write(file.path(), "west-1\n").unwrap();
         };
         assert_eq!(tokio::join!(wait_for_zone(file.path()), write).0, "west-1");

@@ -26,7 +26,7 @@ async fn read_pair(
     let data = context.secret(cluster, name).await.during("read a certificate for clients")?;
     let Some(mut data) = data else { return Ok(Err(MISSING)) };
     let pair = data.remove("tls.crt").zip(data.remove("tls.key"));
-    Ok(pair.map(Into::into).ok_or("lacks tls.crt or tls.key"))
+    Ok(pair.map(Into::into).ok_or("lacks tls.crt or tls.key").and_then(check_pair))
 }
 
 /// PURE. Checks a chain and its key as nodes do.
@@ -73,7 +73,7 @@ pub(super) async fn copy_further(
             |name: &&String| name.bytes().map(usize::from).sum::<usize>() % copies.len() == index;
         let own: BTreeSet<_> = tls.more_secret_names.iter().filter(is_here).collect();
         for name in own {
-            let pair = read_pair(context, cluster, name).await?.and_then(check_pair);
+            let pair = read_pair(context, cluster, name).await?;
             faults.extend(pair.as_ref().err().map(|fault| format!("{name} {fault}")));
             for (part, file) in
                 [format!("{name}.crt"), format!("{name}.key")].into_iter().enumerate()

@@ -2,17 +2,19 @@
 //! Kubernetes nodes for `plan::machines`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
 use k8s_openapi::api::core::v1::Pod;
-use kube::ResourceExt;
 use kube::api::Patch;
+use kube::{Resource, ResourceExt};
 use serde_json::json;
 
 use super::nodes;
 use super::pool::PoolSnapshot;
-use crate::context::{Context, KubeResultExt, Result};
+use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::crd::{CacheCluster, CachePool};
+use crate::observe::machines::Machines;
 use crate::observe::{self, Pods, pods};
 use crate::plan::machines::ObservedMachines;
 use crate::plan::pool::ObservedPool;
@@ -44,6 +46,11 @@ pub(super) async fn ensure_daemon_set(
     let existing = context.get_owned(&build(None)).await.during(OPERATION)?;
     let wanted = build(existing.as_ref());
     let is_current = existing.as_ref().is_some_and(|set| daemon_set::is_current(set, &wanted));
+    // A DaemonSet that has not seen its last change yet might delete the returned pods.
+    let is_settled = existing.as_ref().is_none_or(|set| is_current && read_status(set).is_some());
+    if is_settled && observe::may_act(cluster) && return_pods(context, pool, &wanted, pods).await? {
+        return Ok(None);
+    }
     if is_current || !observe::may_act(cluster) {
         return Ok(existing.filter(|set| is_current && set.metadata.deletion_timestamp.is_none()));
     }
@@ -54,6 +61,11 @@ pub(super) async fn ensure_daemon_set(
     };
     let has_moved = !daemon_set::has_same_placement(&set, &wanted);
     if has_moved {
+        let accepts_none = |all: Arc<Machines>| !all.values().any(|it| it.accepts(&pool.spec.pod));
+        if !pods.is_empty() && context.machines.list().is_some_and(accepts_none) {
+            let message = "no Kubernetes node matches spec.pod, so the nodes stay; correct it";
+            return Err(Error::Report(("Unschedulable", message.to_owned())));
+        }
         // The DaemonSet replaces the pods that are released below. Those replacements must not start.
         let gates = json!({ "schedulingGates": [{ "name": names::PLACEMENT }] });
         let template =
@@ -61,10 +73,7 @@ pub(super) async fn ensure_daemon_set(
         context.merge(&set, json!({ "spec": { "template": template } })).await.during(OPERATION)?;
     }
     for pod in pods.values().filter(|pod| daemon_set::selects(&set, pod)) {
-        let machine =
-            context.machines.list().and_then(|all| all.get(&pods::machine(pod)?).cloned());
-        let stays = !has_moved || machine.is_some_and(|machine| machine.accepts(&pool.spec.pod));
-        let patch = if !stays {
+        let patch = if has_moved && !may_stay(context, pool, pod) {
             // The updated DaemonSet would delete it without a drain.
             json!({ "labels": { names::PLACEMENT: null }, "ownerReferences": names::owned_by(pool) })
         } else if daemon_set::is_from_edit(&set, pod) {
@@ -81,6 +90,41 @@ pub(super) async fn ensure_daemon_set(
     let set = context.patch(&set, Patch::Strategic(patch)).await.during(OPERATION)?;
     let written = json!({ "annotations": build(Some(&set)).annotations() });
     context.patch_metadata(&set, written).await.during(OPERATION).map(|()| Some(set))
+}
+
+/// The status, if it describes the current spec.
+fn read_status(set: &DaemonSet) -> Option<&DaemonSetStatus> {
+    set.status.as_ref().filter(|status| status.observed_generation == set.metadata.generation)
+}
+
+/// Whether the pod's Kubernetes node is known to match the pool.
+fn may_stay(context: &Context, pool: &CachePool, pod: &Pod) -> bool {
+    let machine = context.machines.list().and_then(|all| all.get(&pods::machine(pod)?).cloned());
+    machine.is_some_and(|machine| machine.accepts(&pool.spec.pod))
+}
+
+/// Lets the DaemonSet adopt the other pods on its Kubernetes nodes, so that none has two nodes. Returns
+/// whether there were any.
+async fn return_pods(
+    context: &Context,
+    pool: &CachePool,
+    set: &DaemonSet,
+    all: &Pods,
+) -> Result<bool> {
+    // A pod without the annotation is from a temporary or edited template, and proves nothing.
+    let staying = all.values().filter(|pod| {
+        pod.metadata.deletion_timestamp.is_none() && pod.annotations().contains_key(names::TEMPLATE)
+    });
+    let (own, mut others): (Vec<_>, Vec<_>) =
+        staying.partition(|pod| daemon_set::selects(set, pod));
+    let used: BTreeSet<_> = own.into_iter().map(|pod| pods::machine(pod)).collect();
+    others.retain(|pod| may_stay(context, pool, pod) || used.contains(&pods::machine(pod)));
+    for pod in &others {
+        let labels = json!({ names::PLACEMENT: daemon_set::read_selector(set) });
+        let patch = json!({ "labels": labels, "ownerReferences": [pool.owner_ref(&())] });
+        context.patch_metadata(&***pod, patch).await.during("return a node to the DaemonSet")?;
+    }
+    Ok(!others.is_empty())
 }
 
 /// Deletes the placeholders of release 0.2, which keep a DaemonSet from creating a pod.
@@ -103,9 +147,8 @@ pub(super) async fn observe_machines(
     let (count, is_complete) = if let Some(set) = &seen.daemon_set {
         let own = seen.pods.values().filter(|pod| daemon_set::selects(set, pod));
         let staying = own.clone().filter(|pod| pod.metadata.deletion_timestamp.is_none()).count();
-        let status =
-            set.status.as_ref().filter(|it| it.observed_generation == set.metadata.generation);
-        let counted = status.and_then(|it| usize::try_from(it.desired_number_scheduled).ok());
+        let counted =
+            read_status(set).and_then(|it| usize::try_from(it.desired_number_scheduled).ok());
         // A pod stays on a Kubernetes node whose taints admit no new one.
         (counted.map(|it| it.max(staying)), counted.is_some_and(|it| own.count() >= it))
     } else if pool.spec.has_daemon_set() {

@@ -147,7 +147,9 @@ async fn decide(
     let lacks_pods = pool.spec.has_daemon_set() && count > Some(seen.pods.len());
     if outdated.is_some() || lacks_pods {
         let next = build_pod(context, cluster, pool, &pool.name_any());
-        problem = admission::find_refusal(context, next, outdated.map(|node| &*node.name)).await;
+        // The room of a missing pod is not free for another.
+        let replaced = outdated.filter(|_| !lacks_pods).map(|node| &*node.name);
+        problem = admission::find_refusal(context, next, replaced).await;
         facts.refusal = problem.clone().map(|(_, message)| message);
     }
     let Some(machines) = machines else {

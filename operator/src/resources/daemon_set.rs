@@ -49,7 +49,8 @@ pub fn build(pool: &CachePool, mut pod: Pod, existing: Option<&DaemonSet>) -> Da
     object(json!({ "metadata": metadata, "spec": spec }))
 }
 
-fn read_selector(set: &DaemonSet) -> Option<&String> {
+/// The value of the label that its pods have.
+pub fn read_selector(set: &DaemonSet) -> Option<&String> {
     set.spec.as_ref()?.selector.match_labels.as_ref()?.get(names::PLACEMENT)
 }
 

@@ -49,6 +49,7 @@ async fn the_daemon_set_behaves_like_any_other() {
     wait_until_gone(&kubectl, "get daemonset -o yaml", "other:1").await;
     fixture.wait_for_status("a ready pool", is_ready).await;
     assert_eq!(fixture.wait_for_nodes(&["a", "b"]).await, before);
+    a_corrected_selector_replaces_nothing(&fixture, &before).await;
     kubectl("rollout restart daemonset/edge-machines");
     for node in &before {
         wait_until_gone(&kubectl, "get pods", node).await;
@@ -134,4 +135,16 @@ async fn departures_are_reported(
     fixture.wait_for_reason("Degraded", "Sound").await;
     let down = std::mem::take(&mut locked(&fixture.tier).down);
     assert_eq!(Vec::from_iter(down), [node], "a node with a pod may return");
+}
+
+async fn a_corrected_selector_replaces_nothing(fixture: &OperatorFixture, before: &[String]) {
+    locked(&fixture.tier).drains_hang = true;
+    for (name, sign) in [("typo", "Unschedulable"), ("a", "HandOff")] {
+        fixture.patch_pool("edge", json!({ "pod": { "nodeSelector": { "name": name } } })).await;
+        fixture.wait_for_status(sign, |status| json!(status).to_string().contains(sign)).await;
+        fixture.patch_pool("edge", json!({ "pod": { "nodeSelector": { "name": null } } })).await;
+        fixture.wait_for_status("a ready pool", is_ready).await;
+        assert_eq!(fixture.wait_for_nodes(&["a", "b"]).await, before);
+    }
+    locked(&fixture.tier).drains_hang = false;
 }

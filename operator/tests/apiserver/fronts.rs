@@ -71,6 +71,13 @@ async fn routes_and_certificates_follow_the_sites() {
     fixture.wait_for_reason("Degraded", "Sound").await;
     assert!(!read_copies().contains("blog.key"));
     assert_eq!(fixture.pods("node").await, nodes);
+    fixture.patch_cluster(json!({ "clientTls": { "secretName": "shop" } })).await;
+    assert!(
+        fixture
+            .wait_for_reason("Degraded", "ClientCertificate")
+            .await
+            .contains("shop, which has a key")
+    );
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
 }

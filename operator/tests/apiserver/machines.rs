@@ -127,7 +127,7 @@ async fn a_daemon_set_owns_one_node_per_machine() {
     }
     fixture.add_machine("full", 0).await;
 
-    replaces_the_pods_of_version_0_1(&fixture).await;
+    adopts_the_pods_of_an_earlier_operator(&fixture).await;
     a_full_machine_blocks_no_eviction(&fixture).await;
     rolls_a_percentage_at_a_time(&fixture).await;
     a_wrong_image_stalls_the_roll(&fixture).await;
@@ -143,7 +143,7 @@ async fn a_daemon_set_owns_one_node_per_machine() {
 }
 
 /// Version 0.1 left the pods to the scheduler, and one stayed pending for each full machine.
-async fn replaces_the_pods_of_version_0_1(fixture: &OperatorFixture) {
+async fn adopts_the_pods_of_an_earlier_operator(fixture: &OperatorFixture) {
     fixture.patch_cluster(json!({ "paused": true })).await;
     let spec = with_cluster_ref(json!({ "perMachine": true, "pod": fixture.on_own_machines() }));
     fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", spec)).await;
@@ -159,13 +159,13 @@ async fn replaces_the_pods_of_version_0_1(fixture: &OperatorFixture) {
     }
     fixture.create::<PodDisruptionBudget>(json!(shared::pool_budget(&pool, 5, 4))).await;
     fixture.patch_cluster(json!({ "paused": false })).await;
-    fixture
-        .wait_for_status("new pods", |it| {
-            (it.updated_replicas, it.replicas) == (5, 5) && it.plan.is_empty()
-        })
-        .await;
-    fixture.wait_for_nodes(&FIRST).await;
-    fixture.assert_no_faults();
+    assert_eq!(fixture.wait_for_nodes(&FIRST).await, ["edge-a", "edge-b", "edge-c", "edge-d"]);
+    eventually("the end of the pending pod", || async {
+        (!fixture.pods("node").await.contains(&"edge-pending".to_owned())).then_some(())
+    })
+    .await;
+    let history = locked(&fixture.tier).history.clone();
+    assert!(history.iter().all(|line| !line.contains("edge")), "no restart: {history:?}");
 }
 
 async fn a_full_machine_blocks_no_eviction(fixture: &OperatorFixture) {
@@ -182,7 +182,7 @@ async fn a_full_machine_blocks_no_eviction(fixture: &OperatorFixture) {
     );
     let post_options = PostParams { dry_run: true, ..PostParams::default() };
     let dry_run = EvictParams { post_options, ..EvictParams::default() };
-    fixture.api::<Pod>().evict(&fixture.wait_for_nodes(&FIRST).await[0], &dry_run).await.unwrap();
+    fixture.api::<Pod>().evict("edge-a", &dry_run).await.unwrap();
     // The cluster autoscaler moves no other pod of a custom controller without this.
     for pod in fixture.list_pods("shoal.dev/role=super").await {
         assert_eq!(pod.annotations()["cluster-autoscaler.kubernetes.io/safe-to-evict"], "true");
@@ -197,10 +197,7 @@ async fn rolls_a_percentage_at_a_time(fixture: &OperatorFixture) {
     fixture.wait_for_status("two drains", |status| status.draining_replicas >= 2).await;
     let status = fixture.wait_for_status("a new pending pod", |it| it.updated_replicas == 1).await;
     assert_eq!(status.draining_replicas, 2, "{status:?}");
-    assert!(
-        status.replacing.len() == 2 && !status.replacing.concat().contains("full"),
-        "{status:?}"
-    );
+    assert_eq!(status.replacing, ["machines-a", "machines-b"]);
     assert!(reason(&status, "Reconciling").is_some() && !is_ready(&status), "{status:?}");
     locked(&fixture.tier).drains_hang = false;
     fixture.wait_for_status("the roll", |it| (it.updated_replicas, it.replicas) == (5, 5)).await;

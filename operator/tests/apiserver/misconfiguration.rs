@@ -155,9 +155,10 @@ async fn a_missing_client_certificate(fixture: &OperatorFixture) {
     let reported = fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
     assert_eq!(reported["reason"], "ClientCertificate", "{reported}");
     assert!(text(&reported).contains("secret web, which does not exist"), "{reported}");
-    let data = json!({ "tls.crt": "", "tls.key": "" });
+    let pair = shoal_operator::certs::create_authority(0, "web").unwrap();
+    let data = json!({ "tls.crt": pair.cert, "tls.key": pair.key });
     let meta = json!({ "name": "web", "namespace": SPACE });
-    let secret = json!({ "metadata": meta, "type": "kubernetes.io/tls", "data": data });
+    let secret = json!({ "metadata": meta, "type": "kubernetes.io/tls", "stringData": data });
     fixture.create::<Secret>(secret).await;
     fixture.touch().await;
     fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "False").await;

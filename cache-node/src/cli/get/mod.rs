@@ -52,6 +52,9 @@ pub(super) struct GetArgs {
     /// Fail when the status is 400 or more, and write no body
     #[arg(long, short)]
     fail: bool,
+    /// Like --fail, but only for these statuses
+    #[arg(long, env = "SHOAL_GET_FAIL_ON", value_name = "STATUS,STATUS", value_delimiter = ',')]
+    fail_on: Vec<u16>,
     /// Show no progress
     #[arg(long, short)]
     silent: bool,
@@ -102,8 +105,8 @@ pub(super) fn run(args: &GetArgs) -> Result<(), CliError> {
         let (head, body) =
             request::send(args, uri, &headers, request::IDLE_TIMEOUT).await?.into_parts();
         let first_byte_ms = millis(clock::since(begun));
-        let is_refused =
-            args.fail && (head.status.is_client_error() || head.status.is_server_error());
+        let is_refused = args.fail_on.contains(&head.status.as_u16())
+            || (args.fail && (head.status.is_client_error() || head.status.is_server_error()));
         let bytes = if is_refused { 0 } else { request::write(args, &head, body).await? };
         let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
         let cache_status: Vec<_> = head.headers.get_all("cache-status").iter().map(text).collect();

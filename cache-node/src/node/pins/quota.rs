@@ -1,7 +1,7 @@
 //! PURE. Checks that the nodes could keep a pin if it were the only one. The index checks it
 //! against the other pins.
 
-use shoal_proto::limits::{PIN_QUOTA_REMEDY, PINNED_OBJECTS_MAX};
+use shoal_proto::limits::PINNED_OBJECTS_MAX;
 use shoal_proto::units::format_size;
 
 use crate::admin::ControlError;
@@ -50,7 +50,8 @@ impl PinQuota {
             let message = format!(
                 "the pin needs {needed} for all its copies, and the quota has room for {usable}"
             );
-            return Err(ControlError::conflict(message, PIN_QUOTA_REMEDY));
+            let remedy = "pin less or with fewer copies, add nodes, or raise store.pin_percent";
+            return Err(ControlError::conflict(message, remedy));
         }
         self.check_object(sizes.iter().copied().max().unwrap_or(0), copies)
     }
@@ -73,6 +74,12 @@ impl PinQuota {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unpinning_is_no_remedy_for_a_pin_that_does_not_fit_alone() {
+        let error = PinQuota::new([10]).check_pin(&[6, 6], 1).unwrap_err();
+        assert!(!error.remedy.contains("unpin"), "{error:?}");
+    }
 
     fn check(sizes: &[u64], copies: usize, shares: &[u64]) -> Result<(), String> {
         PinQuota::new(shares.to_vec()).check_pin(sizes, copies).map_err(|error| error.message)

@@ -41,6 +41,11 @@ spec:
         - --fail
         {{- end }}
         - {{ $url | default (printf "http://%s/" (first $hosts | default $service | replace "*" "test")) | quote }}
+      {{- if $hosts }}
+      # No site has the host, or its origin fails. Older images ignore the variable.
+      env:
+        - {name: SHOAL_GET_FAIL_ON, value: "421,502,503,504"}
+      {{- end }}
       resources:
         requests:
           cpu: 10m
