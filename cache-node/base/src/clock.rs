@@ -54,6 +54,15 @@ pub fn estimate_offset_ms(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> i6
     }
 }
 
+/// PURE. Lowers an offset that would date a peer's response after `arrived_ms`, when its head arrived
+/// here. That happens if the peer's clock has jumped forwards since the offset was estimated.
+pub fn correct_offset_ms(offset_ms: i64, dated_ms: u64, arrived_ms: u64) -> i64 {
+    if dated_ms.saturating_add_signed(offset_ms) <= arrived_ms + SKEW_TOLERANCE_MS_MAX {
+        return offset_ms;
+    }
+    arrived_ms.checked_signed_diff(dated_ms).unwrap_or(i64::MIN)
+}
+
 /// The system's clock in milliseconds since the Unix epoch, for times that other programs compare
 /// with their own, as in signatures and certificates. May go backwards.
 pub fn wall_ms() -> u64 {

@@ -196,7 +196,7 @@ impl Peers {
         };
         let mut client = self.client(peer)?;
         let call = Skew::measure(client.get_manifest(request));
-        let (skew, reply) = with_deadline(MANIFEST_DEADLINE, call).await?;
+        let (mut skew, reply) = with_deadline(MANIFEST_DEADLINE, call).await?;
         let mut wire = reply.manifest.ok_or_else(|| corrupt(peer, "sent no manifest"))?;
         skew.convert(wire.head.as_mut());
         let manifest = Manifest::try_from(wire)?;
@@ -306,9 +306,10 @@ impl Peers {
         request: v1::FollowRequest,
     ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
         let mut client = self.client(peer)?;
-        let (skew, events) = with_deadline(DEADLINE, Skew::measure(client.follow(request))).await?;
+        let (mut skew, events) =
+            with_deadline(DEADLINE, Skew::measure(client.follow(request))).await?;
         let (peers, peer) = (self.clone(), peer.clone());
-        Ok(events.map(move |event| read_event(event?, skew, &peer, &peers)).boxed())
+        Ok(events.map(move |event| read_event(event?, &mut skew, &peer, &peers)).boxed())
     }
 
     /// Asks a peer to take a copy; returns true if it agrees.
@@ -379,7 +380,7 @@ fn follow_request(key: ObjectKey, me: Follower) -> v1::FollowRequest {
 
 fn read_event(
     event: v1::FollowEvent,
-    skew: Skew,
+    skew: &mut Skew,
     peer: &Member,
     peers: &Peers,
 ) -> Result<FillEvent, RpcError> {

@@ -46,9 +46,11 @@ impl Skew {
         Self(clock::estimate_offset_ms(asked_ms, answered_ms, theirs_ms))
     }
 
-    /// Converts the time at which the peer's response was received.
-    pub(super) fn convert(self, head: Option<&mut v1::ObjectHead>) {
+    /// Converts the time at which the peer's response was received. A jump of the peer's clock that
+    /// this head reveals also applies to later heads.
+    pub(super) fn convert(&mut self, head: Option<&mut v1::ObjectHead>) {
         if let Some(freshness) = head.and_then(|head| head.freshness.as_mut()) {
+            self.0 = clock::correct_offset_ms(self.0, freshness.response_time_ms, clock::unix_ms());
             freshness.response_time_ms = freshness.response_time_ms.saturating_add_signed(self.0);
         }
     }
@@ -57,6 +59,18 @@ impl Skew {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_jump_during_a_fill_does_not_date_its_response_in_the_future() {
+        let response_time_ms = clock::unix_ms() + 1_800_000;
+        let freshness = Some(v1::Freshness { response_time_ms, ..Default::default() });
+        let mut first = v1::ObjectHead { freshness, ..Default::default() };
+        let (mut last, mut skew) = (first.clone(), Skew(0));
+        skew.convert(Some(&mut first));
+        skew.convert(Some(&mut last));
+        assert_eq!(first, last);
+        assert!(first.freshness.unwrap().response_time_ms <= clock::unix_ms());
+    }
 
     #[test]
     fn skew_ignores_small_differences_and_never_lowers_age() {

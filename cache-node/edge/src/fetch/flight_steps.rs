@@ -167,6 +167,16 @@ impl FlightJob {
                 self.known.failed.clear();
                 return FlightStep::NextSource;
             }
+            // As the key's owner, this node may have received the object meanwhile. A home never refers a
+            // node to itself.
+            if let Ok(AcquireOutcome::Fill(lease)) = acquired
+                && self.live.is_none()
+                && self.inner.store.locate(&self.key()).is_some()
+                && let Some(found) = Box::pin(self.find_arrived_object()).await
+            {
+                directory.release(self.key(), Some(lease), 0).await;
+                return FlightEnd::found(found).into_step();
+            }
             match acquired {
                 Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {
                     return self.next_step(acquired);

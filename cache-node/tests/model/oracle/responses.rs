@@ -260,7 +260,14 @@ impl ResponseCase<'_> {
         let (pinned, guest) = (&self.history.events.pinned, strip_credentials(&self.request));
         let is_shown = |past: &PastState<'_>| {
             let endings = self.matching_outcomes(past.state, &guest);
-            endings.iter().filter_map(|it| it.whole.edition).any(|it| pinned.contains(&it.resource))
+            endings.iter().any(|ending| match ending.whole.edition {
+                Some(edition) => pinned.contains(&edition.resource),
+                // A page that guests get instead, such as a login page, is what their pin holds.
+                None => {
+                    ending.whole.response.status == 200
+                        && pinned.contains(&self.client.visit.resource)
+                }
+            })
         };
         !pinned.is_empty()
             && self.had_outage()

@@ -26,8 +26,9 @@ const LEADER_SILENCE_MS: u64 = 950;
 const ELECTION_PAUSE_MS: u64 = 350;
 /// Both grow by a random time up to this, in milliseconds, so that candidates rarely collide.
 const SPREAD_MS: u64 = 250;
-/// How long a restarted super-node listens before it takes part in elections, in milliseconds.
-const LISTEN_MS: u64 = 2_000;
+/// How long a restarted super-node listens before it takes part in elections, in milliseconds. A leader
+/// needs this long to reconnect, if its first heartbeat is lost and takes the longest deadline.
+const LISTEN_MS: u64 = 3_500;
 /// How long after its start it waits for the longest log, in milliseconds. The owner of that log
 /// may be unable to win.
 const PREFER_LONGEST_MS: u64 = 10_000;

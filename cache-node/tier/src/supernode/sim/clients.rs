@@ -37,7 +37,12 @@ fn object(writer: u64, number: u64) -> ObjectId {
 
 /// Selects a random super-node. Returns the route from `me` to it.
 pub(super) fn random_route(world: &SimWorld, me: u64, rng: &mut SimRng) -> Option<(u64, u64)> {
-    let all: Vec<u64> = world.super_nodes().iter().map(|node| node.id).collect();
+    let mut all: Vec<u64> = world.super_nodes().iter().map(|node| node.id).collect();
+    // The last calls must succeed, and a super-node may still run after its removal.
+    if world.histories.is_over() {
+        let voters = world.check.voters();
+        all.retain(|id| voters.iter().any(|voters| voters.contains(id)));
+    }
     (!all.is_empty()).then(|| (me, rng.pick(&all)))
 }
 

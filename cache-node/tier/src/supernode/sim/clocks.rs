@@ -71,7 +71,10 @@ impl SimNode {
         if !self.world.is_planted(PlantedBug::PeerTimesUnconverted) {
             let answered_ms = self.unix_ms().saturating_sub((until_us - from_us) / 1_000);
             let offset_ms = clock::estimate_offset_ms(asked_ms, answered_ms, time_ms);
+            // The head of a fill is sent as soon as the origin has answered.
+            let arrived_ms = answered_ms + object.created_us.saturating_sub(from_us) / 1_000;
             let dated_ms = &mut object.freshness.response_time_ms;
+            let offset_ms = clock::correct_offset_ms(offset_ms, *dated_ms, arrived_ms);
             *dated_ms = dated_ms.saturating_add_signed(offset_ms);
         }
         object

@@ -131,6 +131,11 @@ impl SimNode {
             self.memory(|soft| soft.expected.remove(&key));
             match outcome {
                 Some(AcquireOutcome::Fill(GrantedLease { id, fence_position, .. })) => {
+                    // As the key's owner, this node may have received the object meanwhile.
+                    if let Some(arrived) = self.local(key) {
+                        self.end_lease(key, id).await;
+                        return Some(arrived);
+                    }
                     return self.fill(key, Some((id, fence_position)), rng).await;
                 }
                 // The super-node may be isolated, so its answer counts only with a session lease.
