@@ -142,7 +142,7 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
         if let Some(timeout_s) = options.startup_taint_timeout {
             tasks.spawn_until_stopped(
                 "taints",
-                remove_startup_taints(Arc::clone(&context), timeout_s),
+                remove_startup_taints(Arc::clone(&context), options.namespaces.clone(), timeout_s),
             );
         }
         controller::start(&tasks, &context, &options.namespaces);

@@ -5,10 +5,10 @@
 //! node until the new one is available. Only these count. So a bad spec stops the roll, but a
 //! Kubernetes node that is full, down or new does not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::pool::{self, DesiredPool, ObservedPool, PoolNodeFacts};
-use super::{Gate, GateResult, Op, Plan, admitted, gate};
+use super::{Gate, GateResult, Op, Plan, admitted, gate, shut};
 
 /// The maximum number of Kubernetes nodes in a roll at a time. The pool's status lists them.
 const REPLACING_MAX: usize = 500;
@@ -20,6 +20,18 @@ pub struct ObservedMachines {
     pub to_fill: BTreeSet<String>,
     /// [`MachinePlan::replacing`] of the previous plan, without the Kubernetes nodes that are gone.
     pub replacing: BTreeSet<String>,
+    /// Those that still have a node, although the spec excludes them.
+    pub excluded: BTreeSet<String>,
+    /// Those that have got a taint which admits no new pod, with its key.
+    pub tainted: BTreeMap<String, String>,
+    /// The pool has a single node, which may hold pins.
+    pub has_sole_keeper: bool,
+}
+
+impl ObservedMachines {
+    fn excludes(&self, node: &PoolNodeFacts) -> bool {
+        node.machine.as_ref().is_some_and(|machine| self.excluded.contains(machine))
+    }
 }
 
 /// The steps, and what the next plan must know.
@@ -45,7 +57,7 @@ pub fn plan(
     // Every leaving node with the current settings is still needed on its Kubernetes node.
     pool::remove_leaving(observed, wanted, usize::MAX, &mut plan);
     let mut replacing = still_replacing(observed, machines, wanted);
-    roll(observed, wanted, &mut replacing, &mut plan);
+    roll(observed, machines, wanted, &mut replacing, &mut plan);
     MachinePlan { plan: pool::hold_if_paused(plan, wanted), replacing }
 }
 
@@ -107,13 +119,20 @@ fn still_replacing(
     // An operator that kept no list may have begun the roll.
     let leaving = observed.nodes.iter().filter(|it| it.leaving && it.running && !it.terminating);
     replacing.extend(leaving.filter_map(|node| node.machine.clone()));
+    // The new spec has not caused such a failure.
+    let down = observed.nodes.iter().filter(|node| node.unreachable && !node.current);
+    for machine in down.flat_map(|node| &node.machine) {
+        replacing.remove(machine);
+    }
     replacing
 }
 
 /// Drains outdated nodes, or restarts them on their volumes. Nodes on unreachable Kubernetes nodes
-/// are left out, and others that are not ready come last: they might never leave the roll.
+/// are left out, and others that are not ready come last: they might never leave the roll. Excluded nodes
+/// follow the others, so that they can take their copies first.
 fn roll(
     observed: &ObservedPool,
+    machines: &ObservedMachines,
     wanted: &DesiredPool,
     replacing: &mut BTreeSet<String>,
     plan: &mut Plan,
@@ -121,20 +140,37 @@ fn roll(
     let staying = || observed.nodes.iter().filter(|it| it.pod && !it.terminating && !it.leaving);
     let reachable = || staying().filter(|node| node.running && !node.unreachable);
     let mut outdated: Vec<_> = reachable().filter(|node| !node.current).collect();
-    outdated.sort_by_key(|node| node.ready_since_s.is_none());
+    outdated.sort_by_key(|node| (machines.excludes(node), node.ready_since_s.is_none()));
     let in_roll = |node: &PoolNodeFacts, replacing: &BTreeSet<String>| {
         node.machine.as_ref().is_some_and(|machine| replacing.contains(machine))
     };
     let mut serving = reachable().filter(|node| !in_roll(node, replacing)).count();
     let mut is_surplus_leaving = observed.nodes.iter().any(|it| it.leaving && it.machine.is_none());
+    let is_alone = observed.other_nodes == 0 && reachable().count() == 1;
+    let heirs: Vec<_> = staying()
+        .filter(|it| !machines.excludes(it) && observed.is_available(wanted, it))
+        .collect();
     let mut is_waiting = false;
     for node in outdated {
-        let name = node.name.clone();
-        let op = match node.keeps_volume() && node.machine.is_some() {
-            true => Op::DeletePod { member: name },
-            false => Op::DrainNode { node: name },
+        let (op, why, possible) = if machines.excludes(node) {
+            let has_heir = heirs.iter().any(|heir| !in_roll(heir, replacing));
+            let possible = gate(Gate::Available, has_heir, || {
+                "no node is available where spec.pod matches".to_owned()
+            });
+            (
+                Op::DrainNode { node: node.name.clone() },
+                "spec.pod excludes its Kubernetes node",
+                possible,
+            )
+        } else {
+            let (op, possible) = choose_replacement(node, machines, wanted, is_alone);
+            (op, "its settings are outdated", possible)
         };
-        let why = "its settings are outdated";
+        // Such a node keeps serving, and delays no other.
+        if possible.is_err() {
+            plan.push_gated(op, why, possible);
+            continue;
+        }
         let has_successor = admitted(observed.refusal.as_ref()).and_then(|()| has_machines(wanted));
         if in_roll(node, replacing) {
             plan.push_gated(op, why, has_successor);
@@ -158,6 +194,34 @@ fn roll(
         is_surplus_leaving |= node.machine.is_none();
         plan.push_gated(op, why, gates);
     }
+}
+
+/// How an outdated node makes room for its successor, and whether it can. `is_alone` tells that no other
+/// node could take its copies.
+fn choose_replacement(
+    node: &PoolNodeFacts,
+    machines: &ObservedMachines,
+    wanted: &DesiredPool,
+    is_alone: bool,
+) -> (Op, GateResult) {
+    let name = &node.name;
+    let (drain, delete) =
+        (Op::DrainNode { node: name.clone() }, Op::DeletePod { member: name.clone() });
+    let Some(machine) = &node.machine else { return (drain, Ok(())) };
+    let op = if node.keeps_volume() || is_alone { delete } else { drain };
+    let loses_copies = is_alone && !node.keeps_volume() && !node.earlier && !wanted.force;
+    let force = "or set the cluster's spec.drain.onStall to Force";
+    let possible = if let Some(taint) = machines.tainted.get(machine) {
+        let remedy = "tolerate it, or exclude that Kubernetes node, in spec.pod";
+        shut(Gate::Admission, format!("the taint {taint} of {machine} admits no new pod; {remedy}"))
+    } else if loses_copies && wanted.size != 1 {
+        shut(Gate::Available, format!("no other node can take its copies; wait for one, {force}"))
+    } else if loses_copies && machines.has_sole_keeper {
+        shut(Gate::Stalled, format!("{name} has the only copies of pins; add a pool, {force}"))
+    } else {
+        Ok(())
+    };
+    (op, possible)
 }
 
 fn has_machines(wanted: &DesiredPool) -> GateResult {

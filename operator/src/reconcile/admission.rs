@@ -12,18 +12,33 @@ use crate::resources::sizes::parse_bytes;
 /// The API server's error has no other sign of a quota. It checks quotas after all other rules.
 const OVER_QUOTA: &str = "exceeded quota";
 
-/// Why `pod` would be refused once the pod `replaced` is gone.
+/// Pods that make room for new ones.
+#[derive(Clone, Copy)]
+pub(super) struct Replacement<'a> {
+    /// One of the old pods.
+    pub(super) name: &'a str,
+    pub(super) old_count: usize,
+    pub(super) new_count: usize,
+}
+
+impl<'a> Replacement<'a> {
+    pub(super) fn single(name: &'a str) -> Self {
+        Self { name, old_count: 1, new_count: 1 }
+    }
+}
+
+/// Why `pod` would be refused once the `replaced` pods are gone.
 pub(super) async fn find_refusal(
     context: &Context,
     mut pod: Pod,
-    replaced: Option<&str>,
+    replaced: Option<Replacement<'_>>,
 ) -> Option<ConditionReason> {
     pod.metadata.name = Some(format!("{}-next", pod.name_any()));
     let dry_run = PostParams { dry_run: true, ..PostParams::default() };
     let created = context.api::<Pod>(&pod).create(&dry_run, &pod).await;
     if let (Err(kube::Error::Api(status)), Some(replaced)) = (&created, replaced)
         && status.message.contains(OVER_QUOTA)
-        && let Ok(old) = context.api::<Pod>(&pod).get(replaced).await
+        && let Ok(old) = context.api::<Pod>(&pod).get(replaced.name).await
         && let Ok(quotas) = context.list::<ResourceQuota>(&pod, &[]).await
     {
         // A quota with scopes may not count this pod.
@@ -31,7 +46,7 @@ pub(super) async fn find_refusal(
             quota.spec.as_ref().is_some_and(|it| it.scopes.is_none() && it.scope_selector.is_none())
                 || status.message.contains(&format!("{OVER_QUOTA}: {},", quota.name_any()))
         };
-        if quotas.iter().filter(applies).all(|quota| fits_instead(quota, &pod, &old)) {
+        if quotas.iter().filter(applies).all(|quota| fits_instead(quota, &pod, &old, replaced)) {
             return None;
         }
     }
@@ -40,12 +55,13 @@ pub(super) async fn find_refusal(
 }
 
 /// PURE. Whether the quota has room for `new` without `old`.
-fn fits_instead(quota: &ResourceQuota, new: &Pod, old: &Pod) -> bool {
+fn fits_instead(quota: &ResourceQuota, new: &Pod, old: &Pod, replaced: Replacement<'_>) -> bool {
     let Some(status) = &quota.status else { return true };
     status.hard.iter().flatten().all(|(key, limit)| {
         let used = status.used.as_ref().and_then(|used| used.get(key)).map_or(0, parse_thousandths);
-        let needed = sum_charge(new, key);
-        needed == 0 || used + needed <= parse_thousandths(limit) + sum_charge(old, key)
+        let needed = sum_charge(new, key) * replaced.new_count as u128;
+        let freed = sum_charge(old, key) * replaced.old_count as u128;
+        needed == 0 || used + needed <= parse_thousandths(limit) + freed
     })
 }
 

@@ -117,7 +117,8 @@ async fn find_refusal(
     let member = seen.members.get(facts.members.iter().position(is_outdated)?)?;
     let mut pod = resources::pods::super_node(cluster, member, false);
     context.platform.adapt(&mut pod);
-    admission::find_refusal(context, pod, Some(&member.name_any())).await
+    admission::find_refusal(context, pod, Some(admission::Replacement::single(&member.name_any())))
+        .await
 }
 
 fn wants_nodes(pool: &CachePool) -> bool {

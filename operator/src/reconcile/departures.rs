@@ -1,6 +1,8 @@
 //! Keeps pinned content while Kubernetes nodes leave. A node on a departing one hands over its pinned
 //! copies while it still runs, and the tier learns at once of a node that is gone with its storage.
 
+use std::collections::BTreeMap;
+
 use http::Method;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
@@ -10,6 +12,7 @@ use super::nodes::call_node;
 use super::parts::ReconcileParts;
 use super::pool::PoolSnapshot;
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
+use crate::control::ControlClient;
 use crate::control::documents::StatusResponse;
 use crate::crd::{CacheCluster, CachePool};
 use crate::observe::{ClusterSnapshot, Pods, pods};
@@ -80,10 +83,18 @@ pub(super) async fn declare_lost(
     Ok(())
 }
 
+/// The number of pins by state; `None` if the node does not answer.
+pub(super) async fn count_pins(
+    caller: &ControlClient,
+    node: &Pod,
+) -> Option<BTreeMap<String, u64>> {
+    let status = caller.get::<StatusResponse>(pods::address(node)?, "/status").await.ok()?;
+    Some(status.pins.unwrap_or_default())
+}
+
 /// Reports the lost pins that a ready node knows.
 pub(super) async fn find_lost_pins(seen: &ClusterSnapshot, node: &Pod) -> Option<ConditionReason> {
-    let status = seen.caller.get::<StatusResponse>(pods::address(node)?, "/status").await.ok()?;
-    let lost = status.pins?.remove("lost").filter(|count| *count > 0)?;
+    let lost = count_pins(&seen.caller, node).await?.remove("lost").filter(|count| *count > 0)?;
     let remedy = "`kubectl get cachepins` or `shoal pins` shows them; restore their upstreams, or unpin them";
     Some(("PinsLost", format!("{lost} of the pins have lost content: {remedy}")))
 }

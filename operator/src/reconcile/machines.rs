@@ -10,9 +10,9 @@ use kube::api::Patch;
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 
-use super::nodes;
 use super::pool::PoolSnapshot;
-use crate::context::{Context, Error, KubeResultExt, Result};
+use super::{departures, nodes};
+use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
 use crate::crd::{CacheCluster, CachePool};
 use crate::observe::machines::Machines;
 use crate::observe::{self, Pods, pods};
@@ -63,8 +63,7 @@ pub(super) async fn ensure_daemon_set(
     if has_moved {
         let accepts_none = |all: Arc<Machines>| !all.values().any(|it| it.accepts(&pool.spec.pod));
         if !pods.is_empty() && context.machines.list().is_some_and(accepts_none) {
-            let message = "no Kubernetes node matches spec.pod, so the nodes stay; correct it";
-            return Err(Error::Report(("Unschedulable", message.to_owned())));
+            return Err(Error::Report(describe_no_match()));
         }
         // The DaemonSet replaces the pods that are released below. Those replacements must not start.
         let gates = json!({ "schedulingGates": [{ "name": names::PLACEMENT }] });
@@ -169,8 +168,53 @@ pub(super) async fn observe_machines(
     for node in facts.nodes.iter_mut().filter(|node| !node.pod) {
         node.away_since_s = since.get(&names::volume(&node.name)).copied();
     }
-    let observed = ObservedMachines { to_fill, replacing: replacing.into_iter().collect() };
+    let mut observed = ObservedMachines {
+        to_fill,
+        replacing: replacing.into_iter().collect(),
+        ..Default::default()
+    };
+    find_obstacles(context, pool, seen, facts, &mut observed).await;
     Ok(PoolMachines { observed, count })
+}
+
+/// Records what keeps outdated nodes from being replaced in the usual way.
+async fn find_obstacles(
+    context: &Context,
+    pool: &CachePool,
+    seen: &PoolSnapshot,
+    facts: &ObservedPool,
+    observed: &mut ObservedMachines,
+) {
+    let (all, options) = (context.machines.list().unwrap_or_default(), &pool.spec.pod);
+    let staying = || {
+        facts
+            .nodes
+            .iter()
+            .filter(|it| it.running && !it.terminating && !it.leaving && !it.unreachable)
+    };
+    let is_alone = staying().count() == 1;
+    for node in staying().filter(|node| !node.current) {
+        let Some(pod) = seen.pods.get(&node.name) else { continue };
+        if is_alone {
+            let pins = departures::count_pins(&seen.caller, pod).await;
+            observed.has_sole_keeper =
+                pins.is_none_or(|pins| pins.values().any(|count| *count > 0));
+        }
+        let Some(machine) = node.machine.as_ref().and_then(|name| all.get(name)) else { continue };
+        if let Some(taint) = machine.find_later_taint(options, pod) {
+            observed.tainted.insert(machine.name.clone(), taint);
+        } else if !machine.accepts(options) {
+            observed.excluded.insert(machine.name.clone());
+        }
+    }
+}
+
+/// The problem of a pool that can run nowhere.
+pub(super) fn describe_no_match() -> ConditionReason {
+    (
+        "Unschedulable",
+        "no Kubernetes node matches spec.pod; correct its selector or tolerations".to_owned(),
+    )
 }
 
 /// The Kubernetes nodes of a pool with volumes. Nodes on others become outdated. While they are unknown,

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
+use super::admission::Replacement;
 use super::nodes::{NodeSteps, build_pod};
 use super::parts::ReconcileParts;
 use super::scaling::{self, DesiredSize};
@@ -56,7 +57,7 @@ struct PoolDecision {
     plan: Plan,
     /// The Kubernetes nodes in the roll of a pool with `perMachine`.
     replacing: BTreeSet<String>,
-    /// The number of its Kubernetes nodes is not known.
+    /// The number of its Kubernetes nodes is not known, or none matches.
     is_uncounted: bool,
     /// Why the pool gets no further pods.
     problem: Option<ConditionReason>,
@@ -97,7 +98,8 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
         };
         parts.run("DaemonSet", ensured).await;
     }
-    let decision = decide(context, cluster, pool, &seen).await?;
+    let tls_problem = client_tls::check_default(context, cluster).await?;
+    let decision = decide(context, cluster, pool, &seen, tls_problem.clone()).await?;
     if observe::may_act(cluster) {
         ensure_objects(&mut parts, cluster, &seen, &decision).await;
     }
@@ -105,8 +107,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     parts.run("zones", zones::write(context, pool, &seen.pods)).await;
     let mirror_problem = mirror::find_problem(context, pool, &seen.pods, &seen.caller).await;
     let (plan, steps) = (&decision.plan, NodeSteps { context, cluster, pool, seen: &seen });
-    let trouble = client_tls::check_default(context, cluster).await?;
-    let trouble = trouble
+    let trouble = tls_problem
         .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
         .or(parts.refused)
         .or_else(|| steps.find_failure(plan))
@@ -133,6 +134,7 @@ async fn decide(
     cluster: &CacheCluster,
     pool: &CachePool,
     seen: &PoolSnapshot,
+    mut problem: Option<ConditionReason>,
 ) -> Result<PoolDecision> {
     let mut facts = seen.facts(cluster, pool);
     let machines = if pool.spec.per_machine {
@@ -140,18 +142,24 @@ async fn decide(
     } else {
         None
     };
-    let (count, mut problem) = (machines.as_ref().and_then(|it| it.count), None);
+    let count = machines.as_ref().and_then(|it| it.count);
     let outdated =
-        facts.nodes.iter().find(|node| node.running && !node.current && !node.terminating);
+        || facts.nodes.iter().filter(|node| node.running && !node.current && !node.terminating);
     // A DaemonSet reports refused pods only in events.
-    let lacks_pods = pool.spec.has_daemon_set() && count > Some(seen.pods.len());
-    if outdated.is_some() || lacks_pods {
+    let missing =
+        count.filter(|_| pool.spec.has_daemon_set()).unwrap_or(0).saturating_sub(seen.pods.len());
+    // Missing pods compete for the room that a roll frees, so then the whole pool must fit.
+    let old_count = if missing > 0 { outdated().count() } else { 1 };
+    let replaced = outdated().next().map(|node| Replacement {
+        name: &node.name,
+        old_count,
+        new_count: old_count + missing,
+    });
+    if problem.is_none() && (replaced.is_some() || missing > 0) {
         let next = build_pod(context, cluster, pool, &pool.name_any());
-        // The room of a missing pod is not free for another.
-        let replaced = outdated.filter(|_| !lacks_pods).map(|node| &*node.name);
         problem = admission::find_refusal(context, next, replaced).await;
-        facts.refusal = problem.clone().map(|(_, message)| message);
     }
+    facts.refusal = problem.clone().map(|(_, message)| message);
     let Some(machines) = machines else {
         let desired = scaling::desired_size(context, pool, seen).await;
         let plan = plan::pool::plan(&facts, &wanted(cluster, pool, desired.size));
@@ -164,11 +172,15 @@ async fn decide(
                        watch them; set operator.machines in the chart";
         problem = problem.or(Some(("Forbidden", message.to_owned())));
     }
+    // An empty pool beside others may belong to a group of machines that has scaled to zero.
+    let has_no_place =
+        count == Some(0) && (is_blind || facts.other_nodes == 0 || !seen.pods.is_empty());
+    let problem = problem.or(has_no_place.then(machines::describe_no_match));
     // Without the DaemonSet, a node that leaves would get no successor.
     let wanted = wanted(cluster, pool, count.unwrap_or(0));
     let MachinePlan { plan, replacing } = plan::machines::plan(&facts, &machines.observed, &wanted);
     let desired = DesiredSize::fixed(count.unwrap_or(seen.pods.len()));
-    let is_uncounted = count.is_none() || (is_blind && count == Some(0));
+    let is_uncounted = count.is_none() || has_no_place;
     Ok(PoolDecision { facts, desired, plan, replacing, is_uncounted, problem })
 }
 

@@ -123,10 +123,12 @@ fn scheduling_problem(
         );
         return Some(("Volume", message));
     }
-    let message = format!(
-        "no Kubernetes node can run {name}: {report}; add Kubernetes nodes, or request fewer \
-         resources or a smaller storage.size in the spec"
-    );
+    let remedy = if report.contains("free ports") {
+        "choose another registryMirror.port"
+    } else {
+        "add Kubernetes nodes, or request fewer resources or a smaller storage.size in the spec"
+    };
+    let message = format!("no Kubernetes node can run {name}: {report}; {remedy}");
     unplaced.map(|_| ("Unschedulable", message))
 }
 

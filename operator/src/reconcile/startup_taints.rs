@@ -1,24 +1,26 @@
 //! Removes the startup taint from each Kubernetes node once its nodes are ready, so that its first
 //! pulls use the mirror. A timeout removes it anyway: a broken cache must not keep machines unused.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Patch, PatchParams};
+use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use crate::clock::unix_s;
 use crate::context::Context;
+use crate::crd::CachePool;
 use crate::observe::pods;
-use crate::resources::names::STARTUP_TAINT;
+use crate::resources::names::{POOL, STARTUP_TAINT};
+use crate::resources::placement::Machine;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Never returns.
-pub async fn remove_startup_taints(context: Arc<Context>, timeout_s: u32) {
+pub async fn remove_startup_taints(context: Arc<Context>, namespaces: Vec<String>, timeout_s: u32) {
     let mut tainted = HashMap::new();
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
@@ -30,13 +32,26 @@ pub async fn remove_startup_taints(context: Arc<Context>, timeout_s: u32) {
         if tainted.is_empty() {
             continue;
         }
-        let mut are_ready = HashMap::new();
+        let pools = list_pools(&context, &namespaces).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot list the pools that startup taints wait for");
+            Vec::new()
+        });
+        let mut ready = HashSet::new();
         for pod in context.pods.list_everywhere() {
-            *are_ready.entry(pods::machine(&pod)).or_insert(true) &=
-                pods::unready_since(&pod).is_none();
+            if pods::unready_since(&pod).is_none() {
+                ready.insert((
+                    pods::machine(&pod),
+                    pod.namespace(),
+                    pod.labels().get(POOL).cloned(),
+                ));
+            }
         }
         for (machine, since_s) in &tainted {
-            let is_ready = are_ready.get(&Some(machine.clone())) == Some(&true);
+            let awaited = select_awaited(&pools, &machines[machine]);
+            let has_node = |pool: &&CachePool| {
+                ready.contains(&(Some(machine.clone()), pool.namespace(), Some(pool.name_any())))
+            };
+            let is_ready = !awaited.is_empty() && awaited.iter().all(has_node);
             if is_ready || now_s - since_s >= timeout_s.into() {
                 match remove_taint(&context, machine).await {
                     Ok(()) => tracing::info!(machine, is_ready, "removed the startup taint"),
@@ -47,6 +62,25 @@ pub async fn remove_startup_taints(context: Arc<Context>, timeout_s: u32) {
             }
         }
     }
+}
+
+/// PURE. The machine's mirrors, or else all its pools with `perMachine`.
+fn select_awaited<'a>(pools: &'a [CachePool], machine: &Machine) -> Vec<&'a CachePool> {
+    let own = pools.iter().filter(|it| it.spec.per_machine && machine.is_selected_by(&it.spec.pod));
+    let (mirrors, others): (Vec<_>, Vec<_>) = own.partition(|it| it.spec.registry_mirror.is_some());
+    if mirrors.is_empty() { others } else { mirrors }
+}
+
+async fn list_pools(context: &Context, namespaces: &[String]) -> kube::Result<Vec<CachePool>> {
+    let named =
+        namespaces.iter().map(|name| Api::<CachePool>::namespaced(context.client.clone(), name));
+    let apis: Vec<_> =
+        named.chain(namespaces.is_empty().then(|| Api::all(context.client.clone()))).collect();
+    let mut pools = Vec::new();
+    for api in apis {
+        pools.extend(api.list(&ListParams::default()).await?);
+    }
+    Ok(pools)
 }
 
 async fn remove_taint(context: &Context, machine: &str) -> kube::Result<()> {

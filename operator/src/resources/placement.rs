@@ -67,9 +67,20 @@ impl Machine {
 
     /// Whether a new pod may also pass the taints.
     pub fn accepts(&self, options: &PodOptions) -> bool {
-        let mut taints = self.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule");
-        self.is_selected_by(options)
-            && taints.all(|taint| list_tolerations(options).iter().any(|it| tolerates(it, taint)))
+        self.is_selected_by(options) && self.list_obstacles(options).next().is_none()
+    }
+
+    /// The key of a taint that would stop the pod's successor, and that the pod does not tolerate either.
+    pub fn find_later_taint(&self, options: &PodOptions, pod: &Pod) -> Option<String> {
+        let own = || pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
+        let taint =
+            self.list_obstacles(options).find(|taint| !own().any(|it| tolerates(it, taint)))?;
+        self.is_selected_by(options).then(|| taint.key.clone())
+    }
+
+    fn list_obstacles(&self, options: &PodOptions) -> impl Iterator<Item = &Taint> {
+        let strict = self.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule");
+        strict.filter(|taint| !list_tolerations(options).iter().any(|it| tolerates(it, taint)))
     }
 
     fn matches(&self, term: &NodeSelectorTerm) -> bool {

@@ -11,7 +11,7 @@ use crate::fixture::OperatorFixture;
 use crate::machines::is_ready;
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, eventually};
+use crate::plane::{ControlPlane, eventually, grant};
 
 const SPACE: &str = "admission";
 
@@ -71,6 +71,52 @@ async fn members_keep_running_if_their_next_pods_would_be_refused() {
     let count_passes = || operator.metric("shoal_operator_reconciles_total{kind=\"CachePool\"");
     let wanted = count_passes() + 5.0;
     fixture.wait_for_status("further passes", |_| count_passes() >= wanted).await;
+    fixture.assert_no_faults();
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_daemon_set_rolls_exactly_when_its_next_pods_can_run() {
+    const SPACE: &str = "successors";
+    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let verbs = ["get", "list", "watch"];
+    let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": verbs });
+    grant(&fixture.client, SPACE, read_nodes).await;
+    let operator = Operator::start(&plane, SPACE, &operator_env);
+    let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
+    let wait_for_text = |text: &'static str| {
+        fixture.wait_for_status(text, move |it| json!(it).to_string().contains(text))
+    };
+    let request = |cpu| json!({ "resources": { "requests": { "cpu": cpu } } });
+    let mut spec = request("2");
+    (spec["perMachine"], spec["pod"]) = (true.into(), fixture.on_own_machines());
+    let tolerate = |key| json!({ "key": key, "operator": "Exists" });
+    spec["pod"]["tolerations"] =
+        json!(["reserved-for", "node.kubernetes.io/not-ready"].map(tolerate));
+    kubectl("create quota cpu --hard=requests.cpu=4900m");
+    fixture.create_cluster_and_pool(1, spec).await;
+    assert!(!is_ready(&wait_for_text("no Kubernetes node matches").await));
+    fixture.wait_for_reason("Ready", "NoNodes").await;
+
+    for name in ["a", "b", "c"] {
+        fixture.add_machine(name, 9).await;
+    }
+    wait_for_text("exceeded quota").await;
+    fixture.patch_pool("edge", request("1")).await;
+    fixture.wait_for_status("three smaller nodes", is_ready).await;
+    let before = fixture.wait_for_nodes(&["a", "b", "c"]).await;
+
+    fixture.patch_cluster(json!({ "clientTls": { "secretName": "missing" } })).await;
+    assert!(wait_for_text("Admission").await.plan[0].detail.contains("spec.clientTls"));
+    fixture.patch_cluster(json!({ "clientTls": null })).await;
+    fixture.wait_for_status("a ready pool", is_ready).await;
+
+    kubectl("taint node -l reserved-for=successors dedicated:NoSchedule");
+    kubectl("rollout restart daemonset/edge-machines");
+    assert!(!is_ready(&wait_for_text("the taint dedicated").await));
+    assert_eq!(fixture.wait_for_nodes(&["a", "b", "c"]).await, before);
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;

@@ -64,7 +64,10 @@ async fn find_node(fixture: &OperatorFixture, pool: &str) -> Option<Pod> {
 /// Waits until the pool is ready, and returns the spec of its only pod.
 async fn wait_for_node(fixture: &OperatorFixture, pool: &str) -> Value {
     fixture.wait_for_condition::<CachePool>(pool, "Ready", "True").await;
-    json!(find_node(fixture, pool).await.unwrap().spec)
+    let pod = find_node(fixture, pool).await.unwrap();
+    // With one machine, no other node can take its copies in a roll.
+    locked(&fixture.tier).handoff_exempt.extend(pod.metadata.name);
+    json!(pod.spec)
 }
 
 fn storage_request(pod_spec: &Value) -> &Value {

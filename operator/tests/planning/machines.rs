@@ -189,3 +189,57 @@ fn no_node_leaves_if_no_machine_matches() {
     let plan = plan(&observed, &ObservedMachines::default(), &DesiredPool::default()).plan;
     assert_eq!((plan.ready().count(), plan.blocked().count()), (0, 1), "{plan:?}");
 }
+
+/// Ready nodes with outdated settings, on the machines "0", "1" and so on.
+fn list_outdated(count: usize) -> Vec<PoolNodeFacts> {
+    let model = MachinesModel { version: 1, ..MachinesModel::default() };
+    let pod = ModelPod { scheduled: true, ..ModelPod::default() };
+    (0..count).map(|number| model.facts(number, &pod)).collect()
+}
+
+fn list_ready_ops(nodes: &[PoolNodeFacts], machines: &ObservedMachines, size: usize) -> Vec<Op> {
+    let observed = ObservedPool { nodes: nodes.to_vec(), ..ObservedPool::default() };
+    let wanted = DesiredPool { size, ..DesiredPool::default() };
+    plan(&observed, machines, &wanted).plan.ready().map(|step| step.op.clone()).collect()
+}
+
+fn drain(node: &str) -> Op {
+    Op::DrainNode { node: node.to_owned() }
+}
+
+#[test]
+fn a_roll_skips_a_machine_that_admits_no_successor() {
+    let machines = ObservedMachines {
+        tainted: [("0".into(), "dedicated".into())].into(),
+        ..Default::default()
+    };
+    assert_eq!(list_ready_ops(&list_outdated(3), &machines, 3), [drain("1")]);
+}
+
+#[test]
+fn an_excluded_node_with_a_volume_drains_once_another_is_available() {
+    let machines = ObservedMachines { excluded: ["0".into()].into(), ..Default::default() };
+    let mut nodes = list_outdated(2);
+    assert_eq!(list_ready_ops(&nodes, &machines, 1), [drain("1")]);
+    (nodes[0].volume, nodes[1].current) = (true, true);
+    assert_eq!(list_ready_ops(&nodes, &machines, 1), [drain("0")]);
+    nodes[1].ready_since_s = None;
+    assert_eq!(list_ready_ops(&nodes, &machines, 1), []);
+}
+
+#[test]
+fn the_only_node_never_waits_in_a_drain() {
+    let (nodes, mut machines) = (list_outdated(1), ObservedMachines::default());
+    assert_eq!(list_ready_ops(&nodes, &machines, 1), [Op::DeletePod { member: "0".into() }]);
+    assert_eq!(list_ready_ops(&nodes, &machines, 2), []);
+    machines.has_sole_keeper = true;
+    assert_eq!(list_ready_ops(&nodes, &machines, 1), []);
+}
+
+#[test]
+fn a_machine_that_dies_in_its_drain_frees_its_place() {
+    let machines = ObservedMachines { replacing: ["0".into()].into(), ..Default::default() };
+    let mut nodes = list_outdated(3);
+    (nodes[0].leaving, nodes[0].unreachable) = (true, true);
+    assert_eq!(list_ready_ops(&nodes, &machines, 3), [drain("1")]);
+}
