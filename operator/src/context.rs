@@ -171,6 +171,8 @@ struct Failures {
 pub struct Context {
     /// The client of the API server.
     pub client: Client,
+    /// Held while a `perMachine` pool with a single node is reconciled.
+    pub single_node_turn: tokio::sync::Mutex<()>,
     /// The operator's metrics.
     pub metrics: OperatorMetrics,
     /// The port of members' admin listeners.
@@ -216,6 +218,7 @@ impl Context {
             pins: PinCache::default(),
             pods: PodCache::default(),
             machines: MachineCache::default(),
+            single_node_turn: tokio::sync::Mutex::default(),
             workloads: WorkloadCache::default(),
             pools: Mutex::default(),
             recorder,

@@ -217,7 +217,19 @@ fn slim_spec(spec: PodSpec) -> PodSpec {
         readiness_probe,
         ..Container::default()
     });
-    PodSpec { node_name: spec.node_name, containers: Vec::from_iter(own), ..PodSpec::default() }
+    let mut tolerations = spec.tolerations.unwrap_or_default();
+    tolerations.retain(|it| {
+        it.key
+            .as_ref()
+            .is_none_or(|key| !key.starts_with("node.kubernetes.io/") && !names::is_own(key))
+    });
+    tolerations.shrink_to_fit();
+    PodSpec {
+        node_name: spec.node_name,
+        tolerations: Some(tolerations),
+        containers: Vec::from_iter(own),
+        ..PodSpec::default()
+    }
 }
 
 fn slim_status(status: PodStatus) -> PodStatus {

@@ -26,6 +26,10 @@ pub struct ObservedMachines {
     pub tainted: BTreeMap<String, String>,
     /// The pool has a single node, which may hold pins.
     pub has_sole_keeper: bool,
+    /// The cluster's other pools have pods.
+    pub has_other_pods: bool,
+    /// One of them is ready, and stays.
+    pub has_other_heir: bool,
 }
 
 impl ObservedMachines {
@@ -120,7 +124,8 @@ fn still_replacing(
     let leaving = observed.nodes.iter().filter(|it| it.leaving && it.running && !it.terminating);
     replacing.extend(leaving.filter_map(|node| node.machine.clone()));
     // The new spec has not caused such a failure.
-    let down = observed.nodes.iter().filter(|node| node.unreachable && !node.current);
+    let down =
+        observed.nodes.iter().filter(|node| node.unreachable && !(node.current && node.running));
     for machine in down.flat_map(|node| &node.machine) {
         replacing.remove(machine);
     }
@@ -146,7 +151,7 @@ fn roll(
     };
     let mut serving = reachable().filter(|node| !in_roll(node, replacing)).count();
     let mut is_surplus_leaving = observed.nodes.iter().any(|it| it.leaving && it.machine.is_none());
-    let is_alone = observed.other_nodes == 0 && reachable().count() == 1;
+    let is_alone = !machines.has_other_heir && reachable().count() == 1;
     let heirs: Vec<_> = staying()
         .filter(|it| !machines.excludes(it) && observed.is_available(wanted, it))
         .collect();
@@ -209,15 +214,15 @@ fn choose_replacement(
         (Op::DrainNode { node: name.clone() }, Op::DeletePod { member: name.clone() });
     let Some(machine) = &node.machine else { return (drain, Ok(())) };
     let op = if node.keeps_volume() || is_alone { delete } else { drain };
-    let loses_copies = is_alone && !node.keeps_volume() && !node.earlier && !wanted.force;
-    let force = "or set the cluster's spec.drain.onStall to Force";
+    let loses_copies = is_alone && !node.keeps_volume() && !node.earlier;
     let possible = if let Some(taint) = machines.tainted.get(machine) {
         let remedy = "tolerate it, or exclude that Kubernetes node, in spec.pod";
         shut(Gate::Admission, format!("the taint {taint} of {machine} admits no new pod; {remedy}"))
-    } else if loses_copies && wanted.size != 1 {
-        shut(Gate::Available, format!("no other node can take its copies; wait for one, {force}"))
-    } else if loses_copies && machines.has_sole_keeper {
-        shut(Gate::Stalled, format!("{name} has the only copies of pins; add a pool, {force}"))
+    } else if loses_copies && (wanted.size != 1 || machines.has_other_pods) {
+        shut(Gate::Available, "it waits for another node that can take its copies")
+    } else if loses_copies && machines.has_sole_keeper && !wanted.force {
+        let remedy = "add a pool, or set the cluster's spec.drain.onStall to Force";
+        shut(Gate::Stalled, format!("{name} has the only copies of pins; {remedy}"))
     } else {
         Ok(())
     };

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::Patch;
 use kube::{Resource, ResourceExt};
 use serde_json::json;
+use tokio::sync::MutexGuard;
 
 use super::pool::PoolSnapshot;
 use super::{departures, nodes};
@@ -25,12 +26,22 @@ use crate::resources::{daemon_set, names, shared};
 const GONE_AFTER_S: i64 = 5;
 /// The label of the pods with which the DaemonSets of release 0.2 marked Kubernetes nodes.
 const PLACEHOLDER_FOR: &str = "shoal.dev/placeholder-for";
+const UNREACHABLE_TAINT: &str = "node.kubernetes.io/unreachable";
 
 /// The Kubernetes nodes of a pool.
 pub(super) struct PoolMachines {
     pub(super) observed: ObservedMachines,
     /// How many need a node; `None` until the current DaemonSet has counted them.
     pub(super) count: Option<usize>,
+}
+
+/// Pools with a single node take turns. Otherwise two could drain at once, each into the other.
+pub(super) async fn wait_for_turn<'a>(
+    context: &'a Context,
+    pool: &CachePool,
+) -> Option<MutexGuard<'a, ()>> {
+    let is_single = pool.spec.per_machine && pool.status.as_ref()?.ready_replicas <= 1;
+    if is_single { Some(context.single_node_turn.lock().await) } else { None }
 }
 
 /// Creates or updates the pool's DaemonSet, unless the cluster is paused. Returns it if it is current.
@@ -142,6 +153,13 @@ pub(super) async fn observe_machines(
     seen: &PoolSnapshot,
     facts: &mut ObservedPool,
 ) -> Result<PoolMachines> {
+    // The status of a pod that has never run does not show this.
+    let all = context.machines.list().unwrap_or_default();
+    for node in &mut facts.nodes {
+        let machine = node.machine.as_ref().and_then(|name| all.get(name));
+        node.unreachable |=
+            machine.is_some_and(|it| it.taints.iter().any(|taint| taint.key == UNREACHABLE_TAINT));
+    }
     let mut to_fill = BTreeSet::new();
     let (count, is_complete) = if let Some(set) = &seen.daemon_set {
         let own = seen.pods.values().filter(|pod| daemon_set::selects(set, pod));
@@ -171,6 +189,8 @@ pub(super) async fn observe_machines(
     let mut observed = ObservedMachines {
         to_fill,
         replacing: replacing.into_iter().collect(),
+        has_other_pods: !seen.others.is_empty(),
+        has_other_heir: seen.list_staying_others().any(|pod| pods::unready_since(pod).is_none()),
         ..Default::default()
     };
     find_obstacles(context, pool, seen, facts, &mut observed).await;

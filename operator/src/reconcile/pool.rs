@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::DaemonSet;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
@@ -44,8 +44,8 @@ pub(super) struct PoolSnapshot {
     pub(super) volumes: Volumes,
     /// With `perMachine`, the DaemonSet for the current spec.
     pub(super) daemon_set: Option<DaemonSet>,
-    /// The running nodes of the cluster's other pools that are not leaving.
-    other_nodes: usize,
+    /// The pods of the cluster's other pools.
+    pub(super) others: Pods,
     pub(super) drains: BTreeMap<String, DrainReport>,
     pub(super) caller: ControlClient,
 }
@@ -82,6 +82,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
         let remedy = format!("the CacheCluster {name} has no tier yet; waiting for it");
         return wait_for_cluster(context, pool, "ClusterNotFounded", remedy).await;
     }
+    let _turn = machines::wait_for_turn(context, pool).await;
     let mut parts = ReconcileParts::new(context, pool);
     let mut seen = observe_pool(context, pool, cluster).await?;
     if adoption::adopt_nodes(&mut parts, cluster, &seen.pods).await {
@@ -240,13 +241,9 @@ async fn observe_pool(
     let (name, cluster_name) = (pool.name_any(), cluster.name_any());
     let labels = [(names::CLUSTER, &*cluster_name), (names::POOL, &*name)];
     let nodes = context.pods.list(pool, &labels[..1]).await?.into_iter();
-    let (pods, others): (Pods, Pods) =
+    let (pods, mut others): (Pods, Pods) =
         nodes.partition(|(_, pod)| pod.labels().get(names::POOL) == Some(&name));
-    let others = others.values().filter(|pod| {
-        let stays = !pod.annotations().contains_key(names::LEAVING);
-        stays && pods::address(pod).is_some() && !pods::is_from_earlier_cluster(cluster, pod)
-    });
-    let other_nodes = others.count();
+    others.retain(|_, pod| !pods::is_from_earlier_cluster(cluster, pod));
     let mut volumes: Vec<PersistentVolumeClaim> = match pool.spec.storage.r#type {
         StorageType::Volume => context.list(pool, &labels).await.during("list volumes")?,
         StorageType::Ephemeral => Vec::new(),
@@ -266,7 +263,7 @@ async fn observe_pool(
     let drains = caller.get_all(leaving, "/v1/drain").await.into_iter();
     let drains = drains.filter_map(|(name, drain)| Some((name, drain.ok()?))).collect();
     let (volumes, daemon_set) = (observe::by_name(volumes), None);
-    Ok(PoolSnapshot { now_s: unix_s(), pods, volumes, daemon_set, other_nodes, drains, caller })
+    Ok(PoolSnapshot { now_s: unix_s(), pods, volumes, daemon_set, others, drains, caller })
 }
 
 fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> DesiredPool {
@@ -284,6 +281,13 @@ fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> DesiredPool 
 }
 
 impl PoolSnapshot {
+    /// The running nodes of the cluster's other pools that are not leaving.
+    pub(super) fn list_staying_others(&self) -> impl Iterator<Item = &Pod> {
+        let running =
+            self.others.values().map(|pod| &**pod).filter(|pod| pods::address(pod).is_some());
+        running.filter(|pod| !pod.annotations().contains_key(names::LEAVING))
+    }
+
     /// The pods that the DaemonSet counts, and that are not nodes.
     fn count_unknown_pods(&self) -> i32 {
         let Some(set) = &self.daemon_set else { return 0 };
@@ -330,7 +334,12 @@ impl PoolSnapshot {
             })
         });
         let nodes = with_pod.chain(alone).collect();
-        ObservedPool { now_s: self.now_s, nodes, other_nodes: self.other_nodes, refusal: None }
+        ObservedPool {
+            now_s: self.now_s,
+            nodes,
+            other_nodes: self.list_staying_others().count(),
+            refusal: None,
+        }
     }
 }
 

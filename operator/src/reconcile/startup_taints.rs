@@ -64,11 +64,14 @@ pub async fn remove_startup_taints(context: Arc<Context>, namespaces: Vec<String
     }
 }
 
-/// PURE. The machine's mirrors, or else all its pools with `perMachine`.
+/// PURE. The machine's mirrors, or else all its pools with `perMachine`. Those that tolerate its other
+/// taints come first; the rest may be waiting for another startup taint.
 fn select_awaited<'a>(pools: &'a [CachePool], machine: &Machine) -> Vec<&'a CachePool> {
     let own = pools.iter().filter(|it| it.spec.per_machine && machine.is_selected_by(&it.spec.pod));
-    let (mirrors, others): (Vec<_>, Vec<_>) = own.partition(|it| it.spec.registry_mirror.is_some());
-    if mirrors.is_empty() { others } else { mirrors }
+    let rank =
+        |pool: &CachePool| (pool.spec.registry_mirror.is_some(), machine.accepts(&pool.spec.pod));
+    let best = own.clone().map(rank).max();
+    own.filter(|pool| Some(rank(pool)) == best).collect()
 }
 
 async fn list_pools(context: &Context, namespaces: &[String]) -> kube::Result<Vec<CachePool>> {

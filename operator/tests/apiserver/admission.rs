@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ResourceQuota;
+use kube::api::ListParams;
 use serde_json::json;
 use shoal_base::tasks::Tasks;
+use shoal_operator::crd::CachePool;
 use shoal_operator::crd::pool::PoolStatus;
 
-use crate::fixture::OperatorFixture;
+use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::machines::is_ready;
 use crate::members::locked;
 use crate::operator::Operator;
@@ -117,7 +119,35 @@ async fn a_daemon_set_rolls_exactly_when_its_next_pods_can_run() {
     kubectl("rollout restart daemonset/edge-machines");
     assert!(!is_ready(&wait_for_text("the taint dedicated").await));
     assert_eq!(fixture.wait_for_nodes(&["a", "b", "c"]).await, before);
+
+    // A toleration that the spec drops excludes the machine.
+    let keys = ["reserved-for", "node.kubernetes.io/not-ready", "dedicated"].map(tolerate);
+    fixture.patch_pool("edge", json!({ "pod": { "tolerations": keys } })).await;
+    fixture.wait_for_status("a roll", is_ready).await;
+    kubectl("taint node successors-a dedicated-");
+    fixture.patch_pool("edge", json!({ "pod": { "tolerations": keys[..2] } })).await;
+    fixture.wait_for_status("one node", |it| is_ready(it) && it.replicas == 1).await;
+    single_nodes_of_two_pools_drain_in_turn(&fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+async fn single_nodes_of_two_pools_drain_in_turn(fixture: &OperatorFixture) {
+    let mut spec = json!({ "perMachine": true, "pod": fixture.on_own_machines() });
+    spec["pod"]["nodeSelector"]["name"] = "b".into();
+    fixture
+        .create::<CachePool>(object(fixture.space, "CachePool", "other", with_cluster_ref(spec)))
+        .await;
+    fixture.wait_for_condition::<CachePool>("other", "Ready", "True").await;
+    locked(&fixture.tier).drains_hang = true;
+    let change = |name| fixture.patch_pool(name, json!({ "memory": "128Mi" }));
+    tokio::join!(change("edge"), change("other"));
+    eventually("one drain, and one node that waits", || async {
+        let pools = fixture.api::<CachePool>().list(&ListParams::default()).await.unwrap();
+        let text = json!(pools.items).to_string();
+        (text.contains("waits for another node") && text.contains("HandOff")).then_some(())
+    })
+    .await;
+    assert_eq!(locked(&fixture.tier).draining.len(), 1);
 }

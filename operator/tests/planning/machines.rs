@@ -232,7 +232,9 @@ fn the_only_node_never_waits_in_a_drain() {
     let (nodes, mut machines) = (list_outdated(1), ObservedMachines::default());
     assert_eq!(list_ready_ops(&nodes, &machines, 1), [Op::DeletePod { member: "0".into() }]);
     assert_eq!(list_ready_ops(&nodes, &machines, 2), []);
-    machines.has_sole_keeper = true;
+    machines.has_other_pods = true;
+    assert_eq!(list_ready_ops(&nodes, &machines, 1), []);
+    (machines.has_other_pods, machines.has_sole_keeper) = (false, true);
     assert_eq!(list_ready_ops(&nodes, &machines, 1), []);
 }
 
@@ -242,4 +244,6 @@ fn a_machine_that_dies_in_its_drain_frees_its_place() {
     let mut nodes = list_outdated(3);
     (nodes[0].leaving, nodes[0].unreachable) = (true, true);
     assert_eq!(list_ready_ops(&nodes, &machines, 3), [drain("1")]);
+    (nodes[0].leaving, nodes[0].running, nodes[0].current) = (false, false, true);
+    assert_eq!(list_ready_ops(&nodes, &machines, 3), [drain("1")], "a pending successor");
 }
