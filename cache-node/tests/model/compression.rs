@@ -72,6 +72,9 @@ pub(crate) fn decode_response(mut response: WireResponse) -> WireResponse {
     if let Some((own, _)) = etag.rsplit_once(&format!("-{coding}-")).filter(|it| it.0.len() > 1) {
         response.headers.set("etag", format!("{own}\""));
     }
+    if etag.starts_with("W/") {
+        response.headers.set("etag", etag.clone());
+    }
     response.headers.set(RECEIVED_ETAG, etag);
     if let Some(body) = decode_body(&coding, &response.body) {
         response.headers.set(RECEIVED_DIGEST, sha256_hex(&response.body));

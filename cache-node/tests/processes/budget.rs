@@ -47,6 +47,7 @@ fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::R
             state.running.fetch_sub(1, SeqCst);
         }
         "busy" => status = "429 Too Many Requests\r\nRetry-After: 500",
+        "closed" => status = "503 Service Unavailable\r\nRetry-After: 500",
         "stale" => status = "200 OK\r\nCache-Control: max-age=1, stale-if-error=600",
         "large" => length = LARGE_BYTES,
         _ => {}
@@ -207,6 +208,13 @@ fn retry_after_pauses_all_nodes_unless_it_concerns_one_client() {
     assert_eq!(lab.get(0, "/stored").head.status, 200);
 
     assert_eq!(with(("referer", "http://a.test/"), "/busy/all").head.status, 429);
+    assert_refused(&lab.get(0, "/busy/all?again"), "origin paused");
+    for path in ["/busy/second", "/busy/third"] {
+        assert_eq!(lab.get(0, path).head.status, 429);
+    }
+    assert_refused(&lab.get(0, "/busy/fourth"), "origin paused");
+    assert_eq!(lab.get(0, "/login").head.status, 200);
+    assert_eq!(lab.get(0, "/closed").head.status, 503);
     assert_refused(&lab.get(0, "/cold"), "origin paused");
     let mut numbers = 0..;
     let refused = until("the pause on the other node", DEADLINE, || {
@@ -217,4 +225,16 @@ fn retry_after_pauses_all_nodes_unless_it_concerns_one_client() {
     assert!(refused.head.header("retry-after").parse::<u64>().unwrap() <= 201);
     assert_eq!(lab.get(0, "/stored").head.status, 200);
     assert_eq!(with(("authorization", "Bearer a"), "/private").head.status, 200);
+}
+
+#[test]
+fn a_route_and_a_rule_have_budgets_of_their_own() {
+    let _turn = turn();
+    let other = ScriptedOrigin::start(|it, out| respond(&it.target, &OriginState::default(), out));
+    let lab = BudgetCluster::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
+    let route = format!("{{ prefix = '/api/', origin = '{}' }}", other.url());
+    lab.set(&[&format!("path=[{route}, {{ prefix = '/login', budget.concurrent_requests = 1 }}]")]);
+    let _held = lab.occupy("/held");
+    assert_eq!(["/api/a", "/login"].map(|path| lab.get(0, path).head.status), [200, 200]);
+    lab.state.is_released.store(true, SeqCst);
 }

@@ -13,6 +13,7 @@ mod accidents;
 mod admin_tls;
 mod administration;
 mod admission;
+mod applications;
 mod audiences;
 mod bad_origins;
 mod buckets;

@@ -8,13 +8,12 @@ use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use prometheus::IntGauge;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -24,28 +23,14 @@ use tokio_util::sync::CancellationToken;
 use super::fast_path::PlainClient;
 use super::transport::head_scanner::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::transport::http2::Http2Stream;
-use super::transport::http2_executor::StreamExecutor;
+use super::transport::http2_server::Http2Server;
 use super::transport::proxy_protocol::{ConnectionSource, read_proxy_header};
 use super::transport::stream::{ClientStream, ParkedConnection};
+use super::transport::upload::ClientUpload;
 use super::{Edge, EdgeTls, ReadPath, pipeline};
 use crate::refusals::LoggedRefusals;
 use crate::socket::Socket;
 use crate::tasks::Tasks;
-/// Longest header list of a request over HTTP/2, in bytes.
-const HEADER_LIST_BYTES_MAX: u32 = 16 * 1024;
-/// Most concurrent requests per HTTP/2 connection.
-const STREAMS_MAX: u32 = 100;
-/// Streams that a client may open and reset before they are accepted (rapid reset).
-const PENDING_RESETS_MAX: usize = 20;
-/// Streams that may end in a client error before the connection is closed.
-const FAULTY_STREAMS_MAX: usize = 128;
-/// Flow-control windows for uploads over HTTP/2, in bytes.
-const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Bytes buffered towards a client on each HTTP/2 stream.
-const SEND_BUFFER_BYTES: usize = 512 * 1024;
-/// Interval between two pings on an HTTP/2 connection, and longest wait for the answer.
-const PING: Duration = Duration::from_secs(20);
 /// Pause after a failed `accept`, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long connections may take to close after they were aborted.
@@ -122,23 +107,6 @@ async fn accept(
     }
 }
 
-/// Configures hyper for one HTTP/2 connection.
-fn configure_http2(executor: StreamExecutor) -> http2::Builder<StreamExecutor> {
-    let mut http2 = http2::Builder::new(executor);
-    http2
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_header_list_size(HEADER_LIST_BYTES_MAX)
-        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
-        .max_local_error_reset_streams(FAULTY_STREAMS_MAX)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_send_buf_size(SEND_BUFFER_BYTES)
-        .keep_alive_interval(PING)
-        .keep_alive_timeout(PING);
-    http2
-}
-
 /// State shared by all connections.
 struct ConnectionServer<R> {
     edge: Arc<Edge<R>>,
@@ -161,7 +129,7 @@ async fn wait_for_close(stop: &CancellationToken, close_requested: &Notify) {
     }
 }
 
-/// Drives a hyper connection to its end. It closes gracefully when the server stops or the
+/// Drives a connection to its end. It closes gracefully when the server stops or the
 /// connection has been idle too long, and immediately when connections are aborted. `$poll` polls
 /// it. This is a macro because the two connection types share no trait. The connection is boxed to
 /// keep a parked connection's task small.
@@ -261,8 +229,9 @@ impl<R: ReadPath> ConnectionServer<R> {
     async fn serve_http1(&self, stream: ClientStream) -> Option<ParkedConnection> {
         let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(&stream.connection));
         let service_connection = Arc::clone(&connection);
-        let service =
-            service_fn(move |request| pipeline::handle(&edge, request, &service_connection));
+        let service = service_fn(move |request: http::Request<_>| {
+            pipeline::handle(&edge, request.map(ClientUpload::Http1), &service_connection)
+        });
         let served = self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
         if let Err(error) = drive!(self, connection, served, |pinned, cx| pinned.poll(cx)) {
             tracing::debug!(%error, "a client's connection ended early");
@@ -272,23 +241,18 @@ impl<R: ReadPath> ConnectionServer<R> {
 
     async fn serve_http2(&self, stream: Http2Stream) {
         let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(stream.connection()));
-        let (service_connection, socket) = (Arc::clone(&connection), Arc::clone(&stream.socket));
-        let service =
-            service_fn(move |request| pipeline::handle(&edge, request, &service_connection));
-        let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
-        let executor = StreamExecutor::new(self.tasks.clone(), task);
-        let waker = executor.create_waker();
-        let served = configure_http2(executor).serve_connection(TokioIo::new(stream), service);
-        let ended = drive!(self, connection, served, |pinned, _cx| {
-            let cx = &mut Context::from_waker(&waker);
-            match pinned.poll(cx) {
-                Poll::Ready(ended) => Poll::Ready(ended.map_err(io::Error::other)),
-                Poll::Pending => match socket.poll_out(cx) {
-                    Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-                    _ => Poll::Pending,
-                },
-            }
-        });
+        let accepted = tokio::select! {
+        biased;
+        accepted = Box::pin(Http2Server::accept(stream, self.tasks.clone())) => accepted,
+        () = self.stop.cancelled() => return,
+        };
+        let handle = |request| pipeline::handle(&edge, request, &connection);
+        let ended = match accepted {
+            Ok(served) => drive!(self, connection, served, |pinned, _cx| pinned
+                .get_mut()
+                .poll_requests(handle)),
+            Err(error) => Err(error),
+        };
         if let Err(error) = ended {
             tracing::debug!(%error, "a client's connection ended early");
         }

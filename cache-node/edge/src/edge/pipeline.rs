@@ -7,20 +7,18 @@ use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use futures::future::{BoxFuture, Either, join_all};
+use futures::future::{BoxFuture, Either};
 use http::header::{CONNECTION, IF_RANGE, LOCATION, RANGE, TRANSFER_ENCODING, UPGRADE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
-use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use shoal_http::caching::serve;
-use shoal_http::keys::invalidate::{self, ClientWrite};
 use shoal_http::message::{chain, hop};
 
 use super::handlers::stalled_bodies;
-use super::handlers::{health, hit, legacy_keys, purge, recorded, tunnel};
+use super::handlers::{health, hit, legacy_keys, pass, purge, recorded, tunnel};
 use super::request::admission;
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
@@ -30,15 +28,15 @@ use super::request::settled::{
     ArrivedRequest, CacheRequest, RequestParts, SettledRequest, SignedForm,
 };
 use super::response::access_log::PendingAccessEntry;
-use super::response::body::{self, ClientBody};
+use super::response::body::ClientBody;
 use super::response::filters;
 use super::response::respond::{self, Reply};
 use super::transport::connection::{ClientConnection, InFlightRequest};
 use super::transport::http2;
+use super::transport::upload::ClientUpload;
 use super::{Edge, ReadPath};
 use crate::clock;
-use crate::fetch::{self, FetchRequest, Fetched, OriginRequest};
-use crate::origin::OriginError;
+use crate::fetch::{self, FetchRequest, Fetched};
 use crate::trace;
 
 type ServiceResult = Result<Response<ClientBody>, Infallible>;
@@ -48,7 +46,7 @@ pub(crate) type ResponseFuture = Either<Ready<ServiceResult>, BoxFuture<'static,
 /// Handles a request and never fails. Memory hits complete immediately.
 pub(crate) fn handle<R: ReadPath>(
     edge: &Arc<Edge<R>>,
-    request: Request<Incoming>,
+    request: Request<ClientUpload>,
     connection: &Arc<ClientConnection>,
 ) -> ResponseFuture {
     let finisher = ResponseFinisher::new(edge, &request, connection);
@@ -59,7 +57,7 @@ pub(crate) fn handle<R: ReadPath>(
 /// again, once.
 fn route_and_answer<R: ReadPath>(
     edge: &Arc<Edge<R>>,
-    request: Request<Incoming>,
+    request: Request<ClientUpload>,
     connection: &Arc<ClientConnection>,
     mut finisher: ResponseFinisher,
     has_reloaded: bool,
@@ -96,7 +94,7 @@ fn route_and_answer<R: ReadPath>(
         Ok(reply) => return finisher.finish_now(edge, &request, reply),
         Err(cached) => cached.map(CacheRequest::into_owned),
     };
-    let client_request = ClientRequest::new(settled, request.version(), connection);
+    let client_request = ClientRequest::new(settled, &request, connection);
     drop(signed);
     let trace = finisher.request_trace.ensure_span(edge, &request, connection.secure);
     let edge = Arc::clone(edge);
@@ -140,7 +138,7 @@ struct ResponseFinisher {
 impl ResponseFinisher {
     fn new<R>(
         edge: &Edge<R>,
-        request: &Request<Incoming>,
+        request: &Request<ClientUpload>,
         connection: &Arc<ClientConnection>,
     ) -> Self {
         let (start, version) = (clock::monotonic(), request.version());
@@ -167,7 +165,7 @@ impl ResponseFinisher {
     fn finish_now<R>(
         mut self,
         edge: &Edge<R>,
-        request: &Request<Incoming>,
+        request: &Request<ClientUpload>,
         reply: Reply,
     ) -> ResponseFuture {
         if trace::is_exported() {
@@ -224,7 +222,7 @@ impl ResponseFinisher {
 /// Answers a request that has to wait. Only the body and the upgrade of `incoming` are used.
 async fn answer<R: ReadPath>(
     edge: &Edge<R>,
-    mut incoming: Request<Incoming>,
+    mut incoming: Request<ClientUpload>,
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
@@ -243,7 +241,7 @@ async fn dispatch<R: ReadPath>(
     edge: &Edge<R>,
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
-    body: Incoming,
+    body: ClientUpload,
     upgrade: Option<(OnUpgrade, InFlightRequest)>,
 ) -> Reply {
     if request.site.is_purge(&request.method) {
@@ -263,7 +261,7 @@ async fn dispatch<R: ReadPath>(
     {
         return tunnel::open(edge, request, protocol, upgrade).await;
     }
-    pass(edge, request, body).await
+    pass::forward(edge, request, body).await
 }
 
 /// Serves `GET` and `HEAD` through the cache.
@@ -273,11 +271,11 @@ async fn look_up<R: ReadPath>(
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
     let RequestParts { site, method, headers: client_headers, .. } = &**request;
-    let ClientRequest { policy, connection, .. } = request;
+    let policy = &request.policy;
     let cached = cached.unwrap_or_else(|| {
         request.build_cache_request(&edge.secret, policy.shared_digest).into_owned()
     });
-    let (target, interims) = (cached.target.into_owned(), request.interims());
+    let target = cached.target.into_owned();
     let is_signed = site.origin_authorizes() && policy.is_signed;
     let mut ranges = client_headers.get_all(RANGE).iter();
     let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
@@ -288,7 +286,7 @@ async fn look_up<R: ReadPath>(
         conditions: hop::conditions(client_headers),
         client: cached.client,
         range: range.cloned(),
-        interims: interims.clone(),
+        interims: request.interims.clone(),
         client_target: is_signed.then(|| request.target.to_string()),
         ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
     };
@@ -300,7 +298,7 @@ async fn look_up<R: ReadPath>(
     let miss_gate = edge.limiter.create_gate(request);
     fetch.miss_gate.clone_from(&miss_gate);
     let key = fetch.key;
-    let fetched = connection.interim_writer.relay(interims, read(edge, fetch)).await;
+    let fetched = request.relay_interims(read(edge, fetch)).await;
     let settled = edge.limiter.settle_gate(request, miss_gate.as_deref(), fetched.as_ref().ok());
     if let Err(refusal) = settled {
         return refusal.into_reply(site, &edge.metrics);
@@ -332,57 +330,4 @@ async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Resu
         whole.conditions.remove(name);
     }
     Box::pin(edge.read_path.get(whole)).await
-}
-
-/// Forwards a request to the origin, bypassing the cache.
-async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Incoming) -> Reply {
-    let RequestParts { site, method, headers, .. } = &**request;
-    let forwarded = match *method {
-        _ if site.bypasses(headers) => "bypass",
-        Method::GET | Method::HEAD => "request",
-        _ => "method",
-    };
-    let silence_max = Duration::from_millis(edge.config.upload_silence_ms);
-    let mut body = None;
-    if !upload.is_end_stream() {
-        let upload = body::upload(upload, headers, silence_max);
-        match edge.buffers.buffer_upload(site.buffer, headers, upload).await {
-            Ok(buffered) => body = Some(buffered),
-            Err(error) => {
-                let error = OriginError::Upload { reason: error.to_string() };
-                return Reply::failed(site, &error.into(), forwarded);
-            }
-        }
-    }
-    let interims = request.interims();
-    let sent = OriginRequest { interims: interims.clone(), ..request.for_origin(body) };
-    let answer = edge.read_path.origin().fetch(site, sent, false);
-    match request.connection.interim_writer.relay(interims, answer).await {
-        Ok(response) => {
-            if invalidate::is_unsafe(method) {
-                invalidate(edge, request, response.status, &response.headers).await;
-            }
-            respond::fetched(request, Fetched::Pass(response), forwarded)
-        }
-        Err(error) => Reply::failed(site, &error.into(), forwarded),
-    }
-}
-
-/// Invalidates what an unsafe request has changed, before its client learns of the success.
-async fn invalidate<R: ReadPath>(
-    edge: &Edge<R>,
-    request: &ClientRequest,
-    status: StatusCode,
-    headers: &HeaderMap,
-) {
-    let RequestParts { site, method, authority, target, .. } = &**request;
-    let write = ClientWrite { method, client_authority: authority, target };
-    // All at once, so that their waits do not add up.
-    let mut invalidations = Vec::new();
-    for target in invalidate::targets(site, write, status, headers) {
-        let (keys, is_named) = (request.purged_keys(edge, &target), *target != *request.target);
-        invalidations
-            .extend(keys.into_iter().map(|key| edge.read_path.invalidate(site, key, is_named)));
-    }
-    join_all(invalidations).await;
 }

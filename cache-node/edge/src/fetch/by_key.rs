@@ -28,7 +28,10 @@ impl Fetcher {
             if !found.is_outline() && request.is_within_reach(found.growing()).await {
                 // Damaged chunks may come from any source.
                 request.fallback = None;
-                return Ok(Fetched::Object(found.with_body(&self.inner, request, true)));
+                let range = found.growing().and_then(|live| request.find_growing_range(live));
+                let mut object = found.with_body(&self.inner, request, true);
+                object.grown_range = range.filter(|_| object.head.length.is_none());
+                return Ok(Fetched::Object(object));
             }
             // Missing parts would need other ranges than the signed one.
             if !found.is_outline() || request.has_signed_conditions() {

@@ -48,6 +48,7 @@ use http::uri::Scheme;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as _;
 use shoal_http::message::chain::ChainId;
+use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rewrite::links;
 use shoal_http::site::{OriginUrl, Site};
@@ -342,7 +343,11 @@ impl OriginClient {
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
         let needs_http1 = || self.has_encoded_target(&head) || has_bound_login(head.headers());
-        if site.http2 && origin.scheme == Scheme::HTTPS && !needs_http1() {
+        // Without TLS nothing is negotiated, but a gRPC server must speak HTTP/2.
+        if site.http2
+            && (origin.scheme == Scheme::HTTPS || head.headers().is_grpc())
+            && !needs_http1()
+        {
             let pools = self.select_pools(site, &head).await.map_err(fail)?;
             let sent = pools.http2.send(site, head, body).await;
             if !matches!(sent, Ok(http2::Http2Outcome::WantsHttp1(..))) {

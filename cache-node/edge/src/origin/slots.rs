@@ -16,7 +16,7 @@ use super::{OriginClient, OriginError, OriginLimit, Result};
 /// Maximum open requests per site. Equals the edge's default connection limit.
 const OPEN_MAX: usize = 16_384;
 
-/// The slots of all sites, by label.
+/// The slots of all budgets, by name.
 pub(crate) type RequestSlots = Mutex<HashMap<String, SiteSlots>>;
 
 /// The slots of one site.
@@ -60,7 +60,7 @@ impl OriginClient {
         let limit = site.budget.node_limit();
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
         let mut all = self.slots.lock();
-        let slots = all.entry(site.label().to_owned()).or_insert_with(|| SiteSlots {
+        let slots = all.entry(site.budget_name()).or_insert_with(|| SiteSlots {
             limit,
             awaiting_head: semaphore(limit as usize),
             open: semaphore(OPEN_MAX),

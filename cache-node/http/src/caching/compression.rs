@@ -5,8 +5,9 @@
 //! served only while its original may be served, and with the original's current headers and age.
 //! A revalidation therefore keeps the copy, and a new version replaces it.
 //!
-//! Invariants: a copy has its own strong entity-tag, derived from its bytes, since encoders differ
-//! between versions. A range counts the copy's bytes only if the request names that tag, so a
+//! Invariants: a copy keeps a weak entity-tag, which covers all codings. Otherwise it has its own
+//! strong one, derived from its bytes, since encoders differ between versions.
+//! A range counts the copy's bytes only if the request names that tag, so a
 //! resumed download never mixes codings. Responses that are stored per user are not compressed:
 //! their compressed length could reveal secrets (BREACH).
 
@@ -45,12 +46,20 @@ pub fn choose_coding(
     (headers, conditions): HeadersAndConditions<'_>,
     original: &ObjectHead,
 ) -> Option<Coding> {
-    let mut offered = site.compress.codings.iter().copied();
-    let coding = offered.find(|coding| codings::names_coding(headers, coding.name()))?;
+    // Of equal weights the last one is the maximum, so the site's order is reversed.
+    let offered = site.compress.codings.iter().rev();
+    let weighed = offered.filter_map(|it| Some((*it, codings::preference(headers, it.name())?)));
+    let (coding, _) = weighed.max_by_key(|(_, weight)| *weight)?;
     let is_wanted = is_compressible(site, original)
         && !is_personal(site, headers, original)
         && !needs_original(conditions, original);
     is_wanted.then_some(coding)
+}
+
+/// Whether a request waits for a missing copy: its client refuses plain bytes, or is a cache that
+/// would keep them.
+pub fn waits_for_copy(headers: &HeaderMap) -> bool {
+    headers.contains_key("cdn-loop") || !codings::accepts(headers, b"")
 }
 
 fn is_compressible(site: &Site, original: &ObjectHead) -> bool {
@@ -164,17 +173,19 @@ pub fn served_head(
     coding: Coding,
     (copy, id): (&ObjectHead, ObjectId),
 ) -> ObjectHead {
-    // A strong tag is kept as a prefix for `restore_origin_tag`.
-    let prefix = match conditional::stored_tag(original) {
-        Some(EntityTag::Strong(opaque)) => opaque,
-        _ => &[],
-    };
-    let suffix = format!("-{}-{:.TAG_DIGITS$}\"", coding.name(), id.to_string());
-    let is_replaced = |name: &str| matches!(name, "etag" | "content-encoding");
+    let tag = conditional::stored_tag(original);
+    let is_weak = matches!(tag, Some(EntityTag::Weak(_)));
+    // Without a strong tag, no request can name a range of the copy.
+    let removed = ["content-encoding", if is_weak { "accept-ranges" } else { "etag" }];
     let mut head =
         ObjectHead { length: copy.length, chunk_size: copy.chunk_size, ..original.clone() };
-    head.headers.retain(|header| !is_replaced(&header.name));
-    head.headers.push(header("etag", [b"\"", prefix, suffix.as_bytes()].concat()));
+    head.headers.retain(|header| !removed.contains(&header.name.as_str()));
+    if !is_weak {
+        // A strong tag is kept as a prefix for `restore_origin_tag`.
+        let prefix = if let Some(EntityTag::Strong(opaque)) = tag { opaque } else { &[] };
+        let suffix = format!("-{}-{:.TAG_DIGITS$}\"", coding.name(), id.to_string());
+        head.headers.push(header("etag", [b"\"", prefix, suffix.as_bytes()].concat()));
+    }
     head.headers.push(header("content-encoding", coding.name()));
     head
 }
@@ -191,20 +202,28 @@ fn strip_copy_suffix(opaque: &[u8]) -> Option<&[u8]> {
     names.find_map(|name| rest.strip_suffix(name))?.strip_suffix(b"-")
 }
 
-/// Replaces a copy's entity-tag in the `If-Match` of an unsafe request by the origin's own, so that
+/// Replaces copies' entity-tags in the conditions of an unsafe request by the origin's own, so that
 /// a client can update a resource that it has read compressed.
 pub(crate) fn restore_origin_tag(site: &Site, method: &Method, headers: &mut HeaderMap) {
     if !site.compress.is_enabled() || !invalidate::is_unsafe(method) {
         return;
     }
-    let mut lines = headers.get_all(IF_MATCH).iter();
-    let line = lines.next().filter(|_| lines.next().is_none());
-    if let Some(EntityTag::Strong(opaque)) =
-        line.and_then(|it| conditional::only_tag(it.as_bytes()))
-        && let Some(own) = strip_copy_suffix(opaque).filter(|own| !own.is_empty())
-    {
-        let restored = [b"\"", own, b"\""].concat();
-        hop::set(headers, IF_MATCH, restored);
+    let restore = |(member, _): (&[u8], bool)| {
+        let own = match conditional::only_tag(member.trim_ascii()) {
+            Some(EntityTag::Strong(opaque)) => {
+                strip_copy_suffix(opaque).filter(|own| !own.is_empty())
+            }
+            _ => None,
+        };
+        own.map_or(member.trim_ascii().to_vec(), |own| [b"\"", own, b"\""].concat())
+    };
+    for name in [IF_MATCH, IF_NONE_MATCH] {
+        if names_any_copy(headers, &name)
+            && let Some(list) = hop::join_header(headers, &name)
+        {
+            let restored: Vec<_> = split_unquoted(&list, b',').map(restore).collect();
+            hop::set(headers, name, restored.join(&b", "[..]));
+        }
     }
 }
 

@@ -50,6 +50,9 @@ fn client_gets_the_first_coding_that_it_names() {
         ("zstd", None),
         ("identity", None),
         ("*", None),
+        ("br;q=0.5, gzip", Some(Coding::Gzip)),
+        ("gzip;q=0.5, identity", None),
+        ("identity;q=0, *", Some(Coding::Br)),
     ] {
         let request = format!("accept-encoding: {accepted}");
         assert_eq!(choose("", &request, &original(PAGE)), coding, "{accepted}");
@@ -124,9 +127,8 @@ fn copy_has_its_own_length_and_strong_tag() {
     assert_eq!((head.length, head.freshness), (Some(700), original(PAGE).freshness));
     assert_eq!(head.header("etag").unwrap(), COPY_TAG);
     assert_eq!(head.header("content-encoding").unwrap(), "br");
-    for lines in ["etag: W/\"v1\"", ""] {
-        assert_eq!(served(lines).header("etag").unwrap(), "\"-br-0202020202020202\"");
-    }
+    assert_eq!(served("").header("etag").unwrap(), "\"-br-0202020202020202\"");
+    assert_eq!(served("etag: W/\"v1\"").header("etag").unwrap(), "W/\"v1\"");
 }
 
 #[test]
@@ -146,6 +148,7 @@ fn only_unsafe_requests_get_the_origins_tag_back() {
     for (method, sent, forwarded) in [
         (Method::PUT, COPY_TAG, "\"v1\""),
         (Method::GET, COPY_TAG, COPY_TAG),
+        (Method::PUT, "\"v0\", \"v1-br-0202020202020202\"", "\"v0\", \"v1\""),
         (Method::PUT, "\"v1-br\"", "\"v1-br\""),
         (Method::PUT, "\"-br-0202020202020202\"", "\"-br-0202020202020202\""),
     ] {

@@ -14,7 +14,7 @@ use sfv::{BareItem, ListEntry};
 
 use super::surrogate;
 use crate::config::rules::{CachingRules, ClientDirectives, SURROGATE_CONTROL};
-use crate::message::hop::members;
+use crate::message::hop::{HeaderLookup, members};
 
 /// The directives of a response for a shared cache. Times are in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +57,10 @@ impl ResponseDirectives {
     /// Reads the directives of a response and applies the site's rules.
     pub fn from_headers(headers: &HeaderMap, rules: &CachingRules) -> Self {
         let mut found = Self::stated(headers, rules);
+        // A stored event stream would replay old events as new ones.
+        if headers.is_event_stream() {
+            return found;
+        }
         if rules.forced_ttl_s.is_some() {
             found = Self {
                 max_age: rules.forced_ttl_s,

@@ -16,7 +16,7 @@ use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness, is_confir
 use super::vary::LOGIN_HEADERS;
 use crate::config::rules::CachingRules;
 use crate::message::cookies::split_cookies;
-use crate::message::hop;
+use crate::message::hop::{self, HeaderLookup};
 use crate::site::Site;
 use crate::uri::reference::RequestDestination;
 
@@ -88,8 +88,9 @@ impl LifetimeBounds {
         let left_s = facts.fresh_until_ms() / 1_000;
         let is_site_default = stated_ms.is_none() && left_s > 0;
         let max_s = self.max_s.filter(|_| !is_site_default && !stated.immutable);
-        let seconds = left_s.max(self.min_s.unwrap_or(0)).min(max_s.unwrap_or(u64::MAX));
-        let is_public = self.min_s.is_some();
+        let min_s = self.min_s.filter(|_| !headers.is_event_stream());
+        let seconds = left_s.max(min_s.unwrap_or(0)).min(max_s.unwrap_or(u64::MAX));
+        let is_public = min_s.is_some();
         let has_windows = stated.stale_if_error.or(stated.stale_while_revalidate).is_some();
         if seconds == left_s && !(is_public && (facts.never_stale || has_windows)) {
             return;

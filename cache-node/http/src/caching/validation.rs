@@ -5,9 +5,7 @@
 //! request is sent with these conditions unchanged. The stored response's validator is added only
 //! if a `304` can then still be attributed to the stored response or to the client's copy.
 
-use http::header::{
-    ETAG, HeaderValue, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE,
-};
+use http::header::{ETAG, HeaderValue, IF_MODIFIED_SINCE, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName};
 use shoal_proto::ObjectHead;
 
@@ -75,7 +73,8 @@ fn add_stored_validator(
     client: &HeaderMap,
     stored: &ObjectHead,
 ) -> ValidatedCopies {
-    if client.contains_key(IF_MATCH) || client.contains_key(IF_UNMODIFIED_SINCE) {
+    // The origin evaluates `If-Match` first, so its `304` also confirms that condition.
+    if conditional::preconditions(client, stored) == conditional::Preconditions::Failed {
         return ValidatedCopies::Client;
     }
     let stored_validators = conditional::validators(stored);

@@ -63,6 +63,15 @@ impl BudgetConfig {
             || self.max_pause_s.is_some_and(|seconds| seconds > 0)
     }
 
+    /// Whether some limit is lower than that of `other`.
+    pub(crate) fn is_stricter_than(&self, other: &Self) -> bool {
+        let list_limits = |it: &Self| {
+            [it.concurrent_requests, it.requests_per_s, it.bytes_per_s, Some(it.node_limit())]
+                .map(|limit| limit.unwrap_or(u64::MAX))
+        };
+        list_limits(self).into_iter().zip(list_limits(other)).any(|(own, other)| own < other)
+    }
+
     /// `wait_ms`, or its default.
     pub fn wait_limit_ms(&self) -> u64 {
         self.wait_ms.unwrap_or(WAIT_MS_DEFAULT)

@@ -118,9 +118,10 @@ const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 11] = [
 ];
 
 /// Harmless headers that proxies, caches, browsers and players add to the requests of all clients.
-const HARMLESS_OF_PROXIES_AND_PLAYERS: [&str; 17] = [
+const HARMLESS_OF_PROXIES_AND_PLAYERS: [&str; 18] = [
     "cf-ray",
     "cf-visitor",
+    "cmcd-",
     "icy-metadata",
     "purpose",
     "save-data",
@@ -138,6 +139,17 @@ const HARMLESS_OF_PROXIES_AND_PLAYERS: [&str; 17] = [
     "x-varnish",
 ];
 
+/// Harmless headers in which the SDKs of Azure and Google describe themselves and their request.
+const HARMLESS_OF_STORE_CLIENTS: [&str; 8] = [
+    "x-goog-api-client",
+    "x-ms-client-request-id",
+    "x-ms-date",
+    "x-ms-range-get-content-crc64",
+    "x-ms-range-get-content-md5",
+    "x-ms-return-client-request-id",
+    "x-ms-useragent",
+    "x-ms-version",
+];
 /// Headers that belong to an identity, but that browsers and proxies also send for anonymous
 /// clients.
 const CONTEXT: [&str; 5] =
@@ -230,6 +242,7 @@ impl IdentityRules {
         let is_harmless = is_listed(&HARMLESS, name.as_str())
             || is_listed(&HARMLESS_OF_PACKAGE_MANAGERS, name.as_str())
             || is_listed(&HARMLESS_OF_PROXIES_AND_PLAYERS, name.as_str())
+            || is_listed(&HARMLESS_OF_STORE_CLIENTS, name.as_str())
             || hop::conditional().any(|condition| name == condition)
             || self.harmless_headers.contains(name);
         !is_harmless || self.credential_headers.contains(name)

@@ -24,6 +24,10 @@ pub struct ClientLimitsConfig {
     /// Requests per second, without a unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_s: Option<u64>,
+    /// Requests per minute, instead of `requests_per_s`. A client may use them all at once, unless
+    /// `burst_s` is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests_per_min: Option<u64>,
     /// Requests per second that need the origin, without a unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub misses_per_s: Option<u64>,
@@ -47,10 +51,20 @@ pub struct ClientLimitRules {
     pub requests: Option<TokenRate>,
     /// The limit for requests that need the origin.
     pub misses: Option<TokenRate>,
+    /// Requests over a limit are counted, but served.
+    pub count_only: bool,
+    /// The position of the path rule with these limits. Each such rule has its own buckets.
+    pub rule: Option<usize>,
     exempt: Vec<IpRange>,
 }
 
 impl ClientLimitRules {
+    /// The longest time per request that these limits enforce, in nanoseconds.
+    pub(crate) fn strictness(&self) -> u64 {
+        let rates = self.requests.iter().chain(&self.misses).filter(|_| !self.count_only);
+        rates.map(|rate| rate.token_ns).max().unwrap_or(0)
+    }
+
     /// The address under which a client is counted; `None` if it is exempt.
     pub fn counted_address(&self, client: IpAddr) -> Option<IpAddr> {
         if self.exempt.iter().any(|range| range.contains(client)) {
@@ -71,6 +85,11 @@ pub struct TokenRate {
 }
 
 impl TokenRate {
+    /// The time after which an empty bucket has a token again, in seconds.
+    pub fn retry_after_s(self) -> u64 {
+        self.token_ns.div_ceil(NANOS_PER_S)
+    }
+
     /// Takes a token from a bucket that is full at `full_ns`. Returns the new time at which it is
     /// full, or `None` if it is empty.
     pub fn take_token(self, full_ns: u64, now_ns: u64) -> Option<u64> {
@@ -100,22 +119,38 @@ pub(crate) fn read_client_limits(
             "write 1 to 1000000",
         ),
         ("client_limits.misses_per_s", config.misses_per_s, 1..=1_000_000, "write 1 to 1000000"),
+        (
+            "client_limits.requests_per_min",
+            config.requests_per_min,
+            1..=1_000_000,
+            "write 1 to 1000000",
+        ),
         ("client_limits.burst_s", config.burst_s, 1..=3_600, "write 1 to 3600 seconds"),
     ] {
         if let Some(value) = value.filter(|value| !range.contains(value)) {
             return Err((field, (value.to_string(), remedy)));
         }
     }
-    let has_rate = config.requests_per_s.or(config.misses_per_s).is_some();
+    if let Some(per_min) = config.requests_per_min.filter(|_| config.requests_per_s.is_some()) {
+        let remedy = "remove either requests_per_min or requests_per_s";
+        return Err(("client_limits.requests_per_min", (per_min.to_string(), remedy)));
+    }
+    let has_rate =
+        config.requests_per_s.or(config.requests_per_min).or(config.misses_per_s).is_some();
     if !has_rate && *config != ClientLimitsConfig::default() {
         let remedy = "write it or misses_per_s, or nothing is limited";
         return Err(("client_limits.requests_per_s", ("missing".to_owned(), remedy)));
     }
-    let burst_ns = config.burst_s.unwrap_or(BURST_S_DEFAULT) * NANOS_PER_S;
-    let to_rate = |per_s: u64| TokenRate { token_ns: NANOS_PER_S / per_s, burst_ns };
+    let to_rate = |count: Option<u64>, period_s: u64| {
+        let token_ns = period_s * NANOS_PER_S / count?;
+        let burst_s = config.burst_s.unwrap_or(BURST_S_DEFAULT.max(period_s));
+        Some(TokenRate { token_ns, burst_ns: token_ns.max(burst_s * NANOS_PER_S) })
+    };
     Ok(ClientLimitRules {
-        requests: config.requests_per_s.map(to_rate),
-        misses: config.misses_per_s.map(to_rate),
+        requests: to_rate(config.requests_per_s, 1).or(to_rate(config.requests_per_min, 60)),
+        misses: to_rate(config.misses_per_s, 1),
+        count_only: config.count_only,
+        rule: None,
         exempt: read_ranges(&config.exempt).map_err(|error| ("client_limits.exempt", error))?,
     })
 }

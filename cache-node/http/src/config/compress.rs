@@ -60,7 +60,7 @@ impl Coding {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct CompressConfig {
-    /// Any of `br`, `zstd` and `gzip`. A client gets the first that it accepts.
+    /// Any of `br`, `zstd` and `gzip`. A client gets the first of those that it prefers most.
     #[schemars(length(max = 3))]
     pub codings: Vec<Coding>,
     /// Media types to compress, without parameters.

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use super::path_rules::PathConfig;
 pub use super::query::{QueryConfig, QueryKeyword};
 
 use super::amounts;
-use super::cookies::CookiesConfig;
-use super::site_config::HostHeader;
+
 use super::void_patterns::unescape_path;
 use crate::message::hop::may_change;
 use crate::uri::pattern::PathPattern;
@@ -103,7 +103,9 @@ impl TtlConfig {
 }
 
 /// How a response with `Set-Cookie` is handled.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Deserialize, JsonSchema, Serialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum SetCookie {
     /// It is not cached.
@@ -123,51 +125,6 @@ pub struct HeadersConfig {
     pub set: BTreeMap<String, String>,
     /// Headers to remove.
     pub remove: Vec<String>,
-}
-
-/// Settings for some of a site's paths.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct PathConfig {
-    /// Applies to paths with this prefix.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub prefix: Option<String>,
-    /// Applies to paths that match this pattern, in which `*` matches any text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub glob: Option<String>,
-    /// Whether nothing is cached.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bypass: Option<bool>,
-    /// Replaces the site's `ttl`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl: Option<TtlConfig>,
-    /// Replaces the site's `key`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub key: Option<KeyConfig>,
-    /// Replaces the site's `cookies`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cookies: Option<CookiesConfig>,
-    /// Another origin, which gets none of the site's credentials and `request_headers.set`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub origin: Option<String>,
-    /// Remove `prefix`, except its final `/`, from the path that the origin gets.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub strip_prefix: bool,
-    /// Replaces the site's `origin_path`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub origin_path: Option<String>,
-    /// Replaces the site's `origin_host` and `host_header`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub origin_host: Option<String>,
-    /// Replaces the site's `host_header` and `origin_host`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub host_header: Option<HostHeader>,
-    /// Applied after the site's `request_headers`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub request_headers: Option<HeadersConfig>,
-    /// Applied after the site's `response_headers`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub response_headers: Option<HeadersConfig>,
 }
 
 /// When an origin is considered down, if the site has several. Times are in milliseconds.
@@ -206,10 +163,24 @@ pub struct HeaderEdits {
 impl HeaderEdits {
     /// Applies the changes.
     pub fn apply(&self, headers: &mut HeaderMap) {
+        self.apply_selected(headers, |_, _| true);
+    }
+
+    /// Applies the changes to a response. An error gets no lifetime that is meant for content.
+    pub fn apply_to_response(&self, status: StatusCode, headers: &mut HeaderMap) {
+        let is_error = status.is_client_error() || status.is_server_error();
+        self.apply_selected(headers, |name, value| !(is_error && grants_lifetime(name, value)));
+    }
+
+    fn apply_selected(
+        &self,
+        headers: &mut HeaderMap,
+        is_set: impl Fn(&HeaderName, &HeaderValue) -> bool,
+    ) {
         for name in &self.remove {
             headers.remove(name);
         }
-        for (name, value) in &self.set {
+        for (name, value) in self.set.iter().filter(|(name, value)| is_set(name, value)) {
             headers.insert(name, value.clone());
         }
         for (name, value) in &self.append {
@@ -249,6 +220,18 @@ impl HeaderEdits {
             self.remove.push(name.clone());
         }
     }
+}
+
+/// Whether a response header lets browsers or other caches keep the response.
+fn grants_lifetime(name: &HeaderName, value: &HeaderValue) -> bool {
+    let (name, value) = (name.as_str(), value.to_str().unwrap_or_default().to_ascii_lowercase());
+    let is_for_caches = name.ends_with("cache-control")
+        || matches!(name, "edge-control" | "expires" | "surrogate-control" | "x-accel-expires");
+    is_for_caches
+        && !value.contains("no-store")
+        && (value.contains(|it| matches!(it, '1'..='9'))
+            || value.contains("immutable")
+            || value.contains("public"))
 }
 
 /// Parses a list of at most `max` entries. For errors, `entries` names the entries and `remedy`

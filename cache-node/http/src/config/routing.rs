@@ -93,6 +93,14 @@ impl OriginRouting {
         Cow::Owned(format!("{}{}", self.added, target::with_slash(rest)))
     }
 
+    /// Whether a target of the origin already is a client's. An application that knows its public
+    /// address writes the stripped prefix itself.
+    pub(crate) fn has_stripped_prefix(&self, target: &str) -> bool {
+        !self.stripped.is_empty()
+            && self.added.is_empty()
+            && strip_segments(target, &self.stripped).is_some()
+    }
+
     /// The client's target for one of the origin; `None` if no client can request it on this route.
     pub(crate) fn map_to_client<'a>(&self, target: &'a str) -> Option<Cow<'a, str>> {
         if !self.maps_paths() {

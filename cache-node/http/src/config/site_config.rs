@@ -77,7 +77,7 @@ pub struct SiteConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-manual" = "#routing"))]
     pub origin_path: Option<String>,
-    /// Use HTTP/2 with origins that offer it.
+    /// Use HTTP/2 with `https://` origins that offer it, and for all gRPC calls.
     #[serde(default)]
     #[schemars(extend("x-manual" = "#origins"))]
     pub http2: bool,
@@ -101,6 +101,11 @@ pub struct SiteConfig {
     #[serde(default = "number::<OBJECT_BYTES_MAX>", deserialize_with = "amounts::bytes")]
     #[schemars(range(min = 1))]
     pub max_object_bytes: u64,
+    /// Largest request body; larger ones get 413. 0 is no limit.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[serde(deserialize_with = "amounts::bytes")]
+    #[schemars(extend("default" = 0))]
+    pub max_upload_bytes: u64,
     /// Headers that replace `Cache-Control` and `Expires`. The first valid one applies.
     #[serde(default = "rules::targeted")]
     #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
@@ -151,7 +156,7 @@ pub struct SiteConfig {
     #[serde(default)]
     pub request_headers: HeadersConfig,
     /// Headers to `set` and `remove` in responses to clients, with the same exceptions as in
-    /// requests.
+    /// requests. Errors get no lifetime from them.
     #[serde(default)]
     pub response_headers: HeadersConfig,
     /// Compression of cached responses; none by default.
@@ -238,10 +243,10 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "#credentials-for-the-origin", "x-uses-secrets" = true))]
     pub credentials: CredentialsConfig,
-    /// Rules with a `prefix` or `glob` that override `bypass`, `ttl`, `key`, `cookies`, the origin
-    /// and headers. The first match applies.
+    /// Rules with a `prefix` or `glob` that override the site's keys. The first match applies.
     #[serde(default)]
     #[schemars(length(max = 64))]
+    #[schemars(extend("x-manual" = "#path-rules"))]
     pub path: Vec<PathConfig>,
 }
 

@@ -11,17 +11,21 @@ use http::header::ACCEPT_ENCODING;
 
 use super::hop::members;
 
+const WEIGHT_MAX: u16 = 1_000;
 const GZIP: &[u8] = b"gzip";
 const IDENTITY: &[u8] = b"identity";
 
 /// Whether the request explicitly accepts gzip.
 pub(crate) fn names_gzip(request: &HeaderMap) -> bool {
-    weight(request, GZIP) == Some(true)
+    weight(request, GZIP) > Some(0)
 }
 
-/// Whether the request explicitly accepts the coding `name`.
-pub(crate) fn names_coding(request: &HeaderMap, name: &str) -> bool {
-    weight(request, name.as_bytes()) == Some(true)
+/// The request's weight for a coding, unless it refuses that coding or prefers plain bytes. `*`
+/// selects a coding only for a client that refuses plain bytes.
+pub(crate) fn preference(request: &HeaderMap, name: &str) -> Option<u16> {
+    let (any, plain) = (weight(request, b"*"), weight(request, IDENTITY));
+    let own = weight(request, name.as_bytes()).or(any.filter(|_| plain == Some(0)))?;
+    (own > 0 && own >= plain.or(any).unwrap_or(0)).then_some(own)
 }
 
 /// The codings in a `Content-Encoding` value, without `identity`.
@@ -35,27 +39,27 @@ pub(crate) fn accepts(request: &HeaderMap, content_encoding: &[u8]) -> bool {
     let any = weight(request, b"*");
     let mut codings = codings(content_encoding).peekable();
     match codings.peek() {
-        None => weight(request, IDENTITY).or(any).unwrap_or(true),
-        Some(_) => codings.all(|coding| weight(request, coding).or(any) == Some(true)),
+        None => weight(request, IDENTITY).or(any) != Some(0),
+        Some(_) => codings.all(|coding| weight(request, coding).or(any) > Some(0)),
     }
 }
 
-/// Whether the request accepts the coding `name`; `None` if it does not mention the coding.
-fn weight(request: &HeaderMap, name: &[u8]) -> Option<bool> {
+/// The weight of the coding `name` in thousandths; `None` if the request does not mention it.
+fn weight(request: &HeaderMap, name: &[u8]) -> Option<u16> {
     members(request, &ACCEPT_ENCODING).find_map(|member| {
         let mut parts = member.split(|byte| *byte == b';');
         let named = parts.next().map(canonical)?;
-        named.eq_ignore_ascii_case(name).then(|| parts.all(is_above_zero))
+        named
+            .eq_ignore_ascii_case(name)
+            .then(|| parts.filter_map(parse_weight).min().unwrap_or(WEIGHT_MAX))
     })
 }
 
-/// Whether a parameter leaves its coding acceptable: false for a weight of zero or a malformed
-/// weight.
-fn is_above_zero(parameter: &[u8]) -> bool {
-    match parameter.trim_ascii() {
-        [b'q' | b'Q', b'=', weight @ ..] => weight.iter().any(|b| (b'1'..=b'9').contains(b)),
-        _ => true,
-    }
+/// Parses the parameter `q`. A malformed weight is 0.
+fn parse_weight(parameter: &[u8]) -> Option<u16> {
+    let [b'q' | b'Q', b'=', weight @ ..] = parameter.trim_ascii() else { return None };
+    let weight = str::from_utf8(weight).ok().and_then(|it| it.parse::<f64>().ok()).unwrap_or(0.0);
+    Some((weight.clamp(0.0, 1.0) * f64::from(WEIGHT_MAX)).round() as u16)
 }
 
 /// Removes white space and the obsolete prefix `x-` from a coding's name (RFC 9110 section 8.4.1).

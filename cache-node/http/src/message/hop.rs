@@ -122,9 +122,23 @@ pub trait HeaderLookup {
 
     /// Whether the body is HTML, and so may be a login page.
     fn is_html(&self) -> bool {
-        const HTML: &[u8] = b"text/html";
-        let start = self.value("content-type").and_then(|kind| kind.get(..HTML.len()));
-        start.is_some_and(|start| start.eq_ignore_ascii_case(HTML))
+        self.has_type_prefix("text/html")
+    }
+
+    /// Whether the body is a stream of server-sent events.
+    fn is_event_stream(&self) -> bool {
+        self.has_type_prefix("text/event-stream")
+    }
+
+    /// Whether this is a gRPC call or its response, which need HTTP/2. gRPC-Web does not.
+    fn is_grpc(&self) -> bool {
+        self.has_type_prefix("application/grpc") && !self.has_type_prefix("application/grpc-web")
+    }
+
+    /// Whether `Content-Type` begins with `prefix`, in any letter case.
+    fn has_type_prefix(&self, prefix: &str) -> bool {
+        let start = self.value("content-type").and_then(|kind| kind.get(..prefix.len()));
+        start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
     }
 }
 

@@ -10,6 +10,8 @@
 //! | `resume` | continues an interrupted transfer from an origin |
 //! | `digest` | SHA-256 digests in URLs and headers |
 //! | `codings` | the content codings that a client accepts |
+//! | `preflight` | CORS preflights |
+//! | `store_headers` | the headers by which object stores select bytes or versions |
 
 pub mod chain;
 pub(crate) mod codings;
@@ -17,5 +19,7 @@ pub mod cookies;
 pub mod date;
 pub mod digest;
 pub mod hop;
+pub mod preflight;
 pub mod range;
 pub mod resume;
+pub mod store_headers;

@@ -5,6 +5,7 @@
 //! multipart section, are merged (section 14.2), so that no byte is sent twice. If the length is
 //! unknown, ranges are ignored.
 
+use std::fmt::Display;
 use std::ops::Range;
 
 use http::HeaderMap;
@@ -12,8 +13,8 @@ use http::HeaderMap;
 use super::hop::retain;
 
 /// Longest `Range` header that is evaluated, in bytes.
-const RANGE_BYTES_MAX: usize = 512;
-/// Most ranges of a request; a request with more receives the whole body.
+const RANGE_BYTES_MAX: usize = 64 * 1024;
+/// Most ranges of a response. More are sent as one range that covers them all.
 pub const RANGES_MAX: usize = 16;
 /// Longest gap between two ranges that are merged, in bytes.
 const GAP_BYTES: u64 = 80;
@@ -57,11 +58,24 @@ pub fn select(range: Option<&[u8]>, length: Option<u64>) -> RangeSelection {
             }
             RangeSpec::From { .. } | RangeSpec::Suffix(0) => {}
         }
+        if specs.len() > RANGES_MAX
+            && let [one, other] = &wanted[..]
+        {
+            let covering = one.start.min(other.start)..one.end.max(other.end);
+            add(&mut wanted, covering);
+        }
     }
     if wanted.len() > 1 {
         return RangeSelection::Several(wanted);
     }
     wanted.pop().map_or(RangeSelection::Unsatisfiable, RangeSelection::Bytes)
+}
+
+/// The one range of a header, if it does not count from the end of the body. An open range ends at
+/// `u64::MAX`.
+pub fn parse_single(range: &[u8]) -> Option<Range<u64>> {
+    let [RangeSpec::From { first, last }] = parse(range)?[..] else { return None };
+    Some(first..last.map_or(u64::MAX, |last| last.saturating_add(1)))
 }
 
 /// Adds a range and merges it with those that it overlaps or nearly touches.
@@ -94,7 +108,7 @@ fn parse(text: &[u8]) -> Option<Vec<RangeSpec>> {
     let members = set.split(',').map(|member| member.trim_matches(blank));
     let specs: Option<Vec<_>> =
         members.filter(|member| !member.is_empty()).map(parse_one).collect();
-    specs.filter(|asked| (1..=RANGES_MAX).contains(&asked.len()))
+    specs.filter(|asked| !asked.is_empty())
 }
 
 fn parse_one(text: &str) -> Option<RangeSpec> {
@@ -119,7 +133,7 @@ fn position(digits: &str) -> Option<u64> {
 }
 
 /// Formats the `Content-Range` of a `206`; `range` must not be empty.
-pub fn content_range(range: &Range<u64>, length: u64) -> String {
+pub fn content_range(range: &Range<u64>, length: impl Display) -> String {
     format!("bytes {}-{}/{length}", range.start, range.end.saturating_sub(1))
 }
 
@@ -240,7 +254,13 @@ mod tests {
         );
         let many = |count: usize| format!("bytes={}", vec!["0-1"; count].join(","));
         assert_eq!(select_range(&many(RANGES_MAX)), RangeSelection::Bytes(0..2));
-        assert_eq!(select_range(&many(RANGES_MAX + 1)), RangeSelection::Whole);
+        assert_eq!(select_range(&many(RANGES_MAX + 1)), RangeSelection::Bytes(0..2));
+        let apart: Vec<_> = (1..=500).rev().map(|at| format!("{at}000-{at}009")).collect();
+        let apart = format!("bytes={}", apart.join(","));
+        assert_eq!(
+            select(Some(apart.as_bytes()), Some(900_000)),
+            RangeSelection::Bytes(1_000..500_010)
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 
 use crate::config::credentials::request::is_override_name;
-use crate::message::hop;
+use crate::message::{hop, store_headers};
 use crate::site::Site;
 
 /// Headers that select a representation, trace the request or detect loops. Ranges and conditions
@@ -38,6 +38,7 @@ pub fn headers_with_secret(site: &Site, client: &HeaderMap) -> HeaderMap {
     hop::retain(&mut headers, |name| {
         hop::conditional().chain(FORWARDED_WITH_SECRET).any(|known| name == known)
             || name == COOKIE
+            || store_headers::is_selector(name)
             || is_keyed(name)
     });
     site.key.keep_keyed_cookies(&mut headers);

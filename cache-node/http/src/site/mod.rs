@@ -23,10 +23,11 @@ use crate::config::forwarded::{self, ForwardedRules};
 use crate::config::hosts::{HostList, LinkHosts};
 use crate::config::key_rules::{self, KeyRules};
 use crate::config::options::{self, HEALTH_FORM, HeaderEdits, InParts, PathConfig, TTL_S_MAX};
-use crate::config::registry_routes;
+use crate::config::registry_routes::{self, ListedRegistry};
 use crate::config::routing::OriginRouting;
 use crate::config::rules::{self, CachingRules, LifetimeMode};
 use crate::config::signed_urls::check_signed_urls;
+use crate::message::store_headers;
 use crate::uri::address::{canonical, host_is_valid, parse_origin};
 use registries::{MirroredRegistry, SelectedRegistry};
 
@@ -85,6 +86,8 @@ pub struct Site {
     pub purge: PurgeRules,
     /// The limits for each client.
     pub limits: ClientLimitRules,
+    /// Tells the budget of a path rule from the site's.
+    own_budget: Option<String>,
     /// How origins are told about clients.
     pub forwarded: ForwardedRules,
     /// Timeout for a connection to the origin.
@@ -146,6 +149,11 @@ impl Site {
     /// Whether the origin decides which clients may read stored content.
     pub fn origin_authorizes(&self) -> bool {
         self.access == Access::Origin
+    }
+
+    /// Stamps the settings, and derives those for registries and digests from them.
+    fn with_variants(self, registries: Vec<ListedRegistry>) -> Self {
+        self.with_stamp().with_registries(registries).with_digests()
     }
 
     /// Stamps the finished settings.
@@ -212,15 +220,16 @@ impl Site {
 
     /// Whether a request with these headers bypasses the cache.
     pub fn bypasses(&self, headers: &HeaderMap) -> bool {
-        self.bypass || self.cookies.bypasses(headers)
+        self.bypass || self.cookies.bypasses(headers) || store_headers::needs_store(headers)
     }
 
-    /// Whether a request bypasses the cache only because of how it spells its path or a cookie.
+    /// Whether a request bypasses the cache only because of how it spells its path or a cookie,
+    /// or because of a header for object stores.
     pub fn bypasses_only_by_spelling(&self, headers: &HeaderMap) -> bool {
         let is_by_spelling = if self.bypass {
             self.is_bypass_implied
         } else {
-            self.cookies.resembles_dropped_cookie(headers)
+            self.cookies.resembles_dropped_cookie(headers) || store_headers::needs_store(headers)
         };
         is_by_spelling && !self.cookies.has_bypass_cookie(headers)
     }
@@ -277,9 +286,8 @@ fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
         faults.add("hosts", pattern, "write a host name without port, \"*.example.com\", or \"*\"");
     }
     check_signed_urls(&config, faults);
-    check_error_pages(&config.error_pages, faults);
-    config.compress.check(config.access, faults);
-    let built = build(&config, None, faults);
+
+    let built = build(&config, None, faults).map(|(site, listed)| site.with_variants(listed));
     let paths = path_rules::read_path_rules(&config, built.as_ref(), faults);
     let site = built.filter(|_| faults.errors.len() == before)?;
     Some(Site { paths, ..site })
@@ -363,7 +371,11 @@ fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
 }
 
 /// Validates the site without its path rules, or the settings that result from `rule`.
-fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors) -> Option<Site> {
+fn build(
+    config: &SiteConfig,
+    rule: Option<&PathConfig>,
+    faults: &mut SiteErrors,
+) -> Option<(Site, Vec<ListedRegistry>)> {
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
     check_tables(config, faults);
@@ -417,6 +429,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         response_headers,
         purge,
         limits: faults.unwrap_or_record_key(read_client_limits(&config.client_limits)),
+        own_budget: None,
         forwarded,
         connect_timeout: Duration::from_millis(config.connect_timeout_ms),
         first_byte_timeout: Duration::from_millis(config.first_byte_timeout_ms),
@@ -429,7 +442,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         tls: config.origin_tls.clone(),
         stamp: SiteStamp::default(),
     };
-    Some(site.with_stamp().with_registries(registries).with_digests())
+    Some((site, registries))
 }
 
 /// Checks the tables that a site uses as they are written.
@@ -440,6 +453,8 @@ fn check_tables(config: &SiteConfig, faults: &mut SiteErrors) {
     config.buffer.check(faults);
     config.origin_tls.check(faults);
     config.https.check(faults);
+    check_error_pages(&config.error_pages, faults);
+    config.compress.check(config.access, faults);
 }
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ pub(crate) enum RuleProtection {
     None,
     /// The rule only restricts what clients do with responses.
     Responses,
+    /// The rule has its own limits for clients or for the origin.
+    Limits,
     /// The rule limits what is shared or sent to the origin.
     Requests,
 }
@@ -61,7 +63,7 @@ pub(super) fn read_path_rules(
         return Vec::new();
     }
     let mut read = Vec::with_capacity(config.path.len());
-    for rule in &config.path {
+    for (position, rule) in config.path.iter().enumerate() {
         let paths = match options::read_paths(rule) {
             Ok(paths) => paths,
             Err((value, remedy)) => {
@@ -71,14 +73,24 @@ pub(super) fn read_path_rules(
         };
         let mut rule_errors = SiteErrors { site: config.name.clone(), errors: Vec::new() };
         let variant = build(&rule.apply_to(config), Some(rule), &mut rule_errors);
+        let variant = variant.map(|(mut variant, registries)| {
+            variant.limits.rule = rule.client_limits.as_ref().map(|_| position);
+            let has_other_origin = site.is_some_and(|site| site.first != variant.first);
+            let by_rule = rule.budget.map(|_| format!("{paths:?}"));
+            let owner = by_rule.or_else(|| has_other_origin.then(|| variant.origin()));
+            variant.own_budget =
+                owner.map(|it| format!("{:.16}", blake3::hash(it.as_bytes()).to_hex()));
+            variant.with_variants(registries)
+        });
         // Report errors in the site itself only once.
         rule_errors.errors.retain(|fault| !faults.errors.contains(fault));
         let own = rule_errors.errors.into_iter();
-        faults.errors.extend(own.map(|fault| SiteError { field: "path", ..fault }));
+        faults.errors.extend(own.map(move_into_rule));
         read.extend(variant.map(|variant| PathRule {
             paths,
             protection: match site {
                 Some(site) if variant.protects_more_than(site) => RuleProtection::Requests,
+                Some(site) if variant.has_other_limits_than(site) => RuleProtection::Limits,
                 Some(site) if variant.list_restrictions(site).count() > 0 => {
                     RuleProtection::Responses
                 }
@@ -90,6 +102,14 @@ pub(super) fn read_path_rules(
     read
 }
 
+/// Reports the error of a rule's key under `path`, and names the key unless the remedy does.
+fn move_into_rule(fault: SiteError) -> SiteError {
+    let SiteError { field, value, remedy, .. } = &fault;
+    let is_named = *field == "path" || remedy.contains(field);
+    let value = if is_named { value.clone() } else { format!("{field}: {value}") };
+    SiteError { field: "path", value, ..fault }
+}
+
 fn list_restricting_words(name: &HeaderName) -> &'static [&'static str] {
     RESTRICTING_HEADERS.iter().find(|(known, _)| name == known).map_or(&[], |(_, words)| words)
 }
@@ -99,8 +119,51 @@ impl Site {
     pub(crate) fn protects_more_than(&self, other: &Self) -> bool {
         (self.bypass && !other.bypass)
             || self.key != other.key
+            || self.set_cookie < other.set_cookie
+            || self.rules.targeted != other.rules.targeted
+            || other.config.follow.iter().any(|host| !self.config.follow.contains(host))
+            || (other.compress.is_enabled() && !self.compress.is_enabled())
             || self.cookies.removes_or_bypasses_more_than(&other.cookies)
             || self.request_headers.list_differences(&other.request_headers).next().is_some()
+    }
+
+    fn has_other_limits_than(&self, other: &Self) -> bool {
+        self.limits != other.limits
+            || self.budget != other.budget
+            || self.methods != other.methods
+            || self.max_upload_bytes != other.max_upload_bytes
+            || self.upgrade.protocols != other.upgrade.protocols
+    }
+
+    /// Takes over the limits of `other` where they are stricter, so that no spelling of a path evades
+    /// those of its rule.
+    fn tighten_limits(&mut self, other: &Self) {
+        let config = Arc::make_mut(&mut self.config);
+        let sizes = [config.max_upload_bytes, other.max_upload_bytes];
+        config.max_upload_bytes = sizes.into_iter().filter(|it| *it > 0).min().unwrap_or(0);
+        config.upgrade.protocols.retain(|name| other.upgrade.protocols.contains(name));
+        if other.first == self.first && other.budget.is_stricter_than(&config.budget) {
+            config.budget = other.budget;
+            self.own_budget.clone_from(&other.own_budget);
+        }
+        if other.limits.strictness() > self.limits.strictness() {
+            self.limits.clone_from(&other.limits);
+        }
+        if self.methods.is_empty() {
+            self.methods.clone_from(&other.methods);
+        } else {
+            self.methods.retain(|method| other.allows(method));
+            // An empty list would allow all methods.
+            self.is_ambiguous |= self.methods.is_empty();
+        }
+    }
+
+    /// The name under which this variant's requests to the origin are counted against `budget`.
+    pub fn budget_name(&self) -> String {
+        match &self.own_budget {
+            Some(own) => format!("{}#{own}", self.label()),
+            None => self.label().to_owned(),
+        }
     }
 
     /// Whether some path rule changes where requests go, or which of them share a response.
@@ -124,8 +187,8 @@ impl Site {
     }
 
     /// The variant for a path that an origin may read as one of any of the `candidates`. It has no
-    /// lifetimes of its own, and sends no header about which the candidates disagree. Its
-    /// responses have the restrictions of all candidates.
+    /// lifetimes of its own, and sends no header about which the candidates disagree. It has
+    /// the limits of all candidates, and its responses have their restrictions.
     pub(crate) fn for_uncertain_path(&self, bypass: bool, candidates: &[&Self]) -> Self {
         let negative_s = Default::default();
         let ttl = TtlConfig {
@@ -150,6 +213,7 @@ impl Site {
             ..self.clone()
         };
         for candidate in candidates {
+            site.tighten_limits(candidate);
             // What a rule sends to its own origin says nothing about the headers for this one.
             let is_rival = candidate.origin == self.origin;
             let differences = candidate.request_headers.list_differences(&self.request_headers);

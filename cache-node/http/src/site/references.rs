@@ -21,6 +21,10 @@ impl Site {
             return Some(Cow::Borrowed(reference));
         }
         let (scheme, authority, target) = split_reference(reference);
+        let is_public = authority.is_none_or(|named| named.eq_ignore_ascii_case(client_authority));
+        if is_public && self.routing.has_stripped_prefix(target) {
+            return Some(Cow::Borrowed(reference));
+        }
         let fragment = reference.find('#').map_or("", |at| &reference[at..]);
         let start = match authority {
             Some(authority) => self.find_own_base(client_authority, scheme, authority),

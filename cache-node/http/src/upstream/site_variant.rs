@@ -54,7 +54,7 @@ impl Site {
             (own.sets_more_than(other) && (is_by_suffix || !is_ordinary))
                 || (other.sets_more_than(own) && !is_ordinary)
         };
-        site.is_ambiguous =
+        site.is_ambiguous |=
             rules.into_iter().any(|it| variant(it).origin == chosen.origin && loses_header(it));
         Arc::new(site)
     }
@@ -105,7 +105,7 @@ impl PathRule {
         match self.protection {
             RuleProtection::None => self.paths.matches_reading(path),
             RuleProtection::Responses => self.paths.matches_loosely(path),
-            RuleProtection::Requests => {
+            RuleProtection::Limits | RuleProtection::Requests => {
                 self.paths.matches_loosely(path) || self.paths.matches_without_slash(path)
             }
         }

@@ -16,7 +16,7 @@ fn expected_coding<'a>(history: &'a RunHistory, client: &ClientExchange) -> Opti
 }
 
 /// Only whole responses are compressed, in the site's preferred coding, with `Vary`, and with a
-/// strong `ETag` that names no other bytes.
+/// weak `ETag` or one that names no other bytes.
 pub(super) fn check_compressed_responses(history: &RunHistory) -> Vec<RuleViolation> {
     let (mut violations, mut digests) = (Vec::new(), HashMap::new());
     for client in &history.events.clients {
@@ -31,7 +31,11 @@ pub(super) fn check_compressed_responses(history: &RunHistory) -> Vec<RuleViolat
             (expected_coding(history, client) == Some(coding), "a coding that was not agreed"),
             (client.response.status == 200, "a compressed range or error"),
             (vary.contains("accept-encoding"), "a compressed response without Vary"),
-            (etag.starts_with('"') && etag.contains(coding) && is_unique, "an ETag of other bytes"),
+            (
+                etag.starts_with("W/")
+                    || (etag.starts_with('"') && etag.contains(coding) && is_unique),
+                "an ETag of other bytes",
+            ),
         ];
         let broken = rules.into_iter().filter(|(holds, _)| !holds);
         violations.extend(broken.map(|(_, rule)| RuleViolation::certain(rule, client.to_string())));

@@ -35,7 +35,7 @@ impl<'a> PageSettings<'a> {
     }
 
     /// The rule's value of a key, or else the site's.
-    fn get(self, key: &str) -> &'a Value {
+    pub(super) fn get(self, key: &str) -> &'a Value {
         SiteRules(self.site).for_path(self.select_path(), key)
     }
 

@@ -52,9 +52,10 @@ fn find_markers(response: &WireResponse) -> Vec<FoundMarker> {
 fn is_published(marker: &FoundMarker, site: &Value, path: &str) -> bool {
     let is_accounts = [mark_person(Person::Site).as_str(), MEMBERS_MARKER].contains(&&*marker.text);
     let is_guests = marker.text.contains("guest");
+    let set_cookie = PageSettings { site, path }.get("set_cookie");
     // `store` shares cookies. `strip` shares the page that came with a guest's cookie.
-    (site["set_cookie"] == "store" && (marker.is_in_cookie || is_guests))
-        || (site["set_cookie"] == "strip" && is_guests && !marker.is_in_cookie)
+    (set_cookie == "store" && (marker.is_in_cookie || is_guests))
+        || (set_cookie == "strip" && is_guests && !marker.is_in_cookie)
         || (is_accounts && PageSettings { site, path }.is_open_to_everyone())
 }
 

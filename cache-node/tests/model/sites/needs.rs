@@ -24,7 +24,7 @@ pub(super) fn must_give_hits(settings: PageSettings<'_>, page: &Page, round: usi
     has_lifetime
         && site["access"] != "origin"
         && !settings.bypasses()
-        && site["max_object_bytes"].as_u64().is_none_or(|bytes| bytes > 1000)
+        && settings.get("max_object_bytes").as_u64().is_none_or(|bytes| bytes > 1000)
 }
 
 /// One event of a run, and those before it.

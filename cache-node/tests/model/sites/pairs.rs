@@ -51,12 +51,12 @@ const EXCLUDED_PAIRS: &[ExcludedPair] = &[
     },
     ExcludedPair {
         one: &["access"],
-        other: &["compress", "credentials.everyone_may_read"],
+        other: &["compress", "path[].compress", "credentials.everyone_may_read"],
         reason: "Shoal refuses these keys with access = \"origin\"",
     },
     ExcludedPair {
         one: &["episode Network", "episode Sitemap"],
-        other: &["compress", "credentials.everyone_may_read"],
+        other: &["compress", "path[].compress", "credentials.everyone_may_read"],
         reason: "these episodes need access = \"origin\", with which Shoal refuses these keys",
     },
     ExcludedPair {
@@ -68,6 +68,11 @@ const EXCLUDED_PAIRS: &[ExcludedPair] = &[
         one: MIRROR_KEYS,
         other: &["path[].origin", "episode Sitemap"],
         reason: "Shoal refuses a rule's own origin on a site with registries",
+    },
+    ExcludedPair {
+        one: &["client_limits.requests_per_s"],
+        other: &["client_limits.requests_per_min"],
+        reason: "Shoal refuses two rates for the same requests",
     },
     ExcludedPair {
         one: &["host_header"],

@@ -193,10 +193,27 @@ fn add_needed_keys(site: &mut Value) {
     if site["signed_urls"].is_object() {
         set_default(&mut site["signed_urls"]["keys"], json!(["signing-a"]));
     }
-    if site["compress"].is_object() {
-        set_default(&mut site["compress"]["codings"], json!(["gzip"]));
+    add_needed_rule_keys(site);
+    site.get_mut("path")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+        .for_each(add_needed_rule_keys);
+}
+
+/// The same for the tables that sites and rules have in common.
+fn add_needed_rule_keys(table: &mut Value) {
+    if table["compress"].is_object() {
+        set_default(&mut table["compress"]["codings"], json!(["gzip"]));
     }
-    if site["client_limits"].is_object() && site["client_limits"]["misses_per_s"].is_null() {
-        set_default(&mut site["client_limits"]["requests_per_s"], json!(1000));
+    let limits = &table["client_limits"];
+    if limits.is_object()
+        && limits["misses_per_s"].is_null()
+        && limits["requests_per_min"].is_null()
+    {
+        set_default(&mut table["client_limits"]["requests_per_s"], json!(1000));
+    }
+    if table["budget"]["wait_ms"].is_number() {
+        set_default(&mut table["budget"]["max_pause_s"], json!(5));
     }
 }

@@ -7,6 +7,7 @@
 //! Invariants: nothing waits, and locks are held only to copy a pointer or headers. [`find`] alone
 //! decides which hits take a fast path; anything unusual takes the general one.
 
+use std::borrow::Cow;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -60,6 +61,10 @@ pub(crate) fn serialized_response<R: ReadPath>(
     edge: &Edge<R>,
     request: &RequestParts<'_>,
 ) -> Option<(SerializedHead, Bytes)> {
+    // Settling may have turned another header into a range.
+    if matches!(&request.headers, Cow::Owned(changed) if !wants_all(changed)) {
+        return None;
+    }
     let now_ms = clock::unix_ms();
     let hit = find(edge, request, now_ms).ok()?;
     let head =

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `hit` | hits in memory |
 //! | `health` | health checks of load balancers |
+//! | `pass` | requests that do not use the cache |
 //! | `purge` | the methods `PURGE` and `BAN` |
 //! | `recorded` | responses of sites that record names |
 //! | `tunnel` | connections that switch to another protocol |
@@ -13,6 +14,7 @@
 pub(super) mod health;
 pub(super) mod hit;
 pub(super) mod legacy_keys;
+pub(super) mod pass;
 pub(super) mod purge;
 pub(super) mod recorded;
 pub(super) mod stalled_bodies;

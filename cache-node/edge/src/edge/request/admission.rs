@@ -6,6 +6,7 @@
 
 use http::{HeaderValue, Method, StatusCode};
 use shoal_http::config::client_features::is_purge_method;
+use shoal_http::message::preflight::is_preflight;
 use shoal_http::site::Site;
 use shoal_http::upstream;
 
@@ -63,7 +64,7 @@ fn check_signature(
 ) -> Result<(), Refusal> {
     let (RequestParts { site, method, .. }, url) = (request, signed.url(request));
     let is_open = site.signed_urls.unsigned_prefixes.iter().any(|prefix| url.is_under(prefix));
-    if is_open || is_edge_purge(site, method) {
+    if is_open || is_edge_purge(site, method) || is_unsigned_preflight(request) {
         return Ok(());
     }
     let now_s = clock::wall_ms() / 1_000;
@@ -73,6 +74,11 @@ fn check_signature(
         return Err(Refusal::Status(StatusCode::FORBIDDEN, "a signature allows only reading"));
     }
     Ok(())
+}
+
+/// Whether the request is admitted without a signature, so that it must carry and get no content.
+pub(crate) fn is_unsigned_preflight(request: &RequestParts<'_>) -> bool {
+    request.site.signed_urls.is_enabled() && is_preflight(&request.method, &request.headers)
 }
 
 /// Whether the edge answers the request as a purge, which has its own authorisation.

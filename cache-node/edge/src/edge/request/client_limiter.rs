@@ -1,4 +1,5 @@
-//! Applies each site's `client_limits`, with one token bucket per site, client and limit.
+//! Applies each site's `client_limits`, with one token bucket per site or path rule, client and
+//! limit.
 //!
 //! Invariants: the table holds at most `2 * SHARDS * BUCKETS_MAX` buckets, in under 10 MB. When it is
 //! full, the clients that were seen longest ago are forgotten, so a full table never refuses anybody.
@@ -122,7 +123,10 @@ impl ClientLimiter {
             Some(client) => Some(site.limits.counted_address(client)?),
             None => request.connection_address,
         };
-        Some(Bucket { id: self.hasher.hash_one((site.name(), limit, client)), rate })
+        Some(Bucket {
+            id: self.hasher.hash_one((site.name(), site.limits.rule, limit, client)),
+            rate,
+        })
     }
 
     fn take_token(&self, bucket: Bucket) -> bool {
@@ -143,7 +147,7 @@ impl ClientLimiter {
     /// Counts a request over a limit, and refuses it unless the site only counts.
     fn count_excess(&self, site: &Site, limit: ClientLimit) -> Result<(), Refusal> {
         self.metrics.count_for_site(site.label(), |it| it.limited[limit as usize].inc());
-        if site.client_limits.count_only { Ok(()) } else { Err(Refusal::Limited(limit)) }
+        if site.limits.count_only { Ok(()) } else { Err(Refusal::Limited(limit)) }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use http::Version;
+use http::{Request, Version};
 use shoal_http::keys::key::purged_keys;
 use shoal_http::upstream::{self, RequestPolicy};
 use shoal_proto::ObjectKey;
@@ -11,6 +11,7 @@ use shoal_proto::ObjectKey;
 use super::settled::{RequestParts, SettledRequest};
 use crate::edge::Edge;
 use crate::edge::transport::connection::ClientConnection;
+use crate::edge::transport::upload::ClientUpload;
 use crate::fetch::{Interims, OriginRequest, RequestBody};
 
 /// A client's request. It dereferences to the parts of its final form.
@@ -18,6 +19,8 @@ pub(crate) struct ClientRequest {
     settled: SettledRequest<'static>,
     pub(crate) policy: Arc<RequestPolicy>,
     pub(crate) version: Version,
+    /// Receives informational responses, if the client understands them.
+    pub(crate) interims: Option<Interims>,
     pub(crate) connection: Arc<ClientConnection>,
 }
 
@@ -32,11 +35,19 @@ impl Deref for ClientRequest {
 impl ClientRequest {
     pub(crate) fn new(
         settled: SettledRequest<'_>,
-        version: Version,
+        incoming: &Request<ClientUpload>,
         connection: &Arc<ClientConnection>,
     ) -> Self {
         let policy = upstream::classify(&settled.site, &settled.target, &settled.headers).into();
-        Self { settled: settled.into_owned(), policy, version, connection: Arc::clone(connection) }
+        let version = incoming.version();
+        let interims = incoming.body().open_interims(version);
+        Self {
+            settled: settled.into_owned(),
+            policy,
+            version,
+            interims,
+            connection: Arc::clone(connection),
+        }
     }
 
     /// Builds the origin request for a request that does not use the cache.
@@ -52,9 +63,11 @@ impl ClientRequest {
         }
     }
 
-    /// Receives informational responses, if the client understands them.
-    pub(crate) fn interims(&self) -> Option<Interims> {
-        (self.version == Version::HTTP_11).then(Interims::default)
+    /// Waits for `response`, while informational responses go to the client.
+    pub(crate) fn relay_interims<F: Future>(&self, response: F) -> impl Future<Output = F::Output> {
+        // An HTTP/2 stream sends its own.
+        let interims = self.interims.clone().filter(|_| self.version < Version::HTTP_2);
+        self.connection.interim_writer.relay(interims, response)
     }
 
     /// The keys that a purge of a URL of this site covers.

@@ -15,7 +15,7 @@ use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::keys::key::{request_key, spelled_key};
 use shoal_http::message::digest::UrlDigest;
-use shoal_http::message::hop;
+use shoal_http::message::{hop, store_headers};
 use shoal_http::request_headers::{RoutedRequest, has_forwarded_header_in_key};
 use shoal_http::site::Site;
 use shoal_http::uri::address::normalize_authority;
@@ -123,10 +123,12 @@ impl<'a> SettledRequest<'a> {
             let bare = RequestedUrl::new(front, &target).bare_target();
             signed.target = bare.map(|bare| std::mem::replace(&mut target, Cow::Owned(bare)));
         }
+        let is_read = matches!(*method, Method::GET | Method::HEAD);
+        if is_read {
+            store_headers::translate_selectors(&mut headers);
+        }
         // No spelling may let a client use the site's secret with parameters outside the key.
-        if matches!(*method, Method::GET | Method::HEAD)
-            && site.credentials.is_open_to_all()
-            && site.bypasses_only_by_spelling(&headers)
+        if is_read && site.credentials.is_open_to_all() && site.bypasses_only_by_spelling(&headers)
         {
             target = Cow::Owned(site.key.target(&target).into_owned());
         }

@@ -13,10 +13,10 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, TRAILER};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 
 use super::access_log::PendingAccessEntry;
 use crate::edge::transport::connection::InFlightRequest;
+use crate::edge::transport::upload::ClientUpload;
 use crate::fetch::{BodyError, BodyStream, RequestBody, Trailers};
 use crate::metrics::BodyByteCounters;
 use crate::origin::IncomingBody;
@@ -165,7 +165,11 @@ impl Body for ClientBody {
 }
 
 /// Wraps a client's request body for forwarding to the origin.
-pub(crate) fn upload(body: Incoming, headers: &HeaderMap, silence_max: Duration) -> RequestBody {
+pub(crate) fn upload(
+    body: ClientUpload,
+    headers: &HeaderMap,
+    silence_max: Duration,
+) -> RequestBody {
     let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let trailers = Trailers::new(headers.get(TRAILER).cloned());
     let stream = IncomingBody::new(body, "client", silence_max, trailers.clone());

@@ -18,9 +18,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::HeaderMap;
-use http::header::{CONTENT_TYPE, EXPECT, TRAILER};
+use http::header::{EXPECT, TRAILER};
 use http_body::Body;
 use prometheus::IntGauge;
+use shoal_http::message::hop::HeaderLookup;
 use shoal_http::site::BufferConfig;
 use tokio::sync::mpsc;
 
@@ -202,8 +203,5 @@ fn drain(mut receiver: mpsc::Receiver<ReadAhead>) -> impl Stream<Item = Result<B
 
 /// Whether the message has one of the [`STREAMING_TYPES`].
 fn is_stream(headers: &HeaderMap) -> bool {
-    let media_type = headers.get(CONTENT_TYPE).map_or(&[][..], |value| value.as_bytes());
-    STREAMING_TYPES.iter().any(|prefix| {
-        media_type.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix.as_bytes()))
-    })
+    STREAMING_TYPES.iter().any(|prefix| headers.has_type_prefix(prefix))
 }

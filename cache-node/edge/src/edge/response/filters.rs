@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use shoal_http::caching::compression;
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::keys::tags;
@@ -49,7 +49,14 @@ trait Filter: Sync {
     }
 
     /// Edits the head of a response.
-    fn edit(&self, _site: &Site, _front: ClientEndpoint<'_>, _headers: &mut HeaderMap) {}
+    fn edit(
+        &self,
+        _site: &Site,
+        _front: ClientEndpoint<'_>,
+        _status: StatusCode,
+        _headers: &mut HeaderMap,
+    ) {
+    }
 
     /// Whether the edited head of a stored response depends on the client.
     fn edits_per_client(&self, _site: &Site, _head: &ObjectHead) -> bool {
@@ -97,7 +104,7 @@ fn rewrite_links(mut rewriter: LinkRewriter, body: BodyStream) -> BodyStream {
 struct RedirectHeaders;
 
 impl Filter for RedirectHeaders {
-    fn edit(&self, site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
+    fn edit(&self, site: &Site, front: ClientEndpoint<'_>, _: StatusCode, headers: &mut HeaderMap) {
         redirect::rewrite(site, front, headers);
     }
 
@@ -110,7 +117,7 @@ impl Filter for RedirectHeaders {
 struct StripPurgeTags;
 
 impl Filter for StripPurgeTags {
-    fn edit(&self, site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
+    fn edit(&self, site: &Site, front: ClientEndpoint<'_>, _: StatusCode, headers: &mut HeaderMap) {
         tags::edit_response(site, front.address, headers);
     }
 
@@ -123,8 +130,14 @@ impl Filter for StripPurgeTags {
 struct SiteHeaders;
 
 impl Filter for SiteHeaders {
-    fn edit(&self, site: &Site, _: ClientEndpoint<'_>, headers: &mut HeaderMap) {
-        site.response_headers.apply(headers);
+    fn edit(
+        &self,
+        site: &Site,
+        _: ClientEndpoint<'_>,
+        status: StatusCode,
+        headers: &mut HeaderMap,
+    ) {
+        site.response_headers.apply_to_response(status, headers);
     }
 }
 
@@ -132,7 +145,7 @@ impl Filter for SiteHeaders {
 struct VaryByCoding;
 
 impl Filter for VaryByCoding {
-    fn edit(&self, site: &Site, _: ClientEndpoint<'_>, headers: &mut HeaderMap) {
+    fn edit(&self, site: &Site, _: ClientEndpoint<'_>, _: StatusCode, headers: &mut HeaderMap) {
         compression::add_vary(site, headers);
     }
 }
@@ -149,8 +162,13 @@ pub(crate) fn is_same_for_all(site: &Site, head: &ObjectHead) -> bool {
 }
 
 /// Edits the head of a response.
-pub(crate) fn edit(site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
-    FILTERS.iter().for_each(|filter| filter.edit(site, front, headers));
+pub(crate) fn edit(
+    site: &Site,
+    front: ClientEndpoint<'_>,
+    status: StatusCode,
+    headers: &mut HeaderMap,
+) {
+    FILTERS.iter().for_each(|filter| filter.edit(site, front, status, headers));
 }
 
 /// Transforms the body of a response, if any filter does.

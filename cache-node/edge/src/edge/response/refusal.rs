@@ -2,15 +2,13 @@
 
 use http::header::{LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
+use shoal_http::config::client_limits::TokenRate;
 use shoal_http::site::Site;
 
 use super::respond::Reply;
 use crate::edge::request::admission::Refusal;
 use crate::metrics::{ClientLimit, EdgeMetrics};
 use crate::signed_url::SignatureFault;
-
-/// Every limit allows at least one request per second, so a client has a token again by then.
-const RETRY_AFTER_S: u16 = 1;
 
 impl Refusal {
     /// Builds the response, before the site's filters, and counts a refused signature.
@@ -28,11 +26,12 @@ impl Refusal {
                 (Reply::refused(status, detail), None)
             }
             Self::Limited(limit) => {
-                let detail = match limit {
-                    ClientLimit::Requests => "too many requests",
-                    ClientLimit::Misses => "too many misses",
+                let (detail, rate) = match limit {
+                    ClientLimit::Requests => ("too many requests", site.limits.requests),
+                    ClientLimit::Misses => ("too many misses", site.limits.misses),
                 };
-                let header = (RETRY_AFTER, HeaderValue::from(RETRY_AFTER_S));
+                let header =
+                    (RETRY_AFTER, HeaderValue::from(rate.map_or(1, TokenRate::retry_after_s)));
                 (Reply::refused(StatusCode::TOO_MANY_REQUESTS, detail), Some(header))
             }
         };

@@ -17,8 +17,9 @@ use shoal_http::caching::conditional::{self, Preconditions};
 use shoal_http::config::client_features::accepts_trailers;
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::message::chain::ChainId;
-use shoal_http::message::hop;
+use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::message::range::{self, RangeSelection};
+use shoal_http::message::store_headers;
 use shoal_http::site::Site;
 use shoal_http::upstream;
 use shoal_proto::ObjectHead;
@@ -64,7 +65,7 @@ impl Reply {
     /// Sets the site of the request, and applies its filters to the head.
     pub(crate) fn filtered(mut self, site: Arc<Site>, front: ClientEndpoint<'_>) -> Self {
         self.describe_error(&site);
-        filters::edit(&site, front, self.response.headers_mut());
+        filters::edit(&site, front, self.response.status(), self.response.headers_mut());
         Self { site: Some(site), ..self }
     }
 
@@ -229,6 +230,7 @@ fn add_cache_headers(
     }
     // A stored id belongs to the earlier request that the origin answered.
     headers.remove(REQUEST_ID);
+    headers.remove(store_headers::AZURE_REQUEST_ID);
     append_member(headers, VIA, "1.1 shoal");
     append_member(headers, CACHE_STATUS, &cache_status(head, found, now_ms));
 }
@@ -269,7 +271,7 @@ pub(crate) fn serialize_hit_head(
     let (head, source) = (hit.manifest().head(), hit.source());
     let status = object_status(head);
     let mut headers = hit_headers(head, source, now_ms);
-    filters::edit(site, front, &mut headers);
+    filters::edit(site, front, status, &mut headers);
     if let Some(id) = chain_id {
         id.name_in_response(false, &mut headers);
     }
@@ -328,9 +330,10 @@ pub(crate) fn object(
     }
     let mut headers = hop::from_stored(&head.headers);
     add_cache_headers(&mut headers, &head, found, now_ms);
-    let (body, count) = match (requested_part(method, request_headers, &head), head.length) {
-        (RangeSelection::Bytes(wanted), Some(length)) => {
-            insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, length));
+    let (body, count) = match (requested_part(method, request_headers, &object), head.length) {
+        (RangeSelection::Bytes(wanted), length) => {
+            let total = length.map_or("*".to_owned(), |length| length.to_string());
+            insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, total));
             let count = wanted.end - wanted.start;
             (object.body(Some(wanted)), count)
         }
@@ -366,14 +369,20 @@ pub(crate) fn object(
 
 /// The requested part. Ranges apply only to `GET` and `200`, after all other preconditions (RFC
 /// 9110 section 14.2).
-fn requested_part(method: &Method, headers: &HeaderMap, head: &ObjectHead) -> RangeSelection {
+fn requested_part(method: &Method, headers: &HeaderMap, object: &FetchedObject) -> RangeSelection {
+    let head = &object.head;
     let mut ranges = headers.get_all(RANGE).iter();
     let wanted = ranges.next().map(HeaderValue::as_bytes);
     let ignored = *method != Method::GET
         || head.status != 200
         || ranges.next().is_some()
         || !conditional::range_applies(headers, head);
-    if ignored { RangeSelection::Whole } else { range::select(wanted, head.length) }
+    match &object.grown_range {
+        _ if ignored || wanted.is_none() => RangeSelection::Whole,
+        Some(range) => RangeSelection::Bytes(range.clone()),
+        None if store_headers::refuses_ranges(head) => RangeSelection::Unsatisfiable,
+        None => range::select(wanted, head.length),
+    }
 }
 
 /// Builds the response from the result of the read path or the origin.
@@ -397,7 +406,10 @@ fn passed(request: &ClientRequest, response: OriginResponse, why: ForwardReason)
     append_member(&mut headers, VIA, "1.1 shoal");
     append_member(&mut headers, CACHE_STATUS, &cache_status);
     set_content_length(&mut headers, status, length);
-    if is_bodyless(&request.method, status) {
+    // gRPC clients accept a status in the head only if the head ends the stream.
+    if is_bodyless(&request.method, status)
+        || (headers.is_grpc() && headers.contains_key("grpc-status"))
+    {
         return Reply::new(status, headers, ClientBody::empty(), ResponseSource::Pass);
     }
     let mut body = ClientBody::stream(body, length);

@@ -182,3 +182,41 @@ async fn count_only_counts_and_serves() {
         assert!((1..100).contains(&site.read_counter(&series)), "{limit}");
     }
 }
+
+#[tokio::test]
+async fn a_preflight_needs_no_signature_and_gets_no_content() {
+    let site = GuardedSite::start(SIGNED).await;
+    let head = "OPTIONS /film HTTP/1.1\r\nHost: a.test\r\nOrigin: http://b.test\r\n";
+    assert_eq!(site.rig.send(&format!("{head}\r\n")).await.status(), 403);
+    let answer = site.rig.send(&format!("{head}Access-Control-Request-Method: GET\r\n\r\n")).await;
+    assert_eq!((answer.status(), answer.body(), answer.header("cache-control")), (200, "", None));
+}
+
+#[tokio::test]
+async fn no_spelling_evades_the_limits_of_a_path() {
+    let site = GuardedSite::start(
+        "path = [{ prefix = '/login', client_limits.requests_per_min = 1, \
+         client_limits.burst_s = 120 }, { prefix = '/form/', max_upload_bytes = 4 }, \
+         { prefix = '/files/', methods = ['GET'] }]",
+    )
+    .await;
+    let post = async |path: &str| {
+        site.rig
+            .send(&format!(
+                "POST {path} HTTP/1.1\r\nHost: a.test\r\nContent-Length: 5\r\n\r\n12345"
+            ))
+            .await
+    };
+    assert_eq!([post("/login").await.status(), post("/login").await.status()], [200, 200]);
+    assert_eq!(post("/login").await.header("retry-after"), Some("60"));
+    for (name, status) in [("login", 429), ("form/a", 413), ("files/a", 405), ("other", 200)] {
+        for path in [
+            format!("/{name}"),
+            format!("//{name}"),
+            format!("/a/..%2F{name}"),
+            format!("/{}", name.to_uppercase()),
+        ] {
+            assert_eq!(post(&path).await.status(), status, "{path}");
+        }
+    }
+}

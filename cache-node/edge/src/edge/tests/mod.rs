@@ -15,6 +15,7 @@ mod forwarding;
 mod header_table;
 mod health;
 mod hostile;
+mod http2_calls;
 mod idle;
 mod interim;
 mod metrics_cost;

@@ -4,9 +4,8 @@
 //! h2 wakes the connection whenever a stream has something to send. For a stream that runs inline,
 //! that would poll the whole connection once more for nothing, and may wake another thread.
 //!
-//! Invariant: wake-ups are dropped only while a stream runs inline. hyper polls the connection
-//! after every stream that it starts, and that poll sees all events before it. Only a successful
-//! `CONNECT` would make hyper call the executor from another task, and the edge refuses `CONNECT`.
+//! Invariant: wake-ups are dropped only while a stream runs inline. The server polls the connection
+//! after every stream that it starts, and that poll sees all events before it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,8 +13,7 @@ use std::task::{Context, Wake, Waker};
 
 use crate::tasks::Tasks;
 
-/// hyper's executor for one connection.
-#[derive(Clone)]
+/// The executor for one connection.
 pub(crate) struct StreamExecutor(Arc<ExecutorState>);
 
 struct ExecutorState {
@@ -49,8 +47,9 @@ impl Wake for ExecutorState {
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
-    fn execute(&self, stream: F) {
+impl StreamExecutor {
+    /// Runs a stream inline as far as possible, and spawns the rest.
+    pub(crate) fn run(&self, stream: impl Future<Output = ()> + Send + 'static) {
         let mut stream = Box::pin(stream);
         self.0.runs_inline.store(true, Ordering::SeqCst);
         // No waker is needed: the spawned task polls the future again immediately.

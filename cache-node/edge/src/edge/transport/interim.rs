@@ -3,7 +3,7 @@
 //!
 //! Invariants: an informational response is written completely, after everything before it. The
 //! sender waits for that write, so that no final response can overtake it. It is neither stored nor
-//! merged into a final response. HTTP/2 is not supported, since hyper has no API for it.
+//! merged into a final response.
 
 use std::io;
 use std::pin::{Pin, pin};

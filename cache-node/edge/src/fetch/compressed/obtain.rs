@@ -5,7 +5,7 @@
 //! copy is kept even if it is no smaller than its original, so that no body is compressed twice.
 //! Without a session lease a node makes no copies.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{ObjectHead, ObjectId};
 use shoal_swarm::Live;
 use tokio::sync::Mutex as AsyncMutex;
+use tokio_util::sync::CancellationToken;
 
 use super::encode::compress_body;
 use crate::directory::AcquireOutcome;
@@ -42,11 +43,21 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
 /// The copies that this node is obtaining.
 #[derive(Default)]
 pub(crate) struct PendingCopies {
-    /// By the original's id.
-    running: Mutex<HashSet<(ObjectId, Coding)>>,
+    /// By the original's id. The token is cancelled when the attempt ends.
+    running: Mutex<HashMap<(ObjectId, Coding), CancellationToken>>,
     /// Held while a body is read and compressed: compression takes at most one core, and the
     /// memory for one body.
     encoder: AsyncMutex<()>,
+}
+
+impl PendingCopies {
+    /// Waits for the end of the running attempt to obtain a copy, if there is one.
+    pub(super) async fn wait_for_attempt(&self, original: ObjectId, coding: Coding) {
+        let ended = self.running.lock().get(&(original, coding)).cloned();
+        if let Some(ended) = ended {
+            ended.cancelled().await;
+        }
+    }
 }
 
 /// The result of one query of the key's home.
@@ -76,9 +87,12 @@ impl FetcherState {
         cause: &FetchRequest,
     ) {
         let id = (original.object_id(), coding);
+        let ended = CancellationToken::new();
         let is_new = self.may_compress(&original) && {
             let mut running = self.pending_copies.running.lock();
-            running.len() < PENDING_COPIES_MAX && running.insert(id)
+            running.len() < PENDING_COPIES_MAX
+                && !running.contains_key(&id)
+                && running.insert(id, ended.clone()).is_none()
         };
         if !is_new {
             return;
@@ -90,6 +104,7 @@ impl FetcherState {
         let inner = Arc::clone(self);
         self.tasks.spawn_until_stopped("compress", async move {
             let obtained = Box::pin(inner.obtain_copy(&original, coding, request)).await;
+            ended.cancel();
             if let Err(reason) = obtained {
                 tracing::info!(reason, "a response was not compressed");
                 drop(original);

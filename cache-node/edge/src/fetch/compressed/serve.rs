@@ -4,6 +4,7 @@
 //! which the caller has just found servable.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -12,13 +13,17 @@ use parking_lot::RwLock;
 use shoal_http::caching::compression;
 use shoal_http::config::compress::Coding;
 use shoal_http::site::Site;
-use shoal_proto::Manifest;
+use shoal_proto::{Manifest, ObjectHead};
+use shoal_swarm::Live;
 
 use crate::fetch::request::types::{ATTEMPTS_MAX, FetchRequest};
 use crate::fetch::response::fetched::Fetched;
 use crate::fetch::response::found::{FoundObject, LookupResult};
 use crate::fetch::{Fetcher, Hit};
 use crate::metrics::ResponseSource;
+
+/// The longest wait for a copy, after which the client gets plain bytes.
+const COPY_WAIT: Duration = Duration::from_secs(3);
 
 impl Fetcher {
     /// The hit that a request with these headers gets for `original`: its copy, or the original
@@ -35,12 +40,45 @@ impl Fetcher {
     }
 
     /// The copy that the request gets instead of `found`, if it wants one and this node has it. A
-    /// missing copy is obtained for later requests.
+    /// missing copy is obtained, but most requests do not wait for it.
     pub(crate) async fn find_compressed(
         &self,
         found: &FoundObject,
         request: &FetchRequest,
     ) -> Option<Fetched> {
+        if !compression::waits_for_copy(&request.headers) {
+            return self.serve_copy(found, request).await;
+        }
+        let waited = tokio::time::timeout(COPY_WAIT, self.wait_for_copy(found, request)).await;
+        self.serve_copy(&waited.ok()??, request).await
+    }
+
+    /// Waits until the original is stored, and its copy has been attempted. Returns the original.
+    async fn wait_for_copy(
+        &self,
+        found: &FoundObject,
+        request: &FetchRequest,
+    ) -> Option<FoundObject> {
+        let FetchRequest { site, headers, conditions, .. } = request;
+        let choose =
+            |head: &ObjectHead| compression::choose_coding(site, (headers, conditions), head);
+        let mut found = found.clone();
+        if let Some(_reading) = found.growing().filter(|live| live.is_storing()).map(Live::read) {
+            let length = found.head().length.or(Some(site.compress.min_bytes));
+            choose(&ObjectHead { length, ..found.head().clone() })?;
+            let stored = found.wait_until_stored().await.ok()?;
+            found = FoundObject::fetched_from(found.tier, stored, found.lookup);
+        }
+        let (coding, original) = (choose(found.head())?, found.clone().into_stored()?);
+        if self.inner.find_copy(&original, coding).await.is_none() {
+            let id = original.object_id();
+            self.inner.start_obtaining(original, coding, request);
+            self.inner.pending_copies.wait_for_attempt(id, coding).await;
+        }
+        Some(found)
+    }
+
+    async fn serve_copy(&self, found: &FoundObject, request: &FetchRequest) -> Option<Fetched> {
         let wishes = (&request.headers, &request.conditions);
         let coding = compression::choose_coding(&request.site, wishes, found.head())?;
         // An object that is still growing may never be requested again.

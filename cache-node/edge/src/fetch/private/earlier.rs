@@ -116,7 +116,14 @@ fn bare_head(request: &FetchRequest, length: u64, at_ms: u64) -> ObjectHead {
 
 fn with_body(head: ObjectHead, body: Bytes) -> Fetched {
     let (tier, lookup, body) = (ResponseSource::Memory, Lookup::Hit, BodySource::Whole(body));
-    Fetched::Object(FetchedObject { head: head.into(), tier, lookup, body, parts: None })
+    Fetched::Object(FetchedObject {
+        head: head.into(),
+        tier,
+        lookup,
+        body,
+        parts: None,
+        grown_range: None,
+    })
 }
 
 fn without_body(head: ObjectHead) -> Fetched {

@@ -3,11 +3,13 @@
 //! | module | purpose |
 //! |---|---|
 //! | `outline` | decides what is stored of the response to a range |
+//! | `growing` | ranges of an object that is still arriving |
 //! | `range_fill` | fills many parts from one response of the origin |
 //! | `parts` | assembles responses from parts |
 //! | `signed_range` | ranges that only their clients can request |
 //! | `partial_parts` | the ends of such ranges, which fill no whole part |
 
+mod growing;
 pub(super) mod outline;
 pub(super) mod partial_parts;
 pub(super) mod parts;

@@ -266,8 +266,13 @@ impl FlightJob {
         let received = parts::received_range(headers, length).filter(|(range, total)| {
             self.request.range.is_some() && self.request.ranges(*total) == [range.clone()]
         });
+        let is_growing = self.request.is_part_of_growing_segment(headers);
         let total = received.as_ref().map(|(_, total)| *total);
         let headers = classified.headers_of_whole(&self.request, total);
+        if is_growing && headers.is_some() {
+            self.send_range_to_client(classified.response);
+            return self.fetch_whole();
+        }
         let (Some((range, total)), Some(headers)) = (received, headers) else {
             self.inner.record_sharing(&self.request, status, classified.sharing);
             let reason = "a part that may not be stored";

@@ -34,6 +34,8 @@ pub struct FetchedObject {
     /// The connection's queue of zero-copy parts, if the kernel can send the body directly. The
     /// body then yields placeholders, whose bytes must not be inspected.
     pub(crate) parts: Option<PartQueue>,
+    /// The client's range, if it has arrived while the length is still unknown.
+    pub(crate) grown_range: Option<Range<u64>>,
 }
 
 /// Streams a range that another source has failed to send, or repeats that source's error.
@@ -51,7 +53,7 @@ impl From<Hit> for FetchedObject {
     fn from(hit: Hit) -> Self {
         let head = hit.manifest().shared_head();
         let body = BodySource::Whole(hit.body().clone());
-        Self { head, tier: hit.source(), lookup: Lookup::Hit, body, parts: None }
+        Self { head, tier: hit.source(), lookup: Lookup::Hit, body, parts: None, grown_range: None }
     }
 }
 
@@ -63,7 +65,14 @@ impl FetchedObject {
         lookup: Lookup,
         body: impl Fn(Option<Range<u64>>) -> BodyStream + Send + Sync + 'static,
     ) -> Self {
-        Self { head, tier, lookup, body: BodySource::Streams(Box::new(body)), parts: None }
+        Self {
+            head,
+            tier,
+            lookup,
+            body: BodySource::Streams(Box::new(body)),
+            parts: None,
+            grown_range: None,
+        }
     }
 
     /// The body, or the bytes of `range` (half open, within the length). A stream that ends early

@@ -167,13 +167,18 @@ impl FoundObject {
                 let backup = ChunkFetcher::new(inner.clone(), request, repairs_damage);
                 let body =
                     BodySource::Stored(Arc::new(StoredBody { object, chunk_fetcher: backup }));
-                FetchedObject { head, tier, lookup, body, parts: None }
+                FetchedObject { head, tier, lookup, body, parts: None, grown_range: None }
             }
             ObjectState::Growing(live) => {
                 if request.can_continue_copy() {
                     inner.flights.lend_request(&request);
                 }
-                let head = confirmed.unwrap_or_else(|| live.head().clone());
+                let mut head = confirmed.unwrap_or_else(|| live.head().clone());
+                if head.length.is_none()
+                    && let Some(LiveEnd::Done(stored)) = live.end()
+                {
+                    Arc::make_mut(&mut head).length = Some(stored.manifest().length());
+                }
                 let lookup = if live.is_storing() { lookup } else { Lookup::NotStored };
                 FetchedObject::new(head, tier, lookup, move |range| {
                     body::stream_growing(live.clone(), range)

@@ -4,7 +4,7 @@
 //!
 //! Readers are this node's clients, and nodes that follow the fill for their own clients. A node
 //! that takes a copy counts as a reader only once it has a client. Fills that no client started,
-//! such as background validations, always continue.
+//! such as background validations, always continue, and so do those that a lazy pull started.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use http::Method;
+
 use shoal_http::message::resume::is_nearly_complete;
 use shoal_proto::ChunkHash;
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 use shoal_swarm::{Live, Tail};
 
 use crate::fetch::flights::job::{FlightJob, FlightPurpose};
-use crate::fetch::request::types::{BodyStream, FetchRequest};
+use crate::fetch::request::types::BodyStream;
 
 /// How long a fill waits for readers who found it just before it ended.
 const LATE_READER_WAIT: Duration = Duration::from_millis(100);
@@ -28,23 +28,6 @@ pub(super) const UNREAD: &str = "the last reader has left";
 
 /// The offset at which a body ended, or why it failed.
 pub(crate) type BodyEnd = Result<u64, String>;
-
-impl FetchRequest {
-    /// Whether the client can read its range of a growing object now or soon.
-    pub(crate) async fn is_within_reach(&self, live: Option<&Arc<Live>>) -> bool {
-        let Some(live) = live else { return true };
-        let length = live.head().length.filter(|_| self.method == Method::GET);
-        let wanted = length.and_then(|length| self.requested_ranges(length));
-        let Some(first) = wanted.as_ref().and_then(|wanted| wanted.first()) else { return true };
-        let chunk = (first.start / u64::from(live.head().chunk_size)) as u32;
-        let _reading = live.read();
-        let mut progress = live.watch();
-        let reached = progress.wait_for(|progress| {
-            progress.end.is_some() || live.has_chunk(chunk) || live.tail_from(chunk, 0).is_some()
-        });
-        tokio::time::timeout(self.policy.range_wait, reached).await.is_ok()
-    }
-}
 
 impl FlightJob {
     /// Streams a body that begins at `part.start` into the growing object. Returns the offset at
@@ -81,6 +64,7 @@ impl FlightJob {
         if live.readers() > 0
             || !(self.serves_client() || is_read_copy)
             || is_nearly_complete(received, live.head().length)
+            || self.request.is_lazy_read(live)
         {
             return true;
         }

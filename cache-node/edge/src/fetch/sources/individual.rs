@@ -105,6 +105,12 @@ impl Fetcher {
             .iter()
             .any(|name| request.conditions.contains_key(name));
         if request.method != Method::GET || classified.storable.is_err() || has_preconditions {
+            if let Some(known) = known.filter(|it| request.is_superseded(it.head(), &classified)) {
+                // The next request then fills the new version.
+                let stored_ms = known.head().freshness.response_time_ms;
+                let is_same = move |head: &ObjectHead| head.freshness.response_time_ms == stored_ms;
+                self.inner.remove(request.key, is_same).await;
+            }
             return Ok(LookupResult::Origin(classified.response));
         }
         let (_, Some(flight)) = self.inner.flights.join(request.key, true) else {
@@ -148,6 +154,15 @@ impl Fetcher {
 }
 
 impl FetchRequest {
+    /// Whether a response that is passed through shows a shareable version other than the stored one.
+    fn is_superseded(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
+        let (status, headers, _) = classified.response.head();
+        self.method == Method::GET
+            && status.is_success()
+            && classified.headers_of_whole(self, None).is_some()
+            && conditional::merge_not_modified(&stored.headers, headers).is_none()
+    }
+
     /// Whether a `304` forbids what the stored copy allows: to serve it in an outage.
     fn ends_outage_use(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
         let merged = conditional::merge_not_modified(&stored.headers, &classified.response.headers);

@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
-use shoal_http::site::{OriginUrl, Site};
-use shoal_http::upstream::throttling::is_anonymous_read;
+use shoal_http::site::Site;
+use shoal_http::upstream::throttling::{PauseScopes, PausedPaths, is_anonymous_read};
 use shoal_tier::budget::Pauses;
 use tokio::sync::Notify;
 
@@ -73,11 +73,11 @@ impl std::fmt::Debug for PrioritySource {
     }
 }
 
-/// The budgets that this node has used, by the labels of their sites.
+/// The budgets that this node has used, by name.
 pub(crate) struct SiteBudgets {
     directory: Arc<Directory>,
     tasks: Tasks,
-    by_label: Mutex<HashMap<String, Arc<SiteBudget>>>,
+    by_name: Mutex<HashMap<String, Arc<SiteBudget>>>,
 }
 
 /// This node's part of one budget.
@@ -105,9 +105,14 @@ struct BudgetState {
     /// Pauses that upstreams requested from this node. Only these are reported, because a pause
     /// echoed back and forth would grow with each delay.
     own_pauses: Pauses,
+    paused_paths: PausedPaths,
 }
 
 impl BudgetState {
+    fn find_pause_ms(&self, now_ms: u64, scopes: &PauseScopes) -> u64 {
+        scopes.longest_pause_ms(|scope| self.pauses.remaining_ms(now_ms, scope))
+    }
+
     fn wake_next(&self) {
         if let Some(waker) = self.queue.waiting.values().next() {
             waker.notify_one();
@@ -147,14 +152,15 @@ impl SiteBudgets {
             // The home must not mistake the requests of a restarted node for delayed ones.
             let state = BudgetState { sequence: clock::unix_ms(), ..BudgetState::default() };
             Arc::new(SiteBudget {
-                name: site.label().to_owned(),
+                name: site.budget_name(),
                 created: clock::monotonic(),
                 state: Mutex::new(state),
                 renew_now: Notify::new(),
             })
         };
-        let label = site.label().to_owned();
-        let budget = Arc::clone(self.by_label.lock().entry(label).or_insert_with(create));
+
+        let budget =
+            Arc::clone(self.by_name.lock().entry(site.budget_name()).or_insert_with(create));
         let mut state = budget.state.lock();
         if state.queue.waiting.len() >= WAITING_MAX >> u8::from(is_background) {
             return None;
@@ -183,7 +189,7 @@ impl BudgetEntry {
     fn try_start(
         &mut self,
         is_background: bool,
-        upstreams: &[u64],
+        upstreams: &[PauseScopes],
         waker: &Arc<Notify>,
     ) -> Result<(), (OriginLimit, u64)> {
         let mut state = self.budget.state.lock();
@@ -191,7 +197,7 @@ impl BudgetEntry {
         let was_next = state.queue.waiting.keys().next() == Some(&self.ticket);
         let was_queued = state.queue.waiting.remove(&self.ticket).is_some();
         self.ticket.is_background = is_background;
-        let pauses = upstreams.iter().map(|upstream| state.pauses.remaining_ms(now_ms, *upstream));
+        let pauses = upstreams.iter().map(|scopes| state.find_pause_ms(now_ms, scopes));
         let started = match pauses.min().unwrap_or(0) {
             0 => {
                 state.queue.waiting.insert(self.ticket, Arc::clone(waker));
@@ -215,7 +221,7 @@ impl BudgetEntry {
         &mut self,
         site: &Site,
         priority: &PrioritySource,
-        upstreams: &[u64],
+        upstreams: &[PauseScopes],
     ) -> Result<(), (OriginLimit, u64)> {
         let (waker, wait_ms) = (Arc::new(Notify::new()), site.budget.wait_limit_ms());
         // No client waits for a background request, so it can outlast a longer burst.
@@ -244,17 +250,11 @@ impl BudgetEntry {
     }
 }
 
-/// Identifies an upstream in pauses, so that super-nodes learn no address.
-fn hash_upstream(origin: &OriginUrl) -> u64 {
-    let hash = blake3::hash(origin.to_string().as_bytes());
-    hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
-}
-
 impl OriginClient {
     /// Applies the sites' cluster-wide budgets, with shares that tasks in `tasks` lease from `directory`.
     #[must_use]
     pub fn with_budgets(self, directory: Arc<Directory>, tasks: Tasks) -> Self {
-        let budgets = SiteBudgets { directory, tasks, by_label: Mutex::default() };
+        let budgets = SiteBudgets { directory, tasks, by_name: Mutex::default() };
         Self { budgets: Some(Arc::new(budgets)), ..self }
     }
 
@@ -274,14 +274,23 @@ impl OriginClient {
         let mut entry = budgets.enter(site, is_background).ok_or_else(full)?;
         // A client with its own account has its own quota.
         let obeys_pauses = !headers.contains_key(AUTHORIZATION);
-        let upstreams =
-            site.origins().filter(|_| obeys_pauses).map(hash_upstream).collect::<Vec<_>>();
+        let upstreams = site
+            .origins()
+            .filter(|_| obeys_pauses)
+            .map(|origin| PauseScopes::new(origin, target))
+            .collect::<Vec<_>>();
         let started = clock::monotonic();
         let waited = entry.wait(site, priority, &upstreams).await;
         self.metrics.budget_wait_seconds.observe(clock::since(started).as_secs_f64());
         waited.map_err(|(limit, retry_ms)| self.refuse(limit, retry_ms))?;
         let may_pause = !request.is_as_guest && is_anonymous_read(site, method, target, headers);
         let has_body = *method != http::Method::HEAD;
-        Ok(BudgetPermit { entry: Some(entry), obeys_pauses, may_pause, has_body })
+        Ok(BudgetPermit {
+            entry: Some(entry),
+            obeys_pauses,
+            may_pause,
+            has_body,
+            target: target.clone(),
+        })
     }
 }

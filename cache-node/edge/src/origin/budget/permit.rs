@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::header::CONTENT_TYPE;
+use shoal_http::message::hop::HeaderLookup;
+use shoal_http::upstream::throttling::PauseScopes;
+
+use http::StatusCode;
 use http::response::Parts;
-use http::{HeaderMap, StatusCode};
 use shoal_http::site::OriginUrl;
 use shoal_tier::budget::BYTE_RATE;
 
-use super::{BudgetEntry, SiteBudget, hash_upstream};
+use super::{BudgetEntry, SiteBudget};
 use crate::clock;
 use crate::origin::{BodyPiece, BodyStream, Destination, OriginResponse};
 
@@ -33,6 +35,7 @@ pub(crate) struct BudgetPermit {
     pub(super) may_pause: bool,
     /// The response may have a body.
     pub(super) has_body: bool,
+    pub(super) target: String,
 }
 
 impl BudgetPermit {
@@ -41,8 +44,9 @@ impl BudgetPermit {
         if let Some(BudgetEntry { budget, .. }) = self.entry.as_ref().filter(|_| self.obeys_pauses)
         {
             let (state, now_ms) = (budget.state.lock(), budget.now_ms());
-            let is_open =
-                |origin: &OriginUrl| state.pauses.remaining_ms(now_ms, hash_upstream(origin)) == 0;
+            let is_open = |origin: &OriginUrl| {
+                state.find_pause_ms(now_ms, &PauseScopes::new(origin, &self.target)) == 0
+            };
             if origins.iter().any(is_open) {
                 origins.retain(is_open);
             }
@@ -50,15 +54,19 @@ impl BudgetPermit {
         origins
     }
 
-    /// Pauses `origin` on all nodes if its response asks for that.
+    /// Pauses `origin`, or some of its paths, on all nodes if its response asks for that.
     pub(crate) fn apply_retry_after(&self, to: Destination<'_>, head: &Parts) {
         let (Destination { site, origin }, status, headers) = (to, head.status, &head.headers);
         let Some(entry) = self.entry.as_ref().filter(|_| self.may_pause) else { return };
         let Some(pause_ms) = site.budget.pause_ms(status, headers, clock::wall_ms()) else {
             return;
         };
-        let (budget, upstream) = (&entry.budget, hash_upstream(origin));
+        let (budget, scopes) = (&entry.budget, PauseScopes::new(origin, &self.target));
         let (mut state, now_ms) = (budget.state.lock(), budget.now_ms());
+        let Some(upstream) = state.paused_paths.record(scopes, status, now_ms..now_ms + pause_ms)
+        else {
+            return;
+        };
         if state.pauses.remaining_ms(now_ms, upstream) == 0 {
             tracing::info!(site = site.name(), %origin, %status, pause_ms, "pausing an upstream");
         }
@@ -74,7 +82,7 @@ impl BudgetPermit {
         let Some(mut entry) = self.entry.filter(|_| self.has_body && !is_empty) else {
             return response;
         };
-        if is_event_stream(&response.headers) {
+        if response.headers.is_event_stream() {
             entry.release_concurrency();
         }
         let body = BudgetedBody {
@@ -98,12 +106,6 @@ impl BudgetEntry {
             state.wake_next();
         }
     }
-}
-
-fn is_event_stream(headers: &HeaderMap) -> bool {
-    let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let media_type = content_type.and_then(|value| value.split(';').next());
-    media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("text/event-stream"))
 }
 
 /// A body that is read no faster than the node's share allows.

@@ -15,7 +15,7 @@ const INTERIMS_MAX: usize = 8;
 /// An informational response.
 #[derive(Clone, Debug)]
 pub struct Interim {
-    /// 102 to 199. Statuses 100 and 101 are not forwarded, since they apply to a single connection.
+    /// Its status. An origin's 100 and 101 are not forwarded, since they apply to a single connection.
     pub status: StatusCode,
     /// Its end-to-end headers.
     pub headers: HeaderMap,
@@ -37,6 +37,15 @@ impl Interims {
             waiting.push_back(Interim { status, headers });
             arrived.notify_one();
         }
+    }
+
+    /// Queues this node's own `100 Continue`.
+    pub(crate) fn put_continue(&self) {
+        let (waiting, arrived) = &*self.0;
+        waiting
+            .lock()
+            .push_back(Interim { status: StatusCode::CONTINUE, headers: HeaderMap::new() });
+        arrived.notify_one();
     }
 
     /// Takes the next queued response, if there is one.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use h2::{Ping, PingPong};
 use http::Uri;
+use http::uri::Scheme;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +59,8 @@ pub(super) async fn open(
 ) -> Result<Option<OpenedConnection>, BoxError> {
     let io = connector.open(origin).await?;
     let facts = Arc::clone(&io.state);
-    if !facts.is_http2 {
+    let is_cleartext = origin.scheme() == Some(&Scheme::HTTP) && !io.ends_at_proxy;
+    if !facts.is_http2 && !is_cleartext {
         return Ok(None);
     }
     let (requests, mut driven) = h2::client::Builder::new()

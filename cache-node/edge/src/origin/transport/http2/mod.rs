@@ -1,4 +1,5 @@
 //! Origin requests over HTTP/2, for sites that enable it and origins that offer it by ALPN.
+//! gRPC calls also use it without TLS.
 //!
 //! Invariants: a request has no `Host` besides `:authority`. A request that the origin has
 //! certainly not processed (RFC 9113 section 8.7) is retried on another connection, whatever its
@@ -23,10 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
-use http::uri::Authority;
+use http::uri::{Authority, Scheme};
 use http::{HeaderValue, Method, Request, Response, Uri, Version};
 use http_body::Body as _;
 use parking_lot::Mutex;
+use shoal_http::message::hop::HeaderLookup;
 use shoal_http::site::Site;
 
 use super::connect::OriginConnector;
@@ -37,6 +39,8 @@ use crate::tasks::Tasks;
 use exchange::exchange;
 use pool::Http2Pool;
 
+/// The shortest interval between pings that gRPC servers allow by default.
+const GRPC_PING_DELAY: Duration = Duration::from_secs(300);
 /// Attempts of one request.
 const TRIES_MAX: usize = 4;
 /// Bytes of a request's body that are kept for another attempt.
@@ -50,12 +54,14 @@ pub(crate) enum Http2Outcome {
     WantsHttp1(Box<(Request<()>, SendBody)>),
 }
 
+type PoolsByOrigin = HashMap<(Scheme, Authority), Arc<Http2Pool>>;
+
 /// The connections of all origins.
 #[derive(Clone)]
 pub(crate) struct Http2 {
     connector: OriginConnector,
     tasks: Tasks,
-    pools: Arc<Mutex<HashMap<Authority, Arc<Http2Pool>>>>,
+    pools: Arc<Mutex<PoolsByOrigin>>,
 }
 
 impl Http2 {
@@ -65,11 +71,13 @@ impl Http2 {
 
     fn pool(&self, origin: &Uri) -> Arc<Http2Pool> {
         let mut pools = self.pools.lock();
-        let Some(authority) = origin.authority() else { return Arc::default() };
-        if !pools.contains_key(authority) {
+        let Some(address) = origin.scheme().cloned().zip(origin.authority().cloned()) else {
+            return Arc::default();
+        };
+        if !pools.contains_key(&address) {
             pools.retain(|_, pool| pool.is_used());
         }
-        Arc::clone(pools.entry(authority.clone()).or_default())
+        Arc::clone(pools.entry(address).or_default())
     }
 
     /// Sends a request, and waits for the response head.
@@ -92,8 +100,12 @@ impl Http2 {
                 return Ok(Http2Outcome::WantsHttp1(Box::new((head, body))));
             };
             let left = site.first_byte_timeout.saturating_sub(clock::since(begun));
-            let ping_after =
-                ping_delay(site.first_byte_timeout, stream.connection.state.round_trip);
+            // gRPC servers close a connection that is pinged while a call is running.
+            let ping_after = if head.headers().is_grpc() {
+                GRPC_PING_DELAY
+            } else {
+                ping_delay(site.first_byte_timeout, stream.connection.state.round_trip)
+            };
             let sent = exchange(stream, to_http2(&head, &body), body, (left, ping_after)).await;
             body = match sent {
                 Ok(response) => return Ok(Http2Outcome::Answered(response)),

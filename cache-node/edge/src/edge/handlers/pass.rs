@@ -1,0 +1,122 @@
+//! Forwards the requests that do not use the cache, with their bodies.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use http::{HeaderMap, Method, StatusCode};
+use http_body::Body;
+use shoal_http::keys::invalidate::{self, ClientWrite};
+use shoal_http::message::hop::HeaderLookup;
+use shoal_http::message::preflight;
+
+use crate::edge::request::admission::is_unsigned_preflight;
+use crate::edge::request::client_request::ClientRequest;
+use crate::edge::request::settled::RequestParts;
+use crate::edge::response::body;
+use crate::edge::response::respond::{self, Reply};
+use crate::edge::transport::upload::ClientUpload;
+use crate::edge::{Edge, ReadPath};
+use crate::fetch::{BodyError, Fetched, OriginRequest, RequestBody};
+use crate::origin::{OriginError, OriginResult};
+
+/// How long a gRPC client may only listen. The site's timeouts end a call whose server is silent too.
+const GRPC_SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// Forwards a request to the origin, bypassing the cache.
+pub(crate) async fn forward<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    upload: ClientUpload,
+) -> Reply {
+    let RequestParts { site, method, headers, .. } = &**request;
+    let forwarded = match *method {
+        _ if site.bypasses(headers) => "bypass",
+        Method::GET | Method::HEAD => "request",
+        _ => "method",
+    };
+    let (is_preflight, is_too_large) =
+        (is_unsigned_preflight(request), Arc::<AtomicBool>::default());
+    let upload = (!upload.is_end_stream() && !is_preflight).then(|| {
+        let usual = Duration::from_millis(edge.config.upload_silence_ms);
+        let silence_max = if headers.is_grpc() { GRPC_SILENCE_MAX } else { usual };
+        limit_upload(
+            body::upload(upload, headers, silence_max),
+            site.max_upload_bytes,
+            &is_too_large,
+        )
+    });
+    let refuse = || Reply::refused(StatusCode::PAYLOAD_TOO_LARGE, "upload too large");
+    if is_too_large.load(Ordering::Relaxed) {
+        return refuse();
+    }
+    match request.relay_interims(Box::pin(send(edge, request, upload))).await {
+        Ok(mut response) => {
+            if is_preflight {
+                preflight::keep_answer(&mut response.headers);
+                (response.length, response.body) = (Some(0), Box::pin(stream::empty()));
+            }
+            if invalidate::is_unsafe(method) {
+                invalidate(edge, request, response.status, &response.headers).await;
+            }
+            respond::fetched(request, Fetched::Pass(response), forwarded)
+        }
+        Err(_) if is_too_large.load(Ordering::Relaxed) => refuse(),
+        Err(error) => Reply::failed(site, &error.into(), forwarded),
+    }
+}
+
+async fn send<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    mut body: Option<RequestBody>,
+) -> OriginResult {
+    if let Some(upload) = body {
+        let buffered =
+            edge.buffers.buffer_upload(request.site.buffer, &request.headers, upload).await;
+        body = Some(buffered.map_err(|error| OriginError::Upload { reason: error.to_string() })?);
+    }
+    let interims = request.interims.clone().filter(|_| !is_unsigned_preflight(request));
+    let sent = OriginRequest { interims, ..request.for_origin(body) };
+    edge.read_path.origin().fetch(&request.site, sent, false).await
+}
+
+/// Sets `is_too_large` once the declared or received length exceeds `bytes_max`, unless that is 0.
+/// The body then fails, so the origin never sees it end.
+fn limit_upload(body: RequestBody, bytes_max: u64, is_too_large: &Arc<AtomicBool>) -> RequestBody {
+    if bytes_max == 0 {
+        return body;
+    }
+    is_too_large.store(body.length > Some(bytes_max), Ordering::Relaxed);
+    let (is_too_large, mut received) = (Arc::clone(is_too_large), 0);
+    let stream = body.stream.map(move |piece| {
+        received += piece.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        if received <= bytes_max {
+            return piece;
+        }
+        is_too_large.store(true, Ordering::Relaxed);
+        Err(BodyError::new("longer than max_upload_bytes"))
+    });
+    RequestBody { stream: Box::pin(stream), ..body }
+}
+
+/// Invalidates what an unsafe request has changed, before its client learns of the success.
+async fn invalidate<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    status: StatusCode,
+    headers: &HeaderMap,
+) {
+    let RequestParts { site, method, authority, target, .. } = &**request;
+    let write = ClientWrite { method, client_authority: authority, target };
+    // All at once, so that their waits do not add up.
+    let mut invalidations = Vec::new();
+    for target in invalidate::targets(site, write, status, headers) {
+        let (keys, is_named) = (request.purged_keys(edge, &target), *target != *request.target);
+        invalidations
+            .extend(keys.into_iter().map(|key| edge.read_path.invalidate(site, key, is_named)));
+    }
+    join_all(invalidations).await;
+}

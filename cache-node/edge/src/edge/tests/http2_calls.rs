@@ -1,0 +1,69 @@
+//! Tests of what needs HTTP/2's own frames: informational responses, and gRPC calls.
+
+use std::future::poll_fn;
+
+use bytes::Bytes;
+use h2::SendStream;
+use h2::client::ResponseFuture;
+use http::{Request, Response};
+
+use super::rig::*;
+use crate::edge::ReadPath;
+
+async fn post(rig: &EdgeRig, headers: &[(&str, &str)]) -> (ResponseFuture, SendStream<Bytes>) {
+    let (mut client, connection) = h2::client::handshake(rig.connect().await).await.unwrap();
+    rig.edge
+        .read_path
+        .origin()
+        .tasks
+        .spawn_until_stopped("client", async { drop(connection.await) });
+    let request =
+        headers.iter().fold(Request::post("http://a.test/x"), |request, (name, value)| {
+            request.header(*name, *value)
+        });
+    client.send_request(request.body(()).unwrap(), false).unwrap()
+}
+
+/// Starts a cleartext HTTP/2 origin for one call, which sends a hint and fails after the upload.
+async fn start_failing_server() -> EdgeRig {
+    let (listener, address) = bind().await;
+    let rig = EdgeRig::with_site(&address.to_string(), "http2 = true").await;
+    rig.edge.read_path.origin().tasks.spawn_until_stopped("server", async move {
+        let mut connection =
+            h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+        let (mut request, mut sender) = connection.accept().await.unwrap().unwrap();
+        let answer = async {
+            while request.body_mut().data().await.is_some() {}
+            sender.send_informational(Response::builder().status(103).body(()).unwrap()).unwrap();
+            let head = Response::builder()
+                .header("content-type", "application/grpc")
+                .header("grpc-status", "5");
+            sender.send_response(head.body(()).unwrap(), true).unwrap();
+        };
+        drop(tokio::join!(answer, connection.accept()));
+    });
+    rig
+}
+
+#[tokio::test]
+async fn a_call_gets_its_informational_responses_and_its_error() {
+    let rig = start_failing_server().await;
+    let headers =
+        [("content-type", "application/grpc"), ("te", "trailers"), ("expect", "100-continue")];
+    let (mut response, mut upload) = post(&rig, &headers).await;
+    assert_eq!(poll_fn(|cx| response.poll_informational(cx)).await.unwrap().unwrap().status(), 100);
+    upload.send_data(Bytes::from_static(&[0; 5]), true).unwrap();
+    assert_eq!(poll_fn(|cx| response.poll_informational(cx)).await.unwrap().unwrap().status(), 103);
+    let response = response.await.unwrap();
+    assert_eq!(response.headers()["grpc-status"], "5");
+    assert!(response.body().is_end_stream());
+}
+
+#[tokio::test]
+async fn an_upload_without_a_length_is_limited_too() {
+    let (_listener, address) = bind().await;
+    let rig = EdgeRig::with_site(&address.to_string(), "max_upload_bytes = 4").await;
+    let (response, mut upload) = post(&rig, &[]).await;
+    upload.send_data(Bytes::from_static(b"12345"), true).unwrap();
+    assert_eq!(response.await.unwrap().status(), 413);
+}
