@@ -36,8 +36,9 @@ pub(super) fn read_alternatives(pattern: &str) -> Option<Vec<String>> {
 }
 
 /// Reads a pattern such as `/blog/.*` or `^/about$`. A wildcard within a segment, as in
-/// `/blog/post.*`, matches the whole directory, because labels exist only for whole segments.
-pub(super) fn read_path(pattern: &str) -> Option<PathPatternMatch> {
+/// `/blog/post.*`, matches the whole directory, because labels exist only for whole segments. So does
+/// `/blog/post` if it `is_regex`, since a regular expression without `$` matches any ending.
+pub(super) fn read_path(pattern: &str, is_regex: bool) -> Option<PathPatternMatch> {
     if matches_everything(pattern) {
         return Some(PathPatternMatch::Below("/".to_owned()));
     }
@@ -47,7 +48,7 @@ pub(super) fn read_path(pattern: &str) -> Option<PathPatternMatch> {
     let path = unescape(start.unwrap_or(open)).filter(|path| path.starts_with('/'))?;
     Some(match start {
         None if open.len() < pattern.len() => PathPatternMatch::Exact(path),
-        Some(_) if !path.contains('?') => {
+        _ if (is_regex || start.is_some()) && !path.contains('?') => {
             PathPatternMatch::Below(path[..=path.rfind('/')?].to_owned())
         }
         _ => PathPatternMatch::Below(path),

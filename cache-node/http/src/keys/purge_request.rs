@@ -127,7 +127,8 @@ impl PurgeRequest<'_> {
             if self.names_tags(name)? {
                 tags.extend(read_tags(name, text()?).ok_or_else(|| refuse(name, TAGS_REMEDY))?);
             } else if PATH_HEADERS.contains(&name.as_str()) {
-                paths.insert(self.read_path(text()?).ok_or_else(|| refuse(name, PATH_REMEDY))?);
+                let path = self.read_path(text()?, true);
+                paths.insert(path.ok_or_else(|| refuse(name, PATH_REMEDY))?);
             } else if HOST_HEADERS.contains(&name.as_str()) && !self.are_own_hosts(text()?) {
                 return Err(refuse(name, "name only hosts of the site that Host selects"));
             }
@@ -193,27 +194,30 @@ impl PurgeRequest<'_> {
             return Err(refuse(self.method, "name the tags in a header of the site's tags"));
         }
         let path = self.path();
-        let mut is_pattern =
+        let mut is_regex = false;
+        let is_pattern =
             self.method.as_str() == "BAN" || path.contains(".*") || path.ends_with('*');
         let kinds = self.headers.iter().filter(|(name, _)| name.as_str().ends_with("purge-method"));
         for (name, kind) in kinds {
             match kind.as_bytes().to_ascii_lowercase().as_slice() {
-                b"regex" | b"ban-regex" => is_pattern = true,
+                b"regex" | b"ban-regex" => is_regex = true,
                 b"default" | b"exact" => {}
                 b"tags" if has_tags => {}
                 _ => return Err(refuse(name, "send default, exact or regex, or tags with tags")),
             }
         }
-        match is_pattern {
-            true => self.read_path(path).ok_or_else(|| refuse("the request's path", PATH_REMEDY)),
+        match is_pattern || is_regex {
+            true => self
+                .read_path(path, is_regex)
+                .ok_or_else(|| refuse("the request's path", PATH_REMEDY)),
             false => Ok(PurgeTarget::Url(self.target.to_owned())),
         }
     }
 
-    fn read_path(&self, pattern: &str) -> Option<PurgeTarget> {
+    fn read_path(&self, pattern: &str, is_regex: bool) -> Option<PurgeTarget> {
         // A URL has one host, but a prefix covers all hosts of the site.
         let names_hosts = HOST_HEADERS.iter().any(|name| self.headers.contains_key(*name));
-        Some(match purge_pattern::read_path(pattern)? {
+        Some(match purge_pattern::read_path(pattern, is_regex)? {
             PathPatternMatch::Exact(target) if !names_hosts => PurgeTarget::Url(target),
             PathPatternMatch::Exact(path) | PathPatternMatch::Below(path) => {
                 PurgeTarget::Prefix(path.split('?').next()?.to_owned())
@@ -317,6 +321,10 @@ mod tests {
             ("PURGE /blog/\nX-VC-Purge-Method: Regex", "prefix /blog/"),
             ("BAN /blog", "prefix /blog"),
             ("BAN /", "prefix /"),
+            ("BAN /\nX-Url: ^/news", "prefix /"),
+            ("BAN /\nX-Ban-Url: /en/news", "prefix /en/"),
+            ("BAN /\nX-Url: ^/news/", "prefix /news/"),
+            ("PURGE /en/news\nX-Purge-Method: regex", "prefix /en/"),
             ("BAN /\nX-Url: ^/a\\.html$\nX-Host: ^(a\\.test|www\\.a\\.test)$", "prefix /a.html"),
             ("BAN /\nX-Url: ^/a\\.html$", "url /a.html"),
             ("BAN /\nX-Ban-Url: ^/search\\?q=.*", "prefix /search"),
