@@ -269,7 +269,8 @@ fn document_error(name: &str, pending: &PendingDocument, status: StatusCode) -> 
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ControlError::invalid(
             answers,
             "check the name; private content needs a valid login (--login-file) or the site's \
-             credentials, with credentials.listings for a bucket",
+             credentials; a bucket also needs credentials.listings, and credentials.paths must \
+             match its root, such as /BUCKET/",
         ),
         _ => ControlError::invalid(answers, "check the name"),
     }

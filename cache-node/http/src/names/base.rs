@@ -10,7 +10,7 @@ use super::grammar::{ContentName, canonical_registry};
 use super::name_error;
 use crate::keys::resolved_url::{self, ResolveError, ResolvedUrl};
 use crate::site::{Site, Sites, host_of};
-use crate::upstream::{self, UpstreamKind};
+use crate::upstream::{self, UpstreamKind, find_host_bucket};
 use crate::uri::address::canonical;
 
 /// Longest path and query, in bytes. The edge accepts no longer ones.
@@ -142,7 +142,9 @@ fn describe_needed_site(name: &ContentName) -> String {
             image.registry
         ),
         ContentName::Repository(_) => "use a site with the preset huggingface".to_owned(),
-        _ => "use a site with the preset s3, whose origin has that bucket".to_owned(),
+        _ => "use a site with the preset s3, whose origin has that bucket; the origin \
+              NAME.s3.DOMAIN has only the bucket NAME"
+            .to_owned(),
     }
 }
 
@@ -158,11 +160,4 @@ pub(super) fn has_own_host(site: &Site, authority: &str) -> bool {
         Some(domain) => !domain.is_empty() && host.ends_with(domain),
         None => canonical(pattern) == host,
     })
-}
-
-/// The bucket in the host of the site's origin, as in `BUCKET.s3.amazonaws.com`. Paths then begin
-/// with the key.
-pub(super) fn find_host_bucket(site: &Site) -> Option<String> {
-    let host = site.host_for("client");
-    host.rsplit_once(".s3").map(|(bucket, _)| bucket.to_owned())
 }

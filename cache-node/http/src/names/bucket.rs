@@ -4,16 +4,26 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::base::find_host_bucket;
 use super::expander::{DocumentKind, Expander};
 use super::grammar::BucketPrefix;
 use super::{NamedRequest, ReadDocument, encode_component, encode_path, xml};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::site::Site;
+use crate::upstream::find_host_bucket;
+use crate::uri::resource::ResourceKind;
 
 /// What precedes `/KEY` in the path of an object.
 fn bucket_path(site: &Site, name: &BucketPrefix) -> String {
     if find_host_bucket(site).is_some() { String::new() } else { format!("/{}", name.bucket) }
+}
+
+/// Stores list a bucket with and without a final slash. If `credentials.paths` is `/BUCKET/*`, only
+/// the first gets the site's credentials.
+fn listing_path(site: &Site, name: &BucketPrefix) -> String {
+    let usual = bucket_path(site, name);
+    let folder = format!("{usual}/");
+    let is_signed = |path: &str| site.credentials.may_read(path, ResourceKind::Listing);
+    if usual.is_empty() || (is_signed(&folder) && !is_signed(&usual)) { folder } else { usual }
 }
 
 /// The path that covers the prefix, if the prefix is a whole directory.
@@ -31,10 +41,9 @@ impl Expander {
         token: Option<&str>,
     ) -> Result<(), ResolveError> {
         let token = token.map(|token| format!("continuation-token={}&", encode_component(token)));
-        let path = bucket_path(&self.base.site, name);
         let target = format!(
             "{}?{}encoding-type=url&list-type=2&prefix={}",
-            if path.is_empty() { "/" } else { &path },
+            listing_path(&self.base.site, name),
             token.unwrap_or_default(),
             encode_component(&name.prefix)
         );

@@ -7,11 +7,10 @@ use http::header::ACCEPT;
 use http::{HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
 
-use super::base::find_host_bucket;
 use super::grammar::{canonical_registry, is_word};
 use crate::site::Site;
 use crate::upstream::registry_pins::{INDEX_TYPE, REFERRERS};
-use crate::upstream::{self, UpstreamKind};
+use crate::upstream::{self, UpstreamKind, find_host_bucket};
 
 /// The `Accept` of containerd for manifests. Without these types, registries convert or refuse.
 const MANIFEST_TYPES: &str = "application/vnd.docker.distribution.manifest.v2+json, \

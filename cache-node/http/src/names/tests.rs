@@ -443,3 +443,26 @@ fn a_login_is_for_one_server_and_virtual_host() {
         assert_eq!(login.is_for(&url.site, &url.authority, &url.target), is_sent, "{requested}");
     }
 }
+
+#[test]
+fn a_bucket_is_listed_where_its_store_and_the_sites_credentials_expect_it() {
+    for (host, paths, expected) in [
+        ("s3.eu.test", "", "/m"),
+        ("s3.eu.test", "'/m/*'", "/m/"),
+        ("s3.eu.test", "'/m/a/*', '/m/'", "/m/"),
+        ("minio.s3.svc", "", "/m"),
+        ("minio.s3:9000", "", "/m"),
+        ("minio.s3-prod.svc.cluster.local", "", "/m"),
+        ("minio.s3store.test", "", "/m"),
+        ("m.s3.eu.test", "", "/"),
+        ("m.s3-eu.test:9000", "", "/"),
+    ] {
+        let site = format!(
+            "name = 'own'\nhosts = ['own']\norigin = 'http://{host}'\n[credentials]\nscheme = 's3'\n\
+             secret = 'key'\neveryone_may_read = true\nlistings = true\npaths = [{paths}]"
+        );
+        let name = spec(json!({ "name": "s3://m/a/", "site": "own" }));
+        let expander = Expander::new(&sites_with(&[&site]), &name).unwrap();
+        assert_eq!(expander.first_url().unwrap().path(), expected, "{host} {paths}");
+    }
+}

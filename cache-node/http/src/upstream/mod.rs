@@ -47,6 +47,8 @@ mod site_variant;
 pub mod throttling;
 mod web;
 
+pub(crate) use s3::find_host_bucket;
+
 /// The kinds of upstreams that a site's settings can select. The first match applies.
 const UPSTREAMS: [&dyn Upstream; 3] = [&hub::ModelHub, &s3::ObjectStore, &registry::Registry];
 

@@ -15,7 +15,7 @@ use super::{
 use crate::config::credentials::Scheme;
 use crate::message::digest::UrlDigest;
 use crate::message::hop::conditional;
-use crate::site::{HostHeader, Site};
+use crate::site::{HostHeader, Site, host_of};
 use crate::uri::resource::ResourceKind;
 
 /// Query parameters that list objects, versions or uploads, in lower case.
@@ -95,10 +95,21 @@ impl Upstream for ObjectStore {
 fn is_bucket(site: &Site, path: &str) -> bool {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let name = path.trim_matches('/');
-    let host_has_bucket =
-        site.host_header() == HostHeader::Origin && site.host_for("").contains(".s3");
     let is_bucket_name = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    name.is_empty() || (is_bucket_name && !host_has_bucket)
+    name.is_empty() || (is_bucket_name && find_host_bucket(site).is_none())
+}
+
+/// The bucket in the host of the site's origin, as in `BUCKET.s3.amazonaws.com`. Paths then begin
+/// with the key.
+pub(crate) fn find_host_bucket(site: &Site) -> Option<String> {
+    let host = (site.host_header() == HostHeader::Origin).then(|| site.host_for(""))?;
+    let labels: Vec<&str> = host_of(&host).split('.').collect();
+    // `minio.s3` and `minio.s3.svc` are a Kubernetes service in the namespace `s3`.
+    let is_endpoint = |pair: &[&str]| {
+        matches!(pair[0].split('-').next(), Some("s3" | "s3express")) && pair[1] != "svc"
+    };
+    let endpoint = labels.windows(2).rposition(is_endpoint).filter(|at| *at > 0)?;
+    Some(labels[..endpoint].join("."))
 }
 
 /// Whether a success is a document of the store's API. Every object has an entity-tag.
