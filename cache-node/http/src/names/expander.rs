@@ -7,6 +7,7 @@ use http::StatusCode;
 use shoal_proto::units::format_size;
 
 use super::base::NameBase;
+use super::file_globs::matches_file;
 use super::grammar::ContentName;
 use super::image::ManifestUse;
 use super::{
@@ -18,7 +19,6 @@ use crate::message::resume::is_transient;
 use crate::site::{Site, Sites};
 use crate::upstream::hub_pins::TreeEntry;
 use crate::upstream::registry_pins::{ManifestNotes, Referrer};
-use crate::uri::glob::glob_matches;
 
 /// Most requests of one name.
 pub const REQUESTS_MAX: usize = 200_000;
@@ -385,9 +385,14 @@ impl Expander {
         Ok(())
     }
 
-    /// Whether the globs select a file.
+    /// Whether the globs select a file. A final slash stands for a folder, but a page may end in one.
     pub(super) fn selects(&self, path: &str) -> bool {
-        let matches = |globs: &[String]| globs.iter().any(|glob| glob_matches(glob, path));
+        let has_folders = !matches!(self.name, ContentName::Sitemap(_));
+        let is_match = |glob: &String| match has_folders && glob.ends_with('/') {
+            true => matches_file(&format!("{glob}*"), path),
+            false => matches_file(glob, path),
+        };
+        let matches = |globs: &[String]| globs.iter().any(is_match);
         (self.spec.include.is_empty() || matches(&self.spec.include))
             && !matches(&self.spec.exclude)
     }

@@ -11,6 +11,7 @@
 //! | `version` | the version that a tag or branch has now |
 //! | `base` | finds the site that serves a name |
 //! | `grammar` | parses and prints names |
+//! | `file_globs` | the patterns that select files |
 //! | `clients` | what clients send, and the name that a request belongs to |
 //! | `login` | the credentials of a caller, and the one upstream that gets them |
 //! | `shown` | removes tokens from names and messages |
@@ -24,6 +25,7 @@ mod base;
 mod bucket;
 mod clients;
 mod expander;
+mod file_globs;
 mod grammar;
 mod hub;
 mod image;

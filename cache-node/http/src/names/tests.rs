@@ -466,3 +466,13 @@ fn a_bucket_is_listed_where_its_store_and_the_sites_credentials_expect_it() {
         assert_eq!(expander.first_url().unwrap().path(), expected, "{host} {paths}");
     }
 }
+
+#[test]
+fn the_patterns_of_hf_download_select_files() {
+    for glob in ["onnx/", "o*x/", "*.onn?", "[m-p]*"] {
+        for (option, bytes) in [("exclude", 900), ("include", 5)] {
+            let name = json!({ "name": "model:o/m", option: [glob] });
+            assert_eq!(expand(name, hub_with("", Value::Null)).unwrap().bytes(), bytes, "{glob}");
+        }
+    }
+}
