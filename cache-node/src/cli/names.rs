@@ -145,6 +145,9 @@ struct ExpandedName {
     without_size: u64,
     /// Entries of a sitemap that are on other hosts.
     skipped: u64,
+    /// Entries of a sitemap that are invalid, or are sitemaps that cannot be read.
+    #[serde(default)]
+    invalid: u64,
     /// The requests, at most 10,000 per call.
     requests: Vec<ExpandedRequest>,
 }
@@ -179,7 +182,7 @@ impl ExpandedName {
             count => format!(", {count} {what}"),
         };
         format!(
-            "{}{}{}: {}, {}{}{}{}\n",
+            "{}{}{}: {}, {}{}{}{}{}\n",
             format_table(&self.requests, columns),
             self.name,
             self.resolved.as_ref().map(|it| format!(" is {it}")).unwrap_or_default(),
@@ -188,6 +191,7 @@ impl ExpandedName {
             note(self.without_size, "of unknown size"),
             note(self.objects.saturating_sub(self.requests.len() as u64), "not listed"),
             note(self.skipped, "on other hosts left out"),
+            note(self.invalid, "invalid"),
         )
     }
 }

@@ -138,15 +138,17 @@ impl ContentCalls {
         let expander = expander.for_purge();
         let has_directories =
             matches!(expander.name(), ContentName::Repository(_) | ContentName::Prefix(_));
-        let mut expansions = Vec::new();
+        let mut expansions: Vec<Expansion> = Vec::new();
         // First, because the upstream's response may replace the stored document.
         for source in [DocumentSource::Stored, DocumentSource::Pinned] {
             expansions.extend(self.run_expander(expander.clone(), source, Some(call)).await.ok());
         }
-        let wait = if expansions.is_empty() { DOCUMENT_WAIT } else { OPTIONAL_DOCUMENT_WAIT };
+        // A sitemap that the cluster lacks may still list cached pages.
+        let has_version = expansions.iter().any(|it| it.faults.is_empty());
+        let wait = if has_version { OPTIONAL_DOCUMENT_WAIT } else { DOCUMENT_WAIT };
         match self.run_expander(expander, DocumentSource::Upstream(login, wait), Some(call)).await {
             Ok(current) => expansions.push(current),
-            Err(mut error) if expansions.is_empty() => {
+            Err(mut error) if !has_version => {
                 if has_directories && error.code == "unavailable" {
                     error.remedy += "; or purge the whole repository, or a directory that ends in \
                                      /, which needs no upstream";
@@ -242,7 +244,7 @@ async fn add_document(
     NamedDocument { status, headers, body }: NamedDocument,
 ) -> Result<Expander, ControlError> {
     if status != StatusCode::OK || body.len() > pending.bytes_max() {
-        if expander.skip_document(&pending, status) {
+        if expander.skip_document(&pending, status, &headers) {
             return Ok(expander);
         }
         return Err(document_error(&expander.name().to_string(), &pending, status));
@@ -272,6 +274,9 @@ fn document_error(name: &str, pending: &PendingDocument, status: StatusCode) -> 
              credentials; a bucket also needs credentials.listings, and credentials.paths must \
              match its root, such as /BUCKET/",
         ),
+        _ if status.is_redirection() => {
+            ControlError::invalid(answers, "check the name, or name the URL to which it redirects")
+        }
         _ => ControlError::invalid(answers, "check the name"),
     }
 }
@@ -291,7 +296,7 @@ pub(super) fn bind_login(
 
 /// Describes an expansion. `room` is how many requests, and bytes of URLs, may still be listed.
 fn describe(expansion: &Expansion, room: &mut (usize, usize)) -> Value {
-    let Expansion { name, site, resolved, requests, skipped } = expansion;
+    let Expansion { name, site, resolved, requests, skipped, faults } = expansion;
     let listed = requests.iter().map_while(|request| {
         let url = format_url(&request.url);
         *room = (room.0.checked_sub(1)?, room.1.checked_sub(url.len())?);
@@ -308,6 +313,7 @@ fn describe(expansion: &Expansion, room: &mut (usize, usize)) -> Value {
         "bytes": expansion.bytes(),
         "unsized": requests.iter().filter(is_unsized).count(),
         "skipped": skipped,
+        "invalid": faults.len(),
         "requests": listed,
     })
 }

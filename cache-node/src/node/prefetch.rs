@@ -8,7 +8,10 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 use serde_json::json;
-use shoal_http::names::{CallerLogin, NAMES_MAX, NameSpec, NamedRequest, RequestRole, redact_name};
+use shoal_http::names::{
+    CallerLogin, Expansion, NAMES_MAX, NameSpec, NamedRequest, RequestRole, redact_message,
+    redact_name,
+};
 use shoal_proto::ObjectKey;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +19,7 @@ use super::calls::{self, CallResult, check_count};
 use super::content::{ContentCalls, invalid_url_error};
 use super::names::format_url;
 use super::prefetch_run::{PlannedPrefetch, PrefetchTargets};
-use crate::admin::prefetches::PrefetchStatus;
+use crate::admin::prefetches::{PrefetchFailure, PrefetchStatus};
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
 
@@ -78,26 +81,25 @@ impl ContentCalls {
         let name = expansions.first();
         let name = name.map(|it| redact_name(&it.name, &it.site.rights.credential_parameters));
         let name = name.or_else(|| requests.first().map(|it| format_url(&it.url)));
+        let view = self.directory.view();
+        let node = view.member(self.directory.node_id()).map(|it| it.name.clone());
+        let mut status = PrefetchStatus { node: node.unwrap_or_default(), ..Default::default() };
         for expansion in expansions {
+            record_faults(&mut status, &expansion);
             // The expansion has just read the other requests.
             let content = expansion.requests.into_iter();
             requests.extend(content.filter(|request| request.role == RequestRole::Content));
         }
         self.check_room(&requests, &nodes).await?;
-        let total = requests.len() as u64 * nodes.len() as u64;
+        let total = requests.len() as u64 * nodes.len() as u64 + status.failed;
         let bytes = requests.iter().filter_map(|it| it.bytes).fold(0, u64::saturating_add);
         let total_bytes = bytes.saturating_mul(nodes.len() as u64);
         let number = clock::random_u64()
             .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
         let id = format!("{number:016x}");
-        let view = self.directory.view();
         let sites: BTreeSet<_> = requests.iter().map(|it| it.url.site.name()).collect();
         let status = PrefetchStatus {
             id: id.clone(),
-            node: view
-                .member(self.directory.node_id())
-                .map(|it| it.name.clone())
-                .unwrap_or_default(),
             caller: call.caller().to_owned(),
             name: name.unwrap_or_default(),
             further_names: (names.len() + urls.len()).saturating_sub(1) as u64,
@@ -105,7 +107,7 @@ impl ContentCalls {
             started_ms: clock::unix_ms(),
             total,
             total_bytes,
-            ..PrefetchStatus::default()
+            ..status
         };
         let Some(cancellation) = self.jobs.begin(status) else {
             let remedy = "wait until one has ended, or cancel one from `shoal prefetch --list`";
@@ -144,5 +146,16 @@ impl ContentCalls {
             let PrefetchStatus { id, done, failed, bytes, cancelled, .. } = status;
             tracing::info!(id, done, failed, bytes, cancelled, "prefetched");
         }
+    }
+}
+
+/// Counts each entry that an expansion has left out as one failed object.
+fn record_faults(status: &mut PrefetchStatus, expansion: &Expansion) {
+    let name = redact_name(&expansion.name, &expansion.site.rights.credential_parameters);
+    let repeated = format!("{}: ", expansion.name);
+    for fault in &expansion.faults {
+        let message = redact_message(fault.to_string().trim_start_matches(repeated.as_str()));
+        let failure = PrefetchFailure { url: name.clone(), node: status.node.clone(), message };
+        status.record(Err(failure));
     }
 }

@@ -83,6 +83,7 @@ mod servers;
 mod service;
 mod sharing;
 mod signed_ranges;
+mod sitemaps;
 mod sites;
 #[path = "../../../ci/skip.rs"]
 mod skip;

@@ -29,7 +29,7 @@ const LOGIN: &str = "ann:secret-of-ann";
 const CONFIG: &[u8] = br#"{"architecture":"arm64","os":"linux"}"#;
 static LAYER: LazyLock<Vec<u8>> = LazyLock::new(|| generate_bytes(1, 1_500_000));
 
-fn digest(bytes: &[u8]) -> String {
+pub(crate) fn digest(bytes: &[u8]) -> String {
     format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
 }
 
@@ -42,7 +42,7 @@ fn layer_path() -> String {
     format!("/v2/app/blobs/{}", digest(&LAYER))
 }
 
-fn answer(
+pub(crate) fn answer(
     (request, out): (&ScriptedRequest, &mut TcpStream),
     status: u16,
     lines: &str,
@@ -104,7 +104,7 @@ fn get_layer(site: &Site, node: usize, token: &str) -> Reply {
 }
 
 /// Runs a command for a site; returns its report, or its errors.
-fn run_for(cluster: &Cluster, site: &Site, arguments: &[&str]) -> Result<Value, String> {
+pub(crate) fn run_for(cluster: &Cluster, site: &Site, arguments: &[&str]) -> Result<Value, String> {
     let flag = if arguments[0] == "purge" { "--from" } else { "--site" };
     let address = format!("http://{}.test", site.name());
     let done = cluster.control("node-0", &[arguments, &[flag, &address, "--json"]].concat());

@@ -15,7 +15,7 @@ use shoal_http::keys::label;
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::message::{digest, resume};
-use shoal_http::names::{CallerLogin, NamedRequest, RequestRole};
+use shoal_http::names::{CallerLogin, NamedRequest, RequestRole, is_outdated_entry};
 use shoal_http::rewrite::follow::ContentSource;
 use shoal_http::rights::pinned::{self, AnswerMark};
 use shoal_http::site::Site;
@@ -47,7 +47,8 @@ const CHANGED: &str = "the content changed after its name was resolved; pin it a
 /// What a pin keeps for one request.
 #[derive(Debug)]
 pub struct CapturedRequest {
-    /// The objects on this node that answer the request. They are not protected yet.
+    /// The objects on this node that answer the request. They are not protected yet. The outdated
+    /// entry of a sitemap has none.
     pub objects: Vec<PinnedObject>,
     /// The origin authorises each client, and shows this response to clients without credentials.
     pub is_public: bool,
@@ -60,6 +61,9 @@ struct CapturedResponse {
     /// The cache does not store it, because nothing identifies its content.
     is_document: bool,
 }
+
+/// A request, its response, and the body's object if that is stored under its digest.
+type CapturedExchange = (FetchRequest, CapturedResponse, Option<Arc<StoredObject>>);
 
 impl CapturedResponse {
     /// Returns the whole body, which can still be read afterwards.
@@ -122,7 +126,10 @@ impl Fetcher {
     ) -> Result<CapturedRequest, String> {
         let fence_position = self.inner.directory.fence_position();
         let url = named.source.as_deref().unwrap_or(&named.url);
-        let (request, mut response, body) = self.fetch_for_pin(named, resolved, login).await?;
+        let fetched = self.fetch_for_pin(named, resolved, login).await?;
+        let Some((request, mut response, body)) = fetched else {
+            return Ok(CapturedRequest { objects: Vec::new(), is_public: true });
+        };
         let proof = match response.is_document {
             false => GuestProof::SameVersion,
             true if login.is_none() && !request.fills_as_site() => GuestProof::AnyDocument,
@@ -182,23 +189,30 @@ impl Fetcher {
         Ok(CapturedRequest { objects, is_public })
     }
 
-    /// Returns the request, its response, and the body's object if that is stored under its digest.
+    /// Returns `None` for the outdated entry of a sitemap.
     async fn fetch_for_pin(
         &self,
         named: &NamedRequest,
         resolved: Option<&str>,
         login: Option<&CallerLogin>,
-    ) -> Result<(FetchRequest, CapturedResponse, Option<Arc<StoredObject>>), String> {
+    ) -> Result<Option<CapturedExchange>, String> {
         let url = named.source.as_deref().unwrap_or(&named.url);
         let mut attempts = 1..STORE_ATTEMPTS_MAX;
         loop {
             let (sent, fetched) = Box::pin(self.send_named(url, login, Method::GET)).await?;
+            let status = match &fetched {
+                Fetched::Object(object) => object.head.status,
+                Fetched::Pass(response) => response.status.as_u16(),
+            };
+            if named.may_be_outdated && is_outdated_entry(status) {
+                return Ok(None);
+            }
             // The site of `sent` may have the caller's credentials.
             let request = FetchRequest { site: Arc::clone(&url.site), authorization: None, ..sent };
             let mut response = self.inner.accept_response(&request, fetched)?;
             response.check_version(named, resolved).await?;
             match self.store_by_digest(&request, &mut response).await {
-                Ok(body) => return Ok((request, response, body)),
+                Ok(body) => return Ok(Some((request, response, body))),
                 // A response can be complete although its object is not in the store.
                 Err(_) if attempts.next().is_some() => {}
                 Err(error) => return Err(error),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use http::Method;
+use http::{HeaderMap, Method};
 use shoal_http::caching::parts::{self, ObjectPart};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::names::{self, CallerLogin};
@@ -33,7 +33,7 @@ const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// An object that this node has stored completely.
 #[derive(Clone, Debug)]
 pub struct NamedObject {
-    /// The keys of its parts, if it has any, and then its own key.
+    /// The keys of its parts, if it has any, and then its own key; likewise for a second variant.
     pub keys: Vec<ObjectKey>,
     /// The number of body bytes that this node lacked.
     pub fetched_bytes: u64,
@@ -72,7 +72,8 @@ impl Fetcher {
         Ok(Box::pin(self.fetch_named(&url, None)).await?.fetched_bytes)
     }
 
-    /// Fetches an object as a client with this login would, and waits until it is stored.
+    /// Fetches an object as a client with this login would, and waits until it is stored. If browsers
+    /// get another variant, that is fetched too.
     ///
     /// # Errors
     /// When the object cannot be fetched or stored.
@@ -84,15 +85,25 @@ impl Fetcher {
         if url.site.bypass {
             return Err("the site does not cache it".to_owned());
         }
-        self.retry_while_limited(|| self.fetch_named_once(url, login)).await
+        let plain = || self.fetch_named_once(url, login, HeaderMap::new());
+        let (mut object, head) = self.retry_while_limited(plain).await?;
+        if let Some(headers) = names::browser_headers(&url.site, &head) {
+            let compressed = || self.fetch_named_once(url, login, headers.clone());
+            let (variant, _) = self.retry_while_limited(compressed).await?;
+            object.keys.extend(variant.keys);
+            object.fetched_bytes += variant.fetched_bytes;
+        }
+        Ok(object)
     }
 
     async fn fetch_named_once(
         &self,
         url: &ResolvedUrl,
         login: Option<&CallerLogin>,
-    ) -> Result<NamedObject, CallerError> {
+        headers: HeaderMap,
+    ) -> Result<(NamedObject, Arc<ObjectHead>), CallerError> {
         let mut request = self.build_named_request(url, login, Method::GET).await?;
+        request.headers.extend(headers);
         // Unlike a client, a cancelled prefetch does not come back to resume a layer.
         Arc::make_mut(&mut request.policy).reader_wait = RequestPolicy::default().reader_wait;
         let before = self.missing_bytes(&request.key).await;
@@ -121,7 +132,7 @@ impl Fetcher {
             // Only its record matters, which answers the clients' `HEAD` during an outage.
             drop(self.send_named(url, None, Method::HEAD).await);
         }
-        Ok(NamedObject { keys, fetched_bytes: absent.unwrap_or(bytes) })
+        Ok((NamedObject { keys, fetched_bytes: absent.unwrap_or(bytes) }, Arc::clone(&object.head)))
     }
 
     /// Reads a response as a client, so that public content is recorded for outages. Prefetched

@@ -33,6 +33,37 @@ pub(super) fn list_prefixes(site: &Site, name: &BucketPrefix) -> Vec<String> {
     is_directory.then(path).into_iter().collect()
 }
 
+/// One response to `ListObjectsV2`.
+#[derive(Default)]
+struct ListingPage {
+    /// The key and the size of each object.
+    objects: Vec<(String, Option<u64>)>,
+    is_encoded: bool,
+    is_truncated: bool,
+    next_token: Option<String>,
+}
+
+impl ListingPage {
+    fn read(body: &[u8]) -> Option<Self> {
+        let document = xml::decode(body)?;
+        let (mut page, mut key, mut size) = (Self::default(), None, None);
+        for xml::XmlElement { path, text, text_bytes } in xml::read_elements(&document) {
+            match path.strip_prefix("/ListBucketResult")? {
+                _ if text_bytes > xml::TEXT_BYTES_MAX => return None,
+                "/Contents/Key" => key = Some(text),
+                "/Contents/Size" => size = text.trim().parse::<u64>().ok(),
+                "/Contents" => page.objects.push((key.take()?, size.take())),
+                "/EncodingType" => page.is_encoded = text.trim() == "url",
+                "/IsTruncated" => page.is_truncated = text.trim() == "true",
+                "/NextContinuationToken" => page.next_token = Some(text),
+                "" => return Some(page),
+                _ => {}
+            }
+        }
+        None
+    }
+}
+
 impl Expander {
     /// Reads the first page of the listing later, or the page that `token` continues.
     pub(super) fn queue_listing(
@@ -56,15 +87,12 @@ impl Expander {
         url: &ResolvedUrl,
         document: ReadDocument<'_>,
     ) -> Result<(), ResolveError> {
-        let text = String::from_utf8_lossy(document.body);
-        let Some(listing) = xml::elements(&text, "ListBucketResult").next() else {
+        let Some(page) = ListingPage::read(document.body) else {
             return Err(self.invalid_document(url, "the listing of a bucket"));
         };
-        let is_encoded = xml::find_text(listing, "EncodingType").as_deref() == Some("url");
         let bucket = bucket_path(&self.base.site, name);
-        for entry in xml::elements(listing, "Contents") {
-            let mut key = xml::find_text(entry, "Key").unwrap_or_default();
-            if is_encoded {
+        for (mut key, bytes) in page.objects {
+            if page.is_encoded {
                 key = percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into_owned();
             }
             let Some(rest) = key.strip_prefix(&name.prefix) else {
@@ -75,13 +103,12 @@ impl Expander {
                 continue;
             }
             let object = self.base.url(format!("{bucket}/{}", encode_path(&key)))?;
-            let bytes = xml::find_text(entry, "Size").and_then(|size| size.trim().parse().ok());
             self.add_request(NamedRequest { bytes, ..NamedRequest::new(object) })?;
         }
-        if xml::find_text(listing, "IsTruncated").as_deref() != Some("true") {
+        if !page.is_truncated {
             return Ok(());
         }
-        match xml::find_text(listing, "NextContinuationToken") {
+        match page.next_token {
             Some(token) => self.queue_listing(name, Some(&token)),
             None => Err(self.invalid_document(url, "a listing with a token for its next page")),
         }

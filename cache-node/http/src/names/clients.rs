@@ -3,11 +3,13 @@
 
 use std::sync::Arc;
 
-use http::header::ACCEPT;
+use http::header::{ACCEPT, ACCEPT_ENCODING};
 use http::{HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
+use shoal_proto::ObjectHead;
 
 use super::grammar::{canonical_registry, is_word};
+use crate::caching::{parts, vary};
 use crate::site::Site;
 use crate::upstream::registry_pins::{INDEX_TYPE, REFERRERS};
 use crate::upstream::{self, UpstreamKind, find_host_bucket};
@@ -17,6 +19,9 @@ const MANIFEST_TYPES: &str = "application/vnd.docker.distribution.manifest.v2+js
                               application/vnd.docker.distribution.manifest.list.v2+json, \
                               application/vnd.oci.image.manifest.v1+json, \
                               application/vnd.oci.image.index.v1+json, */*";
+
+/// Longest response that is prefetched in two encodings, in bytes.
+const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// The headers that clients send with a request for `target`, and that select its response.
 pub fn client_headers(site: &Site, target: &str) -> HeaderMap {
@@ -28,6 +33,21 @@ pub fn client_headers(site: &Site, target: &str) -> HeaderMap {
     };
     headers.extend(accepted.map(|types| (ACCEPT, HeaderValue::from_static(types))));
     headers
+}
+
+/// The headers of a second request, if browsers would not get the `plain` response. All browsers
+/// accept gzip, so that variant serves them all. Some stores send `Vary` with every download,
+/// which must not be fetched twice.
+pub fn browser_headers(site: &Site, plain: &ObjectHead) -> Option<HeaderMap> {
+    let is_download = parts::total(plain).or(plain.length).is_some_and(|it| it > PAGE_BYTES_MAX)
+        || plain.header("content-type").is_some_and(|kind| kind.ends_with(b"/octet-stream"));
+    // Private content needs a strong entity-tag, which compression usually removes.
+    let is_shared = upstream::find_kind(site) == UpstreamKind::Web && !site.origin_authorizes();
+    // The second request has the key of the first.
+    let is_variant =
+        vary::varies_by(plain, &ACCEPT_ENCODING) && !site.key.headers.contains(&ACCEPT_ENCODING);
+    (is_shared && is_variant && !is_download)
+        .then(|| HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("gzip"))]))
 }
 
 /// Whether the site's clients send `HEAD` before they download a file.

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use shoal_proto::units::format_size;
 
 use super::base::NameBase;
@@ -54,7 +54,7 @@ pub(super) enum DocumentKind {
     Tree,
     Listing,
     Playlist,
-    Sitemap,
+    Sitemap { is_listed: bool },
 }
 
 impl DocumentKind {
@@ -85,7 +85,7 @@ impl PendingDocument {
             | DocumentKind::ImageConfig => 4 * 1024 * 1024,
             DocumentKind::Tree | DocumentKind::Listing | DocumentKind::Playlist => 16 * 1024 * 1024,
             // The limit of the sitemap protocol. A revision lists all files too.
-            DocumentKind::Sitemap | DocumentKind::Revision | DocumentKind::Description => {
+            DocumentKind::Sitemap { .. } | DocumentKind::Revision | DocumentKind::Description => {
                 50 * 1024 * 1024
             }
         }
@@ -102,6 +102,7 @@ pub struct Expander {
     purpose: ExpansionPurpose,
     pub(super) resolved: Option<String>,
     pub(super) skipped: u64,
+    pub(super) faults: Vec<ResolveError>,
     /// The target of each queued manifest, and whether its layers are wanted.
     pub(super) queued_manifests: HashSet<(String, bool)>,
     /// For a pin: the notes of manifests, and the unfinished lists of their referrers, by digest.
@@ -152,6 +153,7 @@ impl Expander {
             purpose,
             resolved: None,
             skipped: 0,
+            faults: Vec::new(),
             queued_manifests: HashSet::new(),
             manifest_notes: HashMap::new(),
             partial_referrers: HashMap::new(),
@@ -176,7 +178,9 @@ impl Expander {
             ContentName::Playlist(url) => {
                 this.add_pointer(resolve(url)?, DocumentKind::Playlist)?
             }
-            ContentName::Sitemap(url) => this.add_pointer(resolve(url)?, DocumentKind::Sitemap)?,
+            ContentName::Sitemap(url) => {
+                this.add_pointer(resolve(url)?, DocumentKind::Sitemap { is_listed: false })?
+            }
         }
         let first = this.pending.front().map(|it| &it.url);
         let first = first.or(this.requests.first().map(|it| &it.url));
@@ -189,6 +193,10 @@ impl Expander {
     #[must_use]
     pub fn for_purge(self) -> Self {
         Self { purpose: ExpansionPurpose::Purge, ..self }
+    }
+
+    pub(super) fn is_for_prefetch(&self) -> bool {
+        self.purpose == ExpansionPurpose::Prefetch
     }
 
     pub(super) fn is_for_purge(&self) -> bool {
@@ -243,7 +251,15 @@ impl Expander {
 
     /// Continues without a document for which the upstream has answered `status`; false if the
     /// expansion needs it. A purge must not fail because of a platform that nobody has pulled.
-    pub fn skip_document(&mut self, pending: &PendingDocument, status: StatusCode) -> bool {
+    pub fn skip_document(
+        &mut self,
+        pending: &PendingDocument,
+        status: StatusCode,
+        headers: &HeaderMap,
+    ) -> bool {
+        if let DocumentKind::Sitemap { is_listed } = pending.kind {
+            return self.skip_sitemap(&pending.url, is_listed, (status, headers));
+        }
         let is_platform =
             matches!(pending.kind, DocumentKind::Manifest(_)) && self.resolved.is_some();
         let is_spare = pending.kind.is_optional() || (self.is_for_purge() && is_platform);
@@ -284,7 +300,7 @@ impl Expander {
                 self.add_listing(&prefix, url, document)
             }
             (DocumentKind::Playlist, _) => self.add_playlist(url, document),
-            (DocumentKind::Sitemap, _) => self.add_sitemap(url, document),
+            (DocumentKind::Sitemap { is_listed }, _) => self.add_sitemap(url, is_listed, document),
             _ => Err(self.invalid_document(url, "a document of this name")),
         }
     }
@@ -295,6 +311,9 @@ impl Expander {
     /// When the name selects no content.
     pub fn finish(mut self) -> Result<Expansion, ResolveError> {
         if !self.requests.iter().any(|request| request.role == RequestRole::Content) {
+            if let Some(fault) = self.faults.first() {
+                return Err(fault.clone());
+            }
             let remedy = match self.skipped {
                 0 => "check the name, and --include and --exclude".to_owned(),
                 count => format!(
@@ -313,8 +332,15 @@ impl Expander {
                 self.kept_version.as_ref().filter(|[url, _]| url.target == request.url.target);
             request.source = kept.map(|[_, source]| Box::new(source.clone()));
         }
-        let Self { name, base, resolved, skipped, .. } = self;
-        Ok(Expansion { name: name.to_string(), site: base.site, resolved, requests, skipped })
+        let Self { name, base, resolved, skipped, faults, .. } = self;
+        Ok(Expansion {
+            name: name.to_string(),
+            site: base.site,
+            resolved,
+            requests,
+            skipped,
+            faults,
+        })
     }
 
     /// The notes whose subject is `url`.
@@ -360,7 +386,11 @@ impl Expander {
         url: ResolvedUrl,
         kind: DocumentKind,
     ) -> Result<(), ResolveError> {
-        let request = NamedRequest { role: RequestRole::Pointer, ..NamedRequest::new(url.clone()) };
+        let request = NamedRequest {
+            role: RequestRole::Pointer,
+            may_be_outdated: matches!(kind, DocumentKind::Sitemap { is_listed: true }),
+            ..NamedRequest::new(url.clone())
+        };
         match self.add_request(request)? {
             true => self.queue_document(url, kind),
             // Without the pages after a loop, the list of files would be incomplete.

@@ -6,7 +6,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `expander` | the state and the limits of one expansion |
-//! | `image`, `hub`, `bucket`, `web` | the documents of one kind of upstream each |
+//! | `image`, `hub`, `bucket`, `sitemap`, `web` | the documents of one kind of upstream each |
 //! | `attachments` | the signatures and other referrers of an image |
 //! | `version` | the version that a tag or branch has now |
 //! | `base` | finds the site that serves a name |
@@ -31,6 +31,7 @@ mod hub;
 mod image;
 mod login;
 mod shown;
+mod sitemap;
 mod version;
 mod web;
 mod xml;
@@ -45,7 +46,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::ObjectKey;
 
 pub use clients::{
-    client_headers, group_name, group_version, is_hub_document, sends_head_first,
+    browser_headers, client_headers, group_name, group_version, is_hub_document, sends_head_first,
     with_anonymous_tokens,
 };
 pub use expander::{Expander, NOTES_BYTES_MAX, PendingDocument, REQUESTS_MAX};
@@ -56,6 +57,7 @@ pub use hub::branch_url;
 pub use image::direct_url;
 pub use login::{CallerLogin, LoginForm, LoginRecipient};
 pub use shown::{redact_message, redact_name};
+pub use sitemap::is_outdated_entry;
 pub use version::VersionQuery;
 
 use crate::keys::key::{object_key, redirected_key};
@@ -113,6 +115,8 @@ pub struct Expansion {
     pub requests: Vec<NamedRequest>,
     /// How many entries of a sitemap were left out because they are on other hosts.
     pub skipped: u64,
+    /// Why other entries of a sitemap were left out. These messages may contain tokens.
+    pub faults: Vec<ResolveError>,
 }
 
 impl Expansion {
@@ -139,6 +143,8 @@ pub struct NamedRequest {
     pub source: Option<Box<ResolvedUrl>>,
     /// The target by a branch that a pin answers with this response too, so its purges must cover it.
     pub branch_target: Option<String>,
+    /// A sitemap lists it, so a pin leaves it out if [`is_outdated_entry`] applies to its response.
+    pub may_be_outdated: bool,
 }
 
 impl NamedRequest {
@@ -152,6 +158,7 @@ impl NamedRequest {
             notes: None,
             source: None,
             branch_target: None,
+            may_be_outdated: false,
         }
     }
 

@@ -1,7 +1,7 @@
-//! PURE. Expands the documents of plain sites: HLS playlists (RFC 8216) and sitemaps.
+//! PURE. Expands HLS playlists (RFC 8216), and resolves the links in the documents of plain sites.
 //!
-//! A playlist with a segment on another host is an error, since the video would be incomplete. A
-//! sitemap's entries on other hosts are only counted. Keys of encrypted video are never requested.
+//! A playlist with a segment on another host is an error, since the video would be incomplete. Keys
+//! of encrypted video are never requested.
 
 use super::base::{NameBase, has_own_host};
 use super::expander::{DocumentKind, Expander};
@@ -15,7 +15,7 @@ use crate::uri::target;
 const PLAYLIST_TAGS: [&str; 2] = ["#EXT-X-MEDIA:", "#EXT-X-I-FRAME-STREAM-INF:"];
 
 /// Longest link in a document, in bytes. Resolving a link copies it several times.
-const LINK_BYTES_MAX: usize = 64 * 1024;
+const LINK_BYTES_MAX: usize = xml::TEXT_BYTES_MAX;
 
 impl Expander {
     pub(super) fn add_playlist(
@@ -43,7 +43,7 @@ impl Expander {
                 true => continue,
             };
             let Some(reference) = reference else { continue };
-            self.check_link_length(url, reference)?;
+            self.check_link_length(url, reference.len())?;
             let Some(linked) = self.resolve_link(url, reference)? else {
                 let host = split_reference(reference).1.unwrap_or_default();
                 let host = host.rsplit('@').next().unwrap_or_default();
@@ -60,45 +60,21 @@ impl Expander {
         Ok(())
     }
 
-    pub(super) fn add_sitemap(
-        &mut self,
-        url: &ResolvedUrl,
-        document: ReadDocument<'_>,
+    pub(super) fn check_link_length(
+        &self,
+        from: &ResolvedUrl,
+        bytes: usize,
     ) -> Result<(), ResolveError> {
-        let text = xml::decode(document.body).ok_or_else(|| self.invalid_document(url, "UTF-8"))?;
-        let (list, entry) = match xml::elements(&text, "sitemapindex").next() {
-            Some(index) => (Some(index), "sitemap"),
-            None => (xml::elements(&text, "urlset").next(), "url"),
-        };
-        let list = list.ok_or_else(|| self.invalid_document(url, "a complete sitemap"))?;
-        for location in xml::elements(list, entry).filter_map(|it| xml::elements(it, "loc").next())
-        {
-            self.check_link_length(url, location)?;
-            match self.resolve_link(url, xml::read_text(location).trim())? {
-                None => self.skipped += 1,
-                Some(linked) if entry == "sitemap" => {
-                    self.add_pointer(linked, DocumentKind::Sitemap)?;
-                }
-                Some(linked) if self.selects(linked.path()) => {
-                    self.add_request(NamedRequest::new(linked))?;
-                }
-                Some(_) => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn check_link_length(&self, from: &ResolvedUrl, link: &str) -> Result<(), ResolveError> {
-        if link.len() <= LINK_BYTES_MAX {
+        if bytes <= LINK_BYTES_MAX {
             return Ok(());
         }
-        let problem = format!("{}: {} has a link of {} bytes", self.name, from.path(), link.len());
+        let problem = format!("{}: {} has a link of {bytes} bytes", self.name, from.path());
         Err(name_error(problem, format!("shorten it to at most {LINK_BYTES_MAX}")))
     }
 
     /// The URL of a reference in the document at `from`; `None` if it is not on this site. A site
     /// for all hosts does not get the links to other hosts.
-    fn resolve_link(
+    pub(super) fn resolve_link(
         &self,
         from: &ResolvedUrl,
         reference: &str,

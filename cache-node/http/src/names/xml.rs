@@ -1,70 +1,95 @@
-//! PURE. Reads elements by name from the flat XML of listings and sitemaps. It resolves no document
-//! type, so no entity can expand or load anything.
+//! PURE. Reads the elements of listings and sitemaps, one at a time.
+//!
+//! Invariants: no document type is resolved, so no entity can expand or load anything. The kept text
+//! and the nesting are bounded.
 
 use std::borrow::Cow;
 
+use quick_xml::Reader;
+use quick_xml::escape::resolve_xml_entity;
+use quick_xml::events::{BytesRef, Event};
+
 /// Most invalid sequences in a document. Each grows to three bytes.
 const INVALID_MAX: usize = 1024 * 1024;
+/// Longest [`XmlElement::text`], in bytes.
+pub(super) const TEXT_BYTES_MAX: usize = 64 * 1024;
+/// Longest [`XmlElement::path`], in bytes.
+const PATH_BYTES_MAX: usize = 512;
 
-/// The text of a document; `None` if much of it is not UTF-8.
+/// The text of a document in UTF-8 or UTF-16; `None` if much of it is neither.
 pub(super) fn decode(body: &[u8]) -> Option<Cow<'_, str>> {
-    body.utf8_chunks().nth(INVALID_MAX).is_none().then(|| String::from_utf8_lossy(body))
+    let read_unit: fn([u8; 2]) -> u16 = match body {
+        [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] | [0, _, ..] => u16::from_be_bytes,
+        _ => {
+            let is_text = body.utf8_chunks().nth(INVALID_MAX).is_none();
+            return is_text.then(|| String::from_utf8_lossy(body));
+        }
+    };
+    let units = body.as_chunks::<2>().0.iter().copied().map(read_unit);
+    char::decode_utf16(units).collect::<Result<String, _>>().ok().map(Cow::Owned)
 }
 
-/// The contents of the complete elements called `name`, which must not contain one another.
-pub(super) fn elements<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let (start, end, mut rest) = (format!("<{name}"), format!("</{name}>"), text);
+/// A complete element.
+#[derive(Default)]
+pub(super) struct XmlElement {
+    /// The names of its ancestors and its own, without namespace prefixes: `/urlset/url/loc`.
+    pub(super) path: String,
+    /// Its text after the last child; incomplete if `text_bytes` exceeds [`TEXT_BYTES_MAX`].
+    pub(super) text: String,
+    pub(super) text_bytes: usize,
+}
+
+impl XmlElement {
+    fn add_text(&mut self, text: &str) {
+        self.text_bytes += text.len();
+        if self.text_bytes <= TEXT_BYTES_MAX {
+            self.text.push_str(text);
+        }
+    }
+
+    fn add_reference(&mut self, reference: &BytesRef<'_>) {
+        if let Ok(Some(character)) = reference.resolve_char_ref() {
+            self.add_text(character.encode_utf8(&mut [0; 4]));
+        } else if let Some(text) = resolve_xml_entity(reference) {
+            self.add_text(text);
+        } else {
+            self.add_text("&");
+            self.add_text(reference);
+            self.add_text(";");
+        }
+    }
+}
+
+/// The elements in the order in which they end, up to the first error. A document is complete only
+/// if its root is among them.
+pub(super) fn read_elements(document: &str) -> impl Iterator<Item = XmlElement> {
+    let mut reader = Reader::from_str(document);
+    reader.config_mut().expand_empty_elements = true;
+    // Many generators do not escape the `&` of a query.
+    reader.config_mut().allow_dangling_amp = true;
+    let (mut path, mut parents) = (String::new(), Vec::new());
     std::iter::from_fn(move || {
+        let mut element = XmlElement::default();
         loop {
-            rest = rest.split_once(&start)?.1;
-            if !rest.starts_with(['>', ' ', '\t', '\r', '\n']) {
-                continue;
+            match reader.read_event().ok()? {
+                Event::Start(tag) if path.len() + tag.name().0.len() < PATH_BYTES_MAX => {
+                    parents.push(path.len());
+                    path.push('/');
+                    path.push_str(tag.local_name().into_inner());
+                    element = XmlElement::default();
+                }
+                Event::End(_) => {
+                    element.path.clone_from(&path);
+                    path.truncate(parents.pop()?);
+                    return Some(element);
+                }
+                Event::Text(text) => element.add_text(&text),
+                Event::CData(text) => element.add_text(&text),
+                Event::GeneralRef(reference) => element.add_reference(&reference),
+                Event::Start(_) | Event::Eof => return None,
+                _ => {}
             }
-            let (attributes, content) = rest.split_once('>')?;
-            if attributes.ends_with('/') {
-                rest = content;
-                continue;
-            }
-            let (content, after) = content.split_once(&end)?;
-            rest = after;
-            return Some(content);
         }
     })
-}
-
-/// The text of the first element called `name`.
-pub(super) fn find_text(text: &str, name: &str) -> Option<String> {
-    elements(text, name).next().map(read_text)
-}
-
-/// The text that an element's content stands for.
-pub(super) fn read_text(content: &str) -> String {
-    let literal = content.trim().strip_prefix("<![CDATA[").and_then(|it| it.strip_suffix("]]>"));
-    literal.map_or_else(|| unescape(content), str::to_owned)
-}
-
-fn unescape(text: &str) -> String {
-    let mut parts = text.split('&');
-    let mut plain = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let known = part.split_once(';').and_then(|(name, rest)| Some((read_entity(name)?, rest)));
-        let (first, rest) = known.unwrap_or(('&', part));
-        plain.push(first);
-        plain.push_str(rest);
-    }
-    plain
-}
-
-fn read_entity(name: &str) -> Option<char> {
-    match name {
-        "amp" => Some('&'),
-        "apos" => Some('\''),
-        "gt" => Some('>'),
-        "lt" => Some('<'),
-        "quot" => Some('"'),
-        _ => char::from_u32(match name.strip_prefix("#x") {
-            Some(hex) => u32::from_str_radix(hex, 16).ok()?,
-            None => name.strip_prefix('#')?.parse().ok()?,
-        }),
-    }
 }

@@ -5,13 +5,13 @@
 //! Invariant: a pin becomes complete only after every object has all its copies. After any error,
 //! the index drops the pin's objects, and all nodes release them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use shoal_http::names::{CallerLogin, NamedRequest};
+use shoal_http::names::{CallerLogin, NamedRequest, RequestRole};
 use shoal_proto::limits::{PIN_PAGE_OBJECTS_MAX, PIN_QUOTA_REMEDY};
 
 use shoal_proto::wire::v1;
@@ -88,7 +88,7 @@ impl PinKeeper {
 
     async fn build_pin(&self, build: &PinBuild) -> Result<(), String> {
         let (mut rest, mut pages, mut listed) = (&build.requests[..], 0, HashSet::new());
-        let mut is_public = true;
+        let (mut is_public, mut has_content) = (true, false);
         let context = CaptureContext {
             serial: build.registration.serial,
             resolved: build.resolved.as_deref(),
@@ -96,6 +96,9 @@ impl PinKeeper {
         };
         while !rest.is_empty() {
             let captured = self.capture_batch(context, rest).await?;
+            has_content |= rest.iter().zip(&captured).any(|(request, kept)| {
+                request.role == RequestRole::Content && !kept.objects.is_empty()
+            });
             rest = &rest[captured.len()..];
             is_public &= captured.iter().all(|request| request.is_public);
             let objects: Vec<_> = captured.into_iter().flat_map(|it| it.objects).collect();
@@ -109,19 +112,22 @@ impl PinKeeper {
                 return Err(describe_shortage(present, build.copies));
             }
         }
+        if !has_content {
+            return Err("all its pages are missing or redirect; correct the sitemap".to_owned());
+        }
         let refusal =
             self.change_build(build, Change::Complete(v1::PinCompletion { is_public })).await?;
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Captures as many of the first requests as fit a batch; at least one.
+    /// Captures as many of the first requests as fit a batch, in their order; at least one.
     pub(super) async fn capture_batch(
         &self,
         context: CaptureContext<'_>,
         requests: &[NamedRequest],
     ) -> Result<Vec<CapturedRequest>, String> {
         let bytes_max = self.parts.store.usage().budget_bytes / BATCH_STORE_DIVISOR;
-        let (mut running, mut captured) = (FuturesUnordered::new(), Vec::new());
+        let (mut running, mut captured) = (FuturesUnordered::new(), BTreeMap::new());
         let (mut begun, mut bytes) = (0, 0_u64);
         loop {
             while begun < BATCH_REQUESTS_MAX
@@ -131,12 +137,15 @@ impl PinKeeper {
                 && (begun == 0 || bytes.saturating_add(reserved) <= bytes_max)
             {
                 (begun, bytes) = (begun + 1, bytes + reserved);
-                running.push(async move { (reserved, self.capture(context, request).await) });
+                running
+                    .push(async move { (begun, reserved, self.capture(context, request).await) });
             }
-            let Some((reserved, result)) = running.next().await else { return Ok(captured) };
+            let Some((number, reserved, result)) = running.next().await else {
+                return Ok(captured.into_values().collect());
+            };
             let request = result?;
             bytes = bytes - reserved + request.objects.iter().map(|it| it.bytes).sum::<u64>();
-            captured.push(request);
+            captured.insert(number, request);
         }
     }
 

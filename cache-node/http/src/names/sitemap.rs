@@ -1,0 +1,134 @@
+//! PURE. Expands sitemaps: indexes and lists of pages in XML, and text files with one URL per line.
+//!
+//! Sitemaps are often outdated, so an invalid or missing entry is only noted, and entries on other
+//! hosts are only counted. A prefetch also continues after a listed sitemap that fails. A pin or a
+//! purge does not, since it would seem complete without that sitemap's pages.
+
+use http::header::LOCATION;
+use http::{HeaderMap, StatusCode};
+
+use super::expander::{DocumentKind, Expander};
+use super::grammar::is_url;
+use super::{NamedRequest, ReadDocument, name_error, xml};
+use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+
+/// Most faults of one name; the next one fails it.
+const FAULTS_MAX: usize = 1_000;
+/// Longest description of a fault, in characters.
+const FAULT_CHARS_MAX: usize = 1_024;
+
+/// Whether a status means that the entry of a sitemap has no content, rather than that the origin
+/// fails or refuses.
+pub fn is_outdated_entry(status: u16) -> bool {
+    matches!(status, 204 | 301..=303 | 307 | 308 | 404 | 410)
+}
+
+impl Expander {
+    pub(super) fn add_sitemap(
+        &mut self,
+        url: &ResolvedUrl,
+        is_listed: bool,
+        document: ReadDocument<'_>,
+    ) -> Result<(), ResolveError> {
+        if let Some(text) = xml::decode(document.body)
+            && self.add_entries(url, text.trim_start_matches('\u{feff}').trim())?
+        {
+            return Ok(());
+        }
+        let error = self.invalid_document(url, "a complete sitemap");
+        if is_listed && self.is_for_prefetch() { self.note_fault(error) } else { Err(error) }
+    }
+
+    /// Returns whether `text` is a complete sitemap.
+    fn add_entries(&mut self, url: &ResolvedUrl, text: &str) -> Result<bool, ResolveError> {
+        if text.is_empty() || is_url(text) {
+            for line in text.lines().map(str::trim) {
+                if is_url(line) {
+                    self.add_entry(url, (line, line.len()), false)?;
+                } else if !line.is_empty() && !line.starts_with('#') {
+                    self.note_fault(self.invalid_document(url, "one URL per line"))?;
+                }
+            }
+            return Ok(true);
+        }
+        for element in xml::read_elements(text) {
+            let link = (element.text.trim(), element.text_bytes);
+            match element.path.as_str() {
+                "/urlset/url/loc" => self.add_entry(url, link, false)?,
+                "/sitemapindex/sitemap/loc" => self.add_entry(url, link, true)?,
+                "/urlset" | "/sitemapindex" => return Ok(true),
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
+    /// Adds a page or another sitemap, given its link and that link's length in the document.
+    fn add_entry(
+        &mut self,
+        from: &ResolvedUrl,
+        (link, bytes): (&str, usize),
+        is_sitemap: bool,
+    ) -> Result<(), ResolveError> {
+        // An empty link leads to the sitemap itself, which the expansion already has.
+        match self.check_link_length(from, bytes).and_then(|()| self.resolve_link(from, link)) {
+            Err(fault) => self.note_fault(fault)?,
+            Ok(None) => self.skipped += 1,
+            Ok(Some(url)) if is_sitemap => {
+                self.add_pointer(url, DocumentKind::Sitemap { is_listed: true })?;
+            }
+            Ok(Some(url)) if self.selects(url.path()) => {
+                self.add_request(NamedRequest { may_be_outdated: true, ..NamedRequest::new(url) })?;
+            }
+            Ok(Some(_)) => {}
+        }
+        Ok(())
+    }
+
+    /// Follows the redirect of a sitemap, or continues without a listed one; false if the expansion
+    /// cannot continue.
+    pub(super) fn skip_sitemap(
+        &mut self,
+        url: &ResolvedUrl,
+        is_listed: bool,
+        (status, headers): (StatusCode, &HeaderMap),
+    ) -> bool {
+        // A pin must have the answer to its own name, and keeps no redirects.
+        if status.is_redirection()
+            && (is_listed || !self.is_for_pin())
+            && let Some(moved) = self.resolve_redirect(url, headers)
+        {
+            return self.add_pointer(moved, DocumentKind::Sitemap { is_listed }).is_ok();
+        }
+        let cause = match status {
+            StatusCode::OK => "it is too long".to_owned(),
+            _ => format!("the origin answers {status}"),
+        };
+        let problem = format!("{}: {}: {cause}", self.name, url.path());
+        is_listed
+            && (self.is_for_prefetch() || is_outdated_entry(status.as_u16()))
+            && self.note_fault(name_error(problem, "correct that sitemap, or its index")).is_ok()
+    }
+
+    /// Where the origin's redirect leads, if that is another URL of this site.
+    fn resolve_redirect(&self, from: &ResolvedUrl, headers: &HeaderMap) -> Option<ResolvedUrl> {
+        let location = headers.get(LOCATION)?.to_str().ok()?;
+        let is_path = location.starts_with('/') && !location.starts_with("//");
+        let mapped = from.site.routing.map_to_client(location).filter(|_| is_path);
+        let moved = self.resolve_link(from, mapped.as_deref().unwrap_or(location)).ok()?;
+        moved.filter(|moved| moved.target != from.target || moved.authority != from.authority)
+    }
+
+    fn note_fault(&mut self, fault: ResolveError) -> Result<(), ResolveError> {
+        if self.faults.len() >= FAULTS_MAX {
+            return Err(fault);
+        }
+        let problem = fault.problem.chars().take(FAULT_CHARS_MAX).collect();
+        self.faults.push(ResolveError { problem, ..fault });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[path = "sitemap_tests.rs"]
+mod tests;

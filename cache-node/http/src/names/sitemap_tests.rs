@@ -1,0 +1,60 @@
+//! Tests the formats of sitemaps.
+
+use super::*;
+use crate::names::NameSpec;
+use crate::site::Sites;
+
+/// The pages of a sitemap, and the number of its faults.
+fn list_pages(body: &[u8]) -> Result<(String, usize), ResolveError> {
+    let site = toml::from_str("name = 'w'\nhosts = ['w']\norigin = 'http://o.test'").unwrap();
+    let sites = Sites::new(vec![site]).unwrap();
+    let mut expander = Expander::new(&sites, &NameSpec::new("sitemap:http://w/map"))?;
+    let (pending, headers) = (expander.next_document().unwrap(), HeaderMap::new());
+    expander.add_document(&pending, ReadDocument { headers: &headers, body, sha256: [0; 32] })?;
+    let found = expander.finish()?;
+    let pages: Vec<_> = found.requests[1..].iter().map(|it| it.url.target.as_str()).collect();
+    Ok((pages.join(" "), found.faults.len()))
+}
+
+#[test]
+fn sitemaps_are_read_in_every_format_and_encoding() {
+    for text in [
+        "<?xml version='1.0'?><!-- <sitemapindex></sitemapindex> --><urlset>\
+         <!-- <url><loc>/old</loc></url> --><url><loc>/a<!-- c -->?b&amp;c</loc></url></urlset>",
+        "<s:urlset xmlns:s='x'><s:url><i:image><i:loc>/i</i:loc></i:image>\
+         <s:loc >/a?<![CDATA[b&]]>&#x63;</s:loc ></s:url></s:urlset>",
+        "<urlset a='>'><url/><url><loc/></url><url><loc> /a?b&c </loc></url></urlset>",
+        "\r\nhttp://w/a?b&c\r\n\r\nhttp://else.test/\r\n",
+    ] {
+        for text in [text.to_owned(), format!("\u{feff}{text}")] {
+            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for body in [text.as_bytes(), little.as_slice(), big.as_slice()] {
+                assert_eq!(list_pages(body), Ok(("/a?b&c".to_owned(), 0)), "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn invalid_entries_are_left_out_up_to_a_limit() {
+    let with_entries = |link: &str, count: usize| {
+        let entries = format!("<url><loc>{link}</loc></url>").repeat(count);
+        list_pages(format!("<urlset>{entries}<url><loc>/a</loc></url></urlset>").as_bytes())
+    };
+    assert_eq!(with_entries(&"b".repeat(1 << 20), 1), Ok(("/a".to_owned(), 1)));
+    assert_eq!(with_entries("/b&#10;c", FAULTS_MAX), Ok(("/a".to_owned(), FAULTS_MAX)));
+    assert!(with_entries("/b&#10;c", FAULTS_MAX + 1).is_err());
+}
+
+#[test]
+fn entities_are_not_expanded_and_broken_sitemaps_are_refused() {
+    let page = "<url><loc>/a?&e;</loc></url>";
+    let declared = format!("<!DOCTYPE urlset [<!ENTITY e 'x'>]><urlset>{page}</urlset>");
+    assert_eq!(list_pages(declared.as_bytes()).unwrap().0, "/a?&e;");
+    let deep = format!("<urlset>{page}{}{}</urlset>", "<a>".repeat(999), "</a>".repeat(999));
+    for text in [deep, format!("<urlset>{page}"), "<html></html>".to_owned(), "Gone".to_owned()] {
+        let error = list_pages(text.as_bytes()).unwrap_err();
+        assert!(error.problem.ends_with("is not a complete sitemap"), "{error}");
+    }
+}

@@ -1,0 +1,68 @@
+//! Sitemaps of a web server that compresses its pages, and lists some that no longer exist.
+
+use serde_json::Value;
+
+use crate::common::{ScriptedOrigin, share_cluster};
+use crate::names::{answer, run_for};
+
+fn start_server() -> ScriptedOrigin {
+    let list = |root: &str, entry: &str, paths: &str| {
+        let entries = paths.split(' ').map(|it| format!("<{entry}><loc>{it}</loc></{entry}>"));
+        format!("<{root}>{}</{root}>", entries.collect::<Vec<_>>().concat())
+    };
+    ScriptedOrigin::start(move |request, out| {
+        let (status, line, body) = match request.target.as_str() {
+            "/outdated" => (200, "", list("sitemapindex", "sitemap", "/empty /gone /moved /dead")),
+            "/broken" => (200, "", list("sitemapindex", "sitemap", "/closed /pages")),
+            "/empty" => (200, "", "<urlset/>".to_owned()),
+            "/pages" => (200, "", list("urlset", "url", "/page")),
+            "/dead" => (200, "", list("urlset", "url", "/deleted")),
+            "/moved" => (302, "location: /pages\r\n", String::new()),
+            "/closed" => (403, "", String::new()),
+            "/page" if request.head.contains("gzip") => {
+                (200, "vary: accept-encoding\r\ncontent-encoding: gzip\r\n", "packed".to_owned())
+            }
+            "/page" => (200, "vary: accept-encoding\r\n", "plain".to_owned()),
+            _ => (404, "", String::new()),
+        };
+        let lines = format!("cache-control: max-age=600\r\n{line}");
+        answer((request, out), status, &lines, body.as_bytes())
+    })
+}
+
+#[test]
+fn a_sitemap_warms_all_nodes_for_browsers_and_plain_clients() {
+    let (cluster, origin) = (share_cluster(2), start_server());
+    let site = cluster.add_site(origin.url());
+    let name = format!("sitemap:http://{}.test/moved", site.name());
+    run_for(&cluster, &site, &["prefetch", &name]).unwrap();
+    let fetches = origin.requests_for("/page").len();
+    for node in 0..2 {
+        let browser = [("accept-encoding", "gzip, deflate, br, zstd")];
+        assert_eq!(site.edge(node).request("GET", "/page", &browser).unwrap().body, b"packed");
+        assert_eq!(site.edge(node).get("/page").unwrap().body, b"plain");
+    }
+    assert_eq!(origin.requests_for("/page").len(), fetches);
+}
+
+#[test]
+fn a_bad_entry_of_a_sitemap_does_not_stop_the_others() {
+    let (cluster, origin) = (share_cluster(1), start_server());
+    let site = cluster.add_site(origin.url());
+    let name = |path: &str| format!("sitemap:http://{}.test{path}", site.name());
+    for (path, failed, cause) in [("/outdated", 2, "/gone: "), ("/broken", 1, "/closed: ")] {
+        let done = cluster.control("node-0", &["prefetch", &name(path), "--json"]);
+        let report: Value = serde_json::from_str(&done.output).unwrap();
+        assert!(report["done"] == 1 && report["failed"].as_u64() == Some(failed), "{report}");
+        assert!(done.code == Some(1) && done.errors.contains(cause), "{}", done.errors);
+    }
+    let run = |command: &str, path: &str| run_for(&cluster, &site, &[command, &name(path)]);
+    assert!(run("pin", "/dead").unwrap_err().contains("all its pages are missing"));
+    for command in ["pin", "purge"] {
+        assert!(run(command, "/broken").unwrap_err().contains("403"), "{command}");
+        run(command, "/outdated").unwrap();
+    }
+    for path in ["/dead", "/outdated"] {
+        cluster.control("node-0", &["unpin", &name(path)]);
+    }
+}
