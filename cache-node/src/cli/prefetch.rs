@@ -45,7 +45,7 @@ const SHOWN_MAX: usize = 20;
 #[derive(Debug, Args)]
 pub(super) struct PrefetchArgs {
     /// URLs as clients request them, or names: image:REFERENCE, model:NAME[@REVISION],
-    /// dataset:NAME[@REVISION], s3://BUCKET/PREFIX, hls:URL or sitemap:URL
+    /// dataset:NAME[@REVISION], ollama:MODEL[:TAG], s3://BUCKET/PREFIX, hls:URL or sitemap:URL
     #[arg(value_name = "URL")]
     urls: Vec<String>,
     /// A file with one URL or name per line, or - for standard input, which is also read if no URL is given

@@ -234,7 +234,7 @@ mod tests {
     fn an_unknown_preset_is_refused() {
         let faults = definition::read("index", &json!({ "preset": "pipy" })).unwrap_err();
         assert_eq!((&*faults[0].field, &*faults[0].value), ("preset", "pipy"));
-        assert!(faults[0].remedy.contains("npm, pypi, registry"), "{faults:?}");
+        assert!(faults[0].remedy.contains("npm, ollama, pypi, registry"), "{faults:?}");
     }
 
     /// The expanded site is stored, so later changes of the preset do not affect it.

@@ -53,6 +53,7 @@ mod model_hub;
 mod names;
 mod nginx;
 mod nginx_over_tls;
+mod ollama;
 mod origin_tls;
 mod origins;
 mod outages;

@@ -2065,7 +2065,7 @@ spec:
               name:
                 description: |-
                   The content: `image:nginx:1.27`, `model:ORG/NAME@REVISION`, `dataset:ORG/NAME`,
-                  `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
+                  `ollama:llama3:8b`, `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
                 maxLength: 1024
                 minLength: 1
                 type: string
@@ -3969,7 +3969,7 @@ spec:
                     name:
                       description: |-
                         The content: `image:nginx:1.27`, `model:ORG/NAME@REVISION`, `dataset:ORG/NAME`,
-                        `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
+                        `ollama:llama3:8b`, `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
                       maxLength: 1024
                       minLength: 1
                       type: string

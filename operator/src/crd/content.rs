@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamedContent {
     /// The content: `image:nginx:1.27`, `model:ORG/NAME@REVISION`, `dataset:ORG/NAME`,
-    /// `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
+    /// `ollama:llama3:8b`, `s3://BUCKET/PREFIX`, `hls:URL`, `sitemap:URL`, or a URL.
     #[schemars(length(min = 1, max = 1_024))]
     pub name: String,
     /// The site's name, or the URL at which clients reach it. By default, the only site that serves

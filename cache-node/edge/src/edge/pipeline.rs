@@ -18,6 +18,7 @@ use hyper::upgrade::OnUpgrade;
 use shoal_http::caching::serve;
 use shoal_http::keys::invalidate::{self, ClientWrite};
 use shoal_http::message::{chain, hop};
+use shoal_http::upstream::ollama;
 
 use super::handlers::stalled_bodies;
 use super::handlers::{health, hit, legacy_keys, purge, recorded, tunnel};
@@ -235,7 +236,13 @@ async fn answer<R: ReadPath>(
     let reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
     let reply =
         edge.buffers.buffer_response(request.site.buffer, &edge.read_path.origin().tasks, reply);
-    reply.filtered(Arc::clone(&request.site), request.front())
+    let mut reply = reply.filtered(Arc::clone(&request.site), request.front());
+    if reply.response.status() == StatusCode::OK
+        && let Some(location) = ollama::locate_blob(&request.target, &request.headers)
+    {
+        reply.response.headers_mut().insert(LOCATION, location);
+    }
+    reply
 }
 
 /// Dispatches the request to a purge, a tunnel, the cache or the origin.

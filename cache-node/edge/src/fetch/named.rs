@@ -209,6 +209,14 @@ impl Fetcher {
     /// The body of a small document that the cluster has, whatever its age. No permission is
     /// checked, so it may only be used to find what a purge covers.
     pub async fn find_stored_document(&self, url: &ResolvedUrl) -> Option<Vec<u8>> {
+        // A hub's documents are incomplete without the links to their next pages.
+        if !url.site.model_hub
+            && let Some(period_ms) = rights::public::outage_period_ms(&url.site)
+            && let Some(record) = self.inner.find_public(&self.describe_named(url), period_ms).await
+            && let Some((_, body)) = record.document().filter(|_| !record.is_missing)
+        {
+            return Some(body.as_bytes().to_vec());
+        }
         let key = url.request_key(&self.inner.secret, &HeaderMap::new());
         if let Some(stored) = self.inner.store.get(&key).await
             && stored.manifest().chunk_count() == 1

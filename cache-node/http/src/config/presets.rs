@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn every_preset_is_a_valid_site() {
-        assert!(PRESETS.len() == 12 && PRESETS.is_sorted_by_key(|preset| preset.name));
+        assert!(PRESETS.len() == 13 && PRESETS.is_sorted_by_key(|preset| preset.name));
         for preset in &*PRESETS {
             let site = read(preset);
             assert!(site.origin.starts_with("http"), "{}", preset.name);
@@ -129,6 +129,7 @@ mod tests {
             ("dnf", "/os/Packages/a-1.0-1.noarch.rpm", "/os/repodata/repomd.xml"),
             ("helm", "/charts/a-1.0.0.tgz", "/index.yaml"),
             ("npm", "/@types/node/-/node-20.0.0.tgz", "/@types%2fnode"),
+            ("ollama", "/v2/library/a/blobs/sha256:ab", "/v2/library/a/manifests/8b"),
             ("registry", "/v2/library/a/blobs/sha256:ab", "/v2/library/a/manifests/latest"),
             ("registry", "/v2/library/a/manifests/sha256:ab", "/v2/library/a/tags/list"),
             ("pypi", "/.shoal/https/files.pythonhosted.org/packages/a.whl", "/simple/a/"),

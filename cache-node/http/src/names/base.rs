@@ -10,7 +10,7 @@ use super::grammar::{ContentName, canonical_registry};
 use super::name_error;
 use crate::keys::resolved_url::{self, ResolveError, ResolvedUrl};
 use crate::site::{Site, Sites, host_of};
-use crate::upstream::{self, UpstreamKind, find_host_bucket};
+use crate::upstream::{self, UpstreamKind, find_host_bucket, ollama};
 use crate::uri::address::canonical;
 
 /// Longest path and query, in bytes. The edge accepts no longer ones.
@@ -41,12 +41,12 @@ impl NameBase {
             Some(site) => Self::from_site(resolved_url::site(sites, site)?, name)?,
             None => Self::from_site(select_site(sites, name)?, name)?,
         };
-        let is_named_host = |registry: &str| {
-            base.authority.eq_ignore_ascii_case(registry)
-                && upstream::find_kind(&base.site) == UpstreamKind::Registry
-        };
+        let is_registry = upstream::find_kind(&base.site) == UpstreamKind::Registry;
+        let is_named_host =
+            |registry: &str| is_registry && base.authority.eq_ignore_ascii_case(registry);
         match name {
             ContentName::Image(image) if is_named_host(&image.registry) => Ok(base),
+            ContentName::Ollama(_) if is_registry => Ok(base),
             _ if rank_site(&base.site, name).is_some() => Ok(base),
             _ => Err(name_error(
                 format!("site {:?} does not serve {name}", base.site.name()),
@@ -124,6 +124,7 @@ fn rank_site(site: &Site, name: &ContentName) -> Option<u8> {
             Some(bucket) => (bucket == prefix.bucket).then_some(0),
             None => Some(1),
         },
+        (UpstreamKind::Registry, ContentName::Ollama(_)) if ollama::serves_models(site) => Some(0),
         (UpstreamKind::Registry, ContentName::Image(image)) => {
             let is_origin = canonical_registry(site.authority().as_str()) == image.registry;
             let fits = [lists_registry(site, &image.registry), is_origin];
@@ -141,6 +142,9 @@ fn describe_needed_site(name: &ContentName) -> String {
              registry",
             image.registry
         ),
+        ContentName::Ollama(_) => {
+            "use a site with the preset ollama, or choose a registry with --site or site".to_owned()
+        }
         ContentName::Repository(_) => "use a site with the preset huggingface".to_owned(),
         _ => "use a site with the preset s3, whose origin has that bucket; the origin \
               NAME.s3.DOMAIN has only the bucket NAME"

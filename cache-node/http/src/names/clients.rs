@@ -12,7 +12,7 @@ use super::grammar::{canonical_registry, is_word};
 use crate::caching::{parts, vary};
 use crate::site::Site;
 use crate::upstream::registry_pins::{INDEX_TYPE, REFERRERS};
-use crate::upstream::{self, UpstreamKind, find_host_bucket};
+use crate::upstream::{self, UpstreamKind, find_host_bucket, ollama};
 
 /// The `Accept` of containerd for manifests. Without these types, registries convert or refuse.
 const MANIFEST_TYPES: &str = "application/vnd.docker.distribution.manifest.v2+json, \
@@ -27,6 +27,7 @@ const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 pub fn client_headers(site: &Site, target: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let accepted = match split_image_path(site, target) {
+        Some((_, "manifests", _)) if ollama::serves_models(site) => Some(ollama::MANIFEST_TYPE),
         Some((_, "manifests", _)) => Some(MANIFEST_TYPES),
         Some((_, REFERRERS, _)) => Some(INDEX_TYPE),
         _ => None,
@@ -75,6 +76,9 @@ pub fn with_anonymous_tokens(site: &Arc<Site>, target: &str) -> Arc<Site> {
 /// to, as a name without a version; `None` for all other requests.
 pub fn group_name(site: &Site, target: &str) -> Option<String> {
     if let Some((repository, ..)) = split_image_path(site, target) {
+        if ollama::serves_models(site) {
+            return Some(format!("ollama:{repository}"));
+        }
         let registry = site.registry_name().unwrap_or(site.authority().as_str());
         return Some(format!("image:{}/{repository}", canonical_registry(registry)));
     }

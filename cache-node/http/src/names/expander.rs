@@ -49,6 +49,7 @@ pub(super) enum DocumentKind {
     Manifest(ManifestUse),
     Referrers { level: u8 },
     ImageConfig,
+    OllamaManifest,
     Revision,
     Description,
     Tree,
@@ -82,6 +83,7 @@ impl PendingDocument {
             // The limit of containerd.
             DocumentKind::Manifest(_)
             | DocumentKind::Referrers { .. }
+            | DocumentKind::OllamaManifest
             | DocumentKind::ImageConfig => 4 * 1024 * 1024,
             DocumentKind::Tree | DocumentKind::Listing | DocumentKind::Playlist => 16 * 1024 * 1024,
             // The limit of the sitemap protocol. A revision lists all files too.
@@ -173,6 +175,7 @@ impl Expander {
                 this.add_request(NamedRequest::new(resolve(url)?))?;
             }
             ContentName::Image(image) => this.begin_image(image)?,
+            ContentName::Ollama(model) => this.begin_ollama_model(model)?,
             ContentName::Repository(repository) => this.begin_repository(repository)?,
             ContentName::Prefix(prefix) => this.queue_listing(prefix, None)?,
             ContentName::Playlist(url) => {
@@ -287,6 +290,9 @@ impl Expander {
             }
             (DocumentKind::Referrers { level }, ContentName::Image(image)) => {
                 self.add_referrers(&image, url, level, document)
+            }
+            (DocumentKind::OllamaManifest, ContentName::Ollama(model)) => {
+                self.add_ollama_manifest(&model, url, document)
             }
             (DocumentKind::Description, _) => self.add_description(url, document),
             (DocumentKind::ImageConfig, _) => self.check_image_config(url, document),

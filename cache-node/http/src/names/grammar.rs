@@ -15,7 +15,8 @@ const NAME_BYTES_MAX: usize = 8 * 1024;
 /// Longest tag of an image, in bytes.
 const TAG_BYTES_MAX: usize = 128;
 /// How names other than plain URLs begin.
-pub const NAME_PREFIXES: [&str; 6] = ["image:", "model:", "dataset:", "s3://", "hls:", "sitemap:"];
+pub const NAME_PREFIXES: [&str; 7] =
+    ["image:", "model:", "dataset:", "ollama:", "s3://", "hls:", "sitemap:"];
 
 /// Whether `text` begins like a name that is not a plain URL.
 pub fn is_name(text: &str) -> bool {
@@ -31,6 +32,8 @@ pub enum ContentName {
     Image(ImageReference),
     /// `model:NAME[@REVISION]` or `dataset:NAME[@REVISION]`
     Repository(HubRepository),
+    /// `ollama:[USER/]MODEL[:TAG]`
+    Ollama(OllamaModel),
     /// `s3://BUCKET/PREFIX`
     Prefix(BucketPrefix),
     /// `hls:URL`
@@ -61,6 +64,15 @@ pub struct HubRepository {
     pub id: String,
     /// A branch, a tag or a commit, if the name has one.
     pub revision: Option<String>,
+}
+
+/// A model of Ollama, completed by its rules. The site decides which registry has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OllamaModel {
+    /// `USER/MODEL`; the default user is `library`.
+    pub repository: String,
+    /// `latest` by default.
+    pub tag: String,
 }
 
 /// The objects of a bucket whose keys begin with a prefix.
@@ -97,12 +109,16 @@ impl ContentName {
                 HubRepository::parse(rest, kind == "dataset").map(Self::Repository),
                 "model:OWNER/NAME[@REVISION] or dataset:OWNER/NAME[@REVISION]",
             ),
+            ("ollama", rest) => {
+                (OllamaModel::parse(rest).map(Self::Ollama), "ollama:[USER/]MODEL[:TAG]")
+            }
             ("s3", rest) => (BucketPrefix::parse(rest).map(Self::Prefix), "s3://BUCKET/PREFIX"),
             ("hls", rest) => (url(rest).map(Self::Playlist), "hls:http://HOST/PATH"),
             ("sitemap", rest) => (url(rest).map(Self::Sitemap), "sitemap:http://HOST/PATH"),
             _ => (
                 url(text).map(Self::Url),
-                "a URL, or a name that begins with image:, model:, dataset:, s3://, hls: or sitemap:",
+                "a URL, or a name that begins with image:, model:, dataset:, ollama:, s3://, hls: \
+                 or sitemap:",
             ),
         };
         name.ok_or_else(|| {
@@ -125,6 +141,7 @@ impl fmt::Display for ContentName {
                 let kind = if *is_dataset { "dataset" } else { "model" };
                 write!(f, "{kind}:{id}{}", after('@', revision))
             }
+            Self::Ollama(OllamaModel { repository, tag }) => write!(f, "ollama:{repository}:{tag}"),
             Self::Prefix(BucketPrefix { bucket, prefix }) => write!(f, "s3://{bucket}/{prefix}"),
             Self::Playlist(url) => write!(f, "hls:{url}"),
             Self::Sitemap(url) => write!(f, "sitemap:{url}"),
@@ -164,6 +181,15 @@ impl HubRepository {
             && revision.is_none_or(|revision| revision.split('/').all(is_word));
         let revision = revision.map(str::to_owned);
         is_valid.then(|| Self { is_dataset, id: id.to_owned(), revision })
+    }
+}
+
+impl OllamaModel {
+    fn parse(text: &str) -> Option<Self> {
+        let (name, tag) = text.split_once(':').unwrap_or((text, "latest"));
+        let (user, model) = name.split_once('/').unwrap_or(("library", name));
+        let is_valid = [user, model, tag].into_iter().all(is_word);
+        is_valid.then(|| Self { repository: format!("{user}/{model}"), tag: tag.to_owned() })
     }
 }
 

@@ -6,7 +6,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `expander` | the state and the limits of one expansion |
-//! | `image`, `hub`, `bucket`, `sitemap`, `web` | the documents of one kind of upstream each |
+//! | `image`, `ollama`, `hub`, `bucket`, `sitemap`, `web` | the documents of one kind of upstream each |
 //! | `attachments` | the signatures and other referrers of an image |
 //! | `version` | the version that a tag or branch has now |
 //! | `base` | finds the site that serves a name |
@@ -30,6 +30,7 @@ mod grammar;
 mod hub;
 mod image;
 mod login;
+mod ollama;
 mod shown;
 mod sitemap;
 mod version;
@@ -51,7 +52,7 @@ pub use clients::{
 };
 pub use expander::{Expander, NOTES_BYTES_MAX, PendingDocument, REQUESTS_MAX};
 pub use grammar::{
-    BucketPrefix, ContentName, HubRepository, ImageReference, NAME_PREFIXES, is_name,
+    BucketPrefix, ContentName, HubRepository, ImageReference, NAME_PREFIXES, OllamaModel, is_name,
 };
 pub use hub::branch_url;
 pub use image::direct_url;

@@ -40,6 +40,10 @@ impl Expander {
             (ContentName::Repository(repository), Some(DocumentKind::Revision)) => {
                 self.base.url(format!("/api/{}/revision/{resolved}", repository.api_name()))?
             }
+            (ContentName::Ollama(_), _) => {
+                self.resolved = Some(resolved.to_owned());
+                return Ok(self);
+            }
             _ => return Ok(self),
         };
         if let Some(first) = self.pending.front_mut() {
@@ -52,7 +56,8 @@ impl Expander {
     /// The request for the name's current version; `None` if it has none that can move.
     pub fn into_version_query(mut self) -> Option<VersionQuery> {
         let first = self.next_document()?;
-        let is_image = matches!(&self.name, ContentName::Image(image) if image.digest.is_none());
+        let is_image = matches!(&self.name, ContentName::Image(image) if image.digest.is_none())
+            || first.kind == DocumentKind::OllamaManifest;
         let (bytes_max, can_move) =
             (first.bytes_max(), is_image || first.kind == DocumentKind::Revision);
         can_move.then_some(VersionQuery { url: first.url, bytes_max, is_image })

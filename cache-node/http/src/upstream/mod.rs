@@ -9,6 +9,7 @@
 //! | `s3` | object stores with the API of S3 |
 //! | `cloud_stores` | what Google's and Azure's stores add to that API |
 //! | `registry` | container registries |
+//! | [`ollama`] | where Ollama and its registry differ from those |
 //! | [`packages`] | package indexes, which are otherwise like `web` |
 //! | `web` | everything else, git-lfs included |
 //!
@@ -38,6 +39,7 @@ mod cloud_stores;
 mod hub;
 pub mod hub_pins;
 pub mod link_routes;
+pub mod ollama;
 pub mod packages;
 pub mod pinned;
 mod registry;

@@ -11,7 +11,7 @@
 
 use http::StatusCode;
 
-use super::{ProbeMethod, RequestPolicy, Upstream, plain_segments, split_query, web};
+use super::{ProbeMethod, RequestPolicy, Upstream, ollama, plain_segments, split_query, web};
 use crate::config::credentials::Scheme;
 use crate::message::digest::{DigestKind, Sha256, UrlDigest, read_prefixed};
 use crate::site::Site;
@@ -51,9 +51,13 @@ impl Upstream for Registry {
     }
 
     fn refine(&self, site: &Site, target: &str, policy: &mut RequestPolicy) {
-        let Some(Reference { repository, kind, .. }) = Reference::parse(target) else {
+        let Some(Reference { repository, kind, name }) = Reference::parse(target) else {
             return web::Web.refine(site, target, policy);
         };
+        if ollama::serves_models(site) && read_prefixed(name).is_none() {
+            policy.adapter = Some(&ollama::OllamaTag);
+            return;
+        }
         policy.scope = Some(repository);
         // Docker Hub counts each `GET` of a manifest. Public ECR refuses `HEAD` for blobs.
         let is_manifest = kind == DigestKind::Manifest;
@@ -90,7 +94,7 @@ impl Upstream for Registry {
 fn is_declared(site: &Site) -> bool {
     super::routes_by_query(site)
         || site.credentials.scheme == Scheme::Registry
-        || site.preset.as_deref() == Some("registry")
+        || matches!(site.preset.as_deref(), Some("ollama" | "registry"))
 }
 
 /// A manifest or a blob in a repository.

@@ -47,7 +47,7 @@ pub(super) struct UpArgs {
     #[arg(long, value_name = "URL")]
     origin: Option<String>,
     /// Use the usual settings for this kind of upstream: apt, cargo, conda, dnf, go, helm,
-    /// huggingface, maven, npm, pypi, registry or s3; without --origin, cache the public upstream
+    /// huggingface, maven, npm, ollama, pypi, registry or s3; without --origin, cache the public upstream
     #[arg(long, value_name = "NAME", conflicts_with_all = ["demo_origin", "demo_origin_rate"])]
     preset: Option<String>,
     /// Cache a built-in demo origin (default without --origin)

@@ -89,7 +89,7 @@ const VALUES: &[(&str, &str)] = &[
     (
         "preset",
         r#"["apt", "cargo", "conda", "dnf", "go", "helm", "huggingface", "maven", "npm",
-                   "pypi", "registry", "s3"]"#,
+                   "ollama", "pypi", "registry", "s3"]"#,
     ),
     ("purge.from", r#"[["127.123.0.0/16"]]"#),
     ("purge.pass_tags_to", r#"[["127.122.0.0/16"]]"#),

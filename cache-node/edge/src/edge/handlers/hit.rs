@@ -18,6 +18,7 @@ use parking_lot::RwLock;
 use shoal_http::caching::compression;
 use shoal_http::message::chain::ChainId;
 use shoal_http::site::Site;
+use shoal_http::upstream::ollama;
 use shoal_proto::ObjectHead;
 
 use crate::clock;
@@ -79,8 +80,8 @@ fn find<'a, R: ReadPath>(
     if !request.uses_cache || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
-    // Only the general path records names.
-    if site.record_names {
+    // Only the general path records names, and adds the `Location` that Ollama needs.
+    if site.record_names || ollama::locate_blob(&request.target, headers).is_some() {
         return Err(None);
     }
     // Only private content is stored by its digest.
