@@ -206,7 +206,9 @@ impl ContentCalls {
         let missing = || plain(StatusCode::NOT_FOUND, Vec::new());
         match source {
             DocumentSource::Stored => {
-                let body = self.fetcher.find_stored_document(url).await;
+                let body = Box::pin(self.fetcher.find_stored_document(url)).await;
+                // A stored redirect or error must not pass for an empty sitemap.
+                let body = body.filter(|body| !body.trim_ascii().is_empty());
                 Ok(body.map_or_else(missing, |body| plain(StatusCode::OK, body)))
             }
             DocumentSource::Pinned => {
