@@ -54,6 +54,7 @@ mod model_hub;
 mod names;
 mod nginx;
 mod nginx_over_tls;
+mod ollama;
 mod origin_tls;
 mod origins;
 mod outages;
@@ -84,6 +85,7 @@ mod servers;
 mod service;
 mod sharing;
 mod signed_ranges;
+mod sitemaps;
 mod sites;
 #[path = "../../../ci/skip.rs"]
 mod skip;

@@ -4,16 +4,26 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::base::find_host_bucket;
 use super::expander::{DocumentKind, Expander};
 use super::grammar::BucketPrefix;
 use super::{NamedRequest, ReadDocument, encode_component, encode_path, xml};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::site::Site;
+use crate::upstream::find_host_bucket;
+use crate::uri::resource::ResourceKind;
 
 /// What precedes `/KEY` in the path of an object.
 fn bucket_path(site: &Site, name: &BucketPrefix) -> String {
     if find_host_bucket(site).is_some() { String::new() } else { format!("/{}", name.bucket) }
+}
+
+/// Stores list a bucket with and without a final slash. If `credentials.paths` is `/BUCKET/*`, only
+/// the first gets the site's credentials.
+fn listing_path(site: &Site, name: &BucketPrefix) -> String {
+    let usual = bucket_path(site, name);
+    let folder = format!("{usual}/");
+    let is_signed = |path: &str| site.credentials.may_read(path, ResourceKind::Listing);
+    if usual.is_empty() || (is_signed(&folder) && !is_signed(&usual)) { folder } else { usual }
 }
 
 /// The path that covers the prefix, if the prefix is a whole directory.
@@ -21,6 +31,37 @@ pub(super) fn list_prefixes(site: &Site, name: &BucketPrefix) -> Vec<String> {
     let is_directory = name.prefix.is_empty() || name.prefix.ends_with('/');
     let path = || format!("{}/{}", bucket_path(site, name), encode_path(&name.prefix));
     is_directory.then(path).into_iter().collect()
+}
+
+/// One response to `ListObjectsV2`.
+#[derive(Default)]
+struct ListingPage {
+    /// The key and the size of each object.
+    objects: Vec<(String, Option<u64>)>,
+    is_encoded: bool,
+    is_truncated: bool,
+    next_token: Option<String>,
+}
+
+impl ListingPage {
+    fn read(body: &[u8]) -> Option<Self> {
+        let document = xml::decode(body)?;
+        let (mut page, mut key, mut size) = (Self::default(), None, None);
+        for xml::XmlElement { path, text, text_bytes } in xml::read_elements(&document) {
+            match path.strip_prefix("/ListBucketResult")? {
+                _ if text_bytes > xml::TEXT_BYTES_MAX => return None,
+                "/Contents/Key" => key = Some(text),
+                "/Contents/Size" => size = text.trim().parse::<u64>().ok(),
+                "/Contents" => page.objects.push((key.take()?, size.take())),
+                "/EncodingType" => page.is_encoded = text.trim() == "url",
+                "/IsTruncated" => page.is_truncated = text.trim() == "true",
+                "/NextContinuationToken" => page.next_token = Some(text),
+                "" => return Some(page),
+                _ => {}
+            }
+        }
+        None
+    }
 }
 
 impl Expander {
@@ -31,10 +72,9 @@ impl Expander {
         token: Option<&str>,
     ) -> Result<(), ResolveError> {
         let token = token.map(|token| format!("continuation-token={}&", encode_component(token)));
-        let path = bucket_path(&self.base.site, name);
         let target = format!(
             "{}?{}encoding-type=url&list-type=2&prefix={}",
-            if path.is_empty() { "/" } else { &path },
+            listing_path(&self.base.site, name),
             token.unwrap_or_default(),
             encode_component(&name.prefix)
         );
@@ -47,15 +87,12 @@ impl Expander {
         url: &ResolvedUrl,
         document: ReadDocument<'_>,
     ) -> Result<(), ResolveError> {
-        let text = String::from_utf8_lossy(document.body);
-        let Some(listing) = xml::elements(&text, "ListBucketResult").next() else {
+        let Some(page) = ListingPage::read(document.body) else {
             return Err(self.invalid_document(url, "the listing of a bucket"));
         };
-        let is_encoded = xml::find_text(listing, "EncodingType").as_deref() == Some("url");
         let bucket = bucket_path(&self.base.site, name);
-        for entry in xml::elements(listing, "Contents") {
-            let mut key = xml::find_text(entry, "Key").unwrap_or_default();
-            if is_encoded {
+        for (mut key, bytes) in page.objects {
+            if page.is_encoded {
                 key = percent_decode_str(&key.replace('+', " ")).decode_utf8_lossy().into_owned();
             }
             let Some(rest) = key.strip_prefix(&name.prefix) else {
@@ -66,13 +103,12 @@ impl Expander {
                 continue;
             }
             let object = self.base.url(format!("{bucket}/{}", encode_path(&key)))?;
-            let bytes = xml::find_text(entry, "Size").and_then(|size| size.trim().parse().ok());
             self.add_request(NamedRequest { bytes, ..NamedRequest::new(object) })?;
         }
-        if xml::find_text(listing, "IsTruncated").as_deref() != Some("true") {
+        if !page.is_truncated {
             return Ok(());
         }
-        match xml::find_text(listing, "NextContinuationToken") {
+        match page.next_token {
             Some(token) => self.queue_listing(name, Some(&token)),
             None => Err(self.invalid_document(url, "a listing with a token for its next page")),
         }

@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
-use http::header::ACCEPT;
+use http::header::{ACCEPT, ACCEPT_ENCODING};
 use http::{HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
+use shoal_proto::ObjectHead;
 
-use super::base::find_host_bucket;
 use super::grammar::{canonical_registry, is_word};
+use crate::caching::{parts, vary};
 use crate::site::Site;
 use crate::upstream::registry_pins::{INDEX_TYPE, REFERRERS};
-use crate::upstream::{self, UpstreamKind};
+use crate::upstream::{self, UpstreamKind, find_host_bucket, ollama};
 
 /// The `Accept` of containerd for manifests. Without these types, registries convert or refuse.
 const MANIFEST_TYPES: &str = "application/vnd.docker.distribution.manifest.v2+json, \
@@ -19,16 +20,35 @@ const MANIFEST_TYPES: &str = "application/vnd.docker.distribution.manifest.v2+js
                               application/vnd.oci.image.manifest.v1+json, \
                               application/vnd.oci.image.index.v1+json, */*";
 
+/// Longest response that is prefetched in two encodings, in bytes.
+const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
 /// The headers that clients send with a request for `target`, and that select its response.
 pub fn client_headers(site: &Site, target: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let accepted = match split_image_path(site, target) {
+        Some((_, "manifests", _)) if ollama::serves_models(site) => Some(ollama::MANIFEST_TYPE),
         Some((_, "manifests", _)) => Some(MANIFEST_TYPES),
         Some((_, REFERRERS, _)) => Some(INDEX_TYPE),
         _ => None,
     };
     headers.extend(accepted.map(|types| (ACCEPT, HeaderValue::from_static(types))));
     headers
+}
+
+/// The headers of a second request, if browsers would not get the `plain` response. All browsers
+/// accept gzip, so that variant serves them all. Some stores send `Vary` with every download,
+/// which must not be fetched twice.
+pub fn browser_headers(site: &Site, plain: &ObjectHead) -> Option<HeaderMap> {
+    let is_download = parts::total(plain).or(plain.length).is_some_and(|it| it > PAGE_BYTES_MAX)
+        || plain.header("content-type").is_some_and(|kind| kind.ends_with(b"/octet-stream"));
+    // Private content needs a strong entity-tag, which compression usually removes.
+    let is_shared = upstream::find_kind(site) == UpstreamKind::Web && !site.origin_authorizes();
+    // The second request has the key of the first.
+    let is_variant =
+        vary::varies_by(plain, &ACCEPT_ENCODING) && !site.key.headers.contains(&ACCEPT_ENCODING);
+    (is_shared && is_variant && !is_download)
+        .then(|| HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("gzip"))]))
 }
 
 /// Whether the site's clients send `HEAD` before they download a file.
@@ -56,6 +76,9 @@ pub fn with_anonymous_tokens(site: &Arc<Site>, target: &str) -> Arc<Site> {
 /// to, as a name without a version; `None` for all other requests.
 pub fn group_name(site: &Site, target: &str) -> Option<String> {
     if let Some((repository, ..)) = split_image_path(site, target) {
+        if ollama::serves_models(site) {
+            return Some(format!("ollama:{repository}"));
+        }
         let registry = site.registry_name().unwrap_or(site.authority().as_str());
         return Some(format!("image:{}/{repository}", canonical_registry(registry)));
     }
