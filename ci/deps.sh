@@ -107,6 +107,8 @@ if wants more-clients; then
     need django-admin python3-django
     need certutil libnss3-tools
     need ffmpeg ffmpeg
+    [ -d /usr/share/gocode/src/github.com/containerd/stargz-snapshotter ] ||
+        packages+=(golang-github-containerd-stargz-snapshotter-dev)
 fi
 if wants clients; then
     need skopeo skopeo

@@ -3,7 +3,7 @@
 # own by node 1: clients.sh [--quick] [--json] [ROW...]. Prints what each row cost its origin, and fails
 # when node 1 cost more than 1 % of the content, a file differs, or somebody without rights got a byte.
 # A third run has the upstream stopped, and must still get public content.
-# The rows of web sites and video have checks of their own: see clients/web.py.
+# The rows of web sites, gRPC and video have checks of their own: see clients/web.py.
 #
 #   CLIENTS  the folder that is left to look at: logs of clients, servers and members
 #
@@ -15,9 +15,13 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 python_tools=(awscli==1.46.3 boto3==1.45.7 huggingface_hub==2.8.0 pyarrow==26.0.1)
 # It is large and no quick row needs it, so it has an environment of its own.
 transformers=(transformers==5.27.1 huggingface_hub==2.8.0)
+# Nor do quick rows need these: gRPC, Azure's SDKs and emulator, and video players.
+sdks=(azure-storage-blob==12.31.1 grpcio==1.86.1)
+node_tools=(@azure/storage-blob@12.32.0 azurite@3.35.0 hls.js@1.7.5 shaka-player@4.16.50)
 # A server for buckets, and clients, as PROGRAM:PACKAGE. They come from conda-forge where PATH has none.
 conda_tools=(minio:minio-server=2025.01.20.14.49.07 rclone:rclone=1.73.3 s5cmd:s5cmd=2.3.0
-    helm:kubernetes-helm=4.2.0 pnpm:pnpm=10.33.0 uv:uv=0.12.21 crane:crane=0.21.6 cosign:cosign=3.0.4)
+    helm:kubernetes-helm=4.2.0 pnpm:pnpm=10.33.0 uv:uv=0.12.21 crane:crane=0.21.6 cosign:cosign=3.0.4
+    ollama:ollama=0.24.0=cpu_hacd46da_0)
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/clients
 quick=
@@ -59,6 +63,14 @@ venv=$cache/python
 install_python "$venv" "${python_tools[@]}"
 [ -n "$quick" ] || install_python "$cache/transformers" "${transformers[@]}"
 export TRANSFORMERS_PYTHON=$cache/transformers/bin/python3
+[ -n "$quick" ] || install_python "$cache/sdks" "${sdks[@]}"
+if [ -z "$quick" ] && [ "$(cat "$cache/node/complete" 2>/dev/null)" != "${node_tools[*]}" ]; then
+    rm -rf "$cache/node"
+    npm install --prefix "$cache/node" --ignore-scripts --no-audit --no-fund --loglevel error \
+        "${node_tools[@]}" >/dev/null || give_up "npm could not install ${node_tools[*]}"
+    printf '%s\n' "${node_tools[*]}" >"$cache/node/complete"
+fi
+export SDK_PYTHON=$cache/sdks/bin/python3 NODE_MODULES=$cache/node/node_modules
 for tool in "${conda_tools[@]}"; do
     program=${tool%%:*} package=${tool#*:}
     PATH="$PATH:$cache/$package/bin"

@@ -81,6 +81,22 @@ def prefetched(prepare, *arguments, login="", flags=()):
     return prepare_prefetched
 
 
+def run_control(bench, case):
+    """Runs the client directly against the origin, without counting that traffic. Returns the case."""
+    home = bench.new_home()
+    try:
+        case.client(case.origin, home)
+        if case.originals.keys() - arrived(home):
+            raise Trouble("files differ or are missing")
+    except Trouble as trouble:
+        raise Trouble(f"control without Shoal: {trouble}") from None
+    forget(home)
+    bench.cost()
+    for origin in bench.origins:
+        origin.log.write_text("")
+    return case
+
+
 class Origin:
     """An nginx whose log counts requests and the bytes of bodies."""
 

@@ -6,8 +6,9 @@ import os
 import pathlib
 import tempfile
 import time
+import urllib.request
 
-from bench import ELSEWHERE, RESIGNED, SIGNED, Case, digest, originals, prefetched, run
+from bench import CLIENT_S_MAX, ELSEWHERE, RESIGNED, SIGNED, Case, digest, originals, prefetched, run
 from lab import Trouble, eventually, fetch, free_port
 from packages import archive
 from tokens import IMAGE, USER, Tokens
@@ -19,21 +20,24 @@ LAYER_BYTES = 3_000_000
 OCI = "application/vnd.oci.image."
 
 
-def registry(bench, redirects_to=None, tokens=None, source=None):
+def registry(bench, redirects_to=None, tokens=None, source=None, push=None):
     """Starts a registry with an image, `source` in the words of skopeo or one of ours; returns its own
-    URL and the files of ours."""
+    URL and the files of ours. `push` is called with that URL, and uploads other content instead."""
     port, folder = free_port(), bench.new_folder("registry")
     config = {"version": 0.1, "log": {"level": "warn"}, "http": {"addr": f"127.0.0.1:{port}"},
               "storage": {"filesystem": {"rootdirectory": str(folder / "data")}}}
     if tokens:
         config["auth"] = {"token": tokens.settings}
-    parts = [] if source else write_image(bench, folder / "image")
+    parts = [] if source or push else write_image(bench, folder / "image")
     own = bench.start(["docker-registry", "serve", write(folder, config)], folder / "log")
     url = f"http://127.0.0.1:{port}"
     eventually("the registry", lambda: fetch(f"{url}/v2/", 2)[0], every=0.05)
-    run(bench.new_home(), "skopeo", "copy", "--insecure-policy", "--dest-tls-verify=false",
-        "--all", "--preserve-digests", *(["--dest-creds", USER] if tokens else []),
-        source or f"oci:{folder / 'image'}:1", f"docker://127.0.0.1:{port}/{IMAGE}:1")
+    if push:
+        push(url)
+    else:
+        run(bench.new_home(), "skopeo", "copy", "--insecure-policy", "--dest-tls-verify=false",
+            "--all", "--preserve-digests", *(["--dest-creds", USER] if tokens else []),
+            source or f"oci:{folder / 'image'}:1", f"docker://127.0.0.1:{port}/{IMAGE}:1")
     if redirects_to:
         # It redirects to the files it has, as with a bucket: only now, when it is filled.
         config["middleware"] = {"storage": [
@@ -42,6 +46,23 @@ def registry(bench, redirects_to=None, tokens=None, source=None):
         bench.start(["docker-registry", "serve", write(folder, config)], folder / "log")
         eventually("the registry", lambda: fetch(f"{url}/v2/", 2)[0], every=0.05)
     return url, parts
+
+
+def push_layers(url, repository, config, layers):
+    """Uploads a Docker manifest with the tag 1. `layers` maps media types to contents."""
+    def send(method, target, data, kind="application/octet-stream"):
+        request = urllib.request.Request(target, data, {"Content-Type": kind}, method=method)
+        with urllib.request.urlopen(request, timeout=CLIENT_S_MAX) as response:
+            return response.headers["Location"]
+
+    def put(kind, data):
+        upload = send("POST", f"{url}/v2/{repository}/blobs/uploads/", b"")
+        send("PUT", f"{upload}&digest=sha256:{digest(data)}", data)
+        return {"mediaType": kind, "digest": f"sha256:{digest(data)}", "size": len(data)}
+    manifest = {"schemaVersion": 2, "mediaType": "application/vnd.docker.distribution.manifest.v2+json",
+                "config": put("application/vnd.docker.container.image.v1+json", config),
+                "layers": [put(*layer) for layer in layers.items()]}
+    send("PUT", f"{url}/v2/{repository}/manifests/1", json.dumps(manifest).encode(), manifest["mediaType"])
 
 
 def write(folder, config):

@@ -7,14 +7,17 @@ import sys
 import time
 
 import access
+import azurite
 import buckets
 import hub
 import images
+import ollama
 import outages
 import packages
 import pins
 import registries
 import repositories
+import stargz
 import web
 from bench import Bench, arrived, forget, run
 from changes import EXPIRY_S
@@ -30,7 +33,8 @@ PREFETCHED_BYTES_MAX = 4_096
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights",
          "mirror-prefetch", "tokens-prefetch", "hub-prefetch", "pin-image")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
-        **repositories.ROWS, **access.ROWS, **pins.ROWS, **outages.ROWS, **web.ROWS}
+        **repositories.ROWS, **ollama.ROWS, **azurite.ROWS, **stargz.ROWS,
+        **access.ROWS, **pins.ROWS, **outages.ROWS, **web.ROWS}
 
 
 def measure(case, bench, result):

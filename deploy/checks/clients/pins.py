@@ -12,6 +12,7 @@ import buckets
 import hub
 import images
 import indexes
+import ollama
 import registries
 from bench import Bench, Case, arrived, forget, originals, run
 from lab import BIN, Cluster, Trouble, eventually, fetch
@@ -147,6 +148,7 @@ ROWS = {
     "pin-model": ("hf download, public model", PinRow(model(None), (MODEL_NAME,))),
     "pin-model-open": ("hf download, private, for anyone", PinRow(
         model({hub.READER}), (MODEL_NAME, *ANYONE), hub.READER)),
+    "pin-ollama": ("ollama pull", PinRow(ollama.prepare, (ollama.NAME,))),
     "pin-s3": ("aws s3 cp, public bucket", PinRow(buckets.public, PREFIX, KEY)),
     "pin-s3-private": ("aws s3 cp, private bucket", PinRow(private_bucket, PREFIX, KEY, is_served=False)),
     "pin-s3-open": ("aws s3 cp, private, for anyone", PinRow(private_bucket, (*PREFIX, *ANYONE), KEY)),

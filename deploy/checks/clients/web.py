@@ -1,4 +1,4 @@
-"""Rows of web sites and video: real applications behind the recipes of docs/sites.md.
+"""Rows of web sites, gRPC and video: real applications, most behind the recipes of docs/sites.md.
 
 Each row runs in a network namespace with only loopback, so that no browser or application can reach
 another host. A row returns what it observed, or raises `Trouble`."""
@@ -9,7 +9,9 @@ import subprocess
 import sys
 
 import web_django
+import web_grpc
 import web_haproxy
+import web_players
 import web_video
 import web_wordpress
 from bench import Bench
@@ -19,6 +21,10 @@ ROWS = {
     "wordpress": ("WordPress: an editor and guests", web_wordpress.check),
     "django": ("Chromium: two sites over TLS", web_django.check),
     "hls": ("ffmpeg: 30 viewers, signed URLs", web_video.check),
+    "hls-parts": ("hls.js: low-latency byte ranges", web_players.check_hls_parts),
+    "dash": ("Shaka Player: live DASH", web_players.check_dash),
+    "grpc": ("grpcio, cleartext origin", lambda bench: web_grpc.check(bench, is_tls=False)),
+    "grpc-tls": ("grpcio, TLS origin", lambda bench: web_grpc.check(bench, is_tls=True)),
     "haproxy": ("curl, through the PROXY protocol", web_haproxy.check),
 }
 

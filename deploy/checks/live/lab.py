@@ -195,6 +195,8 @@ class Cluster:
         self.lab, self.name = lab, name
         self.folder = lab.folder / name
         self.base = free_base_port()
+        # `end` also runs when `shoal up` fails.
+        self.members, self.origin_process = [], None
         out = (lab.folder / f"{name}.json").open("w+b")
         self.up = Process(
             [BIN / "shoal", "up", "--json", "--insecure", "--data-dir", self.folder,
@@ -214,7 +216,6 @@ class Cluster:
         self.members = self.supers + self.nodes
         self.token = pathlib.Path(self.facts["token_file"]).read_text().strip()
         self.origin = self.facts["origin"]
-        self.origin_process = None
         for member in self.members:
             lab.scrape(name, member.name, member.admin)
 
