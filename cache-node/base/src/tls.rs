@@ -9,13 +9,17 @@
 //!
 //! | file | purpose |
 //! |---|---|
+//! | `chain` | PURE: joins a private key with its certificate chain |
 //! | `check` | PURE: finds reasons why other members would refuse an identity |
+//! | `origin` | PURE: verifies the certificates of origins |
 //! | `refused` | PURE: explains why one side of a connection refused the other's certificate |
 //! | `served` | TLS for clients without certificates |
 //! | `served_files` | finds and reads the certificates that such clients get |
 //! | `sni` | PURE: selects one of them by host name |
 
+mod chain;
 mod check;
+mod origin;
 mod refused;
 mod served;
 mod served_files;
@@ -32,6 +36,8 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
+pub use chain::{ChainFault, certify_key};
+pub use origin::OriginVerifier;
 pub use refused::{CertificateFault, CertificateRefusal};
 pub use served::{HTTP1, ServedTls};
 pub use served_files::ServedError;

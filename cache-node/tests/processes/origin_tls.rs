@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
@@ -78,4 +79,35 @@ fn each_site_connects_with_its_own_tls_settings() {
     }
     fs::write(folder.join("ann.key.hosts"), "other.test").unwrap();
     until("the key is limited to its hosts", deadline, || (get("ann") == refused).then_some(()));
+}
+
+#[test]
+fn certificates_with_the_defaults_of_openssl_are_accepted() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, at) = (folder.path(), folder.path().display());
+    let request = "req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+    let address = "-addext subjectAltName=IP:127.0.0.1";
+    // The origin's certificate is marked as a CA. Before OpenSSL 3.2, the client's has version 1.
+    for line in [
+        format!("{request} -x509 -subj /CN=origin {address} -keyout origin.key -out origin.pem"),
+        format!("{request} -subj /CN=ann -keyout ann.key -out ann.csr"),
+        "x509 -req -in ann.csr -signkey ann.key -out ann.pem".to_owned(),
+    ] {
+        let made = Command::new("openssl").args(line.split(' ')).current_dir(folder).output();
+        assert!(made.unwrap().status.success(), "{line}");
+    }
+    let locations = format!(
+        "ssl_certificate {at}/origin.pem;\nssl_certificate_key {at}/origin.key;\n\
+         ssl_verify_client optional_no_ca;\nlocation / {{ return 200 $ssl_client_s_dn; }}"
+    );
+    let nginx = Nginx::start_with_locations("ssl http2", &locations);
+    let origin = format!("https://127.0.0.1:{}", nginx.port());
+    let setup = ClusterSetup::new(&folder.join("cluster"), &origin).members(1, 1);
+    let cluster = setup.variable("SHOAL_SECRETS_DIR", &at.to_string()).start();
+    let tls = json!({ "ca": "origin.pem", "client_cert": "ann.pem", "client_key": "ann.key" });
+    let keys = json!({ "name": "ann", "hosts": ["ann"], "origin": origin, "origin_tls": tls });
+    set_site(&cluster, folder, &keys);
+    let reply = Client::for_host(cluster.edge_url(0), "ann").get("/").unwrap();
+    assert_eq!(String::from_utf8_lossy(&reply.body), "CN=ann");
 }

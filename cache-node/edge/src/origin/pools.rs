@@ -11,6 +11,7 @@ use http::Request;
 use http::header::HOST;
 use http::uri::Scheme;
 use parking_lot::Mutex;
+use rustls::sign::SingleCertAndKey;
 use rustls_pki_types::ServerName;
 use shoal_http::config::egress::Egress;
 use shoal_http::site::{OriginTls, OriginUrl, Site};
@@ -26,6 +27,7 @@ use crate::clock;
 use crate::generations::Generations;
 use crate::secrets::SecretFile;
 use crate::tasks::{self, Tasks};
+use crate::tls::certify_key;
 
 /// Minimum interval between two reads of a site's TLS files.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -136,8 +138,10 @@ impl OriginClient {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => {
                 let key = key.private_key().map_err(|error| error.to_string())?;
-                let config = builder.with_client_auth_cert(certificates(chain)?, key);
-                config.map_err(|_| "the key is not that of client_cert; name a matching pair")?
+                let certified = certify_key(certificates(chain)?, key).map_err(|fault| {
+                    format!("client_cert and its key {fault}; name a certificate and its key")
+                })?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
         };
         let name = tls.server_name.clone().map(ServerName::try_from).transpose();

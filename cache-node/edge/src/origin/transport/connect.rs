@@ -36,6 +36,7 @@ use crate::clock;
 use crate::origin::message::body::BoxError;
 use crate::socket::Socket;
 use crate::tasks::Tasks;
+use crate::tls::OriginVerifier;
 
 /// Addresses tried for one connection.
 const ADDRESSES_MAX: usize = 8;
@@ -69,7 +70,7 @@ pub(crate) fn tls_builder(
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    Ok(builder.with_root_certificates(roots))
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(OriginVerifier::new(roots))))
 }
 
 /// Spawns the tasks of connections.
