@@ -47,6 +47,9 @@ pub enum SecretFault {
     /// Text precedes the `BEGIN` marker on the same line.
     #[error("has text before \"-----BEGIN \", which must be at the start of its line")]
     Indented,
+    /// Files were joined although the first did not end with a line break.
+    #[error("has no line break between two sections; put \"-----BEGIN \" on its own line")]
+    Joined,
     /// A section has no `END` line.
     #[error("has a section without its \"-----END \" line; the file is cut short, write it again")]
     NoEnd,
@@ -82,6 +85,10 @@ pub struct SecretError {
 }
 
 impl SecretError {
+    pub(crate) fn fault(&self) -> &SecretFault {
+        &self.fault
+    }
+
     /// The fault alone, without the file's name.
     pub fn reason(&self) -> String {
         match &self.fault {

@@ -12,6 +12,7 @@
 //! | `chain` | PURE: joins a private key with its certificate chain |
 //! | `check` | PURE: finds reasons why other members would refuse an identity |
 //! | `origin` | PURE: verifies the certificates of origins |
+//! | `pairing` | PURE: pairs the certificates and keys of a directory |
 //! | `refused` | PURE: explains why one side of a connection refused the other's certificate |
 //! | `served` | TLS for clients without certificates |
 //! | `served_files` | finds and reads the certificates that such clients get |
@@ -20,6 +21,7 @@
 mod chain;
 mod check;
 mod origin;
+mod pairing;
 mod refused;
 mod served;
 mod served_files;
@@ -37,6 +39,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 pub use chain::{ChainFault, certify_key};
+pub use check::format_validity;
 pub use origin::OriginVerifier;
 pub use refused::{CertificateFault, CertificateRefusal};
 pub use served::{HTTP1, ServedTls};
@@ -189,7 +192,12 @@ impl Pem {
     /// Translates a rustls error about certificate or key.
     fn unusable(&self, error: &rustls::Error) -> IdentityError {
         let (cert, key) = (self.cert.path().display(), self.key.path().display());
+        let pair = self.chain().ok().zip(self.key.private_key().ok());
+        let has_own = pair.is_some_and(|(chain, key)| certify_key(chain, key).is_ok());
         let (at, message) = match error {
+            rustls::Error::InconsistentKeys(_) if has_own => {
+                (CERT, format!("{cert} is in the wrong order; put the member's certificate first"))
+            }
             rustls::Error::InconsistentKeys(_) => {
                 let remedy = "give the two that were issued together";
                 (CERT, format!("{CERT} {cert} is not for the key in {KEY} {key}; {remedy}"))
@@ -197,10 +205,7 @@ impl Pem {
             rustls::Error::InvalidCertificate(_) => {
                 (CERT, format!("{cert} has a certificate that cannot be read; issue it again"))
             }
-            _ => {
-                let expected = "expected RSA, ECDSA (P-256, P-384) or Ed25519";
-                (KEY, format!("{key} has an unsupported key; {expected}"))
-            }
+            _ => (KEY, format!("{key} has an unsupported key; expected {}", chain::SUPPORTED_KEYS)),
         };
         IdentityError { key: at, message }
     }

@@ -23,7 +23,7 @@ use crate::signals::Signals;
 use crate::tasks::{self, Tasks};
 use crate::text::suggest::nearest;
 use crate::text::units::format_size;
-use crate::tls::Security;
+use crate::tls::{Security, format_validity};
 
 /// Stack size of each worker thread. A request to an origin nests futures too deeply for the
 /// default of 2 MiB in unoptimized builds. Unused stack takes no memory.
@@ -105,17 +105,17 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
     let mut config = Config::load(file.as_deref(), settings.clone()).map_err(CliError::usage)?;
     config.warnings.extend(warning);
     config.warnings.extend(misspelt_variables(std::env::vars_os().map(|(name, _)| name)));
+    config.warnings.extend(list_unused_files(&config));
     if check {
-        check_certificates(&config)?;
         if let Some(log) = config.cache.as_ref().and_then(|cache| cache.edge.access_log.as_ref()) {
             let to_error = |source| node::NodeError::AccessLog { path: log.path.clone(), source };
             check_appendable(&log.path, &config.node.data_dir)
                 .map_err(to_error)
                 .map_err(CliError::usage)?;
         }
-        return print(&format_summary(&config));
+        print(&format_summary(&config))?;
+        return check_certificates(&config);
     }
-    config.warnings.extend(list_missing_keys(&config));
     let level = logging::start(&config.log);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -176,8 +176,8 @@ async fn follow_reloads(
 /// Fails if other members or clients would refuse the certificates. A running member only logs this
 /// problem.
 fn check_certificates(config: &Config) -> Result<(), CliError> {
-    const NO_CERTIFICATE: &str = "has no certificate; expected NAME.crt and NAME.key, or \
-                                  subdirectories with tls.crt and tls.key";
+    const NO_CERTIFICATE: &str =
+        "has no certificate; expected PEM files that end in .pem, .crt, .cer, .cert or .key";
     let now = Duration::from_millis(clock::wall_ms());
     let mut faults = config.cluster.security.faults(&config.node.name, now);
     let edge = config.cache.as_ref().and_then(|cache| cache.edge.tls.as_ref());
@@ -188,7 +188,6 @@ fn check_certificates(config: &Config) -> Result<(), CliError> {
         let listed = tls.directory_faults(now).into_iter().chain(unusable.or(empty));
         faults.extend(listed.map(|at| format!("edge.tls.dir {at}")));
     }
-    faults.extend(list_missing_keys(config));
     let admin = config.admin.tls.as_ref().and_then(|shown| shown.fault(now));
     faults.extend(admin.map(|at| format!("admin.tls.cert {at}")));
     match faults.is_empty() {
@@ -200,9 +199,11 @@ fn check_certificates(config: &Config) -> Result<(), CliError> {
     }
 }
 
-fn list_missing_keys(config: &Config) -> Vec<String> {
+fn list_unused_files(config: &Config) -> Vec<String> {
     let edge = config.cache.iter().filter_map(|cache| cache.edge.tls.as_ref());
-    edge.flat_map(|edge| &edge.missing_keys).map(|at| format!("edge.tls.dir {at}")).collect()
+    edge.flat_map(|edge| edge.certificate.directory_warnings())
+        .map(|at| format!("edge.tls.dir {at}"))
+        .collect()
 }
 
 /// Checks that a node could append to a file. It neither creates the file nor opens it, which would
@@ -298,8 +299,28 @@ fn format_summary(config: &Config) -> String {
             ("  sites", list(sites, "none in the file, only those in the index")),
         ]);
     }
+    rows.extend(list_tls_rows(config));
     let warnings = warnings.iter().map(|warning| format!("warning: {warning}\n"));
     key_value_table(("the configuration is valid", ""), &rows) + &warnings.collect::<String>()
+}
+
+/// The summary's rows for the edge's TLS listener and for all certificates in use.
+fn list_tls_rows(config: &Config) -> Vec<(&'static str, String)> {
+    let (now, mut rows) = (Duration::from_millis(clock::wall_ms()), Vec::new());
+    if let Some(edge) = config.cache.as_ref().and_then(|cache| cache.edge.tls.as_ref()) {
+        rows.push(("  edge TLS listener", edge.listen.to_string()));
+        let served = edge.certificate.describe_certificates(now);
+        rows.extend(served.into_iter().map(|text| ("  edge certificate", text)));
+    }
+    let admin = config.admin.tls.iter().flat_map(|tls| tls.describe_certificates(now));
+    rows.extend(admin.map(|text| ("  admin certificate", text)));
+    if let Security::Mutual(member) = &config.cluster.security
+        && let Some(dates) = config.cluster.security.lifetime().and_then(format_validity)
+    {
+        let path = member.files.cert.display();
+        rows.push(("  member certificate", format!("{path}, valid {dates}")));
+    }
+    rows
 }
 
 #[cfg(test)]

@@ -215,8 +215,6 @@ pub struct EdgeTlsConfig {
     pub listen: SocketAddr,
     /// The certificates.
     pub certificate: Arc<EdgeTls>,
-    /// One message for each host's certificate in `edge.tls.dir` that lacks its key.
-    pub missing_keys: Vec<String>,
 }
 
 /// The store.

@@ -68,7 +68,7 @@ fn certificates_are_added_while_running_and_proxied_clients_are_logged() {
     let config = cluster.config_file("node-0");
     let checked = run(shoal(&["node", "--check", "--config"]).arg(config));
     assert_eq!(checked.code, Some(64), "{}", checked.errors);
-    assert!(checked.errors.contains("broken.crt"), "{}", checked.errors);
+    assert!(checked.errors.contains("broken.key is not a PEM file"), "{}", checked.errors);
 
     let blog = write_certificate(&certificates, "blog.test");
     send_sighup(node.pid());
@@ -76,7 +76,7 @@ fn certificates_are_added_while_running_and_proxied_clients_are_logged() {
     wait_until_served("shop.test", &shop);
     until("the broken files are logged", DEADLINE, || {
         send_sighup(node.pid());
-        node.log().contains("broken.crt").then_some(())
+        node.log().contains("broken.key is not a PEM file").then_some(())
     });
     let line = until("a request is logged", DEADLINE, || {
         Some(fs::read_to_string(&log).ok()?.split_once('\n')?.0.to_owned())

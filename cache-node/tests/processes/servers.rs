@@ -165,7 +165,8 @@ fn start_member(server: &Path) -> Process {
         let line = line.replace("/etc/shoal/", &format!("{}/etc/shoal/", server.display()));
         shoal(&line.split_whitespace().collect::<Vec<_>>())
     };
-    let checked = run(&mut command("ExecStartPre="));
+    // With "-", a failed check does not prevent the start.
+    let checked = run(&mut command("ExecStartPre=-"));
     assert_eq!(checked.code, Some(0), "{}", checked.errors);
     Process::start(&mut command("ExecStart="), &server.join("log"))
 }

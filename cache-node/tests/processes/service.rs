@@ -255,6 +255,10 @@ fn errors_name_certificates_that_other_members_would_refuse() {
         assert!(checked.errors.contains("cert.pem"), "{names:?}: {}", checked.errors);
     }
     copy_files(&tls, &[]);
+    let reversed = ["ca.pem", "cert.pem"].map(|name| fs::read(tls.join(name)).unwrap());
+    fs::write(tls.join("cert.pem"), reversed.concat()).unwrap();
+    assert!(check().errors.contains("cert.pem is in the wrong order"));
+    copy_files(&tls, &[]);
     assert_eq!(check().code, Some(0));
 
     // All files come from another cluster. They are consistent, so only the other members can

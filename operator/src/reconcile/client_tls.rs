@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::ByteString;
 use kube::ResourceExt;
-use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Map, json};
+use shoal_base::tls::{ChainFault, certify_key};
 
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::crd::CacheCluster;
@@ -33,9 +33,9 @@ async fn read_pair(
 fn check_pair(pair: [ByteString; 2]) -> Result<[ByteString; 2], &'static str> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(&pair[0].0).flatten().collect();
     let key = PrivateKeyDer::from_pem_slice(&pair[1].0).map_err(|_| "has no PEM key in tls.key")?;
-    match CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()) {
+    match certify_key(chain, key) {
         Ok(_) => Ok(pair),
-        Err(rustls::Error::InconsistentKeys(_)) => Err("has a key that is not its certificate's"),
+        Err(ChainFault::Mismatch) => Err("has a key that is not its certificate's"),
         Err(_) => Err("has no usable certificate and key"),
     }
 }

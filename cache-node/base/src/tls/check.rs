@@ -76,7 +76,7 @@ fn describe_fault(
 }
 
 /// Formats the validity of a certificate.
-pub(super) fn format_validity((from_s, to_s): (i64, i64)) -> Option<String> {
+pub fn format_validity((from_s, to_s): (i64, i64)) -> Option<String> {
     let shown = |at_s| ASN1Time::from_timestamp(at_s).ok();
     Some(format!("from {} to {}", shown(from_s)?, shown(to_s)?))
 }

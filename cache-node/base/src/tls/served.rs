@@ -6,17 +6,20 @@
 //! are ignored and the previous ones stay in use. An unusable certificate in the directory affects
 //! no other, not even at the start. Open connections keep their certificate.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio_rustls::TlsAcceptor;
 
-use super::served_files::{CertificateFiles, ServedCertificate, ServedError, list_directory};
+use super::pairing::{PairedFiles, pair_files};
+use super::served_files::{
+    CertificateFiles, DirectoryFiles, ServedCertificate, ServedError, list_entries, read_directory,
+};
 use super::sni::CertificateSet;
 use super::{HTTP2, provider};
 use crate::clock;
@@ -26,14 +29,14 @@ use crate::current::Current;
 pub const HTTP1: &[u8] = b"http/1.1";
 /// Protocols that the edge offers, in order of preference.
 const PROTOCOLS: &[&[u8]] = &[HTTP2, HTTP1];
-/// Most certificates that are read from the directory.
-const CERTIFICATES_MAX: usize = 1_024;
 /// Most unusable certificates that one error describes.
 const DESCRIBED_ERRORS_MAX: usize = 8;
 
 /// The certificates for clients, replaced when their files change.
 pub struct ServedTls {
     directory: Option<PathBuf>,
+    /// The directory's last content and its result, so that unchanged keys are not parsed again.
+    scanned: Mutex<(DirectoryFiles, PairedFiles)>,
     resolver: Arc<CertificateResolver>,
     config: Arc<ServerConfig>,
 }
@@ -80,6 +83,7 @@ impl ServedTls {
     /// # Errors
     /// When the directory cannot be listed.
     pub fn load_directory(directory: &Path, default: Option<&Self>) -> Result<Self, ServedError> {
+        list_entries(directory)?;
         let default = default.and_then(|tls| tls.resolver.0.get().default.clone());
         Self::new(default, Some(directory), PROTOCOLS)
     }
@@ -89,15 +93,24 @@ impl ServedTls {
         directory: Option<&Path>,
         protocols: &[&[u8]],
     ) -> Result<Self, ServedError> {
-        let listed = directory.map(|path| load_listed(path, &BTreeMap::new(), &mut Vec::new()));
-        let set = CertificateSet::new(default, listed.transpose()?.unwrap_or_default());
+        let (mut files, mut paired) = (DirectoryFiles::new(), PairedFiles::default());
+        if let Some(directory) = directory {
+            files = read_directory(directory);
+            paired = pair_files(directory, &files, default.as_deref(), &paired.listed);
+        }
+        let set = CertificateSet::new(default, paired.listed.clone());
         let resolver = Arc::new(CertificateResolver(set.into()));
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
             .map_err(|error| ServedError(format!("TLS is not available: {error}")))?;
         let mut config = builder.with_no_client_auth().with_cert_resolver(resolver.clone());
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        Ok(Self { directory: directory.map(Path::to_owned), resolver, config: Arc::new(config) })
+        Ok(Self {
+            directory: directory.map(Path::to_owned),
+            scanned: Mutex::new((files, paired)),
+            resolver,
+            config: Arc::new(config),
+        })
     }
 
     /// The acceptor for a new connection.
@@ -105,10 +118,10 @@ impl ServedTls {
         Arc::clone(&self.config).into()
     }
 
-    /// The validity of the certificate that expires first, in Unix seconds.
+    /// The validity of the certificate in use that expires first, in Unix seconds.
     pub fn lifetime(&self) -> Option<(i64, i64)> {
-        let set = self.resolver.0.get();
-        let all = set.default.iter().chain(set.listed.values());
+        let (set, now) = (self.resolver.0.get(), Duration::from_millis(clock::wall_ms()));
+        let all = set.default.iter().chain(set.list_in_use(now));
         all.filter_map(|certificate| certificate.lifetime).min_by_key(|(_, to_s)| *to_s)
     }
 
@@ -120,7 +133,21 @@ impl ServedTls {
     /// Why clients would refuse certificates of the directory.
     pub fn directory_faults(&self, now: Duration) -> Vec<String> {
         let set = self.resolver.0.get();
-        set.listed.values().filter_map(|certificate| certificate.describe_fault(now)).collect()
+        set.list_in_use(now).into_iter().filter_map(|it| it.describe_fault(now)).collect()
+    }
+
+    /// Why files of the directory that may have another purpose are not served.
+    pub fn directory_warnings(&self) -> Vec<String> {
+        self.scanned.lock().1.warnings.clone()
+    }
+
+    /// Describes each certificate in use, starting with the default one.
+    pub fn describe_certificates(&self, now: Duration) -> Vec<String> {
+        let set = self.resolver.0.get();
+        let listed =
+            set.list_in_use(now).into_iter().filter(|it| Some(*it) != set.default.as_ref());
+        let default = set.default.iter().map(|it| format!("{} (default)", it.describe()));
+        default.chain(listed.map(|it| it.describe())).collect()
     }
 
     /// Loads the files again; returns true if a certificate was added, replaced or removed.
@@ -129,57 +156,29 @@ impl ServedTls {
     /// When nothing has changed and files cannot be used. Their previous certificates stay in use.
     pub fn reload(&self) -> Result<bool, ServedError> {
         let (before, mut errors) = (self.resolver.0.get(), Vec::new());
-        let default = before.default.as_ref();
-        let default = default.and_then(|it| load_or_keep(&it.files(), Some(it), &mut errors));
-        let listed = self.directory.as_ref().map(|it| load_listed(it, &before.listed, &mut errors));
-        let listed = listed.transpose().unwrap_or_else(|error| {
-            errors.push(error);
-            None
+        let default = before.default.as_ref().map(|previous| {
+            ServedCertificate::load(&previous.files(), Some(previous)).unwrap_or_else(|error| {
+                errors.push(error.0);
+                Arc::clone(previous)
+            })
         });
-        let listed = listed.unwrap_or_else(|| before.listed.clone());
-        if default != before.default || listed != before.listed {
-            self.resolver.0.set(CertificateSet::new(default, listed));
+        let files = self.directory.as_deref().map(read_directory).unwrap_or_default();
+        let mut scanned = self.scanned.lock();
+        if let Some(directory) = &self.directory
+            && (files != scanned.0 || default != before.default)
+        {
+            let paired = pair_files(directory, &files, default.as_deref(), &before.listed);
+            for warning in paired.warnings.iter().filter(|it| !scanned.1.warnings.contains(*it)) {
+                tracing::warn!("{warning}");
+            }
+            *scanned = (files, paired);
+        }
+        let paired = &scanned.1;
+        if default != before.default || paired.listed != before.listed {
+            self.resolver.0.set(CertificateSet::new(default, paired.listed.clone()));
             return Ok(true);
         }
-        let described: Vec<_> = errors.iter().take(DESCRIBED_ERRORS_MAX).map(|it| &*it.0).collect();
-        if described.is_empty() { Ok(false) } else { Err(ServedError(described.join(". "))) }
+        errors.extend(paired.errors.iter().take(DESCRIBED_ERRORS_MAX).cloned());
+        if errors.is_empty() { Ok(false) } else { Err(ServedError(errors.join(". "))) }
     }
-}
-
-/// Loads a certificate. If that fails, records the error and returns the previous certificate.
-fn load_or_keep(
-    files: &CertificateFiles,
-    previous: Option<&Arc<ServedCertificate>>,
-    errors: &mut Vec<ServedError>,
-) -> Option<Arc<ServedCertificate>> {
-    let loaded = ServedCertificate::load(files, previous).map_err(|error| errors.push(error));
-    loaded.ok().or_else(|| previous.cloned())
-}
-
-/// Loads the certificates of a directory, by the paths of their chains.
-fn load_listed(
-    directory: &Path,
-    previous: &BTreeMap<PathBuf, Arc<ServedCertificate>>,
-    errors: &mut Vec<ServedError>,
-) -> Result<BTreeMap<PathBuf, Arc<ServedCertificate>>, ServedError> {
-    let (all, mut listed) = (list_directory(directory)?, BTreeMap::new());
-    if all.len() > CERTIFICATES_MAX {
-        let (path, count) = (directory.display(), all.len());
-        errors.push(ServedError(format!(
-            "{path} has {count} certificates; only the first {CERTIFICATES_MAX} are used"
-        )));
-    }
-    for files in all.into_iter().take(CERTIFICATES_MAX) {
-        match load_or_keep(&files, previous.get(&files.cert), errors) {
-            Some(certificate) if certificate.names.is_empty() => errors.push(ServedError(format!(
-                "{} has no DNS name, so no client can select it; issue it with subjectAltName",
-                files.cert.display()
-            ))),
-            Some(certificate) => {
-                listed.insert(files.cert, certificate);
-            }
-            None => {}
-        }
-    }
-    Ok(listed)
 }

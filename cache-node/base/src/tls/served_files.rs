@@ -3,6 +3,8 @@
 //! Invariant: hidden entries of a directory are ignored. Kubernetes keeps the versions of a mounted
 //! Secret in such entries.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +13,17 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
 use super::check::format_validity;
-use super::{lifetime, provider};
+use super::{certify_key, lifetime};
 use crate::secrets::{SecretError, SecretFile, display_path};
 
-/// The names of chain and key in a subdirectory: those of a Kubernetes Secret, and certbot's.
-const SUBDIRECTORY_FILES: [(&str, &str); 2] =
-    [("tls.crt", "tls.key"), ("fullchain.pem", "privkey.pem")];
-/// Most entries of a directory, including those that are not certificates.
+/// The endings of files that are read. Others are backups, requests or settings.
+const EXTENSIONS: [&str; 5] = ["pem", "crt", "cer", "cert", "key"];
+/// Most levels of subdirectories. This also ends loops of links.
+const LEVELS_MAX: usize = 4;
+/// Most entries of a directory and its subdirectories, including those that are not read.
 const ENTRIES_MAX: usize = 16_384;
+/// Most bytes of all files together.
+const DIRECTORY_BYTES_MAX: usize = 64 << 20;
 const FILES_EXPECTED: &str = "expected a certificate chain and its private key, PEM";
 
 /// Files that cannot be used. The message contains no part of their content.
@@ -33,49 +38,79 @@ impl From<SecretError> for ServedError {
 }
 
 /// The paths of a certificate chain and of its private key.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CertificateFiles {
     pub(super) cert: PathBuf,
     pub(super) key: PathBuf,
 }
 
-/// Lists the certificates in a directory, ordered by path. A certificate is recognised by its key
-/// file, because chains of CAs often lie beside the others.
-pub(super) fn list_directory(directory: &Path) -> Result<Vec<CertificateFiles>, ServedError> {
-    let unusable = |reason: String| {
+/// The content of each file, or why a file or directory was not read.
+pub(super) type DirectoryFiles = BTreeMap<PathBuf, Result<SecretFile, String>>;
+
+/// Lists the visible entries in order. Beyond [`ENTRIES_MAX`], the list is incomplete.
+pub(super) fn list_entries(directory: &Path) -> Result<Vec<PathBuf>, ServedError> {
+    let unreadable = |error: std::io::Error| {
         let path = display_path(directory);
-        ServedError(format!("{path} {reason}; expected a directory with certificates"))
+        let expected = "expected a directory with certificates";
+        ServedError(format!("{path} cannot be read ({error}); {expected}"))
     };
-    let unreadable = |error: std::io::Error| unusable(format!("cannot be read ({error})"));
     let mut found = Vec::new();
-    for (index, entry) in std::fs::read_dir(directory).map_err(unreadable)?.enumerate() {
-        if index >= ENTRIES_MAX {
-            return Err(unusable(format!("has more than {ENTRIES_MAX} entries")));
-        }
+    for entry in fs::read_dir(directory).map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
         if !entry.file_name().as_encoded_bytes().starts_with(b".") {
-            found.extend(find_files(entry.path()));
+            found.push(entry.path());
+        }
+        if found.len() > ENTRIES_MAX {
+            break;
         }
     }
     found.sort_unstable();
     Ok(found)
 }
 
-fn find_files(entry: PathBuf) -> Option<CertificateFiles> {
-    if !entry.is_dir() {
-        let is_key = entry.extension().is_some_and(|extension| extension == "key");
-        return is_key.then(|| CertificateFiles { cert: entry.with_extension("crt"), key: entry });
+/// Reads the files that may have certificates or keys, level by level.
+pub(super) fn read_directory(directory: &Path) -> DirectoryFiles {
+    let (mut files, mut entries, mut bytes) = (DirectoryFiles::new(), 0_usize, 0_usize);
+    let mut folders = VecDeque::from([(directory.to_owned(), 0_usize)]);
+    while let Some((folder, level)) = folders.pop_front() {
+        let paths = list_entries(&folder).unwrap_or_else(|error| {
+            files.insert(folder.clone(), Err(error.0));
+            Vec::new()
+        });
+        for path in paths {
+            entries += 1;
+            if entries > ENTRIES_MAX || bytes > DIRECTORY_BYTES_MAX {
+                let error = format!(
+                    "{} has more than {ENTRIES_MAX} entries or {DIRECTORY_BYTES_MAX} bytes, and the \
+                     rest is not read; remove unused files",
+                    directory.display()
+                );
+                files.insert(directory.to_owned(), Err(error));
+                return files;
+            }
+            let is_wanted =
+                path.extension().is_some_and(|own| EXTENSIONS.iter().any(|it| own == *it));
+            match fs::metadata(&path) {
+                Ok(found) if found.is_dir() && level < LEVELS_MAX => {
+                    folders.push_back((path, level + 1))
+                }
+                // Opening a pipe would block.
+                Ok(found) if !found.is_file() => {}
+                _ if is_wanted => {
+                    let file = SecretFile::read(&path).map_err(|error| error.to_string());
+                    bytes += file.as_ref().map_or(0, |file| file.bytes().len());
+                    files.insert(path, file);
+                }
+                _ => {}
+            }
+        }
     }
-    // A key that this process may not look up counts as present, so that the error is reported.
-    let is_present = |key: &str| entry.join(key).try_exists().unwrap_or(true);
-    let (cert, key) = SUBDIRECTORY_FILES.into_iter().find(|(_, key)| is_present(key))?;
-    Some(CertificateFiles { cert: entry.join(cert), key: entry.join(key) })
+    files
 }
 
 /// A certificate chain with its key. Two are equal if their files are.
 pub(super) struct ServedCertificate {
-    cert: SecretFile,
-    key: SecretFile,
+    pub(super) cert: SecretFile,
+    pub(super) key: SecretFile,
     pub(super) certified: Arc<CertifiedKey>,
     /// The DNS names in lower case, including wildcards.
     pub(super) names: Vec<String>,
@@ -109,18 +144,26 @@ impl ServedCertificate {
     }
 
     pub(super) fn parse(cert: SecretFile, key: SecretFile) -> Result<Self, ServedError> {
-        let (chain, private) = (cert.certificates()?, key.private_key()?);
-        let lifetime = chain.first().and_then(lifetime);
-        let names = chain.first().map(read_dns_names).unwrap_or_default();
-        let certified = CertifiedKey::from_der(chain, private, &provider()).map_err(|error| {
-            let fault = match error {
-                rustls::Error::InconsistentKeys(_) => "do not belong together",
-                _ => "cannot be used together",
-            };
+        let certified = certify_key(cert.certificates()?, key.private_key()?).map_err(|fault| {
             let (cert, key) = (cert.path().display(), key.path().display());
             ServedError(format!("{cert} and {key} {fault}; {FILES_EXPECTED}"))
         })?;
+        let lifetime = certified.cert.first().and_then(lifetime);
+        let names = certified.cert.first().map(read_dns_names).unwrap_or_default();
         Ok(Self { cert, key, certified: Arc::new(certified), names, lifetime })
+    }
+
+    /// The certificate of the key, DER.
+    pub(super) fn leaf(&self) -> &[u8] {
+        self.certified.cert.first().map(|leaf| &leaf[..]).unwrap_or_default()
+    }
+
+    /// The file, the names and the validity.
+    pub(super) fn describe(&self) -> String {
+        let names =
+            if self.names.is_empty() { "no DNS name".to_owned() } else { self.names.join(" ") };
+        let dates = self.lifetime.and_then(format_validity).unwrap_or_default();
+        format!("{} for {names}, valid {dates}", self.cert.path().display())
     }
 
     pub(super) fn files(&self) -> CertificateFiles {
@@ -141,7 +184,7 @@ impl ServedCertificate {
     }
 }
 
-fn read_dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
+pub(super) fn read_dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else { return Vec::new() };
     parsed.valid_dns_names().map(str::to_ascii_lowercase).collect()
 }

@@ -39,6 +39,24 @@ impl CertificateSet {
         Self { default, listed, by_name }
     }
 
+    /// The directory's certificates, except those that valid ones have replaced for all their names.
+    /// Tools keep such earlier versions, whose expiry does not matter.
+    pub(super) fn list_in_use(&self, now: Duration) -> Vec<&Arc<ServedCertificate>> {
+        let is_used = |own: &&Arc<ServedCertificate>| {
+            own.names.iter().any(|name| !self.is_replaced(own, name, now))
+        };
+        self.listed.values().filter(is_used).collect()
+    }
+
+    fn is_replaced(&self, own: &Arc<ServedCertificate>, name: &str, now: Duration) -> bool {
+        let all = self.by_name.get(name).into_iter().flatten();
+        all.take_while(|other| !Arc::ptr_eq(other, own)).any(|other| {
+            // Some clients need the other kind of key.
+            let is_alike = other.certified.key.algorithm() == own.certified.key.algorithm();
+            other.is_valid_at(now) && (is_alike || !own.is_valid_at(now))
+        })
+    }
+
     /// Selects the certificate for `host`. An exact name takes precedence over a wildcard, which
     /// covers one label. Certificates that the client would refuse come last: those that are not
     /// valid at `now`, and those whose keys have none of its signature `schemes`.
