@@ -1,12 +1,13 @@
 //! Traffic per site. A site's series exist from the moment that the node knows the site, since
 //! Prometheus cannot compute a rate from the first sample, until the site is removed.
 //!
-//! Invariant: the number of series depends on the configured sites, never on requests.
+//! Invariant: the number of series depends on the configured sites, never on requests. Only the
+//! series of uncached responses appear on first use, since most reasons never occur for a site.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use prometheus::{IntCounter, IntCounterVec};
 
 use super::{ClientLimit, Metrics, PerSource, ResponseSource, StaleReason, StatusClass};
@@ -38,6 +39,43 @@ pub struct SiteCounters {
     pub limited: [IntCounter; ClientLimit::ALL.len()],
     /// Requests without a valid signature.
     pub signature_refusals: IntCounter,
+    uncached: UncachedCounters,
+}
+
+/// One site's series of uncached responses.
+#[derive(Debug)]
+struct UncachedCounters {
+    all_sites: IntCounterVec,
+    site: String,
+    /// `None` once the site is removed, so that a running request brings no series back.
+    by_reason: Mutex<Option<BTreeMap<&'static str, IntCounter>>>,
+}
+
+impl UncachedCounters {
+    fn remove_series(&self) {
+        for reason in self.by_reason.lock().take().unwrap_or_default().into_keys() {
+            let _ = self.all_sites.remove_label_values(&[self.site.as_str(), reason]);
+        }
+    }
+}
+
+impl SiteCounters {
+    /// Counts a response that was not cached. `reason` is the snake_case name of a closed enum's
+    /// value.
+    pub fn count_uncached(&self, reason: &'static str) {
+        let UncachedCounters { all_sites, site, by_reason } = &self.uncached;
+        if let Some(counters) = by_reason.lock().as_mut() {
+            let add_series = || all_sites.with_label_values(&[site.as_str(), reason]);
+            counters.entry(reason).or_insert_with(add_series).inc();
+        }
+    }
+
+    /// The number of uncached responses for each reason that has occurred.
+    pub fn list_uncached(&self) -> BTreeMap<String, u64> {
+        let by_reason = self.uncached.by_reason.lock();
+        let counters = by_reason.iter().flatten();
+        counters.map(|(reason, counter)| ((*reason).to_owned(), counter.get())).collect()
+    }
 }
 
 metrics! {
@@ -69,6 +107,8 @@ metrics! {
         limited: IntCounterVec = counters("shoal_site_limited_total", "site limit");
         /// Requests that got 403 because their signature was missing, invalid or expired.
         signature_refusals: IntCounterVec = counters("shoal_site_signature_refusals_total", "site");
+        /// Responses that were not cached, by site and reason. A series appears with its first response.
+        uncached: IntCounterVec = counters("shoal_uncached_responses_total", "site reason");
     } and {
         known: Arc<RwLock<HashMap<String, Arc<SiteCounters>>>>,
     }
@@ -79,10 +119,11 @@ impl SiteMetrics {
     pub fn set_sites<'a>(&self, names: impl IntoIterator<Item = &'a str>) {
         let names: HashSet<_> = names.into_iter().collect();
         let mut known = self.known.write();
-        known.retain(|name, _| {
+        known.retain(|name, counters| {
             let stays = names.contains(name.as_str());
             if !stays {
                 self.remove_series(name);
+                counters.uncached.remove_series();
             }
             stays
         });
@@ -94,6 +135,12 @@ impl SiteMetrics {
     /// The counters of a known site.
     pub fn get(&self, site: &str) -> Option<Arc<SiteCounters>> {
         self.known.read().get(site).map(Arc::clone)
+    }
+
+    /// The names and counters of all known sites, in no order.
+    pub fn list(&self) -> Vec<(String, Arc<SiteCounters>)> {
+        let known = self.known.read();
+        known.iter().map(|(name, counters)| (name.clone(), Arc::clone(counters))).collect()
     }
 
     /// Calls `count` with the counters of a known site. Unlike [`SiteMetrics::get`] it changes no
@@ -123,6 +170,11 @@ impl SiteMetrics {
             limited: ClientLimit::ALL
                 .map(|limit| self.limited.with_label_values(&[site, limit.name()])),
             signature_refusals: self.signature_refusals.with_label_values(&[site]),
+            uncached: UncachedCounters {
+                all_sites: self.uncached.clone(),
+                site: site.to_owned(),
+                by_reason: Mutex::new(Some(BTreeMap::new())),
+            },
         }
     }
 

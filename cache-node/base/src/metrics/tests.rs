@@ -80,3 +80,21 @@ fn site_series_exist_while_the_site_is_configured() {
     edge.record_response(Some("docs"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
     assert_eq!(lines(), each, "a request that outlives its site brings no series back");
 }
+
+#[test]
+fn uncached_series_appear_on_first_use_and_end_with_their_site() {
+    let m = Metrics::new().unwrap();
+    let sites = SiteMetrics::new(&m).unwrap();
+    let text = || String::from_utf8(m.text().unwrap()).unwrap();
+    sites.set_sites(["docs"]);
+    assert!(!text().contains("uncached"));
+    let docs = sites.get("docs").unwrap();
+    docs.count_uncached("no_store");
+    docs.count_uncached("no_store");
+    let line = r#"shoal_uncached_responses_total{reason="no_store",site="docs"} 2"#;
+    assert!(text().contains(line), "{}", text());
+    assert_eq!(docs.list_uncached()["no_store"], 2);
+    sites.set_sites(["apt"]);
+    docs.count_uncached("private");
+    assert!(!text().contains("uncached"), "{}", text());
+}
