@@ -16,6 +16,9 @@ use tracing_subscriber::layer::Context;
 
 /// Most lines that are kept.
 const KEPT_MAX: usize = 64;
+/// A line that recurs within this time is counted even if other lines came in between, so that the
+/// failed requests of an outage do not displace the line with its cause. In milliseconds.
+const REPEAT_WITHIN_MS: u64 = 10_000;
 /// Longest text of a line, in bytes.
 const TEXT_BYTES_MAX: usize = 400;
 /// Lines from other crates are ignored. All of Shoal's crate names begin with this.
@@ -31,7 +34,7 @@ pub struct LogLine {
     pub level: String,
     /// The message with its fields.
     pub text: String,
-    /// Number of consecutive occurrences.
+    /// Number of occurrences that were consecutive, or at most 10 s apart.
     pub times: u64,
 }
 
@@ -42,14 +45,15 @@ static RECENT: Mutex<RecentLog> = Mutex::new(RecentLog(VecDeque::new()));
 
 impl RecentLog {
     fn push(&mut self, at_ms: u64, level: &str, text: String) {
-        if let Some(last) = self.0.back_mut().filter(|last| last.text == text) {
-            (last.at_ms, last.times) = (at_ms, last.times + 1);
-            return;
-        }
+        let same = self.0.iter().rposition(|line| line.text == text);
+        let repeated = same.filter(|&index| {
+            index + 1 == self.0.len() || at_ms.abs_diff(self.0[index].at_ms) <= REPEAT_WITHIN_MS
+        });
+        let times = repeated.and_then(|index| self.0.remove(index)).map_or(1, |it| it.times + 1);
         if self.0.len() >= KEPT_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(LogLine { at_ms, level: level.to_owned(), text, times: 1 });
+        self.0.push_back(LogLine { at_ms, level: level.to_owned(), text, times });
     }
 }
 
@@ -105,7 +109,10 @@ impl LineVisitor {
 
 impl Visit for LineVisitor {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.record_debug(field, &format_args!("{value}"));
+        // The message is recorded first. A name that it quotes is not repeated after it.
+        if !self.message.contains(&format!("{value:?}")) {
+            self.record_debug(field, &format_args!("{value}"));
+        }
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
@@ -128,6 +135,7 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(RecentLines { now_ms: || 1 });
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!(term = 7, name = "super-0", "leads");
+            tracing::info!(name = "node-2", "member \"node-2\" is down");
             tracing::debug!("nobody cares");
             tracing::info!(target: "another_crate", "not ours");
             tracing::warn!(count = 2, "lost");
@@ -136,7 +144,14 @@ mod tests {
         let kept = recent();
         let texts: Vec<_> =
             kept.iter().map(|line| (line.level.as_str(), line.text.as_str(), line.times)).collect();
-        assert_eq!(texts, [("info", "leads term=7 name=super-0", 1), ("warn", "lost count=2", 2)]);
+        assert_eq!(
+            texts,
+            [
+                ("info", "leads term=7 name=super-0", 1),
+                ("info", "member \"node-2\" is down", 1),
+                ("warn", "lost count=2", 2)
+            ]
+        );
     }
 
     #[test]
@@ -149,5 +164,18 @@ mod tests {
         assert_eq!(recent.0.back().map(|last| last.text.as_str()), Some("line 999"));
         let long = LineVisitor { message: "ü".repeat(TEXT_BYTES_MAX), details: String::new() };
         assert_eq!(long.text().len(), TEXT_BYTES_MAX + "…".len());
+    }
+
+    #[test]
+    fn alternating_lines_do_not_displace_an_earlier_one() {
+        let mut recent = RecentLog(VecDeque::new());
+        recent.push(0, "warn", "cause".into());
+        for at in 0..100 {
+            recent.push(at, "info", "failed".into());
+            recent.push(at, "info", "stale".into());
+        }
+        recent.push(REPEAT_WITHIN_MS + 1, "warn", "cause".into());
+        let kept: Vec<_> = recent.0.iter().map(|line| (line.text.as_str(), line.times)).collect();
+        assert_eq!(kept, [("cause", 1), ("failed", 100), ("stale", 100), ("cause", 1)]);
     }
 }

@@ -55,8 +55,9 @@ impl MemberCalls {
             )
         })?;
         let (change, node_id) = self.to_wire(change).await?;
-        tracing::info!(caller = call.caller(), ?change, "membership change requested");
         let event = self.describe_change(&change, &call);
+        let (caller, text) = (call.caller(), format!("{} {}", event.action, event.subject));
+        tracing::info!(caller, change = text, "{caller:?} requested the change {text:?}");
         let reply = self.node()?.change_membership(change, expected).await;
         // A refusal has changed nothing, and callers repeat some until they pass.
         if !reply.as_ref().is_ok_and(|reply| matches!(reply.outcome, Some(Outcome::Refused(_)))) {
@@ -73,7 +74,8 @@ impl MemberCalls {
 
     pub(super) async fn declare_lost(self, call: ControlCall) -> CallResult {
         self.node()?.declare_lost(call.name()).await?;
-        tracing::info!(caller = call.caller(), node = call.name(), "a node was declared lost");
+        let (caller, node) = (call.caller(), call.name());
+        tracing::info!(caller, node, "{caller:?} declared node {node:?} lost");
         let event = self.history.describe(call.caller(), "members lost", call.name(), "");
         self.history.record(event, true).await;
         Ok(serde_json::json!({ "lost": call.name() }))

@@ -28,7 +28,8 @@ pub(super) fn follow(
             let changed = modes.observe(now_ms, clock::unix_ms(), observe());
             let now = modes.reported();
             if changed {
-                tracing::info!(mode = now.mode.name(), why = now.why, "the mode has changed");
+                let mode = now.mode.name();
+                tracing::info!(mode, "the mode is now {mode:?}: {}", now.why);
                 metrics.changes.inc();
             }
             for mode in Mode::ALL {

@@ -118,10 +118,10 @@ fn unresponsive_super_nodes_are_logged_once() {
     let before = read_log(&cluster, &leader).len();
     let log = || read_log(&cluster, &leader).split_off(before);
     cluster.kill(dead);
-    let line = await_line("a super-node does not answer", log);
+    let line = await_line(&format!("super-node {dead:?} does not answer"), log);
     assert!(line.contains(dead) && line.contains(&read_address(&cluster, dead)), "{line}");
     let mut revived = cluster.revive(dead);
-    await_line("a super-node answers again", log);
+    await_line(&format!("super-node {dead:?} answers again"), log);
     assert_eq!(log().lines().filter(|line| line.contains("WARN")).count(), 1, "{}", log());
 
     let logged = read_log(&cluster, "node-0").len();

@@ -209,7 +209,7 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     cluster.kill("node-2");
     browser.await_text("#health", "node-2 is down", LOSS_DEADLINE);
     assert!(row(&mut browser, "node-2").contains("down"));
-    browser.await_text("#events", "lease ran out", PAGE_DEADLINE);
+    browser.await_text("#events", "member \"node-2\" is down: its lease ran out", PAGE_DEADLINE);
     browser.await_text("#health", "1 pin has too few copies", LOSS_DEADLINE);
     browser.save_screenshot("node-down");
     cluster.kill("node-0");

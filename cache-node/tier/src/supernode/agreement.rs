@@ -113,7 +113,10 @@ async fn replace_diverged_index(node: &SuperNode, position: u64, majority: &[Nod
     for from in majority.iter().cycle() {
         match node.raft.abandon_state(*from).await {
             Ok(()) => break,
-            Err(error) => tracing::warn!(%from, %error, "could not fetch the voter's state yet"),
+            Err(error) => {
+                let from = node.raft.find_name(*from);
+                tracing::warn!(from, %error, "could not fetch the state of voter {from:?} yet");
+            }
         }
         tokio::time::sleep(ms(FETCH_STATE_PAUSE_MS)).await;
     }

@@ -102,7 +102,10 @@ impl SuperNode {
 async fn declare_down(node: &SuperNode, down: v1::MemberDown) {
     match node.submit(Command::MemberDown(down)).await {
         Ok(outcome) if !outcome.reply.refused => {
-            tracing::info!(node = %NodeId(down.node_id), "a member's lease ran out");
+            let id = NodeId(down.node_id);
+            let name =
+                node.index.record(id).map_or_else(|| id.to_string(), |it| it.member.name.clone());
+            tracing::info!(node = name, "member {name:?} is down: its lease ran out");
         }
         Ok(_) => {}
         Err(error) => tracing::debug!(%error, "a member could not be declared down yet"),

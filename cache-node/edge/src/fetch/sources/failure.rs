@@ -115,7 +115,7 @@ impl FlightJob {
         let stale = self.stale.clone().filter(|stale| {
             self.live.is_none() && self.request.may_serve_on_error(stale.manifest().head(), failure)
         })?;
-        tracing::info!(why, "serving a stale object");
+        tracing::info!(site = self.request.site.name(), why, "serving a stale object");
         let found = FoundObject::stored(stale, Lookup::Stale(StaleReason::OriginError));
         Some(FlightEnd::found(found).notify_followers(Reason::Origin, why).into_step())
     }

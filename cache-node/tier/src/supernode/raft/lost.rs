@@ -100,7 +100,8 @@ impl Raft {
             if lost_leader_vote != Some(suspect.vote) {
                 lost_leader_vote = Some(suspect.vote);
                 self.metrics.lost_leaders.inc();
-                tracing::warn!(leader = %suspect.leader, "the leader's process has ended");
+                let leader = self.find_name(suspect.leader);
+                tracing::warn!(leader, "the process of the leader {leader:?} has ended");
             }
             self.pacemaker.pace.with(|pace, _| pace.end_lease(suspect.vote));
             if elect && let Err(error) = self.pacemaker.campaign(suspect.vote).await {

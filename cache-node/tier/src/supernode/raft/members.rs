@@ -168,7 +168,8 @@ impl Raft {
             Ok(position) => Outcome::Position(position),
             Err(ChangeError::Rpc(error)) => return Err(error),
             Err(ChangeError::Refused(refusal)) => {
-                tracing::info!(?change, %refusal, "a change of the membership was refused");
+                let change = self.describe_change(change, added);
+                tracing::info!(change, rule = refusal.rule(), "the change {change:?} was refused");
                 Outcome::Refused(v1::ChangeRefusal {
                     rule: refusal.rule().to_owned(),
                     message: refusal.to_string(),
@@ -206,10 +207,20 @@ impl Raft {
                 }
             }
             MembershipStep::Reconfigure(target) => {
-                tracing::info!(?change, "changing the membership");
+                let change = self.describe_change(change, added);
+                tracing::info!(change, "applying the change {change:?}");
                 self.write_configuration(&seen, &target, added).await
             }
         }
+    }
+
+    /// The change for the log, such as `members promote super-1`.
+    fn describe_change(&self, change: RequestedChange, added: Option<&v1::NodeInfo>) -> String {
+        let (action, subject) = change.describe(|id| match added {
+            Some(info) if info.node_id == id.0 => info.name.clone(),
+            _ => self.find_name(id),
+        });
+        format!("{action} {subject}")
     }
 
     /// Waits until all other super-nodes have answered, or had time to. A new leader would

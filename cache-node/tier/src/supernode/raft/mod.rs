@@ -351,6 +351,12 @@ impl Raft {
         node.map(|node| node.cluster_address)
     }
 
+    /// Returns a super-node's name for the log, or its id if the name is unknown.
+    pub(crate) fn find_name(&self, id: NodeId) -> String {
+        let node = self.network.find(id).or_else(|| self.member(id));
+        node.map_or_else(|| id.to_string(), |node| node.name)
+    }
+
     /// Returns the addresses of the other super-nodes in the membership.
     pub fn addresses(&self) -> Vec<String> {
         let members = Arc::clone(&self.core.metrics().borrow_watched().membership_config);

@@ -72,7 +72,7 @@ impl RaftNetwork {
         let (mut failing, name) = (self.failing.lock(), &node.name);
         let Some(cause) = failure else {
             if failing.remove(&id).is_some_and(|mut reminder| reminder.reset()) {
-                tracing::info!(name, "a super-node answers again");
+                tracing::info!(name, "super-node {name:?} answers again");
             }
             return;
         };
@@ -82,7 +82,7 @@ impl RaftNetwork {
         if failing.entry(id).or_default().note_failure(clock::monotonic()) {
             let known = self.find(NodeId(id));
             let address = &known.as_ref().unwrap_or(node).cluster_address;
-            tracing::warn!(name, address, cause, "a super-node does not answer");
+            tracing::warn!(name, address, cause, "super-node {name:?} does not answer");
         }
     }
 
