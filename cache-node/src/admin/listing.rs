@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::sites::{OriginCondition, SiteFigures, TrafficSummary};
+
 /// The figure by which names are ranked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -61,6 +63,30 @@ pub struct ListedSite {
     pub origin_bytes: u64,
     /// The share of `response_bytes` that origins did not have to send; null without traffic.
     pub offload_percent: Option<f64>,
+    /// The share of the requests that were served without a request to an origin; null without
+    /// traffic.
+    pub request_offload_percent: Option<f64>,
+    /// Responses with a status of 500 or more; null if no node reports them.
+    pub server_errors: Option<u64>,
+    /// Stale responses; null if no node reports them.
+    pub stale_responses: Option<u64>,
+    /// The state of the site's origins; null if no node reports it.
+    pub origin_state: Option<OriginCondition>,
+    /// The sum from which the last four fields are derived.
+    #[serde(skip)]
+    pub figures: SiteFigures,
+}
+
+impl ListedSite {
+    /// Adds the figures of one node.
+    pub(crate) fn add_figures(&mut self, figures: &SiteFigures) {
+        self.figures.absorb(figures);
+        let total = self.figures.total;
+        self.request_offload_percent = TrafficSummary::from(total).request_offload_percent;
+        self.server_errors = Some(total.server_errors);
+        self.stale_responses = Some(total.stale_responses);
+        self.origin_state = Some(self.figures.origin_state);
+    }
 }
 
 /// An image repository, model, dataset, prefix or URL.

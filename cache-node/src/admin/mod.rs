@@ -12,6 +12,7 @@
 //! | `gather` | queries all members |
 //! | `history` | the figures of the last minutes |
 //! | `report` | PURE: the status of a cluster |
+//! | `sites` | PURE: the traffic and the state of each site |
 //! | `listing` | the documents of `shoal ls` |
 //! | `changes` | the documents of `shoal history` |
 //! | `pins` | the documents about pins |
@@ -36,6 +37,7 @@ mod page;
 pub mod pins;
 pub mod prefetches;
 pub(crate) mod report;
+pub mod sites;
 mod status;
 mod tls;
 pub mod tokens;

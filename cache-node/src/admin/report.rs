@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::pins::PinCounts;
+use super::sites::{SiteSummary, TrafficCounts, TrafficSummary, summarize_sites};
 use super::status::{
     DrainStatus, Figures, Hits, LogDiskStatus, MemberStatus, ModeStatus, SelectionStatus,
     StatusDocument,
@@ -38,6 +39,8 @@ pub struct ClusterReport {
     pub members: Vec<MemberReport>,
     /// Sums over all nodes that answered.
     pub totals: Totals,
+    /// The sites that have had traffic: those with a problem first, then the most requested.
+    pub sites: Vec<SiteSummary>,
     /// The number of pins in each state; null without pins.
     pub pins: Option<PinCounts>,
     /// The newest 50 important log messages of all members that answered, newest first.
@@ -95,6 +98,11 @@ pub struct Totals {
     /// Percentage of the bytes sent to clients that did not come from an origin; null before the
     /// first byte.
     pub offload_percent: Option<f64>,
+    /// Percentage of all sites' requests that were served without a request to an origin; null
+    /// before the first request.
+    pub request_offload_percent: Option<f64>,
+    /// The traffic of all sites in the last minute.
+    pub last_minute: TrafficSummary,
     /// How long clients waited for the response head, in milliseconds; null before the first
     /// request.
     pub first_byte_ms: Option<Percentiles>,
@@ -136,6 +144,8 @@ impl ClusterReport {
             let by_role = right.role.cmp(&left.role);
             by_role.then_with(|| name_order(&left.name).cmp(&name_order(&right.name)))
         });
+        let sites = summarize_sites(answers.iter().flat_map(|answer| &answer.sites));
+        let figures = answers.iter().filter_map(|answer| answer.figures.as_ref());
         Self {
             at_ms,
             cluster_id: first.cluster_id.clone(),
@@ -145,9 +155,8 @@ impl ClusterReport {
             mode: first.mode.clone(),
             selection,
             members,
-            totals: Totals::from_figures(
-                answers.iter().filter_map(|answer| answer.figures.as_ref()),
-            ),
+            totals: Totals::from_figures(figures).with_sites(&sites),
+            sites,
             pins: answers.iter().filter(|it| it.leader.is_some()).find_map(|it| it.pins),
             events: merge_events(answers),
         }
@@ -226,6 +235,18 @@ impl MemberReport {
 }
 
 impl Totals {
+    fn with_sites(self, sites: &[SiteSummary]) -> Self {
+        let sum = |period: fn(&SiteSummary) -> TrafficCounts| {
+            let counts = sites.iter().map(period);
+            TrafficSummary::from(counts.fold(TrafficCounts::default(), TrafficCounts::plus))
+        };
+        Self {
+            request_offload_percent: sum(|site| site.total.counts).request_offload_percent,
+            last_minute: sum(|site| site.last_minute.counts),
+            ..self
+        }
+    }
+
     fn from_figures<'a>(figures: impl Iterator<Item = &'a Figures>) -> Self {
         let (mut totals, mut waits) = (Self::default(), Waits::default());
         for of in figures {
@@ -258,6 +279,7 @@ pub(crate) fn offload_percent(response_bytes: u64, origin_bytes: u64) -> Option<
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::admin::sites::{OriginCondition, SiteFigures};
 
     fn member(name: &str, role: &str, voter: bool) -> MemberStatus {
         MemberStatus {
@@ -313,9 +335,24 @@ pub(crate) mod tests {
         }
     }
 
-    /// Two nodes, one of them silent, and two super-nodes, one of them behind.
+    /// Two nodes, one of them silent, and two super-nodes, one of them behind. The origin of the
+    /// only site is failing.
     pub(crate) fn sample() -> ClusterReport {
-        let first = answer("node-2", "node", 1, Some("super-0"));
+        let mut first = answer("node-2", "node", 1, Some("super-0"));
+        let total = TrafficCounts {
+            requests: 15,
+            server_errors: 1,
+            stale_responses: 2,
+            content_bytes: 1000,
+            origin_requests: 6,
+            origin_errors: 3,
+            origin_successes: 3,
+            origin_bytes: 125,
+        };
+        let last_minute = TrafficCounts { requests: 12, origin_bytes: 0, ..total };
+        let origin_state = OriginCondition::Failing;
+        let shop = SiteFigures { origin_state, total, last_minute, ..SiteFigures::default() };
+        first.sites.insert("shop".into(), shop);
         let answers = [
             first.clone(),
             answer("super-0", "super", 1, Some("super-0")),

@@ -1,10 +1,13 @@
 //! The document behind `/status`: one member's view of the cluster and its own figures. This is a
 //! public format: fields are added, never renamed.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::pins::PinCounts;
+use super::sites::SiteFigures;
 use super::waits::Waits;
 use crate::events::LogLine;
 use crate::membership::mode::ReportedMode;
@@ -43,6 +46,9 @@ pub struct StatusDocument {
     pub selection: Option<SelectionStatus>,
     /// Figures of the cache; `None` for super-nodes.
     pub figures: Option<Figures>,
+    /// The sites that have had traffic, by their names in metrics; empty from earlier versions.
+    #[serde(default)]
+    pub sites: BTreeMap<String, SiteFigures>,
     /// Progress of the drain; `None` for super-nodes.
     #[serde(default)]
     pub drain: Option<DrainStatus>,

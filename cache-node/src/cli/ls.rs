@@ -5,7 +5,7 @@ use http::Method;
 
 use super::control::ControlArgs;
 use super::exit::CliError;
-use super::output::{Column, format_table, or_dash, print_as, print_note};
+use super::output::{Column, format_percent, format_table, or_dash, print_as, print_note};
 use super::run_on_current_thread;
 use crate::admin::listing::{ContentListing, ListedName, ListedSite, ListingOrder, ListingRequest};
 use crate::text::units::format_size;
@@ -57,7 +57,11 @@ fn format_listing(listing: &ContentListing) -> String {
         (">to clients", &|site| format_size(site.response_bytes)),
         (">from origins", &|site| format_size(site.origin_bytes)),
         (">saved", &|site| format_size(site.saved_bytes)),
-        (">offload", &|site| or_dash(site.offload_percent.map(|share| format!("{share:.2} %")))),
+        (">request offload", &|site| format_percent(site.request_offload_percent)),
+        (">byte offload", &|site| format_percent(site.offload_percent)),
+        (">5xx", &|site| or_dash(site.server_errors)),
+        (">stale", &|site| or_dash(site.stale_responses)),
+        ("origin", &|site| or_dash(site.origin_state.map(|state| state.name()))),
         ("names", &|site| if site.record_names { "recorded" } else { "-" }.to_owned()),
     ];
     let sites = format_table(&listing.sites, columns);

@@ -117,6 +117,11 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
+/// A percentage with two decimals, or a dash.
+pub(super) fn format_percent(percent: Option<f64>) -> String {
+    or_dash(percent.map(|percent| format!("{percent:.2} %")))
+}
+
 /// A number with a noun whose plural ends in `s`.
 pub(super) fn format_count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

@@ -23,6 +23,7 @@ use super::members::MemberCalls;
 use super::pins::{PinCalls, PinKeeper, PinKeeperParts};
 use super::prefetch_jobs::PrefetchJobs;
 use super::repair::repair;
+use super::site_monitor::SiteMonitor;
 use super::sites::SiteKeeper;
 use super::{NodeError, RunningMember, certificates, disk, holdings, mode, purges, ready};
 use crate::config::{AccessLogConfig, CacheConfig, machine, memory};
@@ -89,6 +90,7 @@ pub(super) async fn run(
     node.keep_copies(running, &groups.session)?;
     let refusals = disk::report_refusals(running.ready.clone(), node.counters.store.refusal());
     groups.session.spawn_until_stopped("disk-refusals", refusals);
+    groups.session.spawn_until_stopped("site-monitor", node.counters.sites.clone().run());
     for listener in edge_listeners {
         if let Some(tls) = &listener.tls {
             let following = certificates::follow_served("edge", tls, running);
@@ -158,6 +160,7 @@ impl CacheNode {
         let counters = NodeCounters {
             store: open_store(running, cache).await?,
             edge: EdgeMetrics::new(m)?.by_site(by_site.clone()),
+            sites: SiteMonitor::new(by_site.clone()),
             origin: OriginMetrics::new(m)?.by_site(by_site),
             transfer: TransferMetrics::new(m)?,
         };
@@ -234,6 +237,7 @@ impl CacheNode {
             let mut document = base.with_view(&view, directory.has_session_lease());
             document.applied_position = directory.fence_position();
             document.figures = Some(counters.figures());
+            document.sites = counters.sites.list_figures();
             document.drain = Some(drain.borrow().clone());
             document.pins = pins.counts();
             let refusal = directory.refusals().borrow().clone();
@@ -297,6 +301,7 @@ impl CacheNode {
             names: self.fetcher.name_records().clone(),
             store: self.counters.store.clone(),
             metrics: self.counters.edge.clone(),
+            monitor: self.counters.sites.clone(),
             prefetches,
         };
         groups.session.spawn_until_stopped("name-records", listing.clone().sweep_names());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use shoal_proto::wire::v1;
 
+use super::site_monitor::SiteMonitor;
 use crate::admin::waits::Waits;
 use crate::admin::{Figures, Hits};
 use crate::metrics::{EdgeMetrics, OriginMetrics, ResponseSource, TransferMetrics};
@@ -16,6 +17,7 @@ pub(super) struct NodeCounters {
     pub(super) edge: EdgeMetrics,
     pub(super) origin: OriginMetrics,
     pub(super) transfer: TransferMetrics,
+    pub(super) sites: SiteMonitor,
 }
 
 impl NodeCounters {
@@ -38,7 +40,7 @@ impl NodeCounters {
 
     /// The counters of `/status`.
     pub(super) fn figures(&self) -> Figures {
-        let Self { store, edge, origin, transfer } = self;
+        let Self { store, edge, origin, transfer, .. } = self;
         let usage = store.usage();
         let waits = ResponseSource::ALL
             .map(|tier| Waits::from_histogram(edge.first_byte_seconds.get(tier)));

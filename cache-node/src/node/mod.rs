@@ -16,6 +16,7 @@
 //! | `pins` | builds pins, and keeps their copies |
 //! | `relay` | forwards purges and prefetches from a super-node to a node |
 //! | `sites` | the sites that a node serves, and the calls that change them |
+//! | `site_monitor` | each site's recent traffic, and the state of its origins |
 //! | `certificates` | reloads certificates |
 //! | `disk`, `open_files` | free space; the limit of open files |
 //! | `drain` | hands off last copies before the node stops |
@@ -59,6 +60,7 @@ mod ready;
 mod relay;
 mod repair;
 mod selection;
+mod site_monitor;
 mod sites;
 mod swarm;
 mod tier;

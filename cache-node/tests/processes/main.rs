@@ -42,6 +42,7 @@ mod hardware;
 mod history;
 mod hub_revisions;
 mod ignored_parameters;
+mod incidents;
 mod indexes;
 mod limits;
 mod listing;

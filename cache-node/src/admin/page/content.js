@@ -2,7 +2,8 @@
 // which stays in the form. Each listing queries all nodes, so it is loaded only on request.
 
 import { fill, tag } from "./dom.js";
-import { bytes, whole } from "./units.js";
+import { describeOrigin } from "./sites.js";
+import { bytes, share, whole } from "./units.js";
 
 const LOAD_DEADLINE_MS = 60_000;
 /** Most pins in the table. */
@@ -87,11 +88,13 @@ function buildTable(label, [first, ...titles], rows) {
 }
 
 function buildSites(sites) {
-  const titles = ["Site", "Requests", "Hits", "To clients", "From origins", "Saved", "Offload"];
+  const titles = ["Site", "Requests", "Hits", "To clients", "From origins", "Saved", "Request offload", "Byte offload",
+    "5xx", "Stale", "Origin"];
   return buildTable("Sites", titles, sites.map((site) => [
     [tag("button", { type: "button", "data-site": site.name }, site.name)],
     whole(site.requests), whole(site.hits), bytes(site.response_bytes), bytes(site.origin_bytes),
-    bytes(site.saved_bytes), site.offload_percent === null ? "–" : `${site.offload_percent.toFixed(1)} %`,
+    bytes(site.saved_bytes), share(site.request_offload_percent), share(site.offload_percent),
+    whole(site.server_errors), whole(site.stale_responses), describeOrigin(site.origin_state),
   ]));
 }
 

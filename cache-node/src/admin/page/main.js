@@ -7,8 +7,9 @@ import { fill, tag } from "./dom.js";
 import { watchHistory } from "./history.js";
 import { percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
 import { TIERS, percentile, rates, sum, together } from "./rates.js";
+import { findSiteTroubles, showSites } from "./sites.js";
 import { watchSwarm } from "./swarm.js";
-import { bytes, flow, rate, time, whole } from "./units.js";
+import { bytes, flow, rate, share, time, whole } from "./units.js";
 
 const ASK_EVERY_MS = 2000;
 const ASK_DEADLINE_MS = 8000;
@@ -27,28 +28,12 @@ function say(place, text, kind = "") {
   fill(place, text);
 }
 
-/** Warnings about the errors of the last minute. */
-function findErrors(report) {
-  const minute = history.filter((one) => one.at > report.at_ms - 60_000).map((one) => one.total);
-  const mean = (key) => sum(minute.map((one) => one[key])) / minute.length;
-  const found = [];
-  // As in the alert ShoalErrors, an occasional error is no warning.
-  const least = 0.01 * mean("requests");
-  if (mean("server_errors") > least) {
-    found.push(["bad", `Clients get 5xx responses: ${rate(mean("server_errors"))}/s in the last minute`]);
-  }
-  if (mean("origin_errors") > least) {
-    found.push(["warn", `Origins fail or return 429 or 5xx: ${rate(mean("origin_errors"))}/s in the last minute`]);
-  }
-  return found;
-}
-
 function showHealth(report) {
   const found = troubles(report);
-  const errors = [...findPinTroubles(report.pins), ...findErrors(report)];
+  const errors = [...findPinTroubles(report.pins), ...findSiteTroubles(report.sites ?? [])];
   const members = report.members.length;
   const well = ["good", members > 1 ? `All ${members} members are up` : "The only member is up"];
-  const lines = [...(found.length ? found : [well]), ...errors];
+  const lines = found.length ? [...found, ...errors] : [...errors, well];
   fill(byId("health"), ...lines.map(([kind, text]) => tag("p", { class: `state ${kind}` }, text)));
   fill(byId("tier"), tier(report) + describePins(report.pins));
   const bad = errors.length > 0 || found.some(([kind]) => kind !== "info");
@@ -59,34 +44,34 @@ function tile(name, value, more) {
   return tag("div", {}, tag("dt", {}, name), tag("dd", {}, value, tag("small", {}, more)));
 }
 
-const offload = (sent, fetched) => (sent > 0 ? `${(100 * (1 - fetched / sent)).toFixed(1)} %` : "–");
-
 function showTiles(report, now) {
   const { totals, members } = report;
   const total = now?.total ?? history.at(-1)?.total ?? { requests: 0, response_bytes: 0, origin_bytes: 0 };
   const budget = sum(members.map((member) => member.budget_bytes ?? 0));
   // A share of two seconds would jump about.
   const minute = history.filter((one) => one.at > report.at_ms - 60_000).map((one) => one.total);
-  const lately = (key) => sum(minute.map((one) => one[key]));
   const waits = together(minute.map((one) => one.waits));
-  const share = Number.isFinite(totals.offload_percent) ? offload : () => "–";
+  const offload = (name, lately, all) => tile(`Offload of ${name}`, share(lately), `last minute; ${share(all)} in total`);
+  // Without any node's figures, the sums are missing, not zero.
+  const isKnown = members.some((member) => member.hits);
+  const counted = (name, value, more) => (isKnown ? tile(name, value, more) : tile(name, "–", "no node answers"));
   fill(byId("tiles"),
-    tile("Offload, last minute", share(lately("response_bytes"), lately("origin_bytes")),
-      `${share(totals.response_bytes, totals.origin_bytes)} since the start`),
+    offload("requests", totals.last_minute?.request_offload_percent, totals.request_offload_percent),
+    offload("bytes", totals.last_minute?.byte_offload_percent, totals.offload_percent),
     tile("First byte, last minute", time(percentile(waits, 0.5)), `p99 ${time(percentile(waits, 0.99))}`),
-    tile("Requests", `${rate(total.requests)}/s`, `${whole(sum(Object.values(totals.hits)))} in total`),
-    tile("To clients", flow(total.response_bytes), `${bytes(totals.response_bytes)} in total`),
-    tile("From origins", flow(total.origin_bytes), `${bytes(totals.origin_bytes)} in total`),
-    tile("Cached", bytes(totals.cached_bytes), budget ? `${percent(totals.cached_bytes, budget)} of ${bytes(budget)}` : "no nodes"));
+    counted("Requests", `${rate(total.requests)}/s`, `${whole(sum(Object.values(totals.hits)))} in total`),
+    counted("To clients", flow(total.response_bytes), `${bytes(totals.response_bytes)} in total`),
+    counted("From origins", flow(total.origin_bytes), `${bytes(totals.origin_bytes)} in total`),
+    counted("Cached", bytes(totals.cached_bytes), budget ? `${percent(totals.cached_bytes, budget)} of ${bytes(budget)}` : "no nodes"));
   const edge = members.find((member) => member.edge_address && member.state === "up");
-  byId("first").hidden = !edge || sum(Object.values(totals.hits)) > 0;
+  byId("first").hidden = !edge || !isKnown || report.sites?.length > 0 || sum(Object.values(totals.hits)) > 0;
   if (edge) fill(byId("first-command"), `curl -i http://${edge.edge_address}/`);
 }
 
 function showTraffic() {
   const times = history.map((one) => one.at);
   const of = (key) => history.map((one) => one.total[key]);
-  const waits = (share) => history.map((one) => percentile(one.total.waits, share));
+  const waits = (part) => history.map((one) => percentile(one.total.waits, part));
   chart(byId("requests"), times, TIERS.map((tier) => ({ label: tier, kind: tier, values: of(tier) })),
     { stacked: true, format: rate, base: 10 });
   chart(byId("bytes"), times, [
@@ -112,7 +97,7 @@ function showDrains(report) {
     const max = Math.max(1, drain.handed_off + drain.objects_left);
     const value = drain.state === "drained" ? max : drain.handed_off;
     const word = drain.stalled ? "stalled" : drain.state;
-    const more = `${whole(drain.objects_left)} objects left, ${whole(drain.handed_off)} given away `
+    const more = `${whole(drain.objects_left)} objects left, ${whole(drain.handed_off)} handed off `
       + `(${bytes(drain.handed_off_bytes)}): ${drain.why}`;
     return tag("li", {}, tag("b", {}, name), tag("progress", { max, value, "aria-label": `${name}: ${word}` }),
       tag("span", { class: drain.stalled ? "bad" : "" }, word), tag("span", { class: "soft" }, more));
@@ -148,6 +133,7 @@ function show(report) {
   showHealth(report);
   showTiles(report, latest.now);
   showTraffic();
+  showSites(byId("site-rows"), report.sites ?? []);
   showDrains(report);
   showTier(byId("tier-rows"), report);
   showNodes(byId("node-rows"), report, latest.now, order);

@@ -31,7 +31,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
 const JS: &str = "text/javascript; charset=utf-8";
 
 /// Path, content type and content.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("/page/main.js", JS, include_str!("main.js")),
@@ -41,6 +41,7 @@ const FILES: [(&str, &str, &str); 11] = [
     ("/page/history.js", JS, include_str!("history.js")),
     ("/page/members.js", JS, include_str!("members.js")),
     ("/page/rates.js", JS, include_str!("rates.js")),
+    ("/page/sites.js", JS, include_str!("sites.js")),
     ("/page/swarm.js", JS, include_str!("swarm.js")),
     ("/page/units.js", JS, include_str!("units.js")),
 ];

@@ -11,7 +11,8 @@ export function bytes(count) {
 }
 
 export const flow = (count) => `${bytes(count)}/s`;
-export const whole = (count) => count.toLocaleString("en");
+export const whole = (count) => count?.toLocaleString("en") ?? "–";
+export const share = (percent) => (percent == null ? "–" : `${percent.toFixed(1)} %`);
 
 /** Something a second. */
 export function rate(count) {

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use crate::admin::sites::SiteSummary;
 use crate::admin::waits::{Percentiles, format_ms};
 use crate::admin::{ClusterReport, Hits, MemberReport, SelectionChange, SelectionStatus};
-use crate::cli::output::{Column, PLAIN, RED, format_table, or_dash};
+use crate::cli::output::{Column, PLAIN, RED, format_percent, format_table, or_dash};
 use crate::text::units::format_size;
 
 const BOLD: &str = "\x1b[1m";
 /// Smallest clock skew that is reported, in milliseconds.
 const SKEW_SHOWN_MS_MIN: u64 = 5_000;
+/// Most sites that are shown.
+const SITES_SHOWN_MAX: usize = 20;
 
 /// The report; with colours only for terminals.
 pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
@@ -34,10 +37,11 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
         .into_iter()
         .flatten()
         .chain(report.members.iter().filter_map(format_disk_problem))
+        .chain(report.sites.iter().take(SITES_SHOWN_MAX).filter_map(|site| site.problem.clone()))
         .collect::<Vec<_>>()
         .join("\n");
-    let (members, nodes) = (member_table(report), node_table(report));
-    let plain = format!("{head}\n\n{members}\n{nodes}\n{}", format_totals(report));
+    let (members, nodes, sites) = (member_table(report), node_table(report), site_table(report));
+    let plain = format!("{head}\n\n{members}\n{nodes}\n{sites}{}", format_totals(report));
     if colours { colourise(&plain, report) } else { plain }
 }
 
@@ -124,24 +128,46 @@ fn node_table(report: &ClusterReport) -> String {
     )
 }
 
+/// The table of sites, followed by an empty line; nothing before the first request.
+fn site_table(report: &ClusterReport) -> String {
+    let columns: &[Column<'_, SiteSummary>] = &[
+        ("site", &|site| site.name.clone()),
+        ("origin", &|site| site.origin_state.name().to_owned()),
+        (">requests", &|site| site.total.counts.requests.to_string()),
+        (">5xx", &|site| site.total.counts.server_errors.to_string()),
+        (">stale", &|site| site.total.counts.stale_responses.to_string()),
+        (">origin errors", &|site| site.total.counts.origin_errors.to_string()),
+        (">request offload", &|site| format_percent(site.total.request_offload_percent)),
+        (">byte offload", &|site| format_percent(site.total.byte_offload_percent)),
+    ];
+    let table = format_table(report.sites.iter().take(SITES_SHOWN_MAX), columns);
+    match report.sites.len() {
+        0 => String::new(),
+        1..=SITES_SHOWN_MAX => format!("{table}\n"),
+        all => format!("{table}{SITES_SHOWN_MAX} of {all} sites; --json has all\n\n"),
+    }
+}
+
 fn format_totals(report: &ClusterReport) -> String {
     let totals = &report.totals;
     let Hits { memory, disk, peer, origin, pass } = totals.hits;
     let all = totals.hits.sum();
-    let offload = or_dash(totals.offload_percent.map(|percent| format!("{percent:.2} %")));
+    let of_requests = format_percent(totals.request_offload_percent);
+    let of_bytes = format_percent(totals.offload_percent);
     let first_byte = totals.first_byte_ms.map_or_else(String::new, |Percentiles { p50, p99 }| {
         format!("first byte p50 {}, p99 {}\n", format_ms(p50), format_ms(p99))
     });
     format!(
         "requests {all}: memory {memory}, disk {disk}, peer {peer}, origin {origin}, pass {pass}\n\
-         to clients {}, from origins {}, offload {offload}; cached {}\n{first_byte}",
+         to clients {}, from origins {}; cached {}\n\
+         offload {of_requests} of requests, {of_bytes} of bytes\n{first_byte}",
         format_size(totals.response_bytes),
         format_size(totals.origin_bytes),
         format_size(totals.cached_bytes),
     )
 }
 
-/// Headings bold, the lines of members that are not up in red.
+/// Headings bold, the problems of sites and the lines of members that are not up in red.
 fn colourise(plain: &str, report: &ClusterReport) -> String {
     let not_up = |line: &str| {
         report.members.iter().any(|member| {
@@ -149,8 +175,10 @@ fn colourise(plain: &str, report: &ClusterReport) -> String {
                 && line.split(' ').next() == Some(member.seen.name.as_str())
         })
     };
+    let is_problem = |line: &str| report.sites.iter().any(|it| it.problem.as_deref() == Some(line));
     let lines = plain.lines().map(|line| match line {
-        heading if heading.starts_with("member ") || heading.starts_with("node ") => {
+        line if is_problem(line) => format!("{RED}{line}{PLAIN}\n"),
+        heading if ["member ", "node ", "site "].iter().any(|it| heading.starts_with(*it)) => {
             format!("{BOLD}{heading}{PLAIN}\n")
         }
         line if not_up(line) => format!("{RED}{line}{PLAIN}\n"),
@@ -178,6 +206,7 @@ mod tests {
     const EXPECTED: &str = "\
 cluster c, leader super-1, term 2, applied position 42
 mode super-node since Tue, 14 Nov 2023 22:13:20 GMT: 3 voters keep the index
+the origin of site \"shop\" is failing: in the last minute, 1 of 12 responses were 5xx and 2 were stale
 
 member   role   state   tier    applied  cluster      edge         admin        version
 super-0  super  up      voter        41  127.0.0.1:1  -            127.0.0.1:3  0.1.0
@@ -189,8 +218,12 @@ node     cached  objects  budget  memory  disk  peer  origin  pass  origin in  p
 node-2    3 MiB        7   1 GiB       5     4     3       2     1      125 B      11 B       12 B
 node-10       -        -       -       -     -     -       -     -          -         -          -
 
+site  origin   requests  5xx  stale  origin errors  request offload  byte offload
+shop  failing        15    1      2              3          60.00 %       87.50 %
+
 requests 15: memory 5, disk 4, peer 3, origin 2, pass 1
-to clients 1000 B, from origins 125 B, offload 87.50 %; cached 3 MiB
+to clients 1000 B, from origins 125 B; cached 3 MiB
+offload 60.00 % of requests, 87.50 % of bytes
 first byte p50 < 0.5 ms, p99 9.7 ms
 ";
 

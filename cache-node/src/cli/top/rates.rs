@@ -21,12 +21,6 @@ pub(super) struct TrafficRates {
 }
 
 impl TrafficRates {
-    /// The share of the bytes sent to clients that no origin had to send, in percent.
-    pub(super) fn offload_percent(&self) -> Option<f64> {
-        let sent = self.response_bytes > 0.0;
-        sent.then(|| 100.0 * (1.0 - self.origin_bytes / self.response_bytes))
-    }
-
     fn plus(self, other: &Self) -> Self {
         Self {
             requests: self.requests + other.requests,
@@ -123,7 +117,7 @@ mod tests {
         tracker.record(report.clone());
         let now = tracker.member_rates(&report.members[at]).unwrap().clone();
         assert_eq!((now.requests, now.response_bytes), (50.0, 2_000.0));
-        assert_eq!(now.offload_percent(), Some(75.0));
+        assert_eq!(now.origin_bytes, 500.0);
         assert_eq!(tracker.history, [now]);
 
         // The member restarted: its counters were reset.

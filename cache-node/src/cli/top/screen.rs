@@ -1,5 +1,5 @@
-//! PURE. Draws the screen of `shoal top`. Members get space first, then events; charts get the
-//! rest.
+//! PURE. Draws the screen of `shoal top`. Sites and members get space first, then events; charts
+//! get the rest.
 
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -8,16 +8,23 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Borders, Paragraph, Row, Sparkline, Table};
 
 use super::rates::{RateTracker, TrafficRates};
+use crate::admin::sites::SiteSummary;
 use crate::admin::waits::format_ms;
 use crate::admin::{ClusterReport, MemberReport};
+use crate::cli::output::{Column, format_table};
 use crate::text::units::format_size;
 
 /// Lines of the figures at the top.
 const HEAD_LINES: u16 = 4;
+/// Minimum and maximum width of each of these figures.
+const FIGURE_WIDTH: (u16, u16) = (13, 18);
 /// Lines of events below their title, if the terminal is high enough.
 const EVENTS_MIN: u16 = 5;
 /// Minimum and maximum height of the charts, with their frames.
 const CHARTS_LINES: (u16, u16) = (5, 9);
+
+/// The table of sites takes at most one in this many lines.
+const SITES_SHARE: u16 = 4;
 
 /// Minimum and maximum width of the name column.
 const NAME_WIDTH: (usize, usize) = (8, 32);
@@ -68,10 +75,13 @@ pub(super) struct ScreenState {
 pub(super) fn draw(frame: &mut Frame<'_>, tracker: &RateTracker, state: &ScreenState) {
     let Some(report) = &tracker.last else { return };
     let room = frame.area().height.saturating_sub(HEAD_LINES + 1);
-    let (members, charts) = split_heights(room, report.members.len());
-    let [head, charts, members, events, keys] = Layout::vertical([
+    let sites = site_lines(&report.sites, room / SITES_SHARE);
+    let sites_height = sites.len() as u16;
+    let (members, charts) = split_heights(room.saturating_sub(sites_height), report.members.len());
+    let [head, charts, sites_area, members, events, keys] = Layout::vertical([
         Constraint::Length(HEAD_LINES),
         Constraint::Length(charts),
+        Constraint::Length(sites_height),
         Constraint::Length(members),
         Constraint::Fill(1),
         Constraint::Length(1),
@@ -80,9 +90,35 @@ pub(super) fn draw(frame: &mut Frame<'_>, tracker: &RateTracker, state: &ScreenS
     let now = tracker.history.last().cloned().unwrap_or_default();
     draw_head(frame, head, (report, &now, state.error.as_deref()));
     draw_charts(frame, charts, &tracker.history);
+    frame.render_widget(Paragraph::new(sites), sites_area);
     frame.render_widget(members_table(report, tracker, (state, members.width)), members);
     frame.render_widget(recent_events(report, events.height), events);
     frame.render_widget(Paragraph::new(help(report, state, members.height)).dim(), keys);
+}
+
+/// The last minute of the first sites, as a table of at most `height` lines.
+fn site_lines(sites: &[SiteSummary], height: u16) -> Vec<Line<'static>> {
+    let shown = &sites[..sites.len().min(usize::from(height.saturating_sub(1)))];
+    let title = format!("site ({} of {})", shown.len(), sites.len());
+    let columns: &[Column<'_, SiteSummary>] = &[
+        (title.as_str(), &|site| site.name.chars().take(NAME_WIDTH.1).collect::<String>()),
+        ("origin", &|site| site.origin_state.name().to_owned()),
+        (">req/min", &|site| site.last_minute.counts.requests.to_string()),
+        (">5xx/min", &|site| site.last_minute.counts.server_errors.to_string()),
+        (">stale/min", &|site| site.last_minute.counts.stale_responses.to_string()),
+        (">req offload", &|site| format_share(site.last_minute.request_offload_percent)),
+        (">byte offload", &|site| format_share(site.last_minute.byte_offload_percent)),
+    ];
+    let table = if shown.is_empty() { String::new() } else { format_table(shown, columns) };
+    let mut lines = table.lines().map(|text| Line::from(format!(" {text}")));
+    let heading = lines.next().map(|line| line.bold().reversed());
+    let rows =
+        lines.zip(shown).map(|(line, site)| if site.problem.is_some() { line.red() } else { line });
+    heading.into_iter().chain(rows).collect()
+}
+
+fn format_share(percent: Option<f64>) -> String {
+    percent.map_or("-".into(), |percent| format!("{percent:.1} %"))
 }
 
 /// Splits `room` lines into the heights of the member table and the charts; events get the rest.
@@ -131,11 +167,15 @@ fn draw_head(
     area: Rect,
     (report, now, error): (&ClusterReport, &TrafficRates, Option<&str>),
 ) {
-    let percent = |share: Option<f64>| share.map_or("-".into(), |share| format!("{share:.1} %"));
-    let offload = report.totals.offload_percent.map(|total| now.offload_percent().unwrap_or(total));
+    let (totals, recent) = (&report.totals, &report.totals.last_minute);
+    let (of_requests, of_bytes) = match recent.counts.requests {
+        0 => (totals.request_offload_percent, totals.offload_percent),
+        _ => (recent.request_offload_percent, recent.byte_offload_percent),
+    };
     let waits = now.waits.percentiles().or(report.totals.first_byte_ms);
     let figures = [
-        ("offload", percent(offload)),
+        ("req offload", format_share(of_requests)),
+        ("byte offload", format_share(of_bytes)),
         ("first byte", waits.map_or("-".into(), |waits| format!("{} p99", format_ms(waits.p99)))),
         ("requests/s", format_rate(now.requests)),
         ("to clients", format_bytes_per_second(now.response_bytes)),
@@ -149,7 +189,11 @@ fn draw_head(
         None => health(report),
     };
     frame.render_widget(line, first);
-    let cells = Layout::horizontal([Constraint::Max(18); 6]).split(figures_at);
+    // A narrow terminal omits the last figures.
+    let count = figures.len().min(usize::from(area.width / FIGURE_WIDTH.0)).max(1);
+    let width = (area.width / count as u16).min(FIGURE_WIDTH.1);
+    let cells =
+        Layout::horizontal(std::iter::repeat_n(Constraint::Length(width), count)).split(figures_at);
     for ((name, value), cell) in figures.into_iter().zip(cells.iter()) {
         let lines =
             vec![Line::from(format!(" {name}")).dim(), Line::from(format!(" {value}")).bold()];
@@ -292,7 +336,7 @@ mod tests {
     fn members_are_shown_with_their_rates() {
         let shown = screen(&busy(), &ScreenState::default(), (120, 30));
         assert!(shown.contains("node-10 silent   1 of 1 voters, leader super-1"), "{shown}");
-        for figure in ["100.0 %", "< 0.5 ms", "30.0", "2 KiB/s", "3 MiB"] {
+        for figure in ["50.0 %", "100.0 %", "< 0.5 ms", "30.0", "2 KiB/s", "3 MiB"] {
             assert!(shown.lines().nth(2).unwrap().contains(figure), "{figure}: {shown}");
         }
         let row = shown.lines().find(|line| line.contains("node-2 ")).unwrap();
@@ -340,5 +384,12 @@ mod tests {
             screen(&busy(), &troubled, size);
         }
         assert!(screen(&busy(), &troubled, (80, 24)).contains("no answer"));
+    }
+
+    #[test]
+    fn sites_are_shown_with_errors_and_the_state_of_their_origin() {
+        let shown = screen(&busy(), &ScreenState::default(), (80, 24));
+        let words = shown.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("shop failing 12 1 2 50.0 % 100.0 %"), "{shown}");
     }
 }

@@ -13,6 +13,7 @@ use shoal_proto::wire::v1;
 
 use crate::admin::listing::{ListedName, ListedSite, ListingOrder};
 use crate::admin::report::offload_percent;
+use crate::admin::sites::SiteFigures;
 use crate::usage::VERSIONS_MAX;
 
 /// Most names that are ranked; further names are ignored.
@@ -29,6 +30,9 @@ pub(super) fn add_traffic(rows: &mut BTreeMap<String, ListedSite>, sites: Vec<v1
         row.saved_bytes += traffic.saved_bytes;
         row.response_bytes += traffic.response_bytes;
         row.origin_bytes += traffic.origin_bytes;
+        if let Ok(figures) = serde_json::from_slice::<SiteFigures>(&traffic.figures) {
+            row.add_figures(&figures);
+        }
         // Without hits and origin bytes, clients have received only Shoal's own error pages.
         if row.hits > 0 || row.origin_bytes > 0 {
             // After a prefetch, origins have sent more than clients have received.

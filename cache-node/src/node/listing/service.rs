@@ -2,6 +2,7 @@
 //!
 //! Invariant: queries and replies are encrypted with the cluster's secret, also without TLS.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +17,13 @@ use shoal_swarm::Sealer;
 use tonic::{Request, Response, Status};
 
 use super::{KEYS_PER_QUERY_MAX, LIMIT_MAX};
+use crate::admin::sites::SiteFigures;
 use crate::clock;
 use crate::current::Current;
 use crate::membership::Member;
 use crate::metrics::{EdgeMetrics, ResponseSource, SiteCounters};
 use crate::node::prefetch_jobs::PrefetchJobs;
+use crate::node::site_monitor::SiteMonitor;
 use crate::rpc::{self, Channels, MESSAGE_BYTES_MAX};
 use crate::store::Store;
 use crate::usage::NameRecords;
@@ -41,6 +44,7 @@ pub(in crate::node) struct ListingService {
     pub(in crate::node) names: Arc<NameRecords>,
     pub(in crate::node) store: Arc<Store>,
     pub(in crate::node) metrics: EdgeMetrics,
+    pub(in crate::node) monitor: SiteMonitor,
     pub(in crate::node) prefetches: Arc<PrefetchJobs>,
 }
 
@@ -66,7 +70,8 @@ impl ListingService {
         let mut reply = v1::ListingReply::default();
         match subject {
             Some(Subject::Sites(_)) => {
-                reply.sites = sites.iter().map(|site| self.count_traffic(site)).collect();
+                let figures = self.monitor.list_figures();
+                reply.sites = sites.iter().map(|site| self.count_traffic(site, &figures)).collect();
             }
             Some(Subject::Names(query)) => {
                 reply.names = self.names.list_names(&query.site, &query.contains);
@@ -96,11 +101,18 @@ impl ListingService {
     }
 
     /// The traffic of a site, with that of all its `registries`.
-    fn count_traffic(&self, site: &Site) -> v1::SiteTraffic {
+    fn count_traffic(
+        &self,
+        site: &Site,
+        by_label: &BTreeMap<String, SiteFigures>,
+    ) -> v1::SiteTraffic {
         let mut traffic = v1::SiteTraffic { site: site.name().to_owned(), ..Default::default() };
         for label in site.labels() {
             self.metrics.count_for_site(label, |counters| add_counters(&mut traffic, counters));
         }
+        let mut sum = SiteFigures::default();
+        site.labels().filter_map(|label| by_label.get(label)).for_each(|it| sum.absorb(it));
+        traffic.figures = serde_json::to_vec(&sum).unwrap_or_default().into();
         traffic
     }
 }

@@ -137,6 +137,15 @@ fn check_pin(browser: &mut Browser, cluster: &Cluster) {
     browser.await_text("#content [aria-label=Pins]", row, PAGE_DEADLINE);
 }
 
+/// Checks that the page names a site whose origin fails.
+fn check_failing_site(browser: &mut Browser, cluster: &Cluster, origin: &Origin) {
+    let site = cluster.add_site(origin.url());
+    assert_eq!(site.edge(0).get("/o/100/busy?status=500&cc=no-store").unwrap().head.status, 500);
+    let problem = format!("origin of site {:?} is failing", site.name());
+    browser.await_text("#health", &problem, PAGE_DEADLINE);
+    browser.await_text("#site-rows", &format!("{}\tfailing\t1\t1\t0", site.name()), PAGE_DEADLINE);
+}
+
 /// Checks that the page shows a drain, and its cancellation.
 fn check_drain(browser: &mut Browser, cluster: &Cluster) {
     assert_eq!(browser.count("#drains[hidden]"), 1, "no node drains yet");
@@ -171,7 +180,8 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     browser.await_text("#health", "All 6 members are up", PAGE_DEADLINE);
     browser.await_text("#tier", "3 of 3 voters up", PAGE_DEADLINE);
     assert_eq!((browser.count("#tier-rows tr"), browser.count("#node-rows tr")), (3, 3));
-    assert!(browser.text("#tiles").contains("Offload, last minute\n–"));
+    assert!(browser.text("#tiles").contains("Offload of requests\n–"));
+    assert!(browser.text("#tiles").contains("Offload of bytes\n–"));
     assert!(browser.text("#first").contains("curl -i http://127.0.0.1:"));
     browser.save_screenshot("no-data");
     check_accessibility(&mut browser);
@@ -203,6 +213,7 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
 
     check_drain(&mut browser, &cluster);
     check_pin(&mut browser, &cluster);
+    check_failing_site(&mut browser, &cluster, &origin);
 
     // Kill another node, and then the node that serves the page.
     assert_eq!(unexpected_console_log(&mut browser), Vec::<String>::new());

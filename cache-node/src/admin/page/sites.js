@@ -1,0 +1,37 @@
+// The sites: their problems as sentences, and their last minute as a table.
+
+import { fill, tag } from "./dom.js";
+import { share, whole } from "./units.js";
+
+/** Most sentences about problems, most rows, and most reasons in a row. */
+const [PROBLEMS_MAX, ROWS_MAX, REASONS_MAX] = [3, 50, 3];
+const ORIGIN_KINDS = { idle: "soft", ok: "good", failing: "bad" };
+
+/** Warnings about sites: [class, sentence]. */
+export function findSiteTroubles(sites) {
+  const found = sites.filter((site) => site.problem).map(({ problem, last_minute: minute }) =>
+    [minute.server_errors ? "bad" : "warn", problem[0].toUpperCase() + problem.slice(1)]);
+  if (found.length <= PROBLEMS_MAX) return found;
+  return [...found.slice(0, PROBLEMS_MAX), ["warn", `${found.length} sites have problems in all`]];
+}
+
+export const describeOrigin = (state) => (state ? tag("span", { class: `state ${ORIGIN_KINDS[state]}` }, state) : "–");
+
+function describeUncached(counts) {
+  const top = Object.entries(counts).sort((left, right) => right[1] - left[1]).slice(0, REASONS_MAX);
+  return top.map(([reason, count]) => `${reason.replaceAll("_", " ")} (${whole(count)})`).join(", ") || "–";
+}
+
+/** The table of sites, in the report's order. */
+export function showSites(place, sites) {
+  const number = (text, kind = "") => tag("td", { class: `number ${kind}` }, text);
+  const errors = (count, kind) => number(whole(count), count ? kind : "");
+  const note = (text) => tag("tr", {}, tag("td", { colspan: 9, class: "soft" }, text));
+  const rows = sites.slice(0, ROWS_MAX).map(({ name, origin_state: state, last_minute: minute, uncached }) =>
+    tag("tr", {}, tag("th", { scope: "row" }, name), tag("td", {}, describeOrigin(state)),
+      number(whole(minute.requests)), errors(minute.server_errors, "bad"), number(whole(minute.stale_responses)),
+      errors(minute.origin_errors, "warn"), number(share(minute.request_offload_percent)),
+      number(share(minute.byte_offload_percent)), tag("td", { class: "reasons" }, describeUncached(uncached))));
+  if (sites.length > ROWS_MAX) rows.push(note(`${ROWS_MAX} of ${whole(sites.length)} sites; shoal ls lists all`));
+  fill(place, ...(rows.length ? rows : [note("no node reports traffic")]));
+}

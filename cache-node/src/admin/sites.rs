@@ -1,0 +1,243 @@
+//! PURE. The traffic and the origin's state per site: what each node reports, and the sums that
+//! `shoal status`, `top`, `ls`, the log and the status page show. This is a public format.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::report::offload_percent;
+
+/// A larger share of 5xx responses is a problem, as in the alert `ShoalErrors`.
+const SERVER_ERRORS_PERCENT_MAX: u64 = 1;
+
+/// The state of a site's origins. The cluster's state is the worst that a node reports.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum OriginCondition {
+    /// No request to them has ended in the last minute.
+    #[default]
+    Idle,
+    /// They respond.
+    Ok,
+    /// Recent requests got no response, 429, or a status of 500 or more.
+    Failing,
+}
+
+impl OriginCondition {
+    /// The state as one word, as in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Idle => "idle",
+            Self::Ok => "ok",
+            Self::Failing => "failing",
+        }
+    }
+}
+
+/// Traffic within some period. Health checks of load balancers are not counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TrafficCounts {
+    /// Answered requests of clients.
+    pub requests: u64,
+    /// Responses to clients with a status of 500 or more.
+    pub server_errors: u64,
+    /// Stale responses sent to clients.
+    pub stale_responses: u64,
+    /// Body bytes sent to clients, without Shoal's own error pages.
+    pub content_bytes: u64,
+    /// Requests sent to origins, validations included.
+    pub origin_requests: u64,
+    /// Requests to origins that failed, or got 429 or a status of 500 or more.
+    pub origin_errors: u64,
+    /// Responses from origins with any other status.
+    pub origin_successes: u64,
+    /// Body bytes received from origins.
+    pub origin_bytes: u64,
+}
+
+impl TrafficCounts {
+    /// The sum of both.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        self.combine(other, u64::saturating_add)
+    }
+
+    /// What was counted after `earlier`.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Self {
+        self.combine(earlier, u64::saturating_sub)
+    }
+
+    fn combine(self, other: Self, apply: fn(u64, u64) -> u64) -> Self {
+        Self {
+            requests: apply(self.requests, other.requests),
+            server_errors: apply(self.server_errors, other.server_errors),
+            stale_responses: apply(self.stale_responses, other.stale_responses),
+            content_bytes: apply(self.content_bytes, other.content_bytes),
+            origin_requests: apply(self.origin_requests, other.origin_requests),
+            origin_errors: apply(self.origin_errors, other.origin_errors),
+            origin_successes: apply(self.origin_successes, other.origin_successes),
+            origin_bytes: apply(self.origin_bytes, other.origin_bytes),
+        }
+    }
+
+    /// Requests to origins that have ended, with or without an error.
+    pub fn origin_results(self) -> u64 {
+        self.origin_errors + self.origin_successes
+    }
+}
+
+/// Traffic within some period, with its offload.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, JsonSchema)]
+pub struct TrafficSummary {
+    /// The counts.
+    #[serde(flatten)]
+    pub counts: TrafficCounts,
+    /// Percentage of the requests that were served without a request to an origin; null without
+    /// requests. Validations and 5xx responses are no offload.
+    pub request_offload_percent: Option<f64>,
+    /// Percentage of `content_bytes` that origins did not have to send; null without such bytes.
+    pub byte_offload_percent: Option<f64>,
+}
+
+impl From<TrafficCounts> for TrafficSummary {
+    fn from(counts: TrafficCounts) -> Self {
+        // After a prefetch, origins have sent more than clients have received.
+        let share = |all: u64, from_origins: u64| offload_percent(all, from_origins.min(all));
+        // One failed request to an origin can fail many clients, and a limit fails them without one.
+        let not_offloaded = counts.origin_requests.max(counts.server_errors);
+        Self {
+            counts,
+            request_offload_percent: share(counts.requests, not_offloaded),
+            byte_offload_percent: share(counts.content_bytes, counts.origin_bytes),
+        }
+    }
+}
+
+/// The figures of one site, on one node or on several.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteFigures {
+    /// The state of its origins.
+    pub origin_state: OriginCondition,
+    /// Since the node started.
+    pub total: TrafficCounts,
+    /// In the last minute.
+    pub last_minute: TrafficCounts,
+    /// Responses that were not cached since the node started, by reason.
+    pub uncached: BTreeMap<String, u64>,
+}
+
+impl SiteFigures {
+    /// Adds the figures of another node, or of another of the site's `registries`.
+    pub fn absorb(&mut self, other: &Self) {
+        self.origin_state = self.origin_state.max(other.origin_state);
+        self.total = self.total.plus(other.total);
+        self.last_minute = self.last_minute.plus(other.last_minute);
+        for (reason, count) in &other.uncached {
+            *self.uncached.entry(reason.clone()).or_default() += count;
+        }
+    }
+
+    /// A sentence about what is wrong with the site `name`, if anything is.
+    pub fn describe_problem(&self, name: &str) -> Option<String> {
+        let TrafficCounts { requests, server_errors, stale_responses, .. } = self.last_minute;
+        let subject = if self.origin_state == OriginCondition::Failing {
+            format!("the origin of site {name:?} is failing")
+        } else if server_errors * 100 > requests * SERVER_ERRORS_PERCENT_MAX {
+            format!("site {name:?} has errors")
+        } else {
+            return None;
+        };
+        Some(format!(
+            "{subject}: in the last minute, {server_errors} of {requests} responses were 5xx and \
+             {stale_responses} were stale"
+        ))
+    }
+}
+
+/// One site, summed over the nodes that answered and report their sites.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+pub struct SiteSummary {
+    /// The site's name as in metrics, where each of its `registries` has its own.
+    pub name: String,
+    /// The state of its origins.
+    pub origin_state: OriginCondition,
+    /// What is wrong; null unless its origins are failing, or over 1 % of the last minute's
+    /// responses were 5xx.
+    pub problem: Option<String>,
+    /// Since each node started.
+    pub total: TrafficSummary,
+    /// In the last minute.
+    pub last_minute: TrafficSummary,
+    /// Responses that were not cached since each node started, by reason.
+    pub uncached: BTreeMap<String, u64>,
+}
+
+/// Sums the figures of all nodes by site. Sites with a problem come first, then the most requested.
+pub(super) fn summarize_sites<'a>(
+    reported: impl Iterator<Item = (&'a String, &'a SiteFigures)>,
+) -> Vec<SiteSummary> {
+    let mut sums: BTreeMap<&str, SiteFigures> = BTreeMap::new();
+    for (name, figures) in reported {
+        sums.entry(name.as_str()).or_default().absorb(figures);
+    }
+    let sites = sums.into_iter().map(|(name, figures)| SiteSummary {
+        name: name.to_owned(),
+        origin_state: figures.origin_state,
+        problem: figures.describe_problem(name),
+        total: figures.total.into(),
+        last_minute: figures.last_minute.into(),
+        uncached: figures.uncached,
+    });
+    let mut sites: Vec<_> = sites.collect();
+    sites.sort_by_key(|it| std::cmp::Reverse((it.problem.is_some(), it.total.counts.requests)));
+    sites
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn validations_and_errors_are_no_offload_of_requests() {
+        let offload = |origin_requests, server_errors, content_bytes| {
+            let summary = TrafficSummary::from(TrafficCounts {
+                requests: 10,
+                origin_requests,
+                server_errors,
+                content_bytes,
+                origin_bytes: 100,
+                ..TrafficCounts::default()
+            });
+            (summary.request_offload_percent, summary.byte_offload_percent)
+        };
+        assert_eq!(offload(1, 0, 1_000), (Some(90.0), Some(90.0)), "hits");
+        assert_eq!(offload(10, 0, 1_000), (Some(0.0), Some(90.0)), "validations");
+        assert_eq!(offload(1, 10, 0), (Some(0.0), None), "one failure for all clients");
+        assert_eq!(offload(30, 0, 10), (Some(0.0), Some(0.0)), "a prefetch");
+    }
+
+    #[test]
+    fn nodes_are_summed_and_sites_with_a_problem_come_first() {
+        let reported = [
+            ("busy", OriginCondition::Ok, 1_000, 10),
+            ("limited", OriginCondition::Idle, 5, 1),
+            ("shop", OriginCondition::Failing, 10, 0),
+            ("shop", OriginCondition::Ok, 10, 0),
+        ];
+        let reported = reported.map(|(name, origin_state, requests, server_errors)| {
+            let total = TrafficCounts { requests, server_errors, ..TrafficCounts::default() };
+            let uncached = BTreeMap::from([("no_store".to_owned(), 2)]);
+            (name.to_owned(), SiteFigures { origin_state, total, last_minute: total, uncached })
+        });
+        let sites = summarize_sites(reported.iter().map(|site| (&site.0, &site.1)));
+        let order: Vec<_> =
+            sites.iter().map(|it| (it.name.as_str(), it.problem.is_some())).collect();
+        assert_eq!(order, [("shop", true), ("limited", true), ("busy", false)]);
+        assert_eq!((sites[0].total.counts.requests, sites[0].uncached["no_store"]), (20, 4));
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests what the status, the listing and the events show of an incident.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::common::{AfterReply, Cluster, ScriptedOrigin, share_cluster, until};
+
+const DEADLINE: Duration = Duration::from_secs(90);
+
+/// An origin whose responses are stale at once, and that answers 500 while the flag is set.
+fn start_origin() -> (ScriptedOrigin, Arc<AtomicBool>) {
+    let flag = Arc::new(AtomicBool::new(false));
+    let is_failing = Arc::clone(&flag);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let headers = "etag: \"1\"\r\ncache-control: max-age=0, stale-if-error=600\r\n";
+        let response = if is_failing.load(Ordering::Relaxed) {
+            "HTTP/1.1 500 Error\r\ncontent-length: 0\r\n\r\n".to_owned()
+        } else if request.head.contains("if-none-match") {
+            format!("HTTP/1.1 304 Not Modified\r\n{headers}\r\n")
+        } else {
+            format!("HTTP/1.1 200 OK\r\n{headers}content-length: 4\r\n\r\npage")
+        };
+        out.write_all(response.as_bytes())?;
+        Ok(AfterReply::Keep)
+    });
+    (origin, flag)
+}
+
+/// The site as `shoal status` and as `shoal ls` report it.
+fn fetch_site(cluster: &Cluster, name: &str) -> (Value, Value) {
+    let reported = until("the status has the site", DEADLINE, || {
+        let status = cluster.status("node-1");
+        status["sites"].as_array().unwrap().iter().find(|site| site["name"] == name).cloned()
+    });
+    let listing = cluster.call("node-1", ("POST", "/v1/content"), &json!({ "site": name }));
+    (reported, listing["sites"][0].clone())
+}
+
+fn find_event(cluster: &Cluster, text: &str) -> Option<usize> {
+    let status = cluster.fetch_own_status("node-0")?;
+    status["events"].as_array()?.iter().position(|it| it["text"].as_str().unwrap().contains(text))
+}
+
+#[test]
+fn validated_responses_offload_bytes_but_no_requests() {
+    let cluster = share_cluster(2);
+    let (origin, _) = start_origin();
+    let site = cluster.add_site(origin.url());
+    let mut client = site.edge(0);
+    let (reported, listed) = until("most bytes come from the cache", DEADLINE, || {
+        assert_eq!(client.get("/page").unwrap().head.status, 200);
+        let (reported, listed) = fetch_site(&cluster, site.name());
+        (reported["total"]["byte_offload_percent"].as_f64()? > 60.0).then_some((reported, listed))
+    });
+    assert_eq!(reported["total"]["request_offload_percent"], 0.0, "{reported}");
+    assert_eq!(listed["request_offload_percent"], 0.0, "{listed}");
+    assert!(reported["origin_state"] == "ok" && reported["problem"].is_null(), "{reported}");
+}
+
+#[test]
+fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
+    let cluster = share_cluster(2);
+    let (origin, is_failing) = start_origin();
+    let site = cluster.add_site(origin.url());
+    let (name, mut client) = (site.name(), site.edge(0));
+    until("the page is stored", DEADLINE, || {
+        client.get("/page").unwrap();
+        origin.requests_for("/page").last()?.head.find("if-none-match")
+    });
+
+    is_failing.store(true, Ordering::Relaxed);
+    assert_eq!(client.get("/page").unwrap().head.status, 200);
+    for target in ["/a", "/b", "/c"] {
+        assert_eq!(client.get(target).unwrap().head.status, 500);
+    }
+    let failing = format!("the origin of site {name:?} is failing");
+    until(&failing, DEADLINE, || find_event(&cluster, &failing));
+    let (reported, listed) = fetch_site(&cluster, name);
+    for counts in [&reported["total"], &listed] {
+        assert!(counts["server_errors"] == 3 && counts["stale_responses"] == 1, "{counts}");
+    }
+    assert_eq!(reported["origin_state"], "failing");
+    let table = cluster.control("node-1", &["ls", name]).output;
+    assert!(table.contains("  3      1  failing"), "{table}");
+
+    is_failing.store(false, Ordering::Relaxed);
+    let recovered = format!("the origin of site {name:?} has recovered");
+    until(&recovered, DEADLINE, || {
+        client.get("/page").unwrap();
+        find_event(&cluster, &recovered)
+    });
+    assert_eq!(fetch_site(&cluster, name).0["origin_state"], "ok");
+}
