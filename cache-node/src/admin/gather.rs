@@ -1,5 +1,6 @@
 //! Fetches the status of every member, for the cluster's report.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -8,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::Trust;
 use super::client::{self, AdminTarget};
-use super::history::FiguresSample;
+use super::history::{FiguresSample, NEWEST, WITH_COPIES};
 use super::status::{MemberStatus, StatusDocument};
 use crate::clock;
 
@@ -61,18 +62,31 @@ pub async fn fetch_member_statuses(
     answers
 }
 
-/// The recent figures of the other members in `first`'s view.
+/// The newest sample that `node` has taken of its figures.
+pub(super) async fn fetch_newest_sample(
+    node: &MemberStatus,
+    trust: &Trust,
+    deadline: Duration,
+) -> Option<FiguresSample> {
+    let path = format!("/history?{NEWEST}");
+    let mut samples: Vec<FiguresSample> =
+        fetch((&node.admin_address, trust), &path, deadline).await.ok()?;
+    samples.pop().filter(|sample| sample.node_id == node.node_id)
+}
+
+/// The samples that the other members keep of the nodes in `first`'s view.
 pub(super) async fn fetch_histories(
     first: &StatusDocument,
     trust: &Trust,
     deadline: Duration,
 ) -> Vec<FiguresSample> {
     let queries = other_members(first).map(|member| async move {
-        let samples: Vec<FiguresSample> =
-            fetch((&member.admin_address, trust), "/history", deadline).await.ok()?;
-        samples.iter().all(|sample| sample.node_id == member.node_id).then_some(samples)
+        let path = format!("/history?{WITH_COPIES}");
+        fetch::<Vec<FiguresSample>>((&member.admin_address, trust), &path, deadline).await.ok()
     });
-    collect_answers(queries.collect()).await.concat()
+    let answers = collect_answers(queries.collect()).await;
+    let known: HashSet<&str> = first.members.iter().map(|it| it.node_id.as_str()).collect();
+    answers.into_iter().flatten().filter(|it| known.contains(it.node_id.as_str())).collect()
 }
 
 /// The other members in `first`'s view. Another member, or one of another cluster, may have taken over

@@ -3,20 +3,29 @@
 //!
 //! Invariant: members take samples at fixed times, so that samples of the same time can be
 //! combined.
+//!
+//! Decision: each member also copies the samples of its *neighbour*, the next node by id, at one small
+//! request per step. The charts then keep the traffic of a node that has died or restarted.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{AdminState, Figures, StatusDocument};
+use super::{AdminState, Figures, MemberStatus, StatusDocument, gather};
 use crate::clock;
 
 /// Interval between two samples in milliseconds.
 const STEP_MS: u64 = 5_000;
 /// Number of samples: five minutes.
 const SAMPLES_MAX: usize = 60;
+/// The time that the neighbour gets to take its sample, and then to send it.
+const NEIGHBOUR_WAIT: Duration = Duration::from_millis(1_500);
+/// Queries of `/history`: only the newest sample, and all samples including copies. Earlier releases
+/// ignore both, and return all their own samples.
+pub(super) const NEWEST: &str = "newest";
+pub(super) const WITH_COPIES: &str = "with-copies";
 
 /// A member's figures at one time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -37,9 +46,13 @@ pub(super) struct ClusterSample {
     members: Vec<FiguresSample>,
 }
 
-/// The recent samples of this member.
+/// The recent samples of this member and of its neighbour.
 #[derive(Debug, Default)]
-pub(super) struct FiguresHistory(Mutex<VecDeque<FiguresSample>>);
+pub(super) struct FiguresHistory {
+    own: Mutex<VecDeque<FiguresSample>>,
+    /// One entry per step, so that copies also expire while there is no neighbour.
+    copies: Mutex<VecDeque<Option<FiguresSample>>>,
+}
 
 impl FiguresHistory {
     /// Takes a sample at each step; never ends.
@@ -47,39 +60,62 @@ impl FiguresHistory {
         loop {
             let now_ms = clock::unix_ms();
             tokio::time::sleep(Duration::from_millis(STEP_MS - now_ms % STEP_MS)).await;
-            self.add(clock::unix_ms(), (state.status)());
+            let status = (state.status)();
+            let neighbour = find_neighbour(&status).cloned();
+            self.add(clock::unix_ms(), status);
+            tokio::time::sleep(NEIGHBOUR_WAIT).await;
+            let copy = match &neighbour {
+                Some(node) => gather::fetch_newest_sample(node, &state.trust, NEIGHBOUR_WAIT).await,
+                None => None,
+            };
+            push_bounded(&self.copies, copy);
         }
     }
 
     fn add(&self, now_ms: u64, status: StatusDocument) {
         let Some(figures) = status.figures else { return };
         let at_ms = now_ms - now_ms % STEP_MS;
-        let mut samples = self.samples();
-        while samples.len() >= SAMPLES_MAX {
-            samples.pop_front();
+        push_bounded(&self.own, FiguresSample { at_ms, node_id: status.node_id, figures });
+    }
+
+    /// The samples for a query of `/history`; by default this member's, oldest first.
+    pub(super) fn select(&self, query: Option<&str>) -> Vec<FiguresSample> {
+        let (own, copies) = (self.own.lock(), self.copies.lock());
+        match query {
+            Some(NEWEST) => Vec::from_iter(own.back().cloned()),
+            Some(WITH_COPIES) => own.iter().chain(copies.iter().flatten()).cloned().collect(),
+            _ => own.iter().cloned().collect(),
         }
-        samples.push_back(FiguresSample { at_ms, node_id: status.node_id, figures });
-    }
-
-    /// The samples, oldest first.
-    pub(super) fn all(&self) -> Vec<FiguresSample> {
-        self.samples().iter().cloned().collect()
-    }
-
-    fn samples(&self) -> MutexGuard<'_, VecDeque<FiguresSample>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Combines the samples of several members, oldest first.
+fn push_bounded<T>(samples: &Mutex<VecDeque<T>>, sample: T) {
+    let mut samples = samples.lock();
+    if samples.len() >= SAMPLES_MAX {
+        samples.pop_front();
+    }
+    samples.push_back(sample);
+}
+
+/// The node that is up and follows this member in the ring of ids.
+fn find_neighbour(status: &StatusDocument) -> Option<&MemberStatus> {
+    let nodes = status.members.iter().filter(|it| it.role == "node" || it.auto);
+    let others = nodes.filter(|it| it.state == "up" && it.node_id != status.node_id);
+    others.min_by_key(|&it| (it.node_id < status.node_id, it.node_id.as_str()))
+}
+
+/// Combines the samples of several members, oldest first. A sample and its copies count once.
 pub(super) fn group_by_time(
     samples: impl IntoIterator<Item = FiguresSample>,
 ) -> Vec<ClusterSample> {
-    let mut moments: BTreeMap<u64, Vec<FiguresSample>> = BTreeMap::new();
+    let mut moments: BTreeMap<u64, BTreeMap<String, FiguresSample>> = BTreeMap::new();
     for sample in samples {
-        moments.entry(sample.at_ms).or_default().push(sample);
+        moments.entry(sample.at_ms).or_default().insert(sample.node_id.clone(), sample);
     }
-    moments.into_iter().map(|(at_ms, members)| ClusterSample { at_ms, members }).collect()
+    moments
+        .into_iter()
+        .map(|(at_ms, by_id)| ClusterSample { at_ms, members: by_id.into_values().collect() })
+        .collect()
 }
 
 #[cfg(test)]
@@ -99,8 +135,10 @@ mod tests {
         }
         other.add((SAMPLES_MAX as u64 + 4) * STEP_MS + STEP_MS - 1, status("2", 7));
         other.add(0, StatusDocument::default());
-        assert_eq!(one.all().len(), SAMPLES_MAX);
-        let moments = group_by_time(one.all().into_iter().chain(other.all()));
+        push_bounded(&one.copies, other.select(Some(NEWEST)).pop());
+        assert_eq!(one.select(None).len(), SAMPLES_MAX);
+        let moments =
+            group_by_time(one.select(Some(WITH_COPIES)).into_iter().chain(other.select(None)));
         assert_eq!(moments.len(), SAMPLES_MAX);
         assert_eq!(moments[0].at_ms, 5 * STEP_MS);
         let last = moments[SAMPLES_MAX - 1].members.iter();

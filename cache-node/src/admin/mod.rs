@@ -276,7 +276,9 @@ async fn respond(request: &Request<Incoming>, shared: &ListenerState) -> Respons
         "/metrics" => encoded_response(METRICS_TYPE, state.metrics.text()),
         "/status" => encoded_response(JSON_TYPE, serde_json::to_vec(&(state.status)())),
         "/cluster" => encoded_response(JSON_TYPE, clusters.report(state).await),
-        "/history" => encoded_response(JSON_TYPE, serde_json::to_vec(&history.all())),
+        "/history" => {
+            encoded_response(JSON_TYPE, serde_json::to_vec(&history.select(request.uri().query())))
+        }
         "/cluster/history" => {
             encoded_response(JSON_TYPE, serde_json::to_vec(&clusters.history(history, state).await))
         }

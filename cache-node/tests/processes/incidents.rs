@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{AfterReply, Cluster, ScriptedOrigin, share_cluster, until};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, ScriptedOrigin, share_cluster, turn, until,
+};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 
@@ -94,4 +96,22 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
         find_event(&cluster, &recovered)
     });
     assert_eq!(fetch_site(&cluster, name).0["origin_state"], "ok");
+}
+
+#[test]
+fn the_history_of_the_charts_keeps_the_traffic_of_a_dead_node() {
+    let _turn = turn();
+    let (folder, (origin, _)) = (tempfile::tempdir().unwrap(), start_origin());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    assert_eq!(cluster.edge(1).get("/page").unwrap().head.status, 200);
+    let find_traffic = |member: &str, path: &str| {
+        let reply = Client::new(cluster.admin_url(member)).get(path).unwrap();
+        String::from_utf8(reply.body).unwrap().find(r#""response_bytes":4,"#)
+    };
+    until("node-0 has a copy", DEADLINE, || find_traffic("node-0", "/history?with-copies"));
+    assert_eq!(find_traffic("node-0", "/history"), None, "earlier releases expect no copies");
+    cluster.kill("node-1");
+    for member in ["node-0", "super-0"] {
+        until(member, DEADLINE, || find_traffic(member, "/cluster/history"));
+    }
 }

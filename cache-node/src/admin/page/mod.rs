@@ -103,6 +103,6 @@ impl ClusterReportCache {
         let _turn = self.0.lock().await;
         let status = (state.status)();
         let others = gather::fetch_histories(&status, &state.trust, MEMBER_DEADLINE).await;
-        history::group_by_time(local.all().into_iter().chain(others))
+        history::group_by_time(local.select(Some(history::WITH_COPIES)).into_iter().chain(others))
     }
 }
