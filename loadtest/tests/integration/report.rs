@@ -104,7 +104,7 @@ async fn page_is_complete_and_self_contained() {
         "verified byte for byte, 0 failed, 0 with a wrong byte",
         "Verified requests per second, by where their bytes came from",
         "Latency, from when a request was due to its last byte",
-        "Offload: share of bytes not fetched from the origin",
+        "Offload: share of requests and bytes that the origin did not serve",
         "Bytes sent by the origin per second",
         "Latency by percentile",
         "Where the time went",

@@ -37,6 +37,9 @@ async fn an_origin_as_its_own_edge_is_verified_and_offloads_nothing() {
     assert_eq!(report["origin"]["origin_bytes"], report["received"]["bytes"]);
     assert_eq!(report["origin"]["elsewhere_bytes"], 0);
     assert_eq!(report["origin"]["offload_bytes_pct"], 0.0);
+    let intervals = report["stretches"].as_array().unwrap().iter();
+    let charted: f64 = intervals.map(|it| it["origin_requests"].as_f64().unwrap()).sum();
+    assert!(charted > 0.9 * verified as f64, "the intervals have {charted} of {verified} requests");
     let worst = &report["origin"]["worst_object"];
     let path = worst["path"].as_str().unwrap();
     assert_eq!(origin.stats().await.paths[path].body_bytes, worst["origin_bytes"]);

@@ -96,12 +96,11 @@ impl LoadOutcome {
         };
         let edges: Vec<_> = other.edges.into_iter().take(EDGES_MAX).map(number).collect();
         self.recorder.absorb(other.recorder, &edges, later);
-        // All processes poll the same origin, so keep the longest series.
-        if other.traffic.len() > self.traffic.len() {
-            let readings = other.traffic.into_iter();
-            let readings = readings.map(|it| TrafficReading { at: it.at + later, ..it });
-            self.traffic = readings.collect();
-        }
+        // All processes poll the same origin, so only later readings add something.
+        let end = self.traffic.last().map(|reading| reading.at);
+        let readings = other.traffic.into_iter();
+        let readings = readings.map(|it| TrafficReading { at: it.at + later, ..it });
+        self.traffic.extend(readings.filter(|reading| Some(reading.at) > end));
         let uploads = self.uploads.zip(other.uploads).map(|(own, other)| {
             let least = own.0.into_iter().zip(other.0).map(|(own, other)| own.min(other));
             let most = own.1.into_iter().zip(other.1).map(|(own, other)| own.max(other));

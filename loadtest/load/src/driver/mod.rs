@@ -169,7 +169,11 @@ pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutc
     watchers.abort();
     watchers.finish(DRAIN_SLACK).await;
     let (counts, traffic) = match &run.origin {
-        Some(origin) => (Some(origin.final_snapshots().await), origin.traffic.lock().clone()),
+        Some(origin) => {
+            let snapshots = origin.final_snapshots().await;
+            let traffic = origin.complete_traffic(&snapshots, elapsed);
+            (Some(snapshots), traffic)
+        }
         None => (None, Vec::new()),
     };
     progress.finish();

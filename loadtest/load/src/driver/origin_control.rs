@@ -39,7 +39,7 @@ pub(super) struct OriginControl {
     /// The counters before the first request.
     pub(super) before: StatsDocument,
     /// The origin traffic readings taken so far.
-    pub(super) traffic: Mutex<Vec<TrafficReading>>,
+    traffic: Mutex<Vec<TrafficReading>>,
 }
 
 impl OriginControl {
@@ -102,6 +102,22 @@ impl OriginControl {
                 next += TOTALS_INTERVAL;
             }
         }
+    }
+
+    /// The readings of a run that took `elapsed`. Polling ends before the run does, so the final
+    /// snapshot completes them.
+    pub(super) fn complete_traffic(
+        &self,
+        snapshots: &OriginSnapshots,
+        elapsed: Duration,
+    ) -> Vec<TrafficReading> {
+        let mut readings = self.traffic.lock().clone();
+        if let Ok(after) = &snapshots.after {
+            let OriginCounters { requests, body_bytes, .. } = after.totals;
+            readings.retain(|reading| reading.at < elapsed);
+            readings.push(TrafficReading { at: elapsed, requests, body_bytes });
+        }
+        readings
     }
 
     /// Sets an object's version at the origin.

@@ -1,4 +1,4 @@
-//! Cumulative origin traffic over a run (PURE), with at most one reading per second.
+//! Cumulative origin traffic over a run (PURE), with one reading per second and one at its end.
 
 use std::time::Duration;
 

@@ -65,6 +65,13 @@ impl IntervalReport {
         (all > 0.0).then(|| (100.0 * (1.0 - origin_bytes / all)).max(0.0))
     }
 
+    /// The same for requests. A validation is a request to the origin.
+    pub fn request_offload_pct(&self) -> Option<f64> {
+        let all: u64 = ReplySource::VARIANTS.iter().map(|it| self.by_source(*it).requests).sum();
+        let origin_requests = self.origin_requests?;
+        (all > 0).then(|| (100.0 * (1.0 - origin_requests / all as f64)).max(0.0))
+    }
+
     /// The interval's length in seconds.
     pub fn seconds(&self) -> f64 {
         (self.length_ms as f64 / 1e3).max(1e-3)
@@ -82,9 +89,7 @@ pub(super) fn build_intervals(
         let from = length * number;
         let until = (from + length).min(elapsed.max(from));
         let origin_totals = |at: Duration| traffic::interpolate(readings, at);
-        // The end of a run may come after the last reading.
-        let last = readings.last().map_or(until, |reading| reading.at).min(until);
-        let origin = origin_totals(from).zip(origin_totals(last));
+        let origin = origin_totals(from).zip(origin_totals(until));
         let since = |(before, after): (f64, f64)| (after - before).max(0.0);
         IntervalReport {
             from_ms: ms(from),
@@ -118,7 +123,8 @@ mod tests {
         let reading = |at| TrafficReading { at: second(at), requests: at, body_bytes: at * 250 };
         let all = build_intervals(&course, &[reading(0), reading(1), reading(2)], second(3));
         let offload: Vec<_> = all.iter().map(IntervalReport::offload_pct).collect();
-        assert_eq!(offload[..2], [Some(75.0), Some(75.0)]);
+        assert_eq!(offload, [Some(75.0), Some(75.0), None], "no reading covers the last second");
+        assert_eq!(all[0].request_offload_pct(), Some(0.0));
         assert_eq!((all[1].from_ms, all[1].length_ms, all[1].peer.requests), (1_000, 1_000, 1));
         assert!(all[0].p99_us.is_some_and(|us| (2_000..2_100).contains(&us)));
         let without_readings = build_intervals(&course, &[], second(3));

@@ -26,7 +26,7 @@ const CHARTS: [&str; 6] = [
     "Verified requests per second, by where their bytes came from",
     "Bytes received per second, by where they came from",
     "Latency, from when a request was due to its last byte",
-    "Offload: share of bytes not fetched from the origin",
+    "Offload: share of requests and bytes that the origin did not serve",
     "Bytes sent by the origin per second",
     "Failed and abandoned requests per second",
 ];
@@ -111,8 +111,8 @@ impl RunReport {
         section.charts = self.charts(stretches);
         let columns = "from: from_ms | memory/s: memory | disk/s: disk | peer/s: peer | origin/s: origin \
              | unstated/s: unstated | received: received_bytes_per_s | 50 %: p50_us | 99 %: \
-             p99_us | 99.9 %: p99_9_us | offload: offload_pct | from the origin: \
-             origin_bytes_per_s";
+             p99_us | 99.9 %: p99_9_us | offload (bytes): offload_pct | offload (requests): \
+             offload_requests_pct | from the origin: origin_bytes_per_s";
         let row = |stretch: &IntervalReport| {
             let per_s = |amount: f64| amount / stretch.seconds();
             let mut row = serde_json::to_value(stretch).unwrap_or_default();
@@ -122,6 +122,7 @@ impl RunReport {
             row["received_bytes_per_s"] = per_s(stretch.bytes() as f64).into();
             row["origin_bytes_per_s"] = stretch.origin_bytes.map(per_s).into();
             row["offload_pct"] = stretch.offload_pct().into();
+            row["offload_requests_pct"] = stretch.request_offload_pct().into();
             row
         };
         let rows: Vec<_> = self.stretches.iter().map(row).collect();
@@ -150,11 +151,15 @@ impl RunReport {
             per_second("abandoned", "abandoned (edge removed)", |it| it.requests.abandoned),
         ];
         let origin_rate = |it: &IntervalReport| it.origin_bytes.map(|bytes| bytes / it.seconds());
+        let offload = vec![
+            line("p50", "bytes", &IntervalReport::offload_pct),
+            line("p99", "requests", &IntervalReport::request_offload_pct),
+        ];
         let contents = [
             (Scale::Number, sources(|from| from.requests), NOTHING_VERIFIED),
             (Scale::Bytes, sources(|from| from.bytes), NOTHING_VERIFIED),
             (Scale::LogUs, self.latency_lines(stretches, seconds), NOTHING_VERIFIED),
-            (Scale::Percent, vec![line("p50", "", &IntervalReport::offload_pct)], ORIGIN_UNKNOWN),
+            (Scale::Percent, offload, ORIGIN_UNKNOWN),
             (Scale::Bytes, vec![line("origin", "", &origin_rate)], ORIGIN_UNKNOWN),
             (Scale::Number, failures, NO_FAILURES),
         ];

@@ -140,6 +140,7 @@ impl RunReport {
             };
             tiles.push(("origin bytes per unique byte", shown(origin.origin_ratio, "")));
             tiles.push(("offload by bytes", shown(origin.offload_bytes_pct, " %")));
+            tiles.push(("offload by requests", shown(origin.offload_requests_pct, " %")));
         }
         tiles
     }
