@@ -94,6 +94,138 @@ tests:
       - expr: shoal:offload:ratio5m
         eval_time: 8h
         exp_samples: []
+  - name: a dead cluster alerts until it returns, beside a healthy one
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods", cluster="a", pod="n", instance="n:9400"}', values: '1x4 0x130 1x10'}
+      - {series: 'shoal_mode{job="pods", cluster="a", pod="n", instance="n:9400"}', values: '1x4 stale'}
+      - {series: 'up{job="pods", cluster="b", pod="m", instance="m:9400"}', values: '1x150'}
+      - {series: 'shoal_mode{job="pods", cluster="b", pod="m", instance="m:9400"}', values: '1x150'}
+    alert_rule_test:
+      - {alertname: ShoalClusterNotScraped, eval_time: 6m, exp_alerts: []}
+      - alertname: ShoalClusterNotScraped
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: critical}
+            exp_annotations:
+              summary: 'Prometheus reaches no member of a'
+              description: 'All members are down or unreachable, so no other alert can fire for them.'
+      - alertname: ShoalClusterNotScraped
+        eval_time: 130m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: critical}
+            exp_annotations:
+              summary: 'Prometheus reaches no member of a'
+              description: 'All members are down or unreachable, so no other alert can fire for them.'
+      - {alertname: ShoalMemberNotScraped, eval_time: 130m, exp_alerts: []}
+      - {alertname: ShoalClusterNotScraped, eval_time: 140m, exp_alerts: []}
+  - name: a cluster whose targets vanish alerts for an hour
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods", cluster="a", pod="n", instance="n:9400"}', values: '1x4 stale'}
+      - {series: 'shoal_mode{job="pods", cluster="a", pod="n", instance="n:9400"}', values: '1x4 stale'}
+    alert_rule_test:
+      - alertname: ShoalClusterNotScraped
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: critical}
+            exp_annotations:
+              summary: 'Prometheus reaches no member of a'
+              description: 'All members are down or unreachable, so no other alert can fire for them.'
+      - alertname: ShoalClusterNotScraped
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: critical}
+            exp_annotations:
+              summary: 'Prometheus reaches no member of a'
+              description: 'All members are down or unreachable, so no other alert can fire for them.'
+      - {alertname: ShoalClusterNotScraped, eval_time: 70m, exp_alerts: []}
+  - name: a cluster of the job shoal alerts even if it never answered
+    interval: 1m
+    input_series:
+      - {series: 'up{job="shoal", cluster="a", pod="n", instance="n:9400"}', values: '0x10'}
+      - {series: 'up{job="shoal", pod="operator"}', values: '0x10'}
+    alert_rule_test:
+      - alertname: ShoalClusterNotScraped
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: critical}
+            exp_annotations:
+              summary: 'Prometheus reaches no member of a'
+              description: 'All members are down or unreachable, so no other alert can fire for them.'
+  - name: a dead member alerts until its target is removed; other programs never do
+    interval: 1m
+    input_series:
+      - {series: 'up{job="pods", cluster="a", pod="n", instance="n:9400"}', values: '1x4 0x130 stale'}
+      - {series: 'shoal_mode{job="pods", cluster="a", pod="n", instance="n:9400"}', values: '1x4 stale'}
+      - {series: 'up{job="pods", cluster="a", pod="m", instance="m:9400"}', values: '1x150'}
+      - {series: 'shoal_mode{job="pods", cluster="a", pod="m", instance="m:9400"}', values: '1x150'}
+      - {series: 'up{job="pods", cluster="a", pod="database", instance="database:9400"}', values: '1x4 0x145'}
+    alert_rule_test:
+      - {alertname: ShoalMemberNotScraped, eval_time: 9m, exp_alerts: []}
+      - alertname: ShoalMemberNotScraped
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: pods, cluster: a, pod: n, instance: 'n:9400', severity: warning}
+            exp_annotations:
+              summary: 'Prometheus does not reach n of a'
+              description: 'The member is down, or its admin listener n:9400 is unreachable.'
+      - alertname: ShoalMemberNotScraped
+        eval_time: 130m
+        exp_alerts:
+          - exp_labels: {job: pods, cluster: a, pod: n, instance: 'n:9400', severity: warning}
+            exp_annotations:
+              summary: 'Prometheus does not reach n of a'
+              description: 'The member is down, or its admin listener n:9400 is unreachable.'
+      - {alertname: ShoalClusterNotScraped, eval_time: 130m, exp_alerts: []}
+      - {alertname: ShoalMemberNotScraped, eval_time: 140m, exp_alerts: []}
+  - name: a single server lacks no voters, but two servers do
+    interval: 1m
+    input_series:
+      - {series: 'shoal_selection_voters{cluster="single", pod="n"}', values: '1x30'}
+      - {series: 'shoal_selection_wanted{cluster="single", pod="n"}', values: '3x30'}
+      - {series: 'shoal_index_members{cluster="single", pod="n", state="up"}', values: '1x30'}
+      - {series: 'shoal_index_members{cluster="single", pod="n", state="down"}', values: '0x30'}
+      - {series: 'shoal_selection_voters{cluster="a", pod="n"}', values: '1x30'}
+      - {series: 'shoal_selection_wanted{cluster="a", pod="n"}', values: '3x30'}
+      - {series: 'shoal_index_members{cluster="a", pod="n", state="up"}', values: '1x30'}
+      - {series: 'shoal_index_members{cluster="a", pod="n", state="down"}', values: '1x30'}
+    alert_rule_test:
+      - alertname: ShoalVotersMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: warning}
+            exp_annotations:
+              summary: 'The tier of a has too few voters'
+              description: 'It has 1, and no other member can become one.'
+  - name: a certificate that had expired before the node started
+    interval: 1m
+    input_series:
+      - {series: 'shoal_certificate_not_before_timestamp_seconds{cluster="a", pod="n", certificate="edge"}', values: '-9000000x30'}
+      - {series: 'shoal_certificate_not_after_timestamp_seconds{cluster="a", pod="n", certificate="edge"}', values: '-2000000x30'}
+    alert_rule_test:
+      - alertname: ShoalCertificateEnding
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, pod: n, certificate: edge, severity: critical}
+            exp_annotations:
+              summary: 'A certificate of n has expired'
+              description: 'Replace its edge certificate.'
+  - name: errors and health checks are no offload
+    interval: 1m
+    input_series:
+      - {series: 'shoal_edge_requests_total{cluster="a", pod="n", tier="edge"}', values: '0+600x20'}
+      - {series: 'shoal_site_requests_total{cluster="a", pod="n", site="s", tier="edge"}', values: '0+60x20'}
+      - {series: 'shoal_edge_server_errors_total{cluster="a", pod="n"}', values: '0+60x20'}
+      - {series: 'shoal_origin_requests_total{cluster="a", pod="n"}', values: '0+6x20'}
+      - {series: 'shoal_edge_response_bytes_total{cluster="a", pod="n", tier="edge"}', values: '0+900x20'}
+      - {series: 'shoal_origin_bytes_total{cluster="a", pod="n"}', values: '0x20'}
+    promql_expr_test:
+      - {expr: 'shoal:offload:ratio5m', eval_time: 15m, exp_samples: []}
+      - expr: shoal:request_offload:ratio5m
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0}
   - name: ShoalMemberLost
     interval: 1m
     input_series:
@@ -166,8 +298,8 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, pod: n, certificate: member, severity: critical}
             exp_annotations:
-              summary: 'A certificate of n ends soon and was not renewed'
-              description: 'That for member ends in 1h 0m 0s.'
+              summary: 'A certificate of n expires soon'
+              description: 'Replace its member certificate within 1h 0m 0s.'
   - name: ShoalErrors
     interval: 1m
     input_series:

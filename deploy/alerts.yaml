@@ -4,6 +4,12 @@
 groups:
   - name: shoal.records
     rules:
+      - record: shoal:member_up
+        # `up` of the members: the targets that have exported a mode, and those of the job `shoal`.
+        # The rule reads its own result, so it remembers a dead member for as long as it is a target.
+        expr: |
+          up{job="shoal", cluster!=""}
+            or (up and on (job, instance, pod) (shoal_mode or last_over_time(shoal:member_up[1h])))
       - record: shoal:edge_requests:rate5m
         expr: sum by (namespace, cluster, tier) (rate(shoal_edge_requests_total[5m]))
       - record: shoal:edge_response_bytes:rate5m
@@ -13,11 +19,16 @@ groups:
       - record: shoal:offload:ratio5m
         expr: |
           1 - shoal:origin_bytes:rate5m
-            / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m) > 0)
+            / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0)
       - record: shoal:request_offload:ratio5m
+        # Neither 5xx nor health checks are offload. Only the sites' counters lack health checks, but
+        # a scrape may drop them.
         expr: |
-          1 - sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m]))
-            / (sum by (namespace, cluster) (shoal:edge_requests:rate5m) > 0)
+          1 - (sum by (namespace, cluster) (rate(shoal_edge_server_errors_total[5m]))
+                > sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m]))
+              or sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m])))
+            / ((sum by (namespace, cluster) (rate(shoal_site_requests_total[5m]))
+              or sum by (namespace, cluster) (shoal:edge_requests:rate5m)) > 0)
       - record: shoal:site_response_bytes:rate5m
         expr: sum by (namespace, cluster, site) (rate(shoal_site_response_bytes_total[5m]))
       - record: shoal:site_origin_bytes:rate5m
@@ -36,6 +47,25 @@ groups:
         expr: |
           histogram_quantile(0.99,
             sum by (namespace, cluster, pod, le) (rate(shoal_index_sync_seconds_bucket[5m])))
+
+  - name: shoal.scrapes
+    rules:
+      - alert: ShoalClusterNotScraped
+        expr: |
+          count by (namespace, cluster) (last_over_time(shoal:member_up[1h]))
+            unless on (namespace, cluster) shoal:member_up == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus reaches no member of {{ $labels.cluster }}
+          description: All members are down or unreachable, so no other alert can fire for them.
+      - alert: ShoalMemberNotScraped
+        expr: shoal:member_up == 0 and on (namespace, cluster) shoal:member_up == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus does not reach {{ $labels.pod }} of {{ $labels.cluster }}
+          description: The member is down, or its admin listener {{ $labels.instance }} is unreachable.
 
   - name: shoal.clients
     rules:
@@ -131,9 +161,11 @@ groups:
           summary: Writes to the log of {{ $labels.pod }} are slow
           description: One sync in a hundred takes {{ $value | humanizeDuration }} or longer.
       - alert: ShoalVotersMissing
+        # A single server has no other member that could vote.
         expr: |
           max by (namespace, cluster) (shoal_selection_voters)
             < max by (namespace, cluster) (shoal_selection_wanted)
+          unless max by (namespace, cluster) (sum without (state) (shoal_index_members)) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -172,8 +204,12 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: A certificate of {{ $labels.pod }} ends soon and was not renewed
-          description: 'That for {{ $labels.certificate }} ends in {{ $value | humanizeDuration }}.'
+          summary: >-
+            A certificate of {{ $labels.pod }}
+            {{ if gt $value 0.0 }}expires soon{{ else }}has expired{{ end }}
+          description: >-
+            Replace its {{ $labels.certificate }}
+            certificate{{ if gt $value 0.0 }} within {{ $value | humanizeDuration }}{{ end }}.
       - alert: ShoalClockSkew
         expr: abs(shoal_clock_skew_seconds) > 30 or abs(shoal_index_clock_skew_seconds) > 30
         for: 5m

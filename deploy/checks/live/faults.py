@@ -217,6 +217,18 @@ def too_few_nodes(stage):
 
 
 @contextlib.contextmanager
+def frozen_cluster(stage):
+    """No member of the second cluster answers. The first cluster's faults continue meanwhile."""
+    for member in stage.tier.members:
+        member.signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for member in stage.tier.members:
+            member.signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
 def corrupt_disk(stage):
     """A bit of every stored body is turned over while the node is down."""
     node = stage.demo.nodes[0]
@@ -495,7 +507,8 @@ NODES = [
     (full_disk, ["ShoalDiskFull", "ShoalNotStoring"], "a file that takes what is left of a disk"),
     (old_certificate, ["ShoalCertificateEnding"], "a certificate at nine tenths of its time"),
     (wrong_clock, ["ShoalClockSkew"], "a node whose clock is 30 minutes ahead"),
-    (lost_node, ["ShoalMemberLost"], "a node is killed and does not come back"),
+    (lost_node, ["ShoalMemberLost", "ShoalMemberNotScraped"],
+     "a node is killed and does not come back"),
     (short_pin, ["ShoalPinHasTooFewCopies"], "a node is killed that keeps one of three copies"),
     (bad_line, ["ShoalBadPeer"], "a line between nodes that turns over bits"),
     (slow_line, [], "a line between nodes that carries 200 KiB/s"),
@@ -507,7 +520,10 @@ NODES = [
     (lost_majority, ["ShoalNoLeader", "ShoalSessionDown"], "two of three super-nodes killed"),
     (lost_tier, ["ShoalWithoutTier"], "all super-nodes killed"),
 ]
-TIER = [(too_few_nodes, ["ShoalVotersMissing"], "three voters wanted, two nodes there")]
+TIER = [
+    (too_few_nodes, ["ShoalVotersMissing"], "three voters wanted, two nodes there"),
+    (frozen_cluster, ["ShoalClusterNotScraped"], "all members of a cluster are paused"),
+]
 OPERATOR = [
     (no_definitions, ["ShoalOperatorWithoutDefinitions"], "an operator before its definitions"),
     (no_machines, ["ShoalStepsWaiting"], "pods that no machine runs"),
