@@ -68,6 +68,7 @@ finds 'promtool: tests' 's/ratio5m > 0.01/ratio5m > 0.5/' alerts.yaml
 finds 'dashboards: as' 's/"Offload, bytes"/"Offloads"/' dashboards/overview.json
 finds 'dashboards and rules' 's/peer_uploads/peer_upload/' dashboards/swarm.json
 finds 'dashboards and rules' 's/mode=."pure/mod=\\"pure/' dashboards/overview.json
+finds 'dashboards and rules' 's/"instant": true/"instant": false/' dashboards/overview.json
 finds 'dashboards and rules' 's/alert: ShoalErrors/alert: ShoalFaults/' alerts.yaml
 finds 'dashboards and rules' 's/summary: Clients of/runbook_url: Clients of/' alerts.yaml
 finds 'monitoring: no links by default' 's/runbooks: ""/runbooks: https:\/\/example.com/' $chart/values.yaml

@@ -71,6 +71,18 @@ def panels(deploy):
                 yield f"{file.name}: {panel['title']}", ""
 
 
+def hidden_gaps(deploy):
+    """Panels that would show a value although no member is scraped."""
+    for file in sorted((deploy / "dashboards").glob("*.json")):
+        for panel in json.loads(file.read_text())["panels"]:
+            for target in panel.get("targets", []):
+                where = f"{file.name}: {panel['title']}"
+                if "vector(" in target["expr"]:
+                    yield f"{where}: vector() hides missing data; use `or 0 * count(...)`"
+                if panel["type"] == "stat" and not target.get("instant"):
+                    yield f"{where}: a range query shows an outdated value; make it instant"
+
+
 def problems_of(where, expr, series, scraped):
     names = NAME.findall(expr)
     if not names:
@@ -153,6 +165,7 @@ def main():
     expressions = found + list(panels(deploy))
     problems = [p for where, expr in expressions for p in problems_of(where, expr, series, scraped)]
     problems += parse(expressions)
+    problems += hidden_gaps(deploy)
     problems += runbooks(alerts)
     problems += fired(deploy, alerts)
     print("\n".join(problems) or f"{len(expressions)} expressions, {len(alerts)} alerts")

@@ -4,6 +4,11 @@ BY = '{namespace=~"$namespace", cluster=~"$cluster"}'
 POD = '{namespace=~"$namespace", cluster=~"$cluster", pool=~"$pool", pod=~"$pod"}'
 # How many sites a panel shows: those with most of it.
 SITES = 10
+# Excludes the bytes of Shoal's own error pages.
+CONTENT = 'tier!="edge"'
+# Without this mapping, a missing value has the colour of the lowest threshold, usually green.
+NO_DATA = {"type": "special",
+           "options": {"match": "null+nan", "result": {"text": "No data", "color": "orange"}}}
 
 
 def rate(metric, by="", where=BY, label=""):
@@ -28,15 +33,23 @@ def narrowed(where, label):
 
 def saved(delivered, fetched):
     """The share of what went to clients that did not have to be fetched."""
-    return f"1 - {fetched} / ({delivered} > 0)"
+    return f"clamp_min(1 - {fetched} / ({delivered} > 0), 0)"
+
+
+def larger(first, second):
+    return f"({first} > {second} or {second})"
 
 
 def offload():
-    return saved(rate("shoal_edge_response_bytes_total"), rate("shoal_origin_bytes_total"))
+    return saved(rate("shoal_edge_response_bytes_total", label=CONTENT),
+                 rate("shoal_origin_bytes_total"))
 
 
 def request_offload():
-    return saved(rate("shoal_edge_requests_total"), rate("shoal_origin_requests_total"))
+    """As shoal:request_offload:ratio5m in alerts.yaml, for the selected clusters together."""
+    requests = f"({rate('shoal_site_requests_total')} or {rate('shoal_edge_requests_total')})"
+    return saved(requests, larger(rate("shoal_edge_server_errors_total"),
+                                  rate("shoal_origin_requests_total")))
 
 
 def top(query):
@@ -50,19 +63,20 @@ def by_zone(query):
     return f'label_replace({zones}, "zone", "no zone", "zone", "")'
 
 
-def stat(title, unit, query, help_text, steps=None, low="green", link=None):
+def stat(title, unit, query, help_text, steps=None, low="green", link=None, width=6):
     """`steps` are thresholds with their colours; below the first it is `low`, above the last as the
-    last. `link` is the dashboard that tells more."""
+    last. `link` is the dashboard that tells more. The query is an instant one, because the last
+    value of a range would outlive a dead cluster."""
     colours = [{"color": low, "value": None}] + [
         {"color": colour, "value": value} for value, colour in steps or []]
     url = f"/d/shoal-{link}?${{__url_time_range}}&${{__all_variables}}"
     links = {} if link is None else {"links": [{"title": f"More on {link}", "url": url}]}
-    return {"type": "stat", "title": title, "description": help_text, "size": (6, 4),
+    return {"type": "stat", "title": title, "description": help_text, "size": (width, 4),
             "queries": [(query, "")], **links,
-            "fieldConfig": {"defaults": {"unit": unit, "thresholds": {
+            "fieldConfig": {"defaults": {"unit": unit, "mappings": [NO_DATA], "thresholds": {
                 "mode": "absolute", "steps": colours}}, "overrides": []},
-            "options": {"reduceOptions": {"calcs": ["lastNotNull"]}, "colorMode": "value",
-                        "graphMode": "area"}}
+            "options": {"reduceOptions": {"calcs": ["last"]}, "colorMode": "value",
+                        "graphMode": "none"}}
 
 
 def graph(title, unit, queries, help_text, stacked=False, top=None):
@@ -121,8 +135,9 @@ def dashboard(uid, title, by, rows):
                 x, y = 0, y + height
             number, height = number + 1, tall
             source = {"type": "prometheus", "uid": "${datasource}"}
+            instant = {"instant": True, "range": False} if panel["type"] == "stat" else {}
             targets = [{"refId": chr(ord("A") + i), "datasource": source, "expr": query,
-                        "legendFormat": legend or "__auto"}
+                        "legendFormat": legend or "__auto", **instant}
                        for i, (query, legend) in enumerate(panel["queries"])]
             rest = {k: v for k, v in panel.items() if k not in ("size", "queries")}
             panels.append({"id": number, **rest, "datasource": source, "targets": targets,

@@ -10,8 +10,8 @@ import sys
 # Bytecode beside the sources would only be in the way.
 sys.dont_write_bytecode = True
 
-from panels import (BY, POD, SITES, by_zone, dashboard, graph, narrowed, offload, quantile, rate,
-                    request_offload, saved, stat, top)
+from panels import (BY, CONTENT, POD, SITES, by_zone, dashboard, graph, larger, narrowed, offload,
+                    quantile, rate, request_offload, saved, stat, top)
 
 HERE = pathlib.Path(__file__).parent
 # Narrower than all series of a metric.
@@ -28,77 +28,81 @@ def origin_errors(by, where):
 
 
 OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
-    ("Is it saving money", [
+    ("Health", [
+        stat("Alerts", "short",
+             'sum(ALERTS{alertname=~"Shoal.+", alertstate="firing", severity!="info", '
+             'namespace=~"$namespace"}) '
+             f"or 0 * count(shoal:member_up{BY} == 1)",
+             "Firing warnings and critical alerts. No data unless deploy/alerts.yaml is loaded.",
+             [(1, "red")], width=8),
+        stat("Members not scraped", "short", f"sum(1 - shoal:member_up{BY})",
+             "Members that Prometheus does not reach. All other panels lack their figures.",
+             [(1, "red")], width=8),
+        stat("Error rate", "percentunit",
+             f"{rate('shoal_edge_server_errors_total')} "
+             f"/ ({rate('shoal_edge_requests_total')} > 0)",
+             "Share of the requests that got a status of 500 or more, from Shoal or an origin.",
+             [(0.001, "orange"), (0.01, "red")], link="nodes", width=8),
+        stat("Origin error rate", "percentunit",
+             f"({rate('shoal_origin_failures_total')} "
+             f"+ {rate('shoal_origin_server_errors_total')}) "
+             f"/ ({rate('shoal_origin_requests_total')} > 0)",
+             "Share of the requests to origins that failed or got a status of 500 or more.",
+             [(0.01, "orange"), (0.05, "red")], link="sites", width=8),
+        stat("Clusters without a leader", "short",
+             f"sum(sum by (namespace, cluster) (shoal_index_leader{BY}) == bool 0)",
+             "Purges wait while a cluster has no leader.", [(1, "red")], link="super-nodes", width=8),
+        stat("Nodes in pure mode", "short",
+             f"sum(shoal_mode{narrowed(BY, PURE)})",
+             "Nodes that reach no super-node.", [(1, "red")], link="super-nodes", width=8),
+        stat("Members lost", "short",
+             "sum(max by (namespace, cluster) "
+             f"(shoal_index_members{narrowed(BY, DOWN)}))",
+             "Down without a graceful stop.", [(1, "orange")], width=8),
+        stat("Fullest disk", "percentunit",
+             f"1 - min(shoal_disk_free_bytes{BY} / (shoal_disk_size_bytes{BY} > 0))",
+             "Of all members' data.", [(0.9, "orange"), (0.95, "red")], link="nodes", width=8),
+        stat("Next certificate expiry", "s",
+             f"min(shoal_certificate_not_after_timestamp_seconds{BY}) - time()",
+             "Of all members and sites. Negative if a certificate has expired.",
+             [(0, "orange"), (86400, "green")], low="red", width=8),
+    ]),
+    ("Offload", [
         stat("Offload, bytes", "percentunit", offload(),
              "Share of the delivered bytes that did not come from origins.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Offload, requests", "percentunit", request_offload(),
-             "Share of the clients' requests that caused none to an origin.",
+             "Share of the requests served without the origin. Validations and 5xx lower it.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
-        stat("Saved in this time", "bytes",
+        stat("Origin traffic saved", "bytes",
              f"sum(increase(shoal_edge_response_bytes_total{BY}[$__range])) "
              f"- sum(increase(shoal_origin_bytes_total{BY}[$__range]))",
              "Bytes that origins did not have to send, in the time that the dashboard shows. Below "
              "zero: more was fetched than delivered, as by prefetches."),
-        stat("Would be saved by larger stores", "binBps",
+        stat("Potential savings with 50 % more disk", "binBps",
              rate("shoal_store_ghost_hit_bytes_total"),
              "Bytes of lookups that would have hit with half as large a budget again.",
              low="text"),
     ]),
-    ("Is it fast", [
-        stat("First byte, half", "s", quantile(0.5, "shoal_edge_first_byte_seconds"),
+    ("Latency and traffic", [
+        stat("Time to first byte, p50", "s", quantile(0.5, "shoal_edge_first_byte_seconds"),
              "Half of the requests wait no longer for their response head.",
              [(0.1, "orange"), (1, "red")], link="nodes"),
-        stat("First byte, 99 of 100", "s", quantile(0.99, "shoal_edge_first_byte_seconds"),
+        stat("Time to first byte, p99", "s", quantile(0.99, "shoal_edge_first_byte_seconds"),
              "One request in a hundred waits longer. ShoalSlowFirstByte fires above a second.",
              [(0.5, "orange"), (1, "red")], link="nodes"),
         stat("Requests", "reqps", rate("shoal_edge_requests_total"), "Of clients.", low="text"),
         stat("Delivered", "binBps", rate("shoal_edge_response_bytes_total"),
              "Body bytes to clients.", low="text"),
     ]),
-    ("Is it healthy", [
-        stat("Alerts", "short",
-             'sum(ALERTS{alertname=~"Shoal.+", alertstate="firing", severity!="info", '
-             'namespace=~"$namespace"}) or vector(0)',
-             "Shoal's alerts that fire now, but for those that only inform. Each has a runbook.",
-             [(1, "red")]),
-        stat("Errors", "percentunit",
-             f"{rate('shoal_edge_server_errors_total')} "
-             f"/ ({rate('shoal_edge_requests_total')} > 0)",
-             "Share of the requests that got a status of 500 or more, from Shoal or an origin.",
-             [(0.001, "orange"), (0.01, "red")], link="nodes"),
-        stat("Failing origins", "percentunit",
-             f"({rate('shoal_origin_failures_total')} "
-             f"+ {rate('shoal_origin_server_errors_total')}) "
-             f"/ ({rate('shoal_origin_requests_total')} > 0)",
-             "Share of the requests to origins that failed or got a status of 500 or more.",
-             [(0.01, "orange"), (0.05, "red")], link="sites"),
-        stat("Clusters without a leader", "short",
-             f"count(sum by (namespace, cluster) (shoal_index_leader{BY}) == 0) or vector(0)",
-             "Purges and new fills wait where nobody leads.", [(1, "red")], link="super-nodes"),
-        stat("Nodes without the tier", "short",
-             f"sum(shoal_mode{narrowed(BY, PURE)})",
-             "Nodes that reach no super-node.", [(1, "red")], link="super-nodes"),
-        stat("Members lost", "short",
-             "sum(max by (namespace, cluster) "
-             f"(shoal_index_members{narrowed(BY, DOWN)}))",
-             "Down, and not left in order.", [(1, "orange")]),
-        stat("Fullest disk", "percentunit",
-             f"1 - min(shoal_disk_free_bytes{BY} / (shoal_disk_size_bytes{BY} > 0))",
-             "Of all members' data.", [(0.9, "orange"), (0.95, "red")], link="nodes"),
-        stat("Next certificate ends in", "s",
-             f"min(shoal_certificate_not_after_timestamp_seconds{BY}) - time()",
-             "Of those that members and the edge show; it is replaced long before.",
-             [(0, "orange"), (86400, "green")], low="red"),
-    ]),
-    ("Where the bytes come from", [
-        graph("Delivered by tier", "binBps",
+    ("Sources", [
+        graph("Delivered by source", "binBps",
               [(rate("shoal_edge_response_bytes_total", "tier"), "{{tier}}")],
               "Memory and disk: this node had it. Peer: another node had it, or is fetching it. "
               "Pass: not cached. Edge: errors and 304s, made here.", stacked=True),
-        graph("Requests by tier", "reqps",
+        graph("Requests by source", "reqps",
               [(rate("shoal_edge_requests_total", "tier"), "{{tier}}")],
-              "By the tier that answered.", stacked=True),
+              "By the source of the response.", stacked=True),
         graph("Offload over time", "percentunit",
               [(offload(), "bytes"), (request_offload(), "requests")],
               "It falls when new objects are asked for, and stays low when stores are too small.",
@@ -108,16 +112,16 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
             (rate("shoal_origin_bytes_total"), "from origins")],
             "The space between the two lines is what Shoal saves."),
     ]),
-    ("How long clients wait", [
-        graph("First byte", "s", [
+    ("Latency", [
+        graph("Time to first byte", "s", [
             (quantile(q, "shoal_edge_first_byte_seconds"), name)
-            for q, name in ((0.5, "half"), (0.95, "19 of 20"), (0.99, "99 of 100"))],
+            for q, name in ((0.5, "p50"), (0.95, "p95"), (0.99, "p99"))],
             "From a request's arrival to its response head."),
-        graph("First byte by tier, 19 of 20", "s",
+        graph("Time to first byte by source, p95", "s",
               [(quantile(0.95, "shoal_edge_first_byte_seconds", by="tier"), "{{tier}}")],
               "Origin and pass are the origin's time; memory, disk and peer are Shoal's own."),
     ]),
-    ("What goes wrong", [
+    ("Errors", [
         graph("Errors and failures", "ops", [
             (rate("shoal_edge_server_errors_total"), "5xx to clients"),
             (rate("shoal_edge_errors_total"), "5xx generated by Shoal"),
@@ -127,7 +131,7 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
             (rate("shoal_directory_failures_total"), "failures of super-nodes")],
             "Failures of origins and members are mostly made good elsewhere: only errors reach "
             "clients."),
-        graph("Refused", "ops", [
+        graph("Refused calls", "ops", [
             (rate("shoal_refused_requests_total", "kind"), "member: {{kind}}"),
             (rate("shoal_admin_refusals_total", "reason"), "control call: {{reason}}")],
             "Requests of members and control calls that were refused."),
@@ -143,13 +147,25 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
 
 SITE = BY[:-1] + ', site=~"$site"}'
 SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
-    ("What each site costs and saves", [
-        graph("Offload by site", "percentunit", [(
+    ("Traffic and offload", [
+        graph("Byte offload by site", "percentunit", [(
             "bottomk(%d, %s)" % (SITES, saved(
-                rate("shoal_site_response_bytes_total", "site", SITE),
+                rate("shoal_site_response_bytes_total", "site", SITE, CONTENT),
                 rate("shoal_site_origin_bytes_total", "site", SITE))), "{{site}}")],
             "Share of the delivered bytes that did not come from the site's origins: the ten sites "
             "that save least.", top=1),
+        graph("Request offload by site", "percentunit", [(
+            "bottomk(%d, %s)" % (SITES, saved(
+                rate("shoal_site_requests_total", "site", SITE),
+                larger(rate("shoal_site_responses_total", "site", SITE, SERVER_ERROR),
+                       rate("shoal_site_origin_requests_total", "site", SITE)))), "{{site}}")],
+            "Share of the requests served without the origin: the ten lowest. Validations and 5xx "
+            "lower it.", top=1),
+        graph("Top reasons for not caching", "reqps",
+              [(top(rate("shoal_uncached_responses_total", "site, reason", SITE)),
+                "{{site}}: {{reason}}")],
+              "The ten most frequent. `shoal get -v URL` explains a single response.",
+              stacked=True),
         graph("From origins by site", "binBps",
               [(top(rate("shoal_site_origin_bytes_total", "site", SITE)), "{{site}}")],
               "Body bytes that origins sent: the ten sites that cost most.", stacked=True),
@@ -162,17 +178,17 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
         graph("Requests to origins by site", "reqps",
               [(top(rate("shoal_site_origin_requests_total", "site", SITE)), "{{site}}")],
               "The ten largest.", stacked=True),
-        graph("Failing origins by site", "percentunit", [(
+        graph("Origin error rate by site", "percentunit", [(
             top(f"{origin_errors('site', SITE)} / "
                 f"({rate('shoal_site_origin_requests_total', 'site', SITE)} > 0)"), "{{site}}")],
             "Share of the requests to a site's origins that failed or got a status of 500 or more. "
             "ShoalOriginFailing fires above 5 %.", top=1),
-        graph("Requests of these sites by tier", "reqps",
+        graph("Requests by source", "reqps",
               [(rate("shoal_site_requests_total", "tier", SITE), "{{tier}}")],
               "Choose one site above to see where its answers come from.", stacked=True),
         graph("Fills", "ops", [
-            (rate("shoal_fills_total"), "begun"),
-            (rate("shoal_fills_resumed_total"), "taken over"),
+            (rate("shoal_fills_total"), "started"),
+            (rate("shoal_fills_resumed_total"), "resumed"),
             (rate("shoal_origin_not_modified_total"), "not modified")],
             "Objects that are fetched from origins, of all sites; those taken over lost the node "
             "that fetched them; not modified means that what was there is still good."),
@@ -198,7 +214,7 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
               [(top(rate("shoal_site_origin_throttled_total", "site", SITE)), "{{site}}")],
               "The ten sites with the most. A budget below the origin's limit avoids them.",
               stacked=True),
-        graph("Waiting for budgets", "s", [
+        graph("Budget wait time", "s", [
             (quantile(0.5, "shoal_origin_budget_wait_seconds"), "p50"),
             (quantile(0.99, "shoal_origin_budget_wait_seconds"), "p99")],
             "How long requests waited before they were sent to an origin or refused, of all sites "
@@ -217,7 +233,7 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
               "Body bytes to clients, by node."),
         graph("Requests", "reqps", [(rate("shoal_edge_requests_total", "pod", POD), "{{pod}}")],
               "Of clients, by node."),
-        graph("First byte, 99 of 100", "s",
+        graph("Time to first byte, p99", "s",
               [(quantile(0.99, "shoal_edge_first_byte_seconds", POD, "pod"), "{{pod}}")],
               "One request in a hundred waits longer than this for its response head."),
         graph("Errors", "ops", [(rate("shoal_edge_errors_total", "pod", POD), "{{pod}}")],
@@ -229,14 +245,14 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
               "Body bytes to clients, by the zone of the node that sent them.", stacked=True),
     ]),
     ("Store", [
-        graph("Budget taken", "percentunit",
+        graph("Store usage", "percentunit",
               [(f"shoal_store_bytes{POD} / shoal_store_budget_bytes{POD}", "{{pod}}")],
               "A store that is in use is full. It is never above its budget."),
-        graph("Memory tier", "bytes", [(f"shoal_store_memory_bytes{POD}", "{{pod}}")],
+        graph("Memory cache", "bytes", [(f"shoal_store_memory_bytes{POD}", "{{pod}}")],
               "Bytes of hot chunks in memory."),
         graph("Objects", "short", [(f"shoal_store_objects{POD}", "{{pod}}")],
               "Stored now."),
-        graph("Pin quota taken", "percentunit",
+        graph("Pin quota usage", "percentunit",
               [(f"shoal_pinned_bytes{POD} / (shoal_pin_quota_bytes{POD} > 0)", "{{pod}}")],
               "The share of store.pin_percent in use. A full node takes no more pinned objects."),
         graph("Pins", "short",
@@ -250,30 +266,30 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
             (rate("shoal_store_evictions_total", "pod", POD), "{{pod}} evicted"),
             (rate("shoal_store_last_copies_spared_total", "pod", POD), "{{pod}} spared")],
               "Spared: a duplicate was evicted instead of what may be the cluster's last copy."),
-        graph("Came in and stayed", "ops", [
-            (rate("shoal_store_objects_stored_total", "pod", POD), "{{pod}} came in"),
+        graph("Objects stored and admitted", "ops", [
+            (rate("shoal_store_objects_stored_total", "pod", POD), "{{pod}} stored"),
             (rate("shoal_store_admitted_total", "pod", POD), "{{pod}} admitted")],
-              "Admitted: used again while it was new, so that it stays. All others leave soon: few "
-              "admitted of many that came in is a load of things asked for once."),
+              "Admitted objects were requested again soon, and are kept longer. A low share means "
+              "that most objects are requested only once."),
         graph("Ghost hits", "ops",
               [(rate("shoal_store_ghost_hits_total", "pod", POD), "{{pod}}")],
               "Lookups that missed, and would have hit with half as large a budget again."),
-        graph("Still to be given away", "short",
+        graph("Drain backlog", "short",
               [(f"shoal_drain_objects_left{POD}", "{{pod}}")],
               "Objects of a node that drains; it may be stopped at zero."),
-        graph("Copies made again", "ops",
+        graph("Repaired objects", "ops",
               [(rate("shoal_repair_objects_total", "pod", POD), "{{pod}}")],
               "After a node was lost: objects that only this one had left, and that another took."),
-        graph("Bytes of such copies", "binBps",
+        graph("Repair traffic", "binBps",
               [(rate("shoal_repair_bytes_total", "pod", POD), "{{pod}}")],
               "Peers fetch them from this node, beside what clients ask for."),
         graph("Corrupt chunks", "ops",
               [(rate("shoal_store_corrupt_chunks_total", "pod", POD), "{{pod}}")],
               "Chunks that the disk gave back wrong. None is served; more than zero is a failing "
               "disk."),
-        graph("Disk takes writes", "bool", [(f"shoal_store_writable{POD}", "{{pod}}")],
+        graph("Disk writable", "bool", [(f"shoal_store_writable{POD}", "{{pod}}")],
               "Without that nothing is stored, and responses pass through."),
-        graph("Access lines lost", "ops",
+        graph("Dropped access log lines", "ops",
               [(rate("shoal_edge_access_lines_lost_total", "pod", POD), "{{pod}}")],
               "Where an access log is written and its disk is too slow."),
     ]),
@@ -282,22 +298,22 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
               "Without one a node asks origins before it serves what it has."),
         graph("Fence position", "short", [(f"shoal_fence_position{POD}", "{{pod}}")],
               "The newest purge that a node has applied: all lie together."),
-        graph("Purges remembered", "short", [(f"shoal_fences{POD}", "{{pod}}")],
+        graph("Active purge fences", "short", [(f"shoal_fences{POD}", "{{pod}}")],
               "Those that still concern what is stored."),
-        graph("Processor", "percentunit",
+        graph("CPU", "percentunit",
               [(f"rate(process_cpu_seconds_total{POD}[$__rate_interval])", "{{pod}}")],
-              "One is a whole processor."),
+              "100 % is one core."),
         graph("Memory", "bytes", [(f"process_resident_memory_bytes{POD}", "{{pod}}")],
               "Resident, of the whole process."),
         graph("Open files", "short", [(f"process_open_fds{POD}", "{{pod}}")],
               "Connections count, too; process_max_fds is the limit."),
         graph("Free disk", "bytes", [(f"shoal_disk_free_bytes{POD}", "{{pod}}")],
               "Of the file system that has the data."),
-        graph("Certificates end in", "s", [(
+        graph("Time to certificate expiry", "s", [(
             f"shoal_certificate_not_after_timestamp_seconds{POD} - time()",
             "{{pod}} {{certificate}}")],
-              "Saws are right: they are replaced when two thirds of their time are over."),
-        graph("Sessions begun and modes changed", "ops", [
+              "The operator renews members' certificates after two thirds of their validity."),
+        graph("Session starts and mode changes", "ops", [
             (rate("shoal_sessions_begun_total", "pod", POD), "{{pod}} session"),
             (rate("shoal_mode_changes_total", "pod", POD), "{{pod}} mode")],
               "Many of either: a node loses the super-nodes again and again."),
@@ -307,12 +323,12 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
 SUPER = ("shoal-super-nodes", "Shoal: super-node tier", "pod", [
     ("At a glance", [
         stat("Clusters without a leader", "short",
-             f"count(sum by (namespace, cluster) (shoal_index_leader{BY}) == 0) or vector(0)",
-             "Purges and new fills wait where nobody leads.", [(1, "red")]),
-        stat("Changes of leader", "short",
+             f"sum(sum by (namespace, cluster) (shoal_index_leader{BY}) == bool 0)",
+             "Purges wait while a cluster has no leader.", [(1, "red")]),
+        stat("Leader changes", "short",
              f"max(increase(shoal_index_leader_changes_total{BY}[$__range]))",
              "In the time that the dashboard shows.", [(5, "orange")]),
-        stat("Slowest sync, 99 of 100", "s",
+        stat("Slowest log fsync, p99", "s",
              f"max({quantile(0.99, 'shoal_index_sync_seconds', POD, 'pod')})",
              "Purges and publications wait for it. ShoalSlowLog fires above 100 ms.",
              [(0.05, "orange"), (0.1, "red")]),
@@ -323,24 +339,24 @@ SUPER = ("shoal-super-nodes", "Shoal: super-node tier", "pod", [
     ]),
     ("Tier", [
         graph("Leader", "short", [(f"shoal_index_leader{POD}", "{{pod}}")],
-              "One a cluster leads; gaps are elections.", stacked=True),
+              "Each cluster has one leader; gaps are elections.", stacked=True),
         graph("Term", "short", [(f"shoal_index_term{POD}", "{{pod}}")],
               "Grows by one and more with each election."),
         graph("Applied position", "short", [(f"shoal_index_applied_position{POD}", "{{pod}}")],
               "All lines lie together where all super-nodes keep up."),
-        graph("Behind the first", "short", [(
+        graph("Replication lag", "short", [(
             f"max by (namespace, cluster) (shoal_index_applied_position{BY}) "
             "- on (namespace, cluster) group_right () "
             f"(shoal_index_applied_position{POD} > 0)", "{{pod}}")],
             "Positions that a super-node has still to apply."),
-        graph("Changes of leader", "short", [
+        graph("Leader changes", "short", [
             (f"increase(shoal_index_leader_changes_total{POD}[$__rate_interval])", "{{pod}} seen"),
             (f"increase(shoal_index_lost_leaders_total{POD}[$__rate_interval])",
              "{{pod}} process ended")],
               "Seen: by each super-node. Process ended: the leader before did not hand over."),
-        graph("Voters wanted and there", "short", [
-            (f"max(shoal_selection_wanted{BY})", "wanted"),
-            (f"max(shoal_selection_voters{BY})", "there"),
+        graph("Desired and current voters", "short", [
+            (f"max(shoal_selection_wanted{BY})", "desired"),
+            (f"max(shoal_selection_voters{BY})", "current"),
             (rate("shoal_selection_changes_total", "kind"), "{{kind}}")],
             "Of a tier that chooses its voters; zero where they are configured."),
     ]),
@@ -348,30 +364,30 @@ SUPER = ("shoal-super-nodes", "Shoal: super-node tier", "pod", [
         graph("Commands", "ops",
               [(rate("shoal_index_commands_total", "pod", POD), "{{pod}}")],
               "Publications, purges, leases, sessions: what every super-node applies."),
-        graph("Commands a batch", "short", [(
+        graph("Commands per batch", "short", [(
             f"{rate('shoal_index_commands_total', 'pod', POD)} / "
             f"({rate('shoal_index_batches_total', 'pod', POD)} > 0)", "{{pod}}")],
-            "On the leader. Many a batch: the tier is busy, and still writes its log as often."),
-        graph("Sync of the log, 99 of 100", "s",
+            "On the leader. Batches grow with the load."),
+        graph("Log fsync latency, p99", "s",
               [(quantile(0.99, "shoal_index_sync_seconds", POD, "pod"), "{{pod}}")],
               "One write of the log in a hundred takes longer to reach the disk. Purges and "
               "publications wait for it."),
-        graph("Pause of applies", "s", [
-            (quantile(0.99, "shoal_index_apply_pause_seconds", POD, "pod"), "{{pod}} 99 of 100"),
-            (f"shoal_index_apply_pause_max_seconds{POD}", "{{pod}} longest")],
+        graph("Apply latency", "s", [
+            (quantile(0.99, "shoal_index_apply_pause_seconds", POD, "pod"), "{{pod}} p99"),
+            (f"shoal_index_apply_pause_max_seconds{POD}", "{{pod}} max")],
               "How long a group of entries takes to be applied; the next one waits so long."),
-        graph("Heads", "short", [(f"shoal_index_heads{POD}", "{{pod}}")],
+        graph("Indexed objects", "short", [(f"shoal_index_heads{POD}", "{{pod}}")],
               "Objects that the index knows."),
         graph("Leases", "short", [
             (f"shoal_index_leases{POD}", "{{pod}} held"),
-            (rate("shoal_index_leases_given_total", "pod", POD), "{{pod}} given a second")],
+            (rate("shoal_index_leases_given_total", "pod", POD), "{{pod}} granted per second")],
               "A lease is the right to fetch one object from its origin."),
         graph("Sessions", "short", [
             (f"shoal_index_sessions{POD}", "{{pod}}"),
             (f"shoal_index_sessions_waiting{POD}", "{{pod}} waiting")],
               "Open sessions, and members that wait for their turn to begin one, by super-node."),
-        graph("Slots to be cleared", "short", [(f"shoal_index_void_slots{POD}", "{{pod}}")],
-              "Of nodes that are gone."),
+        graph("Cleanup backlog", "short", [(f"shoal_index_void_slots{POD}", "{{pod}}")],
+              "Departed nodes whose holdings are still in the index."),
         graph("Snapshots", "binBps", [
             (rate("shoal_index_snapshot_sent_bytes_total", "pod", POD), "{{pod}} sent"),
             (rate("shoal_index_snapshot_received_bytes_total", "pod", POD), "{{pod}} received")],
@@ -392,15 +408,15 @@ SWARM = ("shoal-swarm", "Shoal: swarm", "pod", [
               "A node that sends much more than the others has what all want.", stacked=True),
         graph("Streams to peers", "short", [(f"shoal_peer_uploads{POD}", "{{pod}}")],
               "Open now."),
-        graph("Chunks that wait for a slot", "short",
+        graph("Upload queue", "short",
               [(f"shoal_peer_waiting_chunks{POD}", "{{pod}}")],
               "A node sends eight at a time. Many that wait at one node: it has what all want, or "
-              "its line is full."),
+              "its link is saturated."),
         graph("Received by zone", "binBps", [
             (rate("shoal_peer_zone_bytes_total", "zone", POD), "{{zone}}")],
             "From peers in the node's own zone and from others. Between zones bytes are slow, and "
             "often have a price.", stacked=True),
-        graph("Peer bytes a byte of the origin", "short", [(
+        graph("Peer bytes per origin byte", "short", [(
             f"{rate('shoal_peer_bytes_total', label=RECEIVED)} / "
             f"({rate('shoal_origin_bytes_total')} > 0)", "ratio")],
             "How often a byte is handed on after it was fetched once."),
@@ -413,58 +429,58 @@ SWARM = ("shoal-swarm", "Shoal: swarm", "pod", [
         graph("Bad chunks by zone", "ops", [(
             by_zone(f"rate(shoal_peer_bad_chunks_total{POD}[$__rate_interval])"), "{{zone}}")],
               "By the zone of the node that received them."),
-        graph("Chunks by way", "ops",
+        graph("Chunks by transport", "ops",
               [(rate("shoal_peer_chunks_total", "way", POD), "{{way}}")],
               "Lanes are faster; gRPC is what is left where a peer has none.", stacked=True),
-        graph("Copies taken", "ops",
+        graph("Copies received", "ops",
               [(rate("shoal_peer_copies_taken_total", "pod", POD), "{{pod}}")],
               "At another node's request: second copies, and those of nodes that drain."),
     ]),
 ])
 
 OPERATOR = ("shoal-operator", "Shoal: operator", None, [
-    ("What it does", [
-        stat("Leading", "short", "sum(shoal_operator_leading)",
+    ("Activity", [
+        stat("Leaders", "short", "sum(shoal_operator_leading)",
              "Operators that act: one.", [(1, "green"), (2, "red")], low="red"),
-        stat("Definitions", "bool", "min(shoal_operator_definitions_present)",
-             "Whether the API server has all of Shoal's definitions.", [(1, "green")], low="red"),
+        stat("CRDs installed", "bool", "min(shoal_operator_definitions_present)",
+             "Whether the API server has all of Shoal's CRDs.", [(1, "green")], low="red"),
         stat("Waiting steps", "short", "sum(shoal_operator_waiting_steps)",
              "Steps that wait for a gate, as last planned."),
-        stat("Certificates in a day", "short",
+        stat("Certificates issued, 24 h", "short",
              "sum(increase(shoal_operator_certificates_issued_total[1d]))",
              "Certificates issued to members."),
         stat("Unpinned images", "short", "sum(shoal_operator_unpinned_images)",
              "Images in use that pinImages could not pin."),
-        graph("Steps done", "ops", [
+        graph("Completed steps", "ops", [
             ("sum by (step) (rate(shoal_operator_steps_total[$__rate_interval]))", "{{step}}")],
               "Pods made, members taken in, nodes drained: what changes clusters."),
-        graph("Steps that wait, by gate", "short", [
+        graph("Waiting steps by gate", "short", [
             ("sum by (kind, gate) (shoal_operator_waiting_steps)", "{{kind}} {{gate}}")],
             "The object's status.plan says what was found at each gate.",
             stacked=True),
     ]),
-    ("Whether it is well", [
-        graph("Looks", "ops", [
+    ("Health", [
+        graph("Reconciles", "ops", [
             ("sum by (kind) (rate(shoal_operator_reconciles_total[$__rate_interval]))",
-             "{{kind}}")], "Objects looked at with nothing against them."),
+             "{{kind}}")], "Successful reconciles."),
         graph("Failures", "ops", [
             ("sum by (kind) (rate(shoal_operator_failures_total[$__rate_interval]))",
              "{{kind}}"),
             ("sum by (kind) (rate(shoal_operator_unreadable_objects_total[$__rate_interval]))",
              "{{kind}} unreadable")],
-              "Looks that failed and are repeated, and objects that cannot be read."),
+              "Failed reconciles, which are retried, and unreadable objects."),
         graph("Writes to the API server", "ops", [
             ("sum(rate(shoal_operator_writes_total[$__rate_interval]))", "writes")],
             "A cluster that is as wanted causes none."),
-        graph("Longest look under way", "s", [
+        graph("Longest running reconcile", "s", [
             ("max by (kind) ((time() - shoal_operator_reconcile_started_timestamp_seconds) "
              "* (shoal_operator_reconcile_started_timestamp_seconds > bool 0))", "{{kind}}")],
-            "Of the oldest look of each kind; it is a matter of moments."),
-        graph("Processor", "percentunit", [
+            "Per kind; normally a few seconds at most."),
+        graph("CPU", "percentunit", [
             ("rate(process_cpu_seconds_total[$__rate_interval]) "
              "* on (instance) group_left (version) shoal_operator_info",
              "{{instance}} {{version}}")],
-            "Of each operator; one is a whole processor."),
+            "Per operator; 100 % is one core."),
         graph("Memory", "bytes", [
             ("process_resident_memory_bytes * on (instance) group_left (version) "
              "shoal_operator_info", "{{instance}} {{version}}")],

@@ -28,7 +28,8 @@ fn metrics_pass_promtool_and_cover_dashboards_and_alerts() {
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
-    for target in ["/o/5000/small", "/o/3000000/large"] {
+    // The series of uncached responses appear with the first one.
+    for target in ["/o/5000/small", "/o/3000000/large", "/o/100/uncached?cc=no-store"] {
         for node in [0, 1, 0] {
             assert_eq!(cluster.edge(node).get(target).unwrap().head.status, 200);
         }

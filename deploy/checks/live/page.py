@@ -10,6 +10,8 @@ COLOURS = ["#3778c2", "#e07b39", "#3a9a5b", "#b54fb0", "#c9a227", "#d64550", "#3
 WIDTH, HEIGHT = 560, 170
 LEFT, BOTTOM, TOP = 58, 20, 8
 LEGENDS_MAX = 12
+# A stat has no data if its last value lies before this share of the run.
+CURRENT_FROM = 0.97
 
 HEAD = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Shoal's dashboards</title>
 <style>
@@ -148,7 +150,7 @@ def chart(panel, answers, begin, span):
 def stat(panel, answers, begin, span):
     defaults = panel["fieldConfig"]["defaults"]
     lines = lines_of(panel, answers)
-    if not lines or not lines[0][1]:
+    if not lines or max(lines[0][1], default=0) < begin + span * CURRENT_FROM:
         return '<div class="empty">No data</div>'
     values = lines[0][1]
     last = values[max(values)]

@@ -14,9 +14,9 @@ POINTS = 240
 # Long enough for two scrapes on a busy machine.
 RATE_INTERVAL = "15s"
 ZERO = {
-    ("operator", "Processor", "{{instance}} {{version}}"):
+    ("operator", "CPU", "{{instance}} {{version}}"):
         "whole seconds are counted, and an operator that faults end again and again seldom uses one",
-    ("super-nodes", "Slots to be cleared", "{{pod}}"):
+    ("super-nodes", "Cleanup backlog", "{{pod}}"):
         "a slot of some thousand holdings is cleared within a second, between two scrapes",
     ("super-nodes", "Snapshots", "{{pod}} received"):
         "a log of some minutes is not compacted, so that the log itself is enough for a lost disk; "

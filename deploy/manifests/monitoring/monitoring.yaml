@@ -64,6 +64,10 @@ spec:
   groups:
   - name: shoal.records
     rules:
+    - expr: |
+        up{job="shoal", cluster!=""}
+          or (up and on (job, instance, pod) (shoal_mode or last_over_time(shoal:member_up[1h])))
+      record: shoal:member_up
     - expr: sum by (namespace, cluster, tier) (rate(shoal_edge_requests_total[5m]))
       record: shoal:edge_requests:rate5m
     - expr: sum by (namespace, cluster, tier) (rate(shoal_edge_response_bytes_total[5m]))
@@ -72,11 +76,14 @@ spec:
       record: shoal:origin_bytes:rate5m
     - expr: |
         1 - shoal:origin_bytes:rate5m
-          / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m) > 0)
+          / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0)
       record: shoal:offload:ratio5m
     - expr: |
-        1 - sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m]))
-          / (sum by (namespace, cluster) (shoal:edge_requests:rate5m) > 0)
+        1 - (sum by (namespace, cluster) (rate(shoal_edge_server_errors_total[5m]))
+              > sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m]))
+            or sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m])))
+          / ((sum by (namespace, cluster) (rate(shoal_site_requests_total[5m]))
+            or sum by (namespace, cluster) (shoal:edge_requests:rate5m)) > 0)
       record: shoal:request_offload:ratio5m
     - expr: sum by (namespace, cluster, site) (rate(shoal_site_response_bytes_total[5m]))
       record: shoal:site_response_bytes:rate5m
@@ -95,6 +102,28 @@ spec:
         histogram_quantile(0.99,
           sum by (namespace, cluster, pod, le) (rate(shoal_index_sync_seconds_bucket[5m])))
       record: shoal:index_sync_seconds:p99_5m
+  - name: shoal.scrapes
+    rules:
+    - alert: ShoalClusterNotScraped
+      annotations:
+        description: All members are down or unreachable, so no other alert can fire
+          for them.
+        summary: Prometheus reaches no member of {{ $labels.cluster }}
+      expr: |
+        count by (namespace, cluster) (last_over_time(shoal:member_up[1h]))
+          unless on (namespace, cluster) shoal:member_up == 1
+      for: 2m
+      labels:
+        severity: critical
+    - alert: ShoalMemberNotScraped
+      annotations:
+        description: The member is down, or its admin listener {{ $labels.instance }}
+          is unreachable.
+        summary: Prometheus does not reach {{ $labels.pod }} of {{ $labels.cluster }}
+      expr: shoal:member_up == 0 and on (namespace, cluster) shoal:member_up == 1
+      for: 5m
+      labels:
+        severity: warning
   - name: shoal.clients
     rules:
     - alert: ShoalErrors
@@ -213,6 +242,7 @@ spec:
       expr: |
         max by (namespace, cluster) (shoal_selection_voters)
           < max by (namespace, cluster) (shoal_selection_wanted)
+        unless max by (namespace, cluster) (sum without (state) (shoal_index_members)) == 1
       for: 10m
       labels:
         severity: warning
@@ -244,9 +274,10 @@ spec:
         severity: warning
     - alert: ShoalCertificateEnding
       annotations:
-        description: That for {{ $labels.certificate }} ends in {{ $value | humanizeDuration
-          }}.
-        summary: A certificate of {{ $labels.pod }} ends soon and was not renewed
+        description: Replace its {{ $labels.certificate }} certificate{{ if gt $value
+          0.0 }} within {{ $value | humanizeDuration }}{{ end }}.
+        summary: A certificate of {{ $labels.pod }} {{ if gt $value 0.0 }}expires soon{{
+          else }}has expired{{ end }}
       expr: |
         (shoal_certificate_not_after_timestamp_seconds - time()
           < 0.2 * (shoal_certificate_not_after_timestamp_seconds
@@ -655,7 +686,7 @@ data:
       {
        "id": 4,
        "type": "timeseries",
-       "title": "First byte, 99 of 100",
+       "title": "Time to first byte, p99",
        "description": "One request in a hundred waits longer than this for its response head.",
        "fieldConfig": {
         "defaults": {
@@ -876,7 +907,7 @@ data:
       {
        "id": 9,
        "type": "timeseries",
-       "title": "Budget taken",
+       "title": "Store usage",
        "description": "A store that is in use is full. It is never above its budget.",
        "fieldConfig": {
         "defaults": {
@@ -928,7 +959,7 @@ data:
       {
        "id": 10,
        "type": "timeseries",
-       "title": "Memory tier",
+       "title": "Memory cache",
        "description": "Bytes of hot chunks in memory.",
        "fieldConfig": {
         "defaults": {
@@ -1032,7 +1063,7 @@ data:
       {
        "id": 12,
        "type": "timeseries",
-       "title": "Pin quota taken",
+       "title": "Pin quota usage",
        "description": "The share of store.pin_percent in use. A full node takes no more pinned objects.",
        "fieldConfig": {
         "defaults": {
@@ -1249,8 +1280,8 @@ data:
       {
        "id": 16,
        "type": "timeseries",
-       "title": "Came in and stayed",
-       "description": "Admitted: used again while it was new, so that it stays. All others leave soon: few admitted of many that came in is a load of things asked for once.",
+       "title": "Objects stored and admitted",
+       "description": "Admitted objects were requested again soon, and are kept longer. A low share means that most objects are requested only once.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -1288,7 +1319,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum by (namespace, cluster, pod) (rate(shoal_store_objects_stored_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}[$__rate_interval]))",
-         "legendFormat": "{{pod}} came in"
+         "legendFormat": "{{pod}} stored"
         },
         {
          "refId": "B",
@@ -1362,7 +1393,7 @@ data:
       {
        "id": 18,
        "type": "timeseries",
-       "title": "Still to be given away",
+       "title": "Drain backlog",
        "description": "Objects of a node that drains; it may be stopped at zero.",
        "fieldConfig": {
         "defaults": {
@@ -1414,7 +1445,7 @@ data:
       {
        "id": 19,
        "type": "timeseries",
-       "title": "Copies made again",
+       "title": "Repaired objects",
        "description": "After a node was lost: objects that only this one had left, and that another took.",
        "fieldConfig": {
         "defaults": {
@@ -1466,7 +1497,7 @@ data:
       {
        "id": 20,
        "type": "timeseries",
-       "title": "Bytes of such copies",
+       "title": "Repair traffic",
        "description": "Peers fetch them from this node, beside what clients ask for.",
        "fieldConfig": {
         "defaults": {
@@ -1570,7 +1601,7 @@ data:
       {
        "id": 22,
        "type": "timeseries",
-       "title": "Disk takes writes",
+       "title": "Disk writable",
        "description": "Without that nothing is stored, and responses pass through.",
        "fieldConfig": {
         "defaults": {
@@ -1622,7 +1653,7 @@ data:
       {
        "id": 23,
        "type": "timeseries",
-       "title": "Access lines lost",
+       "title": "Dropped access log lines",
        "description": "Where an access log is written and its disk is too slow.",
        "fieldConfig": {
         "defaults": {
@@ -1791,7 +1822,7 @@ data:
       {
        "id": 27,
        "type": "timeseries",
-       "title": "Purges remembered",
+       "title": "Active purge fences",
        "description": "Those that still concern what is stored.",
        "fieldConfig": {
         "defaults": {
@@ -1843,8 +1874,8 @@ data:
       {
        "id": 28,
        "type": "timeseries",
-       "title": "Processor",
-       "description": "One is a whole processor.",
+       "title": "CPU",
+       "description": "100 % is one core.",
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
@@ -2051,8 +2082,8 @@ data:
       {
        "id": 32,
        "type": "timeseries",
-       "title": "Certificates end in",
-       "description": "Saws are right: they are replaced when two thirds of their time are over.",
+       "title": "Time to certificate expiry",
+       "description": "The operator renews members' certificates after two thirds of their validity.",
        "fieldConfig": {
         "defaults": {
          "unit": "s",
@@ -2103,7 +2134,7 @@ data:
       {
        "id": 33,
        "type": "timeseries",
-       "title": "Sessions begun and modes changed",
+       "title": "Session starts and mode changes",
        "description": "Many of either: a node loses the super-nodes again and again.",
        "fieldConfig": {
         "defaults": {
@@ -2238,7 +2269,7 @@ data:
       {
        "id": 1,
        "type": "row",
-       "title": "What it does",
+       "title": "Activity",
        "collapsed": false,
        "gridPos": {
         "x": 0,
@@ -2251,11 +2282,23 @@ data:
       {
        "id": 2,
        "type": "stat",
-       "title": "Leading",
+       "title": "Leaders",
        "description": "Operators that act: one.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -2279,11 +2322,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -2297,7 +2340,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(shoal_operator_leading)",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -2310,11 +2355,23 @@ data:
       {
        "id": 3,
        "type": "stat",
-       "title": "Definitions",
-       "description": "Whether the API server has all of Shoal's definitions.",
+       "title": "CRDs installed",
+       "description": "Whether the API server has all of Shoal's CRDs.",
        "fieldConfig": {
         "defaults": {
          "unit": "bool",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -2334,11 +2391,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -2352,7 +2409,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "min(shoal_operator_definitions_present)",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -2370,6 +2429,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -2385,11 +2456,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -2403,7 +2474,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(shoal_operator_waiting_steps)",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -2416,11 +2489,23 @@ data:
       {
        "id": 5,
        "type": "stat",
-       "title": "Certificates in a day",
+       "title": "Certificates issued, 24 h",
        "description": "Certificates issued to members.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -2436,11 +2521,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -2454,7 +2539,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(increase(shoal_operator_certificates_issued_total[1d]))",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -2472,6 +2559,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -2487,11 +2586,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -2505,7 +2604,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(shoal_operator_unpinned_images)",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -2518,7 +2619,7 @@ data:
       {
        "id": 7,
        "type": "timeseries",
-       "title": "Steps done",
+       "title": "Completed steps",
        "description": "Pods made, members taken in, nodes drained: what changes clusters.",
        "fieldConfig": {
         "defaults": {
@@ -2570,7 +2671,7 @@ data:
       {
        "id": 8,
        "type": "timeseries",
-       "title": "Steps that wait, by gate",
+       "title": "Waiting steps by gate",
        "description": "The object's status.plan says what was found at each gate.",
        "fieldConfig": {
         "defaults": {
@@ -2622,7 +2723,7 @@ data:
       {
        "id": 9,
        "type": "row",
-       "title": "Whether it is well",
+       "title": "Health",
        "collapsed": false,
        "gridPos": {
         "x": 0,
@@ -2635,8 +2736,8 @@ data:
       {
        "id": 10,
        "type": "timeseries",
-       "title": "Looks",
-       "description": "Objects looked at with nothing against them.",
+       "title": "Reconciles",
+       "description": "Successful reconciles.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -2688,7 +2789,7 @@ data:
        "id": 11,
        "type": "timeseries",
        "title": "Failures",
-       "description": "Looks that failed and are repeated, and objects that cannot be read.",
+       "description": "Failed reconciles, which are retried, and unreadable objects.",
        "fieldConfig": {
         "defaults": {
          "unit": "ops",
@@ -2800,8 +2901,8 @@ data:
       {
        "id": 13,
        "type": "timeseries",
-       "title": "Longest look under way",
-       "description": "Of the oldest look of each kind; it is a matter of moments.",
+       "title": "Longest running reconcile",
+       "description": "Per kind; normally a few seconds at most.",
        "fieldConfig": {
         "defaults": {
          "unit": "s",
@@ -2852,8 +2953,8 @@ data:
       {
        "id": 14,
        "type": "timeseries",
-       "title": "Processor",
-       "description": "Of each operator; one is a whole processor.",
+       "title": "CPU",
+       "description": "Per operator; 100 % is one core.",
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
@@ -3066,7 +3167,7 @@ data:
       {
        "id": 1,
        "type": "row",
-       "title": "Is it saving money",
+       "title": "Health",
        "collapsed": false,
        "gridPos": {
         "x": 0,
@@ -3079,31 +3180,33 @@ data:
       {
        "id": 2,
        "type": "stat",
-       "title": "Offload, bytes",
-       "description": "Share of the delivered bytes that did not come from origins.",
-       "links": [
-        {
-         "title": "More on sites",
-         "url": "/d/shoal-sites?${__url_time_range}&${__all_variables}"
-        }
-       ],
+       "title": "Alerts",
+       "description": "Firing warnings and critical alerts. No data unless deploy/alerts.yaml is loaded.",
        "fieldConfig": {
         "defaults": {
-         "unit": "percentunit",
+         "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "red",
+            "color": "green",
             "value": null
            },
            {
-            "color": "orange",
-            "value": 0.5
-           },
-           {
-            "color": "green",
-            "value": 0.8
+            "color": "red",
+            "value": 1
            }
           ]
          }
@@ -3113,11 +3216,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3130,45 +3233,49 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "1 - sum(rate(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) / (sum(rate(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > 0)",
-         "legendFormat": "__auto"
+         "expr": "sum(ALERTS{alertname=~\"Shoal.+\", alertstate=\"firing\", severity!=\"info\", namespace=~\"$namespace\"}) or 0 * count(shoal:member_up{namespace=~\"$namespace\", cluster=~\"$cluster\"} == 1)",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
         "x": 0,
         "y": 1,
-        "w": 6,
+        "w": 8,
         "h": 4
        }
       },
       {
        "id": 3,
        "type": "stat",
-       "title": "Offload, requests",
-       "description": "Share of the clients' requests that caused none to an origin.",
-       "links": [
-        {
-         "title": "More on sites",
-         "url": "/d/shoal-sites?${__url_time_range}&${__all_variables}"
-        }
-       ],
+       "title": "Members not scraped",
+       "description": "Members that Prometheus does not reach. All other panels lack their figures.",
        "fieldConfig": {
         "defaults": {
-         "unit": "percentunit",
+         "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
            {
-            "color": "red",
+            "color": "green",
             "value": null
            },
            {
-            "color": "orange",
-            "value": 0.5
-           },
-           {
-            "color": "green",
-            "value": 0.8
+            "color": "red",
+            "value": 1
            }
           ]
          }
@@ -3178,11 +3285,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3195,436 +3302,23 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "1 - sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) / (sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > 0)",
-         "legendFormat": "__auto"
+         "expr": "sum(1 - shoal:member_up{namespace=~\"$namespace\", cluster=~\"$cluster\"})",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 6,
+        "x": 8,
         "y": 1,
-        "w": 6,
+        "w": 8,
         "h": 4
        }
       },
       {
        "id": 4,
        "type": "stat",
-       "title": "Saved in this time",
-       "description": "Bytes that origins did not have to send, in the time that the dashboard shows. Below zero: more was fetched than delivered, as by prefetches.",
-       "fieldConfig": {
-        "defaults": {
-         "unit": "bytes",
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "green",
-            "value": null
-           }
-          ]
-         }
-        },
-        "overrides": []
-       },
-       "options": {
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "colorMode": "value",
-        "graphMode": "area"
-       },
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum(increase(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range])) - sum(increase(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range]))",
-         "legendFormat": "__auto"
-        }
-       ],
-       "gridPos": {
-        "x": 12,
-        "y": 1,
-        "w": 6,
-        "h": 4
-       }
-      },
-      {
-       "id": 5,
-       "type": "stat",
-       "title": "Would be saved by larger stores",
-       "description": "Bytes of lookups that would have hit with half as large a budget again.",
-       "fieldConfig": {
-        "defaults": {
-         "unit": "binBps",
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "text",
-            "value": null
-           }
-          ]
-         }
-        },
-        "overrides": []
-       },
-       "options": {
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "colorMode": "value",
-        "graphMode": "area"
-       },
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum(rate(shoal_store_ghost_hit_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
-         "legendFormat": "__auto"
-        }
-       ],
-       "gridPos": {
-        "x": 18,
-        "y": 1,
-        "w": 6,
-        "h": 4
-       }
-      },
-      {
-       "id": 6,
-       "type": "row",
-       "title": "Is it fast",
-       "collapsed": false,
-       "gridPos": {
-        "x": 0,
-        "y": 5,
-        "w": 24,
-        "h": 1
-       },
-       "panels": []
-      },
-      {
-       "id": 7,
-       "type": "stat",
-       "title": "First byte, half",
-       "description": "Half of the requests wait no longer for their response head.",
-       "links": [
-        {
-         "title": "More on nodes",
-         "url": "/d/shoal-nodes?${__url_time_range}&${__all_variables}"
-        }
-       ],
-       "fieldConfig": {
-        "defaults": {
-         "unit": "s",
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "green",
-            "value": null
-           },
-           {
-            "color": "orange",
-            "value": 0.1
-           },
-           {
-            "color": "red",
-            "value": 1
-           }
-          ]
-         }
-        },
-        "overrides": []
-       },
-       "options": {
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "colorMode": "value",
-        "graphMode": "area"
-       },
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.5, sum by (le) (rate(shoal_edge_first_byte_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
-         "legendFormat": "__auto"
-        }
-       ],
-       "gridPos": {
-        "x": 0,
-        "y": 6,
-        "w": 6,
-        "h": 4
-       }
-      },
-      {
-       "id": 8,
-       "type": "stat",
-       "title": "First byte, 99 of 100",
-       "description": "One request in a hundred waits longer. ShoalSlowFirstByte fires above a second.",
-       "links": [
-        {
-         "title": "More on nodes",
-         "url": "/d/shoal-nodes?${__url_time_range}&${__all_variables}"
-        }
-       ],
-       "fieldConfig": {
-        "defaults": {
-         "unit": "s",
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "green",
-            "value": null
-           },
-           {
-            "color": "orange",
-            "value": 0.5
-           },
-           {
-            "color": "red",
-            "value": 1
-           }
-          ]
-         }
-        },
-        "overrides": []
-       },
-       "options": {
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "colorMode": "value",
-        "graphMode": "area"
-       },
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "histogram_quantile(0.99, sum by (le) (rate(shoal_edge_first_byte_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
-         "legendFormat": "__auto"
-        }
-       ],
-       "gridPos": {
-        "x": 6,
-        "y": 6,
-        "w": 6,
-        "h": 4
-       }
-      },
-      {
-       "id": 9,
-       "type": "stat",
-       "title": "Requests",
-       "description": "Of clients.",
-       "fieldConfig": {
-        "defaults": {
-         "unit": "reqps",
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "text",
-            "value": null
-           }
-          ]
-         }
-        },
-        "overrides": []
-       },
-       "options": {
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "colorMode": "value",
-        "graphMode": "area"
-       },
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
-         "legendFormat": "__auto"
-        }
-       ],
-       "gridPos": {
-        "x": 12,
-        "y": 6,
-        "w": 6,
-        "h": 4
-       }
-      },
-      {
-       "id": 10,
-       "type": "stat",
-       "title": "Delivered",
-       "description": "Body bytes to clients.",
-       "fieldConfig": {
-        "defaults": {
-         "unit": "binBps",
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "text",
-            "value": null
-           }
-          ]
-         }
-        },
-        "overrides": []
-       },
-       "options": {
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "colorMode": "value",
-        "graphMode": "area"
-       },
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum(rate(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
-         "legendFormat": "__auto"
-        }
-       ],
-       "gridPos": {
-        "x": 18,
-        "y": 6,
-        "w": 6,
-        "h": 4
-       }
-      },
-      {
-       "id": 11,
-       "type": "row",
-       "title": "Is it healthy",
-       "collapsed": false,
-       "gridPos": {
-        "x": 0,
-        "y": 10,
-        "w": 24,
-        "h": 1
-       },
-       "panels": []
-      },
-      {
-       "id": 12,
-       "type": "stat",
-       "title": "Alerts",
-       "description": "Shoal's alerts that fire now, but for those that only inform. Each has a runbook.",
-       "fieldConfig": {
-        "defaults": {
-         "unit": "short",
-         "thresholds": {
-          "mode": "absolute",
-          "steps": [
-           {
-            "color": "green",
-            "value": null
-           },
-           {
-            "color": "red",
-            "value": 1
-           }
-          ]
-         }
-        },
-        "overrides": []
-       },
-       "options": {
-        "reduceOptions": {
-         "calcs": [
-          "lastNotNull"
-         ]
-        },
-        "colorMode": "value",
-        "graphMode": "area"
-       },
-       "datasource": {
-        "type": "prometheus",
-        "uid": "${datasource}"
-       },
-       "targets": [
-        {
-         "refId": "A",
-         "datasource": {
-          "type": "prometheus",
-          "uid": "${datasource}"
-         },
-         "expr": "sum(ALERTS{alertname=~\"Shoal.+\", alertstate=\"firing\", severity!=\"info\", namespace=~\"$namespace\"}) or vector(0)",
-         "legendFormat": "__auto"
-        }
-       ],
-       "gridPos": {
-        "x": 0,
-        "y": 11,
-        "w": 6,
-        "h": 4
-       }
-      },
-      {
-       "id": 13,
-       "type": "stat",
-       "title": "Errors",
+       "title": "Error rate",
        "description": "Share of the requests that got a status of 500 or more, from Shoal or an origin.",
        "links": [
         {
@@ -3635,6 +3329,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -3658,11 +3364,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3676,20 +3382,22 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) / (sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > 0)",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 6,
-        "y": 11,
-        "w": 6,
+        "x": 16,
+        "y": 1,
+        "w": 8,
         "h": 4
        }
       },
       {
-       "id": 14,
+       "id": 5,
        "type": "stat",
-       "title": "Failing origins",
+       "title": "Origin error rate",
        "description": "Share of the requests to origins that failed or got a status of 500 or more.",
        "links": [
         {
@@ -3700,6 +3408,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -3723,11 +3443,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3741,21 +3461,23 @@ data:
           "uid": "${datasource}"
          },
          "expr": "(sum(rate(shoal_origin_failures_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) + sum(rate(shoal_origin_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / (sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > 0)",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 12,
-        "y": 11,
-        "w": 6,
+        "x": 0,
+        "y": 5,
+        "w": 8,
         "h": 4
        }
       },
       {
-       "id": 15,
+       "id": 6,
        "type": "stat",
        "title": "Clusters without a leader",
-       "description": "Purges and new fills wait where nobody leads.",
+       "description": "Purges wait while a cluster has no leader.",
        "links": [
         {
          "title": "More on super-nodes",
@@ -3765,6 +3487,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -3784,11 +3518,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3801,21 +3535,23 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "count(sum by (namespace, cluster) (shoal_index_leader{namespace=~\"$namespace\", cluster=~\"$cluster\"}) == 0) or vector(0)",
-         "legendFormat": "__auto"
+         "expr": "sum(sum by (namespace, cluster) (shoal_index_leader{namespace=~\"$namespace\", cluster=~\"$cluster\"}) == bool 0)",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 18,
-        "y": 11,
-        "w": 6,
+        "x": 8,
+        "y": 5,
+        "w": 8,
         "h": 4
        }
       },
       {
-       "id": 16,
+       "id": 7,
        "type": "stat",
-       "title": "Nodes without the tier",
+       "title": "Nodes in pure mode",
        "description": "Nodes that reach no super-node.",
        "links": [
         {
@@ -3826,6 +3562,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -3845,11 +3593,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3863,24 +3611,38 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(shoal_mode{namespace=~\"$namespace\", cluster=~\"$cluster\", mode=\"pure\"})",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 0,
-        "y": 15,
-        "w": 6,
+        "x": 16,
+        "y": 5,
+        "w": 8,
         "h": 4
        }
       },
       {
-       "id": 17,
+       "id": 8,
        "type": "stat",
        "title": "Members lost",
-       "description": "Down, and not left in order.",
+       "description": "Down without a graceful stop.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -3900,11 +3662,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3918,18 +3680,20 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(max by (namespace, cluster) (shoal_index_members{namespace=~\"$namespace\", cluster=~\"$cluster\", state=\"down\"}))",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 6,
-        "y": 15,
-        "w": 6,
+        "x": 0,
+        "y": 9,
+        "w": 8,
         "h": 4
        }
       },
       {
-       "id": 18,
+       "id": 9,
        "type": "stat",
        "title": "Fullest disk",
        "description": "Of all members' data.",
@@ -3942,6 +3706,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -3965,11 +3741,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -3983,24 +3759,38 @@ data:
           "uid": "${datasource}"
          },
          "expr": "1 - min(shoal_disk_free_bytes{namespace=~\"$namespace\", cluster=~\"$cluster\"} / (shoal_disk_size_bytes{namespace=~\"$namespace\", cluster=~\"$cluster\"} > 0))",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 12,
-        "y": 15,
-        "w": 6,
+        "x": 8,
+        "y": 9,
+        "w": 8,
         "h": 4
        }
       },
       {
-       "id": 19,
+       "id": 10,
        "type": "stat",
-       "title": "Next certificate ends in",
-       "description": "Of those that members and the edge show; it is replaced long before.",
+       "title": "Next certificate expiry",
+       "description": "Of all members and sites. Negative if a certificate has expired.",
        "fieldConfig": {
         "defaults": {
          "unit": "s",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -4024,11 +3814,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -4042,33 +3832,637 @@ data:
           "uid": "${datasource}"
          },
          "expr": "min(shoal_certificate_not_after_timestamp_seconds{namespace=~\"$namespace\", cluster=~\"$cluster\"}) - time()",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
-        "x": 18,
-        "y": 15,
-        "w": 6,
+        "x": 16,
+        "y": 9,
+        "w": 8,
         "h": 4
        }
       },
       {
-       "id": 20,
+       "id": 11,
        "type": "row",
-       "title": "Where the bytes come from",
+       "title": "Offload",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 19,
+        "y": 13,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
+       "id": 12,
+       "type": "stat",
+       "title": "Offload, bytes",
+       "description": "Share of the delivered bytes that did not come from origins.",
+       "links": [
+        {
+         "title": "More on sites",
+         "url": "/d/shoal-sites?${__url_time_range}&${__all_variables}"
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "red",
+            "value": null
+           },
+           {
+            "color": "orange",
+            "value": 0.5
+           },
+           {
+            "color": "green",
+            "value": 0.8
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "clamp_min(1 - sum(rate(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) / (sum(rate(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", tier!=\"edge\"}[$__rate_interval])) > 0), 0)",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 14,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 13,
+       "type": "stat",
+       "title": "Offload, requests",
+       "description": "Share of the requests served without the origin. Validations and 5xx lower it.",
+       "links": [
+        {
+         "title": "More on sites",
+         "url": "/d/shoal-sites?${__url_time_range}&${__all_variables}"
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "red",
+            "value": null
+           },
+           {
+            "color": "orange",
+            "value": 0.5
+           },
+           {
+            "color": "green",
+            "value": 0.8
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 6,
+        "y": 14,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 14,
+       "type": "stat",
+       "title": "Origin traffic saved",
+       "description": "Bytes that origins did not have to send, in the time that the dashboard shows. Below zero: more was fetched than delivered, as by prefetches.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "bytes",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "green",
+            "value": null
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(increase(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range])) - sum(increase(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range]))",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 12,
+        "y": 14,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 15,
+       "type": "stat",
+       "title": "Potential savings with 50 % more disk",
+       "description": "Bytes of lookups that would have hit with half as large a budget again.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "binBps",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_store_ghost_hit_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 18,
+        "y": 14,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 16,
+       "type": "row",
+       "title": "Latency and traffic",
+       "collapsed": false,
+       "gridPos": {
+        "x": 0,
+        "y": 18,
+        "w": 24,
+        "h": 1
+       },
+       "panels": []
+      },
+      {
+       "id": 17,
+       "type": "stat",
+       "title": "Time to first byte, p50",
+       "description": "Half of the requests wait no longer for their response head.",
+       "links": [
+        {
+         "title": "More on nodes",
+         "url": "/d/shoal-nodes?${__url_time_range}&${__all_variables}"
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "green",
+            "value": null
+           },
+           {
+            "color": "orange",
+            "value": 0.1
+           },
+           {
+            "color": "red",
+            "value": 1
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "histogram_quantile(0.5, sum by (le) (rate(shoal_edge_first_byte_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 19,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 18,
+       "type": "stat",
+       "title": "Time to first byte, p99",
+       "description": "One request in a hundred waits longer. ShoalSlowFirstByte fires above a second.",
+       "links": [
+        {
+         "title": "More on nodes",
+         "url": "/d/shoal-nodes?${__url_time_range}&${__all_variables}"
+        }
+       ],
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "green",
+            "value": null
+           },
+           {
+            "color": "orange",
+            "value": 0.5
+           },
+           {
+            "color": "red",
+            "value": 1
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "histogram_quantile(0.99, sum by (le) (rate(shoal_edge_first_byte_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 6,
+        "y": 19,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 19,
+       "type": "stat",
+       "title": "Requests",
+       "description": "Of clients.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "reqps",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 12,
+        "y": 19,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
+       "id": 20,
+       "type": "stat",
+       "title": "Delivered",
+       "description": "Body bytes to clients.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "binBps",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
+         "thresholds": {
+          "mode": "absolute",
+          "steps": [
+           {
+            "color": "text",
+            "value": null
+           }
+          ]
+         }
+        },
+        "overrides": []
+       },
+       "options": {
+        "reduceOptions": {
+         "calcs": [
+          "last"
+         ]
+        },
+        "colorMode": "value",
+        "graphMode": "none"
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum(rate(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
+        }
+       ],
+       "gridPos": {
+        "x": 18,
+        "y": 19,
+        "w": 6,
+        "h": 4
+       }
+      },
+      {
        "id": 21,
+       "type": "row",
+       "title": "Sources",
+       "collapsed": false,
+       "gridPos": {
+        "x": 0,
+        "y": 23,
+        "w": 24,
+        "h": 1
+       },
+       "panels": []
+      },
+      {
+       "id": 22,
        "type": "timeseries",
-       "title": "Delivered by tier",
+       "title": "Delivered by source",
        "description": "Memory and disk: this node had it. Peer: another node had it, or is fetching it. Pass: not cached. Edge: errors and 304s, made here.",
        "fieldConfig": {
         "defaults": {
@@ -4112,16 +4506,16 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 20,
+        "y": 24,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 22,
+       "id": 23,
        "type": "timeseries",
-       "title": "Requests by tier",
-       "description": "By the tier that answered.",
+       "title": "Requests by source",
+       "description": "By the source of the response.",
        "fieldConfig": {
         "defaults": {
          "unit": "reqps",
@@ -4164,13 +4558,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 20,
+        "y": 24,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 23,
+       "id": 24,
        "type": "timeseries",
        "title": "Offload over time",
        "description": "It falls when new objects are asked for, and stays low when stores are too small.",
@@ -4211,7 +4605,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "1 - sum(rate(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) / (sum(rate(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > 0)",
+         "expr": "clamp_min(1 - sum(rate(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) / (sum(rate(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", tier!=\"edge\"}[$__rate_interval])) > 0), 0)",
          "legendFormat": "bytes"
         },
         {
@@ -4220,19 +4614,19 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "1 - sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) / (sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > 0)",
+         "expr": "clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
          "legendFormat": "requests"
         }
        ],
        "gridPos": {
         "x": 0,
-        "y": 28,
+        "y": 32,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 24,
+       "id": 25,
        "type": "timeseries",
        "title": "From origins and to clients",
        "description": "The space between the two lines is what Shoal saves.",
@@ -4287,28 +4681,28 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 28,
+        "y": 32,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 25,
+       "id": 26,
        "type": "row",
-       "title": "How long clients wait",
+       "title": "Latency",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 36,
+        "y": 40,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 26,
+       "id": 27,
        "type": "timeseries",
-       "title": "First byte",
+       "title": "Time to first byte",
        "description": "From a request's arrival to its response head.",
        "fieldConfig": {
         "defaults": {
@@ -4347,7 +4741,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "histogram_quantile(0.5, sum by (le) (rate(shoal_edge_first_byte_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
-         "legendFormat": "half"
+         "legendFormat": "p50"
         },
         {
          "refId": "B",
@@ -4356,7 +4750,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "histogram_quantile(0.95, sum by (le) (rate(shoal_edge_first_byte_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
-         "legendFormat": "19 of 20"
+         "legendFormat": "p95"
         },
         {
          "refId": "C",
@@ -4365,20 +4759,20 @@ data:
           "uid": "${datasource}"
          },
          "expr": "histogram_quantile(0.99, sum by (le) (rate(shoal_edge_first_byte_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
-         "legendFormat": "99 of 100"
+         "legendFormat": "p99"
         }
        ],
        "gridPos": {
         "x": 0,
-        "y": 37,
+        "y": 41,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 27,
+       "id": 28,
        "type": "timeseries",
-       "title": "First byte by tier, 19 of 20",
+       "title": "Time to first byte by source, p95",
        "description": "Origin and pass are the origin's time; memory, disk and peer are Shoal's own.",
        "fieldConfig": {
         "defaults": {
@@ -4422,26 +4816,26 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 37,
+        "y": 41,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 28,
+       "id": 29,
        "type": "row",
-       "title": "What goes wrong",
+       "title": "Errors",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 45,
+        "y": 49,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 29,
+       "id": 30,
        "type": "timeseries",
        "title": "Errors and failures",
        "description": "Failures of origins and members are mostly made good elsewhere: only errors reach clients.",
@@ -4532,15 +4926,15 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 46,
+        "y": 50,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 30,
+       "id": 31,
        "type": "timeseries",
-       "title": "Refused",
+       "title": "Refused calls",
        "description": "Requests of members and control calls that were refused.",
        "fieldConfig": {
         "defaults": {
@@ -4593,13 +4987,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 46,
+        "y": 50,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 31,
+       "id": 32,
        "type": "timeseries",
        "title": "Members",
        "description": "That the super-nodes know.",
@@ -4645,13 +5039,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 54,
+        "y": 58,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 32,
+       "id": 33,
        "type": "timeseries",
        "title": "Versions",
        "description": "Members by version: two of them while an upgrade is under way.",
@@ -4697,7 +5091,7 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 54,
+        "y": 58,
         "w": 12,
         "h": 8
        }
@@ -4833,7 +5227,7 @@ data:
       {
        "id": 1,
        "type": "row",
-       "title": "What each site costs and saves",
+       "title": "Traffic and offload",
        "collapsed": false,
        "gridPos": {
         "x": 0,
@@ -4846,7 +5240,7 @@ data:
       {
        "id": 2,
        "type": "timeseries",
-       "title": "Offload by site",
+       "title": "Byte offload by site",
        "description": "Share of the delivered bytes that did not come from the site's origins: the ten sites that save least.",
        "fieldConfig": {
         "defaults": {
@@ -4885,7 +5279,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "bottomk(10, 1 - sum by (site) (rate(shoal_site_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) / (sum by (site) (rate(shoal_site_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > 0))",
+         "expr": "bottomk(10, clamp_min(1 - sum by (site) (rate(shoal_site_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) / (sum by (site) (rate(shoal_site_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", tier!=\"edge\"}[$__rate_interval])) > 0), 0))",
          "legendFormat": "{{site}}"
         }
        ],
@@ -4898,6 +5292,111 @@ data:
       },
       {
        "id": 3,
+       "type": "timeseries",
+       "title": "Request offload by site",
+       "description": "Share of the requests served without the origin: the ten lowest. Validations and 5xx lower it.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "percentunit",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 5,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "none"
+          }
+         },
+         "min": 0,
+         "max": 1
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "bottomk(10, clamp_min(1 - (sum by (site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class=\"5xx\"}[$__rate_interval])) > sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) or sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]))) / (sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > 0), 0))",
+         "legendFormat": "{{site}}"
+        }
+       ],
+       "gridPos": {
+        "x": 12,
+        "y": 1,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 4,
+       "type": "timeseries",
+       "title": "Top reasons for not caching",
+       "description": "The ten most frequent. `shoal get -v URL` explains a single response.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "reqps",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 25,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "normal"
+          }
+         },
+         "min": 0
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "topk(10, sum by (site, reason) (rate(shoal_uncached_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])))",
+         "legendFormat": "{{site}}: {{reason}}"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 9,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 5,
        "type": "timeseries",
        "title": "From origins by site",
        "description": "Body bytes that origins sent: the ten sites that cost most.",
@@ -4943,13 +5442,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 1,
+        "y": 9,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 4,
+       "id": 6,
        "type": "timeseries",
        "title": "Delivered by site",
        "description": "Body bytes to clients: the ten largest.",
@@ -4995,13 +5494,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 9,
+        "y": 17,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 5,
+       "id": 7,
        "type": "timeseries",
        "title": "Requests by site",
        "description": "Of clients: the ten largest.",
@@ -5047,13 +5546,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 9,
+        "y": 17,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 6,
+       "id": 8,
        "type": "timeseries",
        "title": "Requests to origins by site",
        "description": "The ten largest.",
@@ -5099,15 +5598,15 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 17,
+        "y": 25,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 7,
+       "id": 9,
        "type": "timeseries",
-       "title": "Failing origins by site",
+       "title": "Origin error rate by site",
        "description": "Share of the requests to a site's origins that failed or got a status of 500 or more. ShoalOriginFailing fires above 5 %.",
        "fieldConfig": {
         "defaults": {
@@ -5152,15 +5651,15 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 17,
+        "y": 25,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 8,
+       "id": 10,
        "type": "timeseries",
-       "title": "Requests of these sites by tier",
+       "title": "Requests by source",
        "description": "Choose one site above to see where its answers come from.",
        "fieldConfig": {
         "defaults": {
@@ -5204,13 +5703,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 25,
+        "y": 33,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 9,
+       "id": 11,
        "type": "timeseries",
        "title": "Fills",
        "description": "Objects that are fetched from origins, of all sites; those taken over lost the node that fetched them; not modified means that what was there is still good.",
@@ -5251,7 +5750,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(rate(shoal_fills_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
-         "legendFormat": "begun"
+         "legendFormat": "started"
         },
         {
          "refId": "B",
@@ -5260,7 +5759,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(rate(shoal_fills_resumed_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
-         "legendFormat": "taken over"
+         "legendFormat": "resumed"
         },
         {
          "refId": "C",
@@ -5274,26 +5773,26 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 25,
+        "y": 33,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 10,
+       "id": 12,
        "type": "row",
        "title": "Statuses and stale responses",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 33,
+        "y": 41,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 11,
+       "id": 13,
        "type": "timeseries",
        "title": "Responses to clients by status",
        "description": "Of the selected sites.",
@@ -5339,13 +5838,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 34,
+        "y": 42,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 12,
+       "id": 14,
        "type": "timeseries",
        "title": "Responses from origins by status",
        "description": "A 5xx that clients do not get was replaced by a stale response, or by the response of another origin.",
@@ -5391,13 +5890,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 34,
+        "y": 42,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 13,
+       "id": 15,
        "type": "timeseries",
        "title": "5xx to clients by site",
        "description": "From Shoal or from an origin: the ten sites with the most.",
@@ -5443,13 +5942,13 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 42,
+        "y": 50,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 14,
+       "id": 16,
        "type": "timeseries",
        "title": "Stale responses by reason",
        "description": "origin-error and origin-slow mean that the cache hides an origin's trouble.",
@@ -5495,26 +5994,26 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 42,
+        "y": 50,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 15,
+       "id": 17,
        "type": "row",
        "title": "Limits",
        "collapsed": false,
        "gridPos": {
         "x": 0,
-        "y": 50,
+        "y": 58,
         "w": 24,
         "h": 1
        },
        "panels": []
       },
       {
-       "id": 16,
+       "id": 18,
        "type": "timeseries",
        "title": "429 from origins by site",
        "description": "The ten sites with the most. A budget below the origin's limit avoids them.",
@@ -5560,15 +6059,15 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 51,
+        "y": 59,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 17,
+       "id": 19,
        "type": "timeseries",
-       "title": "Waiting for budgets",
+       "title": "Budget wait time",
        "description": "How long requests waited before they were sent to an origin or refused, of all sites that have a budget.",
        "fieldConfig": {
         "defaults": {
@@ -5621,13 +6120,13 @@ data:
        ],
        "gridPos": {
         "x": 12,
-        "y": 51,
+        "y": 59,
         "w": 12,
         "h": 8
        }
       },
       {
-       "id": 18,
+       "id": 20,
        "type": "timeseries",
        "title": "Refused by Shoal's limits",
        "description": "Requests that were not sent to an origin, of all sites. Clients get a stale copy or 503.",
@@ -5673,7 +6172,7 @@ data:
        ],
        "gridPos": {
         "x": 0,
-        "y": 59,
+        "y": 67,
         "w": 12,
         "h": 8
        }
@@ -5841,10 +6340,22 @@ data:
        "id": 2,
        "type": "stat",
        "title": "Clusters without a leader",
-       "description": "Purges and new fills wait where nobody leads.",
+       "description": "Purges wait while a cluster has no leader.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -5864,11 +6375,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -5881,8 +6392,10 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "count(sum by (namespace, cluster) (shoal_index_leader{namespace=~\"$namespace\", cluster=~\"$cluster\"}) == 0) or vector(0)",
-         "legendFormat": "__auto"
+         "expr": "sum(sum by (namespace, cluster) (shoal_index_leader{namespace=~\"$namespace\", cluster=~\"$cluster\"}) == bool 0)",
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -5895,11 +6408,23 @@ data:
       {
        "id": 3,
        "type": "stat",
-       "title": "Changes of leader",
+       "title": "Leader changes",
        "description": "In the time that the dashboard shows.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -5919,11 +6444,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -5937,7 +6462,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "max(increase(shoal_index_leader_changes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range]))",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -5950,11 +6477,23 @@ data:
       {
        "id": 4,
        "type": "stat",
-       "title": "Slowest sync, 99 of 100",
+       "title": "Slowest log fsync, p99",
        "description": "Purges and publications wait for it. ShoalSlowLog fires above 100 ms.",
        "fieldConfig": {
         "defaults": {
          "unit": "s",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -5978,11 +6517,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -5996,7 +6535,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "max(histogram_quantile(0.99, sum by (le, namespace, cluster, pod) (rate(shoal_index_sync_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}[$__rate_interval]))))",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -6014,6 +6555,18 @@ data:
        "fieldConfig": {
         "defaults": {
          "unit": "short",
+         "mappings": [
+          {
+           "type": "special",
+           "options": {
+            "match": "null+nan",
+            "result": {
+             "text": "No data",
+             "color": "orange"
+            }
+           }
+          }
+         ],
          "thresholds": {
           "mode": "absolute",
           "steps": [
@@ -6033,11 +6586,11 @@ data:
        "options": {
         "reduceOptions": {
          "calcs": [
-          "lastNotNull"
+          "last"
          ]
         },
         "colorMode": "value",
-        "graphMode": "area"
+        "graphMode": "none"
        },
        "datasource": {
         "type": "prometheus",
@@ -6051,7 +6604,9 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum(increase(shoal_index_digest_mismatches_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range]))",
-         "legendFormat": "__auto"
+         "legendFormat": "__auto",
+         "instant": true,
+         "range": false
         }
        ],
        "gridPos": {
@@ -6078,7 +6633,7 @@ data:
        "id": 7,
        "type": "timeseries",
        "title": "Leader",
-       "description": "One a cluster leads; gaps are elections.",
+       "description": "Each cluster has one leader; gaps are elections.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -6233,7 +6788,7 @@ data:
       {
        "id": 10,
        "type": "timeseries",
-       "title": "Behind the first",
+       "title": "Replication lag",
        "description": "Positions that a super-node has still to apply.",
        "fieldConfig": {
         "defaults": {
@@ -6285,7 +6840,7 @@ data:
       {
        "id": 11,
        "type": "timeseries",
-       "title": "Changes of leader",
+       "title": "Leader changes",
        "description": "Seen: by each super-node. Process ended: the leader before did not hand over.",
        "fieldConfig": {
         "defaults": {
@@ -6346,7 +6901,7 @@ data:
       {
        "id": 12,
        "type": "timeseries",
-       "title": "Voters wanted and there",
+       "title": "Desired and current voters",
        "description": "Of a tier that chooses its voters; zero where they are configured.",
        "fieldConfig": {
         "defaults": {
@@ -6385,7 +6940,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "max(shoal_selection_wanted{namespace=~\"$namespace\", cluster=~\"$cluster\"})",
-         "legendFormat": "wanted"
+         "legendFormat": "desired"
         },
         {
          "refId": "B",
@@ -6394,7 +6949,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "max(shoal_selection_voters{namespace=~\"$namespace\", cluster=~\"$cluster\"})",
-         "legendFormat": "there"
+         "legendFormat": "current"
         },
         {
          "refId": "C",
@@ -6481,8 +7036,8 @@ data:
       {
        "id": 15,
        "type": "timeseries",
-       "title": "Commands a batch",
-       "description": "On the leader. Many a batch: the tier is busy, and still writes its log as often.",
+       "title": "Commands per batch",
+       "description": "On the leader. Batches grow with the load.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -6533,7 +7088,7 @@ data:
       {
        "id": 16,
        "type": "timeseries",
-       "title": "Sync of the log, 99 of 100",
+       "title": "Log fsync latency, p99",
        "description": "One write of the log in a hundred takes longer to reach the disk. Purges and publications wait for it.",
        "fieldConfig": {
         "defaults": {
@@ -6585,7 +7140,7 @@ data:
       {
        "id": 17,
        "type": "timeseries",
-       "title": "Pause of applies",
+       "title": "Apply latency",
        "description": "How long a group of entries takes to be applied; the next one waits so long.",
        "fieldConfig": {
         "defaults": {
@@ -6624,7 +7179,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "histogram_quantile(0.99, sum by (le, namespace, cluster, pod) (rate(shoal_index_apply_pause_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}[$__rate_interval])))",
-         "legendFormat": "{{pod}} 99 of 100"
+         "legendFormat": "{{pod}} p99"
         },
         {
          "refId": "B",
@@ -6633,7 +7188,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "shoal_index_apply_pause_max_seconds{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}",
-         "legendFormat": "{{pod}} longest"
+         "legendFormat": "{{pod}} max"
         }
        ],
        "gridPos": {
@@ -6646,7 +7201,7 @@ data:
       {
        "id": 18,
        "type": "timeseries",
-       "title": "Heads",
+       "title": "Indexed objects",
        "description": "Objects that the index knows.",
        "fieldConfig": {
         "defaults": {
@@ -6746,7 +7301,7 @@ data:
           "uid": "${datasource}"
          },
          "expr": "sum by (namespace, cluster, pod) (rate(shoal_index_leases_given_total{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}[$__rate_interval]))",
-         "legendFormat": "{{pod}} given a second"
+         "legendFormat": "{{pod}} granted per second"
         }
        ],
        "gridPos": {
@@ -6820,8 +7375,8 @@ data:
       {
        "id": 21,
        "type": "timeseries",
-       "title": "Slots to be cleared",
-       "description": "Of nodes that are gone.",
+       "title": "Cleanup backlog",
+       "description": "Departed nodes whose holdings are still in the index.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -7300,8 +7855,8 @@ data:
       {
        "id": 5,
        "type": "timeseries",
-       "title": "Chunks that wait for a slot",
-       "description": "A node sends eight at a time. Many that wait at one node: it has what all want, or its line is full.",
+       "title": "Upload queue",
+       "description": "A node sends eight at a time. Many that wait at one node: it has what all want, or its link is saturated.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -7404,7 +7959,7 @@ data:
       {
        "id": 7,
        "type": "timeseries",
-       "title": "Peer bytes a byte of the origin",
+       "title": "Peer bytes per origin byte",
        "description": "How often a byte is handed on after it was fetched once.",
        "fieldConfig": {
         "defaults": {
@@ -7578,7 +8133,7 @@ data:
       {
        "id": 10,
        "type": "timeseries",
-       "title": "Chunks by way",
+       "title": "Chunks by transport",
        "description": "Lanes are faster; gRPC is what is left where a peer has none.",
        "fieldConfig": {
         "defaults": {
@@ -7630,7 +8185,7 @@ data:
       {
        "id": 11,
        "type": "timeseries",
-       "title": "Copies taken",
+       "title": "Copies received",
        "description": "At another node's request: second copies, and those of nodes that drain.",
        "fieldConfig": {
         "defaults": {
