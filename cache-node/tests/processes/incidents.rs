@@ -13,12 +13,13 @@ use crate::common::{
 
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// An origin whose responses are stale at once, and that answers 500 while the flag is set.
-fn start_origin() -> (ScriptedOrigin, Arc<AtomicBool>) {
+/// An origin whose responses have this lifetime, and that answers 500 while the flag is set.
+fn start_origin(max_age_s: u64) -> (ScriptedOrigin, Arc<AtomicBool>) {
     let flag = Arc::new(AtomicBool::new(false));
     let is_failing = Arc::clone(&flag);
     let origin = ScriptedOrigin::start(move |request, out| {
-        let headers = "etag: \"1\"\r\ncache-control: max-age=0, stale-if-error=600\r\n";
+        let headers =
+            format!("etag: \"1\"\r\ncache-control: max-age={max_age_s}, stale-if-error=600\r\n");
         let response = if is_failing.load(Ordering::Relaxed) {
             "HTTP/1.1 500 Error\r\ncontent-length: 0\r\n\r\n".to_owned()
         } else if request.head.contains("if-none-match") {
@@ -50,7 +51,7 @@ fn find_event(cluster: &Cluster, text: &str) -> Option<usize> {
 #[test]
 fn validated_responses_offload_bytes_but_no_requests() {
     let cluster = share_cluster(2);
-    let (origin, _) = start_origin();
+    let (origin, _) = start_origin(0);
     let site = cluster.add_site(origin.url());
     let mut client = site.edge(0);
     let (reported, listed) = until("most bytes come from the cache", DEADLINE, || {
@@ -66,7 +67,7 @@ fn validated_responses_offload_bytes_but_no_requests() {
 #[test]
 fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
     let cluster = share_cluster(2);
-    let (origin, is_failing) = start_origin();
+    let (origin, is_failing) = start_origin(1);
     let site = cluster.add_site(origin.url());
     let (name, mut client) = (site.name(), site.edge(0));
     until("the page is stored", DEADLINE, || {
@@ -75,7 +76,11 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
     });
 
     is_failing.store(true, Ordering::Relaxed);
-    assert_eq!(client.get("/page").unwrap().head.status, 200);
+    let before = origin.requests();
+    until("the page is served stale", DEADLINE, || {
+        assert_eq!(client.get("/page").unwrap().head.status, 200);
+        (origin.requests() > before).then_some(())
+    });
     for target in ["/a", "/b", "/c"] {
         assert_eq!(client.get(target).unwrap().head.status, 500);
     }
@@ -92,7 +97,7 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
     is_failing.store(false, Ordering::Relaxed);
     let recovered = format!("the origin of site {name:?} has recovered");
     until(&recovered, DEADLINE, || {
-        client.get("/page").unwrap();
+        client.get(&format!("/new-{}", origin.requests())).unwrap();
         find_event(&cluster, &recovered)
     });
     assert_eq!(fetch_site(&cluster, name).0["origin_state"], "ok");
@@ -101,7 +106,7 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
 #[test]
 fn the_history_of_the_charts_keeps_the_traffic_of_a_dead_node() {
     let _turn = turn();
-    let (folder, (origin, _)) = (tempfile::tempdir().unwrap(), start_origin());
+    let (folder, (origin, _)) = (tempfile::tempdir().unwrap(), start_origin(60));
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     assert_eq!(cluster.edge(1).get("/page").unwrap().head.status, 200);
     let find_traffic = |member: &str, path: &str| {
