@@ -51,7 +51,7 @@ function showTiles(report, now) {
   // A share of two seconds would jump about.
   const minute = history.filter((one) => one.at > report.at_ms - 60_000).map((one) => one.total);
   const waits = together(minute.map((one) => one.waits));
-  const offload = (name, lately, all) => tile(`Offload of ${name}`, share(lately), `last minute; ${share(all)} in total`);
+  const offload = (name, lately, all) => tile(`Offload of ${name}`, share(lately), `last minute\n${share(all)} in total`);
   // Without any node's figures, the sums are missing, not zero.
   const isKnown = members.some((member) => member.hits);
   const counted = (name, value, more) => (isKnown ? tile(name, value, more) : tile(name, "–", "no node answers"));

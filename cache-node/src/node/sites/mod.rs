@@ -121,7 +121,8 @@ impl SiteKeeper {
         self.update_site_metrics(&served);
         self.current.set(served.sites.clone());
         let revision = table.revision;
-        tracing::info!(revision, count = served.configs.len(), "applied site configuration");
+        let count = served.configs.len();
+        tracing::info!("applied revision {revision} of the sites, {count} in all");
         for notice in &served.notices {
             if state.logged.insert(notice.clone()) {
                 notice.log();
@@ -196,7 +197,7 @@ impl SiteKeeper {
                 tracing::info!(
                     names,
                     revision = reply.revision,
-                    "added the file's sites to the index"
+                    "added the file's sites {names:?} to the index"
                 );
                 true
             }

@@ -177,7 +177,7 @@ impl Directory {
         if welcome.announce_all || is_forgotten {
             self.inventories.send_modify(|count| *count += 1);
         }
-        tracing::info!(address, session = welcome.session_id, "session begun");
+        tracing::info!(address, "session begun with the super-node at {address:?}");
         tokio::select! {
             ended = self.exchange_messages(&up, &mut down, (lease, welcome.heartbeat_ms)) => ended,
             Ok(()) = role.changed() => Err(RpcError::retry("this node's role has changed")),
