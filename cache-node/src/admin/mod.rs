@@ -12,6 +12,7 @@
 //! | `gather` | queries all members |
 //! | `history` | the figures of the last minutes |
 //! | `report` | PURE: the status of a cluster |
+//! | `sites` | PURE: the traffic and the state of each site |
 //! | `listing` | the documents of `shoal ls` |
 //! | `changes` | the documents of `shoal history` |
 //! | `pins` | the documents about pins |
@@ -36,6 +37,7 @@ mod page;
 pub mod pins;
 pub mod prefetches;
 pub(crate) mod report;
+pub mod sites;
 mod status;
 mod tls;
 pub mod tokens;
@@ -274,7 +276,9 @@ async fn respond(request: &Request<Incoming>, shared: &ListenerState) -> Respons
         "/metrics" => encoded_response(METRICS_TYPE, state.metrics.text()),
         "/status" => encoded_response(JSON_TYPE, serde_json::to_vec(&(state.status)())),
         "/cluster" => encoded_response(JSON_TYPE, clusters.report(state).await),
-        "/history" => encoded_response(JSON_TYPE, serde_json::to_vec(&history.all())),
+        "/history" => {
+            encoded_response(JSON_TYPE, serde_json::to_vec(&history.select(request.uri().query())))
+        }
         "/cluster/history" => {
             encoded_response(JSON_TYPE, serde_json::to_vec(&clusters.history(history, state).await))
         }
