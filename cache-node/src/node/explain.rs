@@ -1,12 +1,15 @@
 //! The control call that explains a URL: its site and key, what this node has stored and until
-//! when, and which nodes the index names as holders. It changes nothing and sends no request to the
-//! origin.
+//! when, and which nodes the index names as holders. It also decrypts a node's explanation of a
+//! response. It changes nothing and sends no request to the origin.
 
-use http::StatusCode;
+use std::borrow::Cow;
+
+use http::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
-use shoal_http::caching::explain;
+use shoal_http::caching::{advice, explain};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop;
+use shoal_http::request_headers::RoutedRequest;
 use shoal_proto::{ObjectHead, ObjectKey};
 
 use super::calls::CallResult;
@@ -15,14 +18,20 @@ use crate::admin::ControlCall;
 use crate::admin::tokens::Target;
 use crate::clock;
 use crate::directory::FenceVerdict;
+use crate::edge::{EXPLANATION, open_explanation};
 use crate::store::StoredObject;
 
 impl ContentCalls {
     pub(super) async fn explain(self, call: ControlCall) -> CallResult {
         let described: DescribedRequest = call.parse_body()?;
         call.authorize(Target::Everything)?;
-        let headers = described.headers()?;
+        let mut headers = described.headers()?;
+        // Among the headers, because members of earlier releases refuse unknown keys.
+        let sealed = headers.remove(EXPLANATION);
+        let decision =
+            sealed.and_then(|it| open_explanation(self.secret.as_bytes(), it.as_bytes()));
         let named = self.read_url(&described.url)?;
+        let headers = settle_headers(&named, headers);
         let StoreLookup { base_key: asked, key, stored } = self.find(&named, &headers).await;
         let here = stored.as_ref().map(|stored| self.describe_stored(stored, &named));
         let holders = match &stored {
@@ -35,6 +44,9 @@ impl ContentCalls {
             "target": named.site.key.target(&named.target),
             "bypass": named.site.bypass,
             "key": key.to_string(),
+            "key_parts": explain::list_key_parts(&named),
+            "rule": explain::describe_rule(&named.site),
+            "decision": decision,
             "variant": key != asked,
             "node": self.directory.view().member(self.directory.node_id()).map(|m| m.name.clone()),
             "here": here,
@@ -54,7 +66,9 @@ impl ContentCalls {
             FenceVerdict::Gone => "yes",
         };
         let chunks: u32 = stored.held().iter().map(|run| run.end - run.start).sum();
+        let sharing = advice::describe_sharing(&named.site, (status, &headers), fresh);
         json!({
+            "summary": format!("Stored {sharing}."),
             "tier": stored.tier().name(),
             "status": head.status,
             "length": head.length,
@@ -85,6 +99,20 @@ impl ContentCalls {
         });
         others.collect()
     }
+}
+
+/// The headers of a `GET` as the edge passes them to the cache.
+fn settle_headers(url: &ResolvedUrl, headers: HeaderMap) -> HeaderMap {
+    let request = RoutedRequest {
+        site: &url.site,
+        method: &Method::GET,
+        target: &url.target,
+        has_body: false,
+        is_own_host: &|_: &str| false,
+    };
+    let mut headers = Cow::Owned(headers);
+    request.settle_headers(&mut headers);
+    headers.into_owned()
 }
 
 fn header_text(head: &ObjectHead, name: &str) -> Option<String> {

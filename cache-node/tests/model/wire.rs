@@ -135,6 +135,11 @@ impl WireResponse {
         self.headers.get("cache-status").is_some_and(|status| status.contains(text))
     }
 
+    /// Whether Shoal forwarded the origin's response without storing it.
+    pub(crate) fn is_passed(&self) -> bool {
+        self.reports("detail=pass") || self.reports("cacheable by GET")
+    }
+
     /// Turns a 200 into a 412 or a 304 if the request's conditions demand it (RFC 9110, 13.2.2).
     pub(crate) fn apply_conditions(mut self, request: &HeaderLines) -> Self {
         let etag = self.headers.get("etag");

@@ -112,7 +112,7 @@ fn shoal_up_runs_as_documented() {
         let blocks =
             read_fenced_blocks(Path::new(page)).into_iter().filter(|it| it.kind.starts_with("sh"));
         for block in blocks {
-            let commands = block.text.lines().map(|line| line.trim_start_matches("target/debug/"));
+            let commands = block.text.lines().map(|line| line.trim_start_matches("target/quick/"));
             let ups = commands.filter_map(|line| line.strip_prefix("shoal up "));
             lines.extend(ups.map(str::to_owned));
         }

@@ -92,6 +92,7 @@ mod spellings;
 mod tag_purges;
 mod tiers;
 mod traces;
+mod uncached;
 mod variants;
 mod void_protections;
 mod writes;

@@ -51,6 +51,7 @@ pub use crate::tls::ServedTls as EdgeTls;
 pub use accept::{ClientListener, serve};
 pub use handlers::health::HealthCheck;
 pub use handlers::purge::TokenPurges;
+pub use handlers::uncached::{EXPLAINED_ID_PREFIX, EXPLANATION, open_explanation};
 pub use response::access_log::{AccessAddresses, AccessFormat, AccessLog};
 
 use crate::clock;

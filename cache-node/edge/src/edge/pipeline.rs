@@ -20,7 +20,7 @@ use shoal_http::keys::invalidate::{self, ClientWrite};
 use shoal_http::message::{chain, hop};
 
 use super::handlers::stalled_bodies;
-use super::handlers::{health, hit, legacy_keys, purge, recorded, tunnel};
+use super::handlers::{health, hit, legacy_keys, purge, recorded, tunnel, uncached};
 use super::request::admission;
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
@@ -305,11 +305,13 @@ async fn look_up<R: ReadPath>(
     if let Err(refusal) = settled {
         return refusal.into_reply(site, &edge.metrics);
     }
+    let notes = uncached::record_lookup(edge, request, key, fetched.as_ref().ok());
     let reply = match fetched {
         Ok(fetched) if site.record_names => recorded::respond(edge, request, fetched, forwarded),
         Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
     };
+    let reply = notes.add_to(reply);
     if policy.client_has_fallback {
         return stalled_bodies::watch(reply, &edge.read_path.origin().slow, site, key);
     }
@@ -362,7 +364,8 @@ async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Inco
             if invalidate::is_unsafe(method) {
                 invalidate(edge, request, response.status, &response.headers).await;
             }
-            respond::fetched(request, Fetched::Pass(response), forwarded)
+            let notes = uncached::record_bypass(edge, request, &response);
+            notes.add_to(respond::fetched(request, Fetched::Pass(response), forwarded))
         }
         Err(error) => Reply::failed(site, &error.into(), forwarded),
     }

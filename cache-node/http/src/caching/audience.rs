@@ -62,6 +62,11 @@ impl ClientCredentials {
         self.0.is_empty()
     }
 
+    /// The names of the headers, in alphabetical order.
+    pub(crate) fn list_names(&self) -> Vec<&str> {
+        self.0.iter().map(HeaderName::as_str).collect()
+    }
+
     /// Whether the client has logged in by `Authorization`.
     pub fn has_authorization(&self) -> bool {
         self.0.contains(&AUTHORIZATION)

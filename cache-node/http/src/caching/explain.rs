@@ -1,9 +1,40 @@
-//! PURE. Explains where a response's lifetime comes from, for `shoal get -v`.
+//! PURE. Explains a URL's path rule and key, and the source of a lifetime, for `shoal get -v`.
 
 use http::{HeaderMap, StatusCode};
 
 use super::directives::ResponseDirectives;
 use crate::config::rules::CachingRules;
+use crate::keys::resolved_url::ResolvedUrl;
+use crate::site::{MatchedRule, Site};
+use crate::upstream;
+
+/// States which path rule has selected this variant of a site.
+pub fn describe_rule(site: &Site) -> String {
+    match &site.rule {
+        MatchedRule::None => "No path rule matches.".to_owned(),
+        MatchedRule::Pattern(pattern) => format!("The path rule for {pattern} applies."),
+        MatchedRule::Uncertain => {
+            "This spelling fits different path rules, so no lifetime of the site applies."
+                .to_owned()
+        }
+    }
+}
+
+/// Lists what the cache key of a URL contains besides the site, without the values of headers.
+pub fn list_key_parts(url: &ResolvedUrl) -> Vec<String> {
+    let (site, key) = (&url.site, &url.site.key);
+    let target = key.target(&url.target);
+    let mut parts = if upstream::shared_digest(site, &target).is_some() {
+        vec!["the digest in the URL".to_owned()]
+    } else {
+        let host = site.host_in_keys(&url.authority);
+        vec![format!("host {host}"), format!("path and query {target}")]
+    };
+    parts.extend(key.scheme.then(|| "scheme".to_owned()));
+    parts.extend(key.headers.iter().map(|name| format!("header {name}")));
+    parts.extend(key.cookies.iter().map(|name| format!("cookie {name}")));
+    parts
+}
 
 /// The setting or header that determined a response's lifetime, and its value.
 pub fn lifetime(headers: &HeaderMap, status: StatusCode, rules: &CachingRules) -> (String, String) {
@@ -11,12 +42,14 @@ pub fn lifetime(headers: &HeaderMap, status: StatusCode, rules: &CachingRules) -
     let without_site_ttl =
         CachingRules { default_ttl_s: None, forced_ttl_s: None, ..rules.clone().into_owned() };
     let stated = ResponseDirectives::from_headers(headers, &without_site_ttl);
+    let applied = ResponseDirectives::from_headers(headers, &rules);
+    let site_ttl_s = applied.max_age.filter(|_| applied.is_site_ttl);
     let field = match rules.targeted.iter().find(|name| headers.contains_key(*name)) {
         Some(name) if stated.targeted => name.as_str(),
         _ => "cache-control",
     };
     for (source, seconds) in [
-        ("the site's ttl.forced_s".to_owned(), rules.forced_ttl_s),
+        ("the site's ttl.forced_s".to_owned(), rules.forced_ttl_s.and(site_ttl_s)),
         (format!("s-maxage in {field}"), stated.s_maxage),
         (format!("max-age in {field}"), stated.max_age),
     ] {
@@ -28,7 +61,7 @@ pub fn lifetime(headers: &HeaderMap, status: StatusCode, rules: &CachingRules) -
         let text = String::from_utf8_lossy(expires.as_bytes()).into_owned();
         return ("expires".to_owned(), text);
     }
-    match rules.default_ttl_s {
+    match site_ttl_s {
         Some(default) if status.is_client_error() || status.is_server_error() => {
             ("the site's ttl.negative_s".to_owned(), default.to_string())
         }
@@ -60,6 +93,7 @@ mod tests {
             ("etag: \"1\"", &plain, "not stated: validated each time", ""),
             ("etag: \"1\"", &timed, "the site's ttl.default_s", "9"),
             ("cache-control: max-age=5", &timed, "max-age in cache-control", "5"),
+            ("cache-control: no-cache", &timed, "not stated: validated each time", ""),
             ("cache-control: no-store", &forced, "the site's ttl.forced_s", "7"),
         ] {
             let found = lifetime(&headers(text), StatusCode::OK, rules);

@@ -9,7 +9,8 @@
 //! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
 //! | `freshness` | lifetime and age |
 //! | `ttl_bounds` | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
-//! | `explain` | explains where a lifetime comes from |
+//! | `uncached` | names the reason why a response gives no hits |
+//! | `explain`, `advice` | explain a URL's rule, key and lifetime, and the decision about a response |
 //! | `conditional` | preconditions, validators, and updates by `304` |
 //! | `validation` | validates a stored response with a client's own request |
 //! | `version` | identifies a version of the content |
@@ -17,6 +18,7 @@
 //! | `compression` | chooses between a response and its compressed copies |
 //! | `parts` | large objects that are stored in parts |
 
+pub mod advice;
 pub mod audience;
 pub mod changed_site;
 pub mod compression;
@@ -29,6 +31,7 @@ pub mod serve;
 pub mod storable;
 pub mod surrogate;
 pub mod ttl_bounds;
+pub mod uncached;
 pub mod validation;
 pub mod vary;
 pub mod version;

@@ -41,7 +41,7 @@ pub use crate::config::origins::{Balance, BufferConfig};
 pub use crate::config::site_config::{HostHeader, SiteConfig};
 pub use crate::config::tls::OriginTls;
 pub use crate::uri::address::{OriginUrl, host_of};
-pub(crate) use path_rules::{PathRule, RuleProtection};
+pub(crate) use path_rules::{MatchedRule, PathRule, RuleProtection};
 pub use sites::Sites;
 pub(crate) use stamp::SettingGroup;
 pub use stamp::SiteStamp;
@@ -59,6 +59,8 @@ pub struct Site {
     host_header: HostHeader,
     methods: Vec<Method>,
     pub(crate) paths: Vec<PathRule>,
+    /// The path rule from which this variant results.
+    pub(crate) rule: MatchedRule,
     /// For URLs that name the digest of their content.
     pub(crate) immutable: Option<Arc<Self>>,
     /// This variant targets a host other than the site's own origins.
@@ -405,6 +407,7 @@ fn build(config: &SiteConfig, rule: Option<&PathConfig>, faults: &mut SiteErrors
         methods,
         paths: Vec::new(),
         immutable: None,
+        rule: MatchedRule::new(rule),
         is_other_host: false,
         is_ambiguous: false,
         is_bypass_implied: false,

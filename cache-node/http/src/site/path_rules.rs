@@ -8,7 +8,7 @@ use http::{HeaderName, HeaderValue};
 
 use super::{Site, SiteConfig, build};
 use crate::config::errors::{SiteError, SiteErrors};
-use crate::config::options::{self, HeaderEdits, TtlConfig};
+use crate::config::options::{self, HeaderEdits, PathConfig, TtlConfig};
 use crate::config::rules::CachingRules;
 use crate::uri::pattern::PathPattern;
 
@@ -38,6 +38,23 @@ pub(crate) enum RuleProtection {
     Responses,
     /// The rule limits what is shared or sent to the origin.
     Requests,
+}
+
+/// Which path rule has selected a variant of a site. Only explanations read it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum MatchedRule {
+    None,
+    /// The rule with this prefix or glob.
+    Pattern(String),
+    /// The readings of the path select different rules.
+    Uncertain,
+}
+
+impl MatchedRule {
+    pub(super) fn new(rule: Option<&PathConfig>) -> Self {
+        let pattern = rule.and_then(|rule| rule.prefix.as_ref().or(rule.glob.as_ref()));
+        pattern.cloned().map_or(Self::None, Self::Pattern)
+    }
 }
 
 /// A validated path rule.
@@ -145,6 +162,7 @@ impl Site {
             config: Arc::new(SiteConfig { bypass, ttl, ..SiteConfig::clone(&self.config) }),
             paths: Vec::new(),
             immutable: None,
+            rule: MatchedRule::Uncertain,
             is_bypass_implied: bypass && !self.bypass,
             rules,
             ..self.clone()

@@ -24,6 +24,7 @@ pub(super) fn format_explanation(report: &GetReport) -> String {
     );
     if let Some(explained) = &report.explained {
         lines.extend(object_lines(explained));
+        lines.extend(decision_lines(explained, report.cache_status.last()));
     }
     lines.extend(report.unexplained.iter().map(|why| ("details", why.replace('\n', "; "))));
     lines.iter().map(|(name, value)| format!("{name:<10} {value}\n")).collect()
@@ -47,7 +48,7 @@ fn describe_cache_status(handled: &CacheStatusEntry) -> String {
         Some("stale") => "stale",
         Some("method") => "forwarded: the method is not cached",
         Some("request") => "forwarded: the request demands it, or cannot be cached",
-        Some("bypass") => "forwarded: the site bypasses the cache for this path",
+        Some("bypass") => "forwarded: the site bypasses the cache for this request",
         Some(other) => return format!("forwarded: reason {other}{tier}"),
         None => return format!("generated the response{tier}"),
     };
@@ -56,12 +57,39 @@ fn describe_cache_status(handled: &CacheStatusEntry) -> String {
     format!("{why}{tier}{waited}{stored}")
 }
 
+/// States whether the response is cached, and otherwise why not. `nearest` is the last entry of
+/// `Cache-Status`. A hit brings no explanation, so the stored object explains it.
+fn decision_lines(
+    explained: &Value,
+    nearest: Option<&CacheStatusEntry>,
+) -> Vec<(&'static str, String)> {
+    let decision = &explained["decision"];
+    let summary = decision["summary"].as_str().unwrap_or_else(|| match nearest {
+        None => "The response has no Cache-Status. Does the URL lead to a node? See --connect-to.",
+        Some(entry) if entry.hit => explained["here"]["summary"].as_str().unwrap_or("Stored."),
+        Some(_) => {
+            "The node sent no explanation: it generated the response itself, is of an earlier \
+             release, or did not get this command's X-Request-Id."
+        }
+    });
+    let mut lines = vec![("decision", summary.to_owned())];
+    for name in ["reason", "cause", "remedy"] {
+        lines.extend(decision[name].as_str().map(|text| (name, text.to_owned())));
+    }
+    lines
+}
+
 fn object_lines(explained: &Value) -> Vec<(&'static str, String)> {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let seconds = |value: &Value| value.as_u64().unwrap_or_default() / 1_000;
     let [site, origin, key, node] =
         ["site", "origin", "key", "node"].map(|it| text(&explained[it]));
-    let mut lines = vec![("site", format!("{site}, origin {origin}")), ("key", key)];
+    let mut lines = vec![("site", format!("{site}, origin {origin}"))];
+    lines.extend(explained["rule"].as_str().map(|rule| ("rule", rule.to_owned())));
+    lines.push(("key", key));
+    if let Some(parts) = explained["key_parts"].as_array() {
+        lines.push(("key parts", parts.iter().map(text).collect::<Vec<_>>().join(", ")));
+    }
     let local = &explained["here"];
     if local.is_null() {
         lines.push(("stored", format!("not on {node}")));
@@ -106,7 +134,9 @@ mod tests {
             cache_status: read("shoal; hit; ttl=58; detail=memory"),
             explained: Some(json!({
                 "site": "docs", "origin": "http://o.test", "key": "ab12", "node": "node-0",
+                "rule": "No path rule matches.", "key_parts": ["host o.test", "scheme"],
                 "here": {
+                    "summary": "Stored for all clients.",
                     "tier": "memory", "chunks_here": 1, "chunks": 1, "age_ms": 2_400,
                     "lifetime_ms": 60_000, "lifetime_from": "max-age in cache-control",
                     "lifetime_value": "60", "fresh": true, "purged": "no",
@@ -119,10 +149,13 @@ mod tests {
 answer     200 over HTTP/1.1, 1.5 KiB in 2.5 ms (head after 1.2 ms)
 from       shoal: hit (memory), fresh for 58 s more
 site       docs, origin http://o.test
+rule       No path rule matches.
 key        ab12
+key parts  host o.test, scheme
 stored     on node-0 (memory), 1 of 1 chunks
 freshness  fresh: 2 s old of 60 s, by max-age in cache-control 60
 holders    node-0; node-1
+decision   Stored for all clients.
 ";
         assert_eq!(format_explanation(&report), expected);
     }

@@ -1,5 +1,5 @@
 //! `shoal get`: requests a URL from an edge like any client and writes the response. With -v it
-//! also explains the response: site, key, source, freshness and its cause, and holders.
+//! also explains the response: site, rule, key, whether it was stored, and otherwise why not.
 //!
 //! The body goes to standard output or a file, everything else to standard error; with --json one
 //! document goes to standard output, and the body only to a file.
@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use http::header::{HOST, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -21,7 +22,9 @@ use super::exit::CliError;
 use super::output::{json_line, print, print_note};
 use super::run_on_current_thread;
 use crate::clock;
+use crate::edge::{EXPLAINED_ID_PREFIX, EXPLANATION};
 use crate::text::cache_status::{self, CacheStatusEntry};
+use crate::trace::REQUEST_ID;
 
 /// Most attempts to get the explanation of an object that was just filled.
 const EXPLAIN_ATTEMPTS_MAX: u32 = 10;
@@ -33,8 +36,8 @@ const EXPLAIN_RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct GetArgs {
     /// The URL, as clients request it
     url: String,
-    /// Explain the response: key, site, source, freshness, holders; the full explanation needs a
-    /// member's admin listener and a token
+    /// Explain whether the response is cached, and otherwise why not; the full explanation needs a
+    /// node's admin listener and a token
     #[arg(long, short)]
     verbose: bool,
     /// Write the body to a file
@@ -96,7 +99,7 @@ pub(super) struct GetReport {
 
 /// Sends the request, writes the response, and explains it.
 pub(super) fn run(args: &GetArgs) -> Result<(), CliError> {
-    let headers = parse_headers(&args.headers)?;
+    let headers = build_headers(args)?;
     let uri: Uri = args.url.parse().ok().filter(is_url).ok_or_else(|| {
         CliError::usage(format!("the URL is {:?}; expected http:// or https://, a host", args.url))
     })?;
@@ -146,6 +149,30 @@ fn is_url(uri: &Uri) -> bool {
     scheme && uri.host().is_some_and(|host| !host.is_empty())
 }
 
+/// The headers of `-H`, completed by the command's own.
+fn build_headers(args: &GetArgs) -> Result<HeaderMap, CliError> {
+    let mut headers = parse_headers(&args.headers)?;
+    let agent = HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION")));
+    headers.entry(USER_AGENT).or_insert(agent);
+    let id = format!("{EXPLAINED_ID_PREFIX}{}", clock::wall_ms());
+    if args.verbose
+        && let Ok(id) = HeaderValue::from_str(&id)
+    {
+        headers.entry(REQUEST_ID).or_insert(id);
+    }
+    Ok(headers)
+}
+
+/// The URL that the edge has seen: `-H 'Host: ...'` replaces its host.
+fn apply_host_header(url: &str, headers: &HeaderMap) -> String {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let Some((host, (scheme, rest))) = host.zip(url.split_once("://")) else {
+        return url.to_owned();
+    };
+    let target = rest.find(['/', '?']).map_or("", |at| &rest[at..]);
+    format!("{scheme}://{host}{target}")
+}
+
 fn parse_headers(lines: &[String]) -> Result<HeaderMap, CliError> {
     let mut headers = HeaderMap::new();
     for line in lines {
@@ -165,7 +192,10 @@ async fn explain(
 ) -> Result<Value, CliError> {
     let sent =
         headers.iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
-    let body = json!({ "url": args.url, "headers": sent.collect::<Vec<_>>() });
+    let received = report.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let wanted = EXPLANATION;
+    let pairs: Vec<_> = sent.chain(received.filter(|(name, _)| *name == wanted.as_str())).collect();
+    let body = json!({ "url": apply_host_header(&args.url, headers), "headers": pairs });
     let is_stored = report.cache_status.iter().any(|handled| handled.stored);
     let mut attempts = 0;
     loop {

@@ -6,9 +6,9 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, USER_AGENT};
+use http::header::CONTENT_LENGTH;
 use http::response::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
+use http::{HeaderMap, Method, Request, Response, Uri};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
 use hyper_rustls::HttpsConnector;
@@ -62,8 +62,6 @@ pub(super) async fn send(
     let mut request = Request::new(Empty::new());
     *request.method_mut() = if args.head { Method::HEAD } else { Method::GET };
     *request.uri_mut() = uri;
-    let agent = concat!("shoal/", env!("CARGO_PKG_VERSION"));
-    request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(agent));
     request.headers_mut().extend(headers.clone());
     let response = tokio::time::timeout(limit, client.request(request)).await;
     let response = response

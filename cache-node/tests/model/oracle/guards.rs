@@ -55,7 +55,7 @@ pub(super) fn check_limited_requests(history: &RunHistory) -> Vec<RuleViolation>
 /// In no period does a node serve a client more than its burst and its rate allow.
 pub(super) fn check_client_rates(history: &RunHistory) -> Vec<RuleViolation> {
     let is_miss = |it: &ClientExchange| {
-        it.response.reports("detail=pass") || it.response.reports("uri-miss; stored; detail=origin")
+        it.response.is_passed() || it.response.reports("uri-miss; stored; detail=origin")
     };
     let mut violations = Vec::new();
     for key in ["requests_per_s", "misses_per_s"] {

@@ -10,7 +10,7 @@ fn list_unshared_with_parameters(history: &RunHistory) -> Vec<&ClientExchange> {
     let applies = |it: &&ClientExchange| {
         let caching = it.response.headers.get("cache-control").unwrap_or_default();
         it.request.parameter("utm_source").is_some()
-            && it.response.reports("detail=pass")
+            && it.response.is_passed()
             && it.response.status == 200
             && caching.contains("private")
             && site.ttl(it.request.path())["forced_s"].is_null()
@@ -45,10 +45,10 @@ pub(super) fn check_own_urls(history: &RunHistory) -> Vec<RuleViolation> {
 pub(super) fn is_passed_for_own_url(history: &RunHistory, client: &ClientExchange) -> bool {
     let mut others = history.events.clients.iter().filter(|it| !std::ptr::eq(*it, client));
     client.request.parameter("utm_source").is_some()
-        && client.response.reports("detail=pass")
+        && client.response.is_passed()
         && others.any(|it| {
             it.visit.resource == client.visit.resource
                 && it.sent <= client.done
-                && it.response.reports("detail=pass")
+                && it.response.is_passed()
         })
 }

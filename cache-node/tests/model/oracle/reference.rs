@@ -215,8 +215,7 @@ impl UpstreamOutcome {
         // Shoal fetches digest-addressed content whole, and replaces `If-None-Match` to validate
         // its own copy. If Shoal may not store the 200, it forwards the response unchanged.
         let fetched_whole = ends_in_digest(client.request.path()) || derived.status == 304;
-        let passed_whole =
-            fetched_whole && client.response.reports("pass") && derived.status != 412;
+        let passed_whole = fetched_whole && client.response.is_passed() && derived.status != 412;
         let stays_whole = self.whole.edition.is_none() || passed_whole;
         (derived.status != 412 && self.is_same(world, &derived, client))
             || (stays_whole && self.is_same(world, &plain, client))

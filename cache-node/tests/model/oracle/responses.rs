@@ -118,7 +118,7 @@ impl ResponseCase<'_> {
                 && self.history.world.identify(seen.host, &seen.request) == client.visit.user
         };
         client.response.status == 403
-            && client.response.reports("pass")
+            && client.response.is_passed()
             && self.past_states().iter().any(|past| during.contains(&past.ended))
             && events.hosts.iter().any(is_refusal)
     }
@@ -214,7 +214,7 @@ impl ResponseCase<'_> {
     fn is_explained(&self, damage_window: Option<Duration>) -> bool {
         let response = &self.client.response;
         let whole_body = response.status == 200 && self.request.method == "GET" && !response.cut;
-        let verified = whole_body && self.site.has_digests() && !response.reports("pass");
+        let verified = whole_body && self.site.has_digests() && !response.is_passed();
         let direct = self.past_states().iter().any(|past| {
             self.matching_outcomes(past.state, &self.request).iter().any(|ending| {
                 match ending.whole.damaged {

@@ -6,6 +6,7 @@
 //! | `health` | health checks of load balancers |
 //! | `purge` | the methods `PURGE` and `BAN` |
 //! | `recorded` | responses of sites that record names |
+//! | `uncached` | counts and explains why responses are not cached |
 //! | `tunnel` | connections that switch to another protocol |
 //! | `stalled_bodies` | aborts a stalled body for a client that can fall back to the origin |
 //! | `legacy_keys` | finds objects that release 0.1 stored |
@@ -17,3 +18,4 @@ pub(super) mod purge;
 pub(super) mod recorded;
 pub(super) mod stalled_bodies;
 pub(super) mod tunnel;
+pub(super) mod uncached;

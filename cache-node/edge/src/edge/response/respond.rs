@@ -83,6 +83,15 @@ impl Reply {
         *self.response.body_mut() = ClientBody::whole(document);
     }
 
+    /// Replaces `detail=pass`, which suggests that a URL cannot be shared, in the response to a `HEAD`.
+    pub(crate) fn mark_as_cacheable(&mut self) {
+        let headers = self.response.headers_mut();
+        let start = headers.get(CACHE_STATUS).and_then(|it| it.as_bytes().strip_suffix(b"pass"));
+        let Some(mut value) = start.map(<[u8]>::to_vec) else { return };
+        value.extend_from_slice(b"\"cacheable by GET\"");
+        hop::set(headers, CACHE_STATUS, value);
+    }
+
     /// Refuses a request without a lookup or a request to the origin.
     pub(crate) fn refused(status: StatusCode, detail: &'static str) -> Self {
         Self::local(status, &format!("detail=\"{detail}\""), detail)

@@ -156,7 +156,7 @@ async fn head_is_get_without_the_body() {
     let passed = rig.send(head).await;
     assert_eq!((passed.status(), passed.body()), (200, ""));
     assert_eq!(passed.header("content-length"), Some("10"));
-    assert!(passed.cache_status().contains("detail=pass"), "{passed:?}");
+    assert!(passed.cache_status().ends_with("detail=\"cacheable by GET\""), "{passed:?}");
     rig.get("/x", "").await;
     let hit = rig.send(head).await;
     assert_eq!((hit.status(), hit.body(), hit.header("content-length")), (200, "", Some("10")));

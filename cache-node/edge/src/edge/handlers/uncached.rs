@@ -1,0 +1,243 @@
+//! Counts why responses are not cached, and explains single responses to `shoal get -v`.
+//!
+//! Decided: an explanation travels encrypted in the response, and a control call decrypts it. It
+//! thus describes the real request on whichever node a load balancer chose, no node keeps state for
+//! it, and only a token's holder learns the site's settings.
+//!
+//! Invariant: hits are neither counted nor explained here, so they cost nothing.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use data_encoding::BASE64;
+use http::{HeaderMap, HeaderName, Method, StatusCode};
+use serde_json::Value;
+use shoal_http::caching::advice::{CacheDecision, describe_sharing};
+use shoal_http::caching::audience::ClientCredentials;
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::freshness::{ExchangeTimes, freshness};
+use shoal_http::caching::storable::ResponseFacts;
+use shoal_http::caching::uncached::{UncachedReason, gives_hits};
+use shoal_http::caching::{parts, serve};
+use shoal_http::message::{chain, hop};
+use shoal_proto::{Freshness, ObjectKey};
+use shoal_swarm::Sealer;
+
+use crate::clock;
+use crate::edge::Edge;
+use crate::edge::request::client_request::ClientRequest;
+use crate::edge::response::respond::Reply;
+use crate::fetch::{FetchRequest, Fetched, FetchedObject, Lookup, OriginResponse};
+use crate::trace::REQUEST_ID;
+
+/// A request whose id begins with this gets [`EXPLANATION`]. Any other header would count as a
+/// credential, and so change the decision.
+pub const EXPLAINED_ID_PREFIX: &str = "shoal-explain-";
+/// The response header with an encrypted explanation.
+pub const EXPLANATION: HeaderName = HeaderName::from_static("shoal-explanation");
+/// Keeps explanations apart from other encrypted messages.
+const PURPOSE: [u8; 32] = *b"shoal explanation of a response.";
+/// Explanations are padded to this many characters, so that their length reveals no reason.
+const PADDED_CHARS: usize = 760;
+
+/// What a response tells its client about the decision.
+#[derive(Default)]
+pub(crate) struct ResponseNotes {
+    /// The response was passed only because its request is a `HEAD`.
+    is_cacheable_head: bool,
+    explanation: Option<String>,
+}
+
+impl ResponseNotes {
+    pub(crate) fn add_to(self, mut reply: Reply) -> Reply {
+        if self.is_cacheable_head {
+            reply.mark_as_cacheable();
+        }
+        if let Some(explanation) = self.explanation {
+            hop::set(reply.response.headers_mut(), EXPLANATION, explanation);
+        }
+        reply
+    }
+}
+
+/// Records the response to a request that does not use the cache.
+pub(crate) fn record_bypass<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    response: &OriginResponse,
+) -> ResponseNotes {
+    let reason = UncachedReason::from_request(&request.site, &request.method, &request.headers);
+    let facts = build_facts(response.status, &response.headers, response.length);
+    record_reason(edge, request, facts, reason, "Not stored: the request bypasses the cache.")
+}
+
+/// Records the result of a lookup, if there is one.
+pub(crate) fn record_lookup<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    key: ObjectKey,
+    fetched: Option<&Fetched>,
+) -> ResponseNotes {
+    match fetched {
+        Some(Fetched::Pass(response)) => record_passed(edge, request, key, response),
+        Some(Fetched::Object(it)) if !matches!(it.lookup, Lookup::Hit | Lookup::Stale(_)) => {
+            record_object(edge, request, it)
+        }
+        Some(Fetched::Object(_)) | None => ResponseNotes::default(),
+    }
+}
+
+fn record_object<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    object: &FetchedObject,
+) -> ResponseNotes {
+    let head = &object.head;
+    if gives_hits(&head.freshness) && !wants_explanation(request) {
+        return ResponseNotes::default();
+    }
+    let headers = hop::from_stored(&head.headers);
+    let facts =
+        build_facts(StatusCode::from_u16(head.status).unwrap_or_default(), &headers, head.length);
+    let is_stored = object.lookup != Lookup::NotStored;
+    if let Some(reason) = UncachedReason::from_freshness(&request.site, facts, &head.freshness) {
+        let summary = if is_stored {
+            "Stored, but the origin validates every request."
+        } else {
+            "Not stored."
+        };
+        return record_reason(edge, request, facts, reason, summary);
+    }
+    let start =
+        if is_stored { "Stored" } else { "The node's disk refuses writes. It could be stored" };
+    explain_cacheable(edge, request, facts, &head.freshness, start)
+}
+
+/// Judges a passed response by the read path's own rule. For a `HEAD`, a range or a `304`, that
+/// shows what a plain `GET` would get.
+fn record_passed<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    key: ObjectKey,
+    response: &OriginResponse,
+) -> ResponseNotes {
+    let site = &request.site;
+    let (status, headers, length) = match response.status {
+        StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {
+            let total = parts::received_range(&response.headers, response.length).map(|it| it.1);
+            (StatusCode::OK, Cow::Owned(parts::whole_headers(&response.headers)), total)
+        }
+        status => (status, Cow::Borrowed(&response.headers), response.length),
+    };
+    let facts = build_facts(status, &headers, length);
+    let record = |reason| record_reason(edge, request, facts, reason, "Not stored.");
+    let client = RequestDirectives::from_headers(&request.headers, site.rules.client_directives);
+    if serve::wants_origin(&client) {
+        return record(UncachedReason::ClientDirective);
+    }
+    // Built again, because a copy of the original would slow down every hit from disk.
+    let settings = (Arc::clone(site), Arc::clone(&request.policy));
+    let target = site.key.target(&request.target).into_owned();
+    let fetch = FetchRequest {
+        headers: request.build_fill_headers(),
+        conditions: hop::conditions(&request.headers),
+        ..FetchRequest::new(settings, key, target, request.authority.to_string())
+    };
+    if let Err(refusal) = fetch.may_store(facts) {
+        return record(UncachedReason::from_refusal(site, facts, refusal));
+    }
+    let fresh = freshness(&headers, facts.times, &fetch.rules_for(status));
+    if let Some(reason) = UncachedReason::from_freshness(site, facts, &fresh) {
+        return record(reason);
+    }
+    let is_cacheable_head = request.method == Method::HEAD;
+    let start = if is_cacheable_head {
+        "A HEAD stores nothing. A GET would store it"
+    } else {
+        "Not stored this time. If the store has room, a plain GET stores it"
+    };
+    ResponseNotes { is_cacheable_head, ..explain_cacheable(edge, request, facts, &fresh, start) }
+}
+
+fn build_facts(status: StatusCode, headers: &HeaderMap, length: Option<u64>) -> ResponseFacts<'_> {
+    let now_ms = clock::unix_ms();
+    let times = ExchangeTimes { request_ms: now_ms, response_ms: now_ms };
+    ResponseFacts { status, headers, length, times }
+}
+
+fn record_reason<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    response: ResponseFacts<'_>,
+    reason: UncachedReason,
+    summary: &str,
+) -> ResponseNotes {
+    let site = &*request.site;
+    edge.metrics.count_for_site(site.label(), |counters| counters.count_uncached(reason.name()));
+    explain(edge, request, || {
+        let credentials = ClientCredentials::find(site, &request.build_fill_headers());
+        CacheDecision::for_uncached(summary, reason, (site, &credentials), response)
+    })
+}
+
+fn explain_cacheable<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    response: ResponseFacts<'_>,
+    fresh: &Freshness,
+    start: &str,
+) -> ResponseNotes {
+    explain(edge, request, || {
+        let sharing = describe_sharing(&request.site, (response.status, response.headers), fresh);
+        CacheDecision { summary: format!("{start} {sharing}."), ..CacheDecision::default() }
+    })
+}
+
+/// A child cluster passes its client's id on, and would store the explanation with the response.
+fn wants_explanation(request: &ClientRequest) -> bool {
+    let id = request.headers.get(REQUEST_ID);
+    id.is_some_and(|id| id.as_bytes().starts_with(EXPLAINED_ID_PREFIX.as_bytes()))
+        && !chain::is_from_child(&request.headers)
+}
+
+fn explain<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    describe: impl FnOnce() -> CacheDecision,
+) -> ResponseNotes {
+    let decision = wants_explanation(request).then(describe);
+    let explanation = decision.and_then(|decision| seal_explanation(&edge.secret, &decision));
+    ResponseNotes { is_cacheable_head: false, explanation }
+}
+
+fn seal_explanation(secret: &[u8; 32], decision: &CacheDecision) -> Option<String> {
+    let text = serde_json::to_string(decision).ok()?;
+    let padded = format!("{text:PADDED_CHARS$}");
+    let sealed = Sealer::new(secret).seal_message(&ObjectKey::new(PURPOSE), &padded).ok()?;
+    Some(BASE64.encode(&sealed))
+}
+
+/// Decrypts the value of [`EXPLANATION`]; `None` if no node of this cluster wrote it.
+pub fn open_explanation(secret: &[u8; 32], value: &[u8]) -> Option<Value> {
+    let sealed = BASE64.decode(value).ok()?;
+    let text: String = Sealer::new(secret).open_message(&ObjectKey::new(PURPOSE), &sealed).ok()?;
+    serde_json::from_str(&text).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_explanation_opens_only_with_the_secret_and_hides_its_length() {
+        let seal = |summary: String| {
+            let decision = CacheDecision { summary, ..CacheDecision::default() };
+            seal_explanation(&[7; 32], &decision).unwrap()
+        };
+        let short = seal("a".to_owned());
+        assert_eq!(short.len(), seal("a".repeat(600)).len());
+        assert_eq!(open_explanation(&[7; 32], short.as_bytes()).unwrap()["summary"], "a");
+        assert_eq!(open_explanation(&[8; 32], short.as_bytes()), None);
+        assert_eq!(open_explanation(&[7; 32], b"AAAA"), None);
+    }
+}

@@ -1,0 +1,214 @@
+//! PURE. Puts the decision about a response into sentences, with its cause and a remedy.
+//!
+//! Invariants: no sentence contains the value of a cookie or of a request's header. A lifetime
+//! setting is recommended only after the real rules have accepted the response with it.
+
+use http::header::{AGE, CACHE_CONTROL, CONTENT_ENCODING, ETAG, EXPIRES, VARY};
+use http::{HeaderMap, HeaderName, Method, StatusCode};
+use serde::Serialize;
+use shoal_proto::Freshness;
+
+use super::audience::{ClientCredentials, sets_personal_cookie};
+use super::explain;
+use super::freshness::{freshness, is_confirmed_per_use, is_immutable};
+use super::storable::{RequestFacts, ResponseFacts, storable};
+use super::uncached::{UncachedReason, gives_hits};
+use crate::config::options::SetCookie;
+use crate::config::rules::CachingRules;
+use crate::message::hop;
+use crate::site::{MatchedRule, Site};
+
+/// Longest quotation of a response's headers, in characters.
+const QUOTE_CHARS_MAX: usize = 160;
+/// The lifetime with which settings are tried, in seconds.
+const TRIAL_TTL_S: u64 = 60;
+
+/// What the cache did with a response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct CacheDecision {
+    /// Whether it was stored, for whom and for how long.
+    pub summary: String,
+    /// The name of its [`UncachedReason`], if it has one.
+    pub reason: Option<&'static str>,
+    /// The header or setting behind that reason.
+    pub cause: Option<String>,
+    /// What would change it.
+    pub remedy: Option<String>,
+}
+
+impl CacheDecision {
+    /// Describes a response that gives no hits.
+    pub fn for_uncached(
+        summary: &str,
+        reason: UncachedReason,
+        (site, credentials): (&Site, &ClientCredentials),
+        response: ResponseFacts<'_>,
+    ) -> Self {
+        Self {
+            summary: summary.to_owned(),
+            reason: Some(reason.name()),
+            cause: Some(describe_cause(reason, site, credentials, response)),
+            remedy: Some(describe_remedy(reason, site, credentials, response)),
+        }
+    }
+}
+
+/// States who gets a stored response and for how long, as the end of a sentence.
+pub fn describe_sharing(
+    site: &Site,
+    (status, headers): (StatusCode, &HeaderMap),
+    stored: &Freshness,
+) -> String {
+    let mut audience =
+        if site.origin_authorizes() { "clients that the origin permits" } else { "all clients" }
+            .to_owned();
+    if let Some(vary) = quote_headers(headers, &[VARY]) {
+        audience.push_str(&format!(" whose requests match by {vary}"));
+    }
+    if is_immutable(stored) {
+        return format!("for {audience}, until it is evicted: a digest names the content");
+    }
+    if is_confirmed_per_use(stored) {
+        return format!("for {audience}; it has no lifetime, so the origin confirms its uses");
+    }
+    let (source, _) = explain::lifetime(headers, status, &site.rules);
+    let is_bounded = site.ttl.forced_s.is_none() && site.ttl.min_s.or(site.ttl.max_s).is_some();
+    let bounds = if is_bounded { ", within ttl.min_s and ttl.max_s" } else { "" };
+    format!(
+        "for {audience}, with a lifetime of {} s from {source}{bounds}",
+        stored.lifetime_ms / 1_000
+    )
+}
+
+/// Quotes those of the named headers that are present.
+fn quote_headers(headers: &HeaderMap, names: &[HeaderName]) -> Option<String> {
+    let quote = |name: &HeaderName| {
+        let value = hop::join_header(headers, name)?;
+        Some(format!("`{name}: {}`", String::from_utf8_lossy(&value)))
+    };
+    let lines: Vec<String> = names.iter().filter_map(quote).collect();
+    (!lines.is_empty()).then(|| shorten(&lines.join(" and ")))
+}
+
+/// Makes a text from outside fit for a header and a terminal.
+fn shorten(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(QUOTE_CHARS_MAX).collect()
+}
+
+fn describe_cause(
+    reason: UncachedReason,
+    site: &Site,
+    credentials: &ClientCredentials,
+    response: ResponseFacts<'_>,
+) -> String {
+    let sent = |names: &[HeaderName]| {
+        let quoted = quote_headers(response.headers, names);
+        quoted.map(|quoted| format!(" The origin sent {quoted}.")).unwrap_or_default()
+    };
+    let mut caching = site.rules.targeted.clone();
+    caching.extend([CACHE_CONTROL, EXPIRES, AGE]);
+    let caching = sent(&caching);
+    match reason {
+        UncachedReason::NoLifetime => {
+            format!("Neither the origin nor the site gives it a lifetime.{caching}")
+        }
+        UncachedReason::NoCache => format!("It has no-cache or a lifetime of 0.{caching}"),
+        UncachedReason::StaleOnArrival => format!("It had expired when it arrived.{caching}"),
+        UncachedReason::NoStore => format!("Caches may not store it.{caching}"),
+        UncachedReason::Private => format!("It is meant for one user.{caching}"),
+        UncachedReason::SetCookie => "The origin sent `set-cookie`.".to_owned(),
+        UncachedReason::Credentials => format!(
+            "The request has credentials ({}), and the origin does not declare its response \
+             public.{caching}",
+            shorten(&credentials.list_names().join(", "))
+        ),
+        UncachedReason::Status => format!("Its status is {}.{caching}", response.status.as_u16()),
+        UncachedReason::Vary => format!("No other request can match it.{}", sent(&[VARY])),
+        UncachedReason::TooLarge => format!("It is longer than {} bytes.", site.max_object_bytes),
+        UncachedReason::HeadersTooLarge => "Its headers are too many or too long.".to_owned(),
+        UncachedReason::Unidentified => format!(
+            "With access = \"origin\", a strong ETag or a digest must identify its bytes.{}",
+            sent(&[ETAG, CONTENT_ENCODING])
+        ),
+        UncachedReason::Spelling => {
+            "Origins may read this spelling of the URL, or of a cookie's name, in several ways."
+                .to_owned()
+        }
+        UncachedReason::Bypass => "The site has bypass = true for this path.".to_owned(),
+        UncachedReason::BypassCookie => "The request has a cookie of cookies.bypass.".to_owned(),
+        UncachedReason::ClientDirective => "The request has no-cache or no-store.".to_owned(),
+        UncachedReason::Method => {
+            "The request has another method, a body or an upgrade.".to_owned()
+        }
+    }
+}
+
+fn describe_remedy(
+    reason: UncachedReason,
+    site: &Site,
+    credentials: &ClientCredentials,
+    response: ResponseFacts<'_>,
+) -> String {
+    let remedy = match reason {
+        UncachedReason::NoLifetime
+        | UncachedReason::NoCache
+        | UncachedReason::StaleOnArrival
+        | UncachedReason::NoStore
+        | UncachedReason::Private
+        | UncachedReason::Status => return recommend_lifetime(site, response),
+        UncachedReason::SetCookie => {
+            "If visitors do not need the cookie, set set_cookie = \"strip\"."
+        }
+        UncachedReason::Credentials if credentials.has_authorization() => {
+            "For private files, set access = \"origin\". For public ones, let the origin send \
+             `Cache-Control: public` with max-age."
+        }
+        UncachedReason::Credentials => {
+            "The next request may get a copy that was fetched without them. If they identify \
+             nobody, list them in cookies.harmless or rights.harmless_headers."
+        }
+        UncachedReason::Vary => "Let the origin name a few request headers in Vary.",
+        UncachedReason::TooLarge => "Raise max_object_bytes.",
+        UncachedReason::HeadersTooLarge => "Let the origin send fewer headers.",
+        UncachedReason::Unidentified => "Let the origin send a strong ETag, without compression.",
+        UncachedReason::Spelling => "Use the plain spelling.",
+        UncachedReason::Bypass => "Remove bypass from the site or its path rule.",
+        UncachedReason::BypassCookie => "If it is not a login, remove it from cookies.bypass.",
+        UncachedReason::ClientDirective => "Set client_directives = \"safe\".",
+        UncachedReason::Method => "Send a plain GET.",
+    };
+    remedy.to_owned()
+}
+
+/// Recommends the mildest lifetime setting with which the response would give hits.
+fn recommend_lifetime(site: &Site, response: ResponseFacts<'_>) -> String {
+    let place = match site.rule {
+        MatchedRule::Uncertain => return "Use the path's plain spelling.".to_owned(),
+        MatchedRule::Pattern(_) => "the path rule",
+        MatchedRule::None => "the site",
+    };
+    let guest = ClientCredentials::default();
+    let works = |rules: CachingRules| {
+        let mut trial = site.clone();
+        trial.rules = CachingRules { set_cookie: SetCookie::Strip, ..rules };
+        let rules = trial.rules.for_status(response.status);
+        let request = RequestFacts { method: &Method::GET, credentials: &guest };
+        storable(request, response, &trial).is_ok()
+            && gives_hits(&freshness(response.headers, response.times, &rules))
+    };
+    let (ttl_s, status) = (Some(TRIAL_TTL_S), response.status.as_u16());
+    let negative_ttl_s = [(status.to_string(), TRIAL_TTL_S)].into();
+    let mut remedy = if works(CachingRules { default_ttl_s: ttl_s, ..site.rules.clone() }) {
+        format!("Set ttl.default_s in {place}, or let the origin send max-age in Cache-Control.")
+    } else if works(CachingRules { negative_ttl_s, ..site.rules.clone() }) {
+        format!("To cache this error, add \"{status}\" to ttl.negative_s in {place}.")
+    } else if works(CachingRules { forced_ttl_s: ttl_s, ..site.rules.clone() }) {
+        "If it is the same for all users, set ttl.forced_s in a path rule.".to_owned()
+    } else {
+        return "No lifetime of the site applies to this response.".to_owned();
+    };
+    if sets_personal_cookie(site, response.headers) {
+        remedy.push_str(" Its cookie also needs set_cookie = \"strip\".");
+    }
+    remedy
+}

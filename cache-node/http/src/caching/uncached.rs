@@ -1,0 +1,141 @@
+//! PURE. Names the reason why requests like a given one will keep needing the origin.
+//!
+//! Invariant: this module decides nothing. It groups the results of `storable`, `freshness` and the
+//! site's rules by what an administrator can do about them.
+
+use http::{HeaderMap, Method};
+use shoal_proto::Freshness;
+
+use super::directives::{RequestDirectives, ResponseDirectives};
+use super::freshness::explicit_lifetime_ms;
+use super::serve::{OnHit, is_ever_fresh, on_hit};
+use super::storable::{NotStorable, ResponseFacts};
+use crate::site::Site;
+
+/// Why a response cannot answer the next request without the origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UncachedReason {
+    /// A success to which neither the origin nor the site gives a lifetime.
+    NoLifetime,
+    /// `no-cache`, or a lifetime of 0.
+    NoCache,
+    /// It was already older than its lifetime when it arrived.
+    StaleOnArrival,
+    /// `no-store`.
+    NoStore,
+    /// `private`.
+    Private,
+    /// It sets a cookie.
+    SetCookie,
+    /// The origin does not share its response to a request with credentials.
+    Credentials,
+    /// An error or a redirect without a lifetime, or a status that is never stored.
+    Status,
+    /// `Vary` does not name a bounded list of headers.
+    Vary,
+    /// The body exceeds the site's limit.
+    TooLarge,
+    /// The headers exceed the limits for stored responses.
+    HeadersTooLarge,
+    /// Private content whose bytes nothing identifies.
+    Unidentified,
+    /// The request spells its URL or a cookie's name unusually.
+    Spelling,
+    /// The site or its path rule has `bypass`.
+    Bypass,
+    /// The request has a cookie of `cookies.bypass`.
+    BypassCookie,
+    /// The client refuses stored responses, and the site honours that.
+    ClientDirective,
+    /// The request is not a plain `GET` or `HEAD`.
+    Method,
+}
+
+impl UncachedReason {
+    /// The value in metrics and in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoLifetime => "no_lifetime",
+            Self::NoCache => "no_cache",
+            Self::StaleOnArrival => "stale_on_arrival",
+            Self::NoStore => "no_store",
+            Self::Private => "private",
+            Self::SetCookie => "set_cookie",
+            Self::Credentials => "credentials",
+            Self::Status => "status",
+            Self::Vary => "vary",
+            Self::TooLarge => "too_large",
+            Self::HeadersTooLarge => "headers_too_large",
+            Self::Unidentified => "unidentified",
+            Self::Spelling => "spelling",
+            Self::Bypass => "bypass",
+            Self::BypassCookie => "bypass_cookie",
+            Self::ClientDirective => "client_directive",
+            Self::Method => "method",
+        }
+    }
+
+    /// The reason for a request that does not use the cache.
+    pub fn from_request(site: &Site, method: &Method, headers: &HeaderMap) -> Self {
+        if !matches!(*method, Method::GET | Method::HEAD) || !site.bypasses(headers) {
+            Self::Method
+        } else if site.bypasses_only_by_spelling(headers) {
+            Self::Spelling
+        } else if site.bypass {
+            Self::Bypass
+        } else {
+            Self::BypassCookie
+        }
+    }
+
+    /// The reason for a response that may not be stored.
+    pub fn from_refusal(site: &Site, response: ResponseFacts<'_>, refusal: NotStorable) -> Self {
+        match refusal {
+            // Without the credentials, a personal response would still have no lifetime.
+            NotStorable::NeverReusable | NotStorable::Personal => {
+                Self::from_missing_lifetime(site, response)
+            }
+            NotStorable::Method => Self::Method,
+            NotStorable::Status | NotStorable::Refused => Self::Status,
+            NotStorable::NoStore => Self::NoStore,
+            NotStorable::Private => Self::Private,
+            NotStorable::Authorization | NotStorable::GuestsOnly => Self::Credentials,
+            NotStorable::SetCookie => Self::SetCookie,
+            NotStorable::Vary => Self::Vary,
+            NotStorable::TooLarge => Self::TooLarge,
+            NotStorable::HeadersTooLarge => Self::HeadersTooLarge,
+            NotStorable::Unnamed | NotStorable::Encoded => Self::Unidentified,
+            NotStorable::Spelling => Self::Spelling,
+        }
+    }
+
+    /// The reason for a response that may be stored; `None` if it gives hits.
+    pub fn from_freshness(
+        site: &Site,
+        response: ResponseFacts<'_>,
+        freshness: &Freshness,
+    ) -> Option<Self> {
+        if !is_ever_fresh(freshness) {
+            return Some(Self::from_missing_lifetime(site, response));
+        }
+        (!gives_hits(freshness)).then_some(Self::StaleOnArrival)
+    }
+
+    fn from_missing_lifetime(site: &Site, response: ResponseFacts<'_>) -> Self {
+        let rules = site.rules.for_status(response.status);
+        if ResponseDirectives::from_headers(response.headers, &rules).no_cache
+            || explicit_lifetime_ms(response.headers, response.times, &rules).is_some()
+        {
+            Self::NoCache
+        } else if response.status.is_success() {
+            Self::NoLifetime
+        } else {
+            Self::Status
+        }
+    }
+}
+
+/// Whether a response could be served without validation when it arrived.
+pub fn gives_hits(stored: &Freshness) -> bool {
+    on_hit(stored, &RequestDirectives::default(), stored.response_time_ms) != OnHit::Validate
+}

@@ -1,0 +1,130 @@
+//! Tests the answers to "why is this not cached?": `shoal get -v`, the counted reasons, `HEAD`, and
+//! the README's first example.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::common::{
+    AfterReply, Cluster, ClusterSetup, ScriptedOrigin, Site, run, share_cluster, shoal, turn, until,
+};
+
+/// Starts an origin whose headers depend on the path. By default it sends only a validator, like a
+/// plain web server.
+fn start_origin() -> ScriptedOrigin {
+    ScriptedOrigin::start(|request, out: &mut TcpStream| {
+        let (status, headers) = match request.target.as_str() {
+            "/fresh" | "/login" | "/reload" => (200, "Cache-Control: max-age=600"),
+            "/no-cache" => (200, "Cache-Control: no-cache\r\nETag: \"1\""),
+            "/old" => (200, "Cache-Control: max-age=5\r\nAge: 9"),
+            "/no-store" => (200, "CDN-Cache-Control: no-store"),
+            "/private" => (200, "Cache-Control: private"),
+            "/cookie" => (200, "Cache-Control: max-age=600\r\nSet-Cookie: id=canary"),
+            "/vary" => (200, "Cache-Control: max-age=600\r\nVary: *"),
+            "/missing" => (404, "Server: plain"),
+            _ => (200, "ETag: \"1\""),
+        };
+        let body = if request.head.starts_with("head") { "" } else { "ok" };
+        write!(out, "HTTP/1.1 {status} Status\r\n{headers}\r\nContent-Length: 2\r\n\r\n{body}")?;
+        Ok(AfterReply::Keep)
+    })
+}
+
+/// Runs `shoal get -v` as behind a load balancer: one node serves, and another is at `--admin`.
+fn explain(cluster: &Cluster, site: &Site, path: &str, flags: &[&str]) -> String {
+    let url = format!("{}{path}", cluster.edge_url(1));
+    let host = format!("Host: {}.test", site.name());
+    let mut arguments = vec!["get", "-v", url.as_str(), "-H", host.as_str()];
+    arguments.extend_from_slice(flags);
+    let done = cluster.control("node-0", &arguments);
+    assert_eq!(done.code, Some(0), "{}", done.errors);
+    done.errors
+}
+
+fn count(cluster: &Cluster, site: &Site, reason: &str) -> f64 {
+    let labels = format!("reason=\"{reason}\",site=\"{}\"", site.name());
+    cluster.metric("node-1", &format!("shoal_uncached_responses_total{{{labels}}}"))
+}
+
+#[test]
+fn each_uncached_response_is_counted_and_has_a_cause_and_a_remedy() {
+    const PLAIN: &str = "Accept: */*";
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    // Clients see other headers than those that decide.
+    let keys = json!({
+        "response_headers": { "set": { "cache-control": "max-age=1" } },
+        "client_directives": "all", "cookies": { "bypass": ["login"] },
+        "path": [{ "prefix": "/api/", "bypass": true }],
+    });
+    let site = cluster.add_site_with(origin.url(), keys);
+    for (path, header, reason, cause, remedy) in [
+        ("/plain", PLAIN, "no_lifetime", "validates every request", "Set ttl.default_s"),
+        ("/no-cache", PLAIN, "no_cache", "`cache-control: no-cache`", "ttl.forced_s"),
+        ("/old", PLAIN, "stale_on_arrival", "`age: 9`", "ttl.forced_s"),
+        ("/no-store", PLAIN, "no_store", "`cdn-cache-control: no-store`", "ttl.forced_s"),
+        ("/private", PLAIN, "private", "`cache-control: private`", "ttl.forced_s"),
+        ("/cookie", PLAIN, "set_cookie", "`set-cookie`", "\"strip\""),
+        ("/vary", PLAIN, "vary", "`vary: *`", "in Vary"),
+        ("/missing", PLAIN, "status", "status is 404", "ttl.negative_s"),
+        ("/login", "Authorization: canary", "credentials", "(authorization)", "access = "),
+        ("/reload", "Cache-Control: no-cache", "client_directive", "no-cache", "\"safe\""),
+        ("/a", "Cookie: login=canary", "bypass_cookie", "a cookie of", "cookies.bypass"),
+        ("/api/a", PLAIN, "bypass", "path rule for /api/", "Remove bypass"),
+        ("/API/a", PLAIN, "spelling", "different path rules", "plain spelling"),
+    ] {
+        let text = explain(&cluster, &site, path, &["-H", header]);
+        assert!([reason, cause, remedy].iter().all(|it| text.contains(*it)), "{path}: {text}");
+        assert!(!text.contains("canary"), "{text}");
+        assert_eq!(count(&cluster, &site, reason), 1.0, "{path}");
+        assert_eq!(origin.requests_for(path).len(), 1, "{path}");
+    }
+    let ordinary = site.edge(1).get("/plain").unwrap();
+    assert_eq!(ordinary.head.header("shoal-explanation"), "");
+    assert_eq!(count(&cluster, &site, "no_lifetime"), 2.0);
+
+    let (url, host) =
+        (format!("{}/api/a", cluster.edge_url(1)), format!("Host: {}.test", site.name()));
+    let admin = cluster.admin_url("node-0");
+    let guest = run(&mut shoal(&["get", "-v", "--json", "--admin", admin, "-H", &host, &url]));
+    let report: Value = serde_json::from_str(&guest.output).unwrap();
+    assert!(report["explained"].is_null() && !guest.output.contains("path rule"), "{report}");
+}
+
+#[test]
+fn a_cacheable_url_is_reported_as_such_also_for_head() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let keys = json!({ "key": { "ignore": ["utm"], "headers": ["x-tenant"] } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    for (path, detail) in [("/fresh", "detail=\"cacheable by GET\""), ("/private", "detail=pass")] {
+        let head = site.edge(1).request("HEAD", path, &[]).unwrap().head;
+        assert!(head.header("cache-status").ends_with(detail), "{head:?}");
+    }
+    let text = explain(&cluster, &site, "/fresh", &["-I"]);
+    assert!(text.contains("A GET would store it for all clients"), "{text}");
+    let text = explain(&cluster, &site, "/fresh?utm=1", &[]);
+    assert!(
+        text.contains("Stored for all clients, with a lifetime of 600 s from max-age"),
+        "{text}"
+    );
+    assert!(text.contains("path and query /fresh, header x-tenant\n"), "{text}");
+}
+
+#[test]
+fn the_first_example_gives_hits_from_a_plain_web_server() {
+    let _turn = turn();
+    let readme = std::fs::read_to_string("../README.md").unwrap();
+    let line = readme.lines().find(|line| line.contains("shoal up --origin")).unwrap();
+    let flags: Vec<_> = line.split_whitespace().skip_while(|word| *word != "--site").collect();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin());
+    let cluster =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
+    until("a hit", Duration::from_secs(20), || {
+        let reply = cluster.edge(0).get("/plain").unwrap();
+        reply.head.header("cache-status").contains("; hit").then_some(())
+    });
+    let url = format!("{}/plain", cluster.edge_url(0));
+    let text = cluster.control("node-0", &["get", "-v", &url]).errors;
+    assert!(text.contains("Stored for all clients") && text.contains("ttl.default_s"), "{text}");
+}
