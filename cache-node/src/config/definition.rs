@@ -184,6 +184,44 @@ pub fn all_keys(site: &SiteConfig) -> Map<String, Value> {
     }
 }
 
+/// Removes the keys without which a definition, with or without its preset, means the same site. A
+/// definition that this version cannot read stays complete.
+pub fn remove_defaults(definition: &mut Value) {
+    if let Some(meaning) = read_both_ways(definition) {
+        remove_needless(definition, "", &|shorter: &Value| {
+            read_both_ways(shorter).as_ref() == Some(&meaning)
+        });
+    }
+}
+
+/// Reads a definition as it is, and after its preset has filled it in.
+fn read_both_ways(definition: &Value) -> Option<[SiteConfig; 2]> {
+    let mut filled = definition.as_object()?.clone();
+    presets::fill(&mut filled).ok()?;
+    let plain = SiteConfig::deserialize(definition).ok()?;
+    Some([plain, serde_json::from_value(Value::Object(filled)).ok()?])
+}
+
+/// Removes each key below the JSON `pointer` whose absence `is_same` accepts.
+fn remove_needless(definition: &mut Value, pointer: &str, is_same: &dyn Fn(&Value) -> bool) {
+    let keys: Vec<String> = match definition.pointer(pointer) {
+        Some(Value::Object(table)) => table.keys().cloned().collect(),
+        Some(Value::Array(list)) => (0..list.len()).map(|at| at.to_string()).collect(),
+        _ => return,
+    };
+    for key in keys {
+        let mut shorter = definition.clone();
+        if let Some(Value::Object(table)) = shorter.pointer_mut(pointer) {
+            table.retain(|other, _| *other != key);
+            if is_same(&shorter) {
+                *definition = shorter;
+                continue;
+            }
+        }
+        remove_needless(definition, &format!("{pointer}/{key}"), is_same);
+    }
+}
+
 /// Encodes a site for the index, without default values.
 pub fn encode_stored(site: &SiteConfig) -> Vec<u8> {
     let defaults = serde_json::from_value(minimal_site(&site.name)).map(|site| all_keys(&site));
@@ -212,6 +250,27 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_site_without_its_defaults_is_the_same_site() {
+        let shorten = |given: &Value| {
+            let site = read("a", given).unwrap();
+            let mut keys = Value::Object(all_keys(&site));
+            remove_defaults(&mut keys);
+            assert_eq!(read("a", &keys).unwrap(), site);
+            keys
+        };
+        let plain = json!({
+            "name": "a", "hosts": ["a.test"], "origin": "http://o.test", "key": { "sort": true },
+            "path": [{ "prefix": "/b/", "key": {} }],
+        });
+        assert_eq!(shorten(&plain), plain);
+        // The default overrides the preset here, so it must stay.
+        let with_preset =
+            shorten(&json!({ "preset": "apt", "origin": "http://o.test", "path": [] }));
+        assert_eq!(with_preset["path"], json!([]));
+        assert!(with_preset["ttl"].is_object() && with_preset["health"].is_null());
+    }
 
     fn docs() -> Value {
         json!({ "hosts": ["docs.example.com"], "origin": "http://10.0.0.9", "targeted": [] })

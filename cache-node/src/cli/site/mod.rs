@@ -44,6 +44,9 @@ enum SiteCommand {
         /// An earlier revision of the site, as `shoal history` lists it
         #[arg(long, value_name = "REVISION", requires = "name")]
         revision: Option<u64>,
+        /// Also print the keys that have their defaults, as JSON always does
+        #[arg(long)]
+        all: bool,
         /// How to print it
         #[arg(long, short, value_enum, default_value = "toml")]
         output: OutputFormat,
@@ -155,7 +158,7 @@ pub(super) fn run(args: SiteArgs) -> Result<(), CliError> {
                 set.set_from_file().await
             }
             SiteCommand::Set(set) => set.set_keys().await,
-            SiteCommand::Get { name, revision, output, control } => {
+            SiteCommand::Get { name, revision, all, output, control } => {
                 let mut path = name.map_or(PATH.to_owned(), |name| format!("{PATH}/{name}"));
                 path.extend(revision.map(|revision| format!("?revision={revision}")));
                 let answer: Value = control.call(Method::GET, &path, Value::Null).await?;
@@ -166,7 +169,7 @@ pub(super) fn run(args: SiteArgs) -> Result<(), CliError> {
                     ));
                 }
                 let is_json = control.json || output == OutputFormat::Json;
-                print(&if is_json { json_line(&answer)? } else { text::format_toml(&answer)? })
+                print(&if is_json { json_line(&answer)? } else { text::format_toml(&answer, all)? })
             }
             SiteCommand::List(control) => {
                 let answer: Value = control.call(Method::GET, PATH, Value::Null).await?;

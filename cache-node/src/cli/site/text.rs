@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{METADATA_KEYS, SiteReport, without_metadata};
 use crate::cli::exit::CliError;
 use crate::cli::output::{Column, format_count, format_table};
+use crate::config::definition::remove_defaults;
 
 /// All sites, one per line.
 pub(super) fn format_list(answer: &Value) -> String {
@@ -22,8 +23,8 @@ pub(super) fn format_list(answer: &Value) -> String {
     format_table(answer["sites"].as_array().into_iter().flatten(), columns)
 }
 
-/// Formats one site, or all sites, as in a configuration file.
-pub(super) fn format_toml(answer: &Value) -> Result<String, CliError> {
+/// Formats one site, or all sites, as in a configuration file. Only `all` includes the defaults.
+pub(super) fn format_toml(answer: &Value, all: bool) -> Result<String, CliError> {
     let sites = match answer.get("sites").and_then(Value::as_array) {
         Some(sites) => sites.clone(),
         None => vec![answer.clone()],
@@ -35,6 +36,10 @@ pub(super) fn format_toml(answer: &Value) -> Result<String, CliError> {
         let Value::Object(keys) = site else { continue };
         let mut keys = without_metadata(keys);
         keys.retain(|_, value| !value.is_null());
+        let mut keys = Value::Object(keys);
+        if !all {
+            remove_defaults(&mut keys);
+        }
         let written = toml::to_string(&json!({ "site": [keys] }))?;
         if !text.is_empty() {
             text.push('\n');
@@ -71,7 +76,7 @@ mod tests {
     fn answer() -> Value {
         json!({ "revision": "12", "sites": [
             { "name": "docs", "hosts": ["docs.test", "*.docs.test"], "origin": "http://o.test",
-              "source": "file", "revision": "7", "max_object_bytes": 1024 },
+              "source": "file", "revision": "7", "max_object_bytes": 1024, "bypass": false },
         ]})
     }
 
@@ -86,9 +91,10 @@ docs  docs.test *.docs.test  http://o.test  file         7
 
     #[test]
     fn output_of_get_is_valid_input_for_set() {
-        let text = format_toml(&answer()).unwrap();
+        let text = format_toml(&answer(), false).unwrap();
         assert!(text.starts_with("# revision 7, from the file\n[[site]]\n"), "{text}");
-        assert_eq!(format_toml(&answer()["sites"][0]).unwrap(), text);
+        assert_eq!(format_toml(&answer()["sites"][0], false).unwrap(), text);
+        assert!(format_toml(&answer(), true).unwrap().contains("bypass = false"));
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("site.toml");
         std::fs::write(&file, &text).unwrap();
