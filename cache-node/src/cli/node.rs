@@ -80,6 +80,20 @@ impl FromArgMatches for KeyArgs {
     }
 }
 
+/// The group of a key's flag in the help, by its table in the configuration file.
+fn find_heading(key: &Key) -> &'static str {
+    match key.path.split('.').next().unwrap_or_default() {
+        "node" => "This member",
+        "cluster" => "Cluster",
+        "edge" => "Clients",
+        "egress" | "identity" => "Origins",
+        "admin" => "Admin listener",
+        "store" => "Store",
+        "log" | "telemetry" => "Logs and traces",
+        table => table,
+    }
+}
+
 fn build_argument(key: &Key) -> Arg {
     let help = match key.default {
         "" => key.help.to_owned(),
@@ -90,6 +104,7 @@ fn build_argument(key: &Key) -> Arg {
         .env(key.variable)
         .value_name(key.value)
         .help(help)
+        .help_heading(find_heading(key))
         .hide_env_values(true);
     // A boolean flag needs no value: `--insecure` is `--insecure=true`.
     if key.default == "false" {

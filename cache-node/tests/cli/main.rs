@@ -63,6 +63,17 @@ fn shoal(args: &[&str]) -> Command {
 }
 
 #[test]
+fn the_flags_of_node_are_grouped() {
+    let help = run_to_completion(&mut shoal(&["node", "--help"])).output;
+    for (heading, flag) in
+        [("Options:", "--check"), ("Clients:", "--edge-listen"), ("Store:", "--store-budget")]
+    {
+        let group = help.split("\n\n").find(|group| group.starts_with(heading));
+        assert!(group.is_some_and(|group| group.contains(flag)), "{heading} {flag}: {help}");
+    }
+}
+
+#[test]
 fn check_prints_a_valid_configuration_and_creates_no_files() {
     let folder = ConfigFolder::new();
     let CommandOutput { code, output, errors } = folder.check(&[], &[]);
