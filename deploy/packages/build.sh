@@ -46,6 +46,12 @@ install -m 644 "$here/shoal.service" "$root/usr/lib/systemd/system/shoal.service
 install -m 644 "$here/shoal.logrotate" "$root/etc/logrotate.d/shoal"
 install -m 640 "$here/shoal.toml" "$root/etc/shoal/shoal.toml"
 install -m 644 LICENSE "$share/doc/shoal/copyright"
+# The manual, with the files that it links to.
+cp -RL --parents --no-preserve=mode README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE docs \
+    deploy/examples deploy/helm/shoal/values.yaml "$share/doc/shoal"
+# Not under doc, which minimal systems leave out.
+install -D -m 644 -t "$share/shoal" deploy/alerts.yaml
+install -D -m 644 -t "$share/shoal/dashboards" deploy/dashboards/*.json
 install -m 755 "$here/setup.sh" "$root/usr/lib/shoal/setup"
 
 # The newest version of glibc's symbols that a program or library uses.

@@ -35,6 +35,17 @@ clean_system() {
     mount --bind /dev "$work/$1/dev"
 }
 
+# check_contents ROOT: the manual, the alerts and the dashboards are installed as they are in the checkout.
+check_contents() {
+    local share=$1/usr/share file
+    for file in README.md CHANGELOG.md docs; do
+        diff -rq "$file" "$share/doc/shoal/$file" >&2 || fail "$file is missing or differs in /usr/share/doc/shoal"
+    done
+    for file in deploy/alerts.yaml deploy/dashboards/*.json; do
+        cmp -s "$file" "$share/shoal/${file#deploy/}" || fail "$file is missing or differs in /usr/share/shoal"
+    done
+}
+
 # main_job ROOT: the configuration as installed serves an object, twice, the second time from the cache.
 main_job() {
     local root=$1 answer
@@ -66,6 +77,7 @@ main_job() {
 clean_system deb
 cp "$packages"/shoal_*.deb "$work/deb/tmp/shoal.deb"
 chroot "$work/deb" dpkg -i /tmp/shoal.deb >/dev/null
+check_contents "$work/deb"
 main_job "$work/deb"
 # An upgrade keeps what the administrator wrote.
 sed -i 's/^name = "node-0"/name = "node-7"/' "$work/deb/etc/shoal/shoal.toml"
@@ -78,5 +90,6 @@ printf 'Debian package: installed, served, upgraded, removed\n'
 clean_system archive
 tar -C "$work/archive/tmp" -xzf "$packages"/shoal-*-linux-*.tar.gz
 chroot "$work/archive" sh -c '/tmp/shoal-*/install.sh' >/dev/null
+check_contents "$work/archive"
 main_job "$work/archive"
 printf 'archive: installed, served\n'
