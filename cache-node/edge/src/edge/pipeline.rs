@@ -19,7 +19,7 @@ use shoal_http::message::{chain, hop};
 use shoal_http::upstream::ollama;
 
 use super::handlers::stalled_bodies;
-use super::handlers::{health, hit, legacy_keys, pass, purge, recorded, tunnel};
+use super::handlers::{health, hit, legacy_keys, pass, purge, recorded, tunnel, uncached};
 use super::request::admission;
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
@@ -310,11 +310,13 @@ async fn look_up<R: ReadPath>(
     if let Err(refusal) = settled {
         return refusal.into_reply(site, &edge.metrics);
     }
+    let notes = uncached::record_lookup(edge, request, key, fetched.as_ref().ok());
     let reply = match fetched {
         Ok(fetched) if site.record_names => recorded::respond(edge, request, fetched, forwarded),
         Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
     };
+    let reply = notes.add_to(reply);
     if policy.client_has_fallback {
         return stalled_bodies::watch(reply, &edge.read_path.origin().slow, site, key);
     }

@@ -12,6 +12,7 @@ use shoal_http::keys::invalidate::{self, ClientWrite};
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::preflight;
 
+use super::uncached;
 use crate::edge::request::admission::is_unsigned_preflight;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::request::settled::RequestParts;
@@ -61,7 +62,8 @@ pub(crate) async fn forward<R: ReadPath>(
             if invalidate::is_unsafe(method) {
                 invalidate(edge, request, response.status, &response.headers).await;
             }
-            respond::fetched(request, Fetched::Pass(response), forwarded)
+            let notes = uncached::record_bypass(edge, request, &response);
+            notes.add_to(respond::fetched(request, Fetched::Pass(response), forwarded))
         }
         Err(_) if is_too_large.load(Ordering::Relaxed) => refuse(),
         Err(error) => Reply::failed(site, &error.into(), forwarded),
