@@ -114,7 +114,11 @@ fn wait_for_releases(kube: &Kube, version: &str, nodes: u64) -> Result<(), Strin
             own.is_ready("cachepool", RELEASE_POOL)?;
             let cluster: Value = own.get("cachecluster", RELEASE);
             let pool = own.get("cachepool", RELEASE_POOL);
-            let found = (cluster["status"]["version"].as_str(), pool["spec"]["replicas"].as_u64());
+            // A release build appends its commit.
+            let found = (
+                cluster["status"]["version"].as_str().and_then(|it| it.split('+').next()),
+                pool["spec"]["replicas"].as_u64(),
+            );
             match found == (Some(version), Some(nodes)) {
                 true => Ok(()),
                 false => Err(format!("version and nodes are {found:?}, not {version}, {nodes}")),

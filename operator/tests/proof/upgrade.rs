@@ -39,21 +39,27 @@ pub(crate) fn upgrade_operator(kube: &Kube) -> StepOutcome {
 
 /// Rolls all members to this version, then deletes the `perMachine` pool.
 pub(crate) fn upgrade_members(kube: &Kube) -> StepOutcome {
+    let requested: Vec<_> = pods(kube, "node").iter().map(describe_storage).collect();
     steps::cluster(kube, &steps::chart(), &kube.settings.versions[1])?;
     let found = under_kills(kube, || wait_for_rollout(kube));
-    let found = found.and_then(|note| check_upgraded_nodes(kube).map(|()| note));
+    let found = found.and_then(|note| check_upgraded_nodes(kube, &requested).map(|()| note));
     pools::delete(kube, per_machine::POOL)?;
     machines::set_pod_security(kube, "restricted")?;
     private::wait_for_hosts(kube, HOSTS_DIR, false)?;
     found
 }
 
-fn check_upgraded_nodes(kube: &Kube) -> Result<(), String> {
+/// A node's pool, and the ephemeral storage that it requests.
+fn describe_storage(pod: &serde_json::Value) -> String {
+    format!("{} {}", pod["metadata"]["labels"]["shoal.dev/pool"], pools::storage_request(pod))
+}
+
+fn check_upgraded_nodes(kube: &Kube, requested: &[String]) -> Result<(), String> {
     per_machine::wait_for_nodes_on(kube, &machines::all(kube))?;
     private::wait_for_hosts(kube, HOSTS_DIR, true)?;
     // A request that the pool did not have before might fit on no machine.
-    match pods(kube, "node").iter().find(|pod| !pools::storage_request(pod).is_null()) {
-        Some(pod) => Err(format!("the upgrade made {} request ephemeral storage", name(pod))),
+    match pods(kube, "node").iter().find(|pod| !requested.contains(&describe_storage(pod))) {
+        Some(pod) => Err(format!("the upgrade changed the ephemeral storage of {}", name(pod))),
         None => Ok(()),
     }
 }
