@@ -83,12 +83,15 @@ fn commands_in_the_manual_work_as_documented() {
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
     let binaries = binary("shoal").parent().unwrap().to_owned();
     let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
+    // The manual sets the admin address and the token once, for all pages.
+    let install = fs::read_to_string("../docs/install.md").unwrap();
+    let exports = install.lines().find(|line| line.starts_with("export SHOAL_ADMIN=")).unwrap();
     let mut outputs = BTreeMap::new();
     for page in RUN.into_iter().flat_map(pages) {
         let name = page.file_stem().unwrap().to_str().unwrap().to_owned();
         let blocks = read_fenced_blocks(&page).into_iter().filter(|block| block.kind == "sh");
         let script: String = blocks.map(|block| block.text).collect();
-        let script = adapt_commands(&script, &cluster, &origin);
+        let script = adapt_commands(&format!("{exports}\n{script}"), &cluster, &origin);
         // The examples' ports are below 18800, where those of the process tests begin.
         assert!(
             !(180..188).any(|hundreds| script.contains(&format!("127.0.0.1:{hundreds}"))),
@@ -107,7 +110,7 @@ fn commands_in_the_manual_work_as_documented() {
     // Check the output that the pages promise.
     let first = &outputs["install"];
     assert!(first.contains("fwd=uri-miss") && first.contains("\"offload_percent\""), "{first}");
-    assert!(outputs["sites"].contains("; hit"), "{}", outputs["sites"]);
+    assert!(outputs["caching"].contains("; hit"), "{}", outputs["caching"]);
     assert!(outputs["load-testing"].contains("\"failed\": 0"), "{}", outputs["load-testing"]);
     assert!(outputs["operations"].contains("super-0"), "{}", outputs["operations"]);
     let purged = &outputs["api"];

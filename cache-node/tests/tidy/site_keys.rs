@@ -1,6 +1,5 @@
-//! Generates the tables of keys in `docs/sites.md` and the schema of a site in `docs/openapi.json`
-//! from `SiteConfig`. A table inside a site gets its own list of keys if the page has markers for
-//! it.
+//! Generates the tables of keys in the manual and the schema of a site in `docs/openapi.json`
+//! from `SiteConfig`. A table inside a site gets its own list of keys if a page has markers for it.
 
 use std::fmt::Write;
 
@@ -11,31 +10,43 @@ use crate::page;
 use crate::tree::{Tree, find_word};
 
 const SOURCE: &str = "SiteConfig";
-const PAGE: &str = "docs/sites.md";
+const PAGE: &str = "docs/site-keys.md";
+/// The pages that describe a site's settings.
+const SITE_PAGES: [&str; 8] = [
+    PAGE,
+    "docs/caching.md",
+    "docs/clients.md",
+    "docs/origins.md",
+    "docs/outages.md",
+    "docs/private-content.md",
+    "docs/purging.md",
+    "docs/sites.md",
+];
 const OPENAPI: &str = "docs/openapi.json";
 /// The indentation of a named schema in the OpenAPI document.
 const SCHEMA_INDENT: &str = "   ";
 
-/// Compares the page's tables with the settings.
+/// Compares the pages' tables with the settings.
 pub(crate) fn check_tables(tree: &Tree) -> Vec<String> {
     let all = render_table("key", "site.", site_schema());
     let mut problems = page::check(tree, PAGE, "site", &all, SOURCE);
     for (key, schema) in properties(site_schema()) {
         let name = format!("site.{key}");
-        if tree.text(PAGE).contains(&format!("<!-- {name}:")) {
+        let marker = format!("<!-- {name}:");
+        for path in SITE_PAGES.into_iter().filter(|path| tree.text(path).contains(&marker)) {
             let table = render_table(&format!("in `{name}`"), "", schema);
-            problems.extend(page::check(tree, PAGE, &name, &table, SOURCE));
+            problems.extend(page::check(tree, path, &name, &table, SOURCE));
         }
     }
     problems
 }
 
-/// Finds the keys inside a site's tables that the page does not mention.
+/// Finds the keys inside a site's tables that none of [`SITE_PAGES`] mentions.
 pub(crate) fn find_unmentioned(tree: &Tree) -> Vec<String> {
     let mut problems = Vec::new();
     for (table, schema) in properties(site_schema()) {
         for (key, _) in properties(schema).chain(properties(&schema["items"])) {
-            if find_word(tree.text(PAGE), key).next().is_none() {
+            if SITE_PAGES.iter().all(|path| find_word(tree.text(path), key).next().is_none()) {
                 problems.push(format!("{PAGE}: describe `{table}.{key}`"));
             }
         }

@@ -27,8 +27,8 @@ pub struct BudgetConfig {
     /// (`text/event-stream`) counts only until its head.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrent_requests: Option<u64>,
-    /// Requests per second, without a unit. A node saves up at most one request plus 100 ms of its
-    /// share.
+    /// Requests per second, without a unit. An idle node may send a burst of one request plus a
+    /// tenth of its rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_s: Option<u64>,
     /// Bytes of response bodies per second, at least 64 KiB.

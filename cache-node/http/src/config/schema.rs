@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::amounts;
 use super::site_config::SiteConfig;
 
-/// Keyword with the link to the part of the manual that explains a setting, relative to `docs/sites.md`.
+/// Keyword with the link to the part of the manual that explains a setting, relative to `docs/`.
 pub const MANUAL_LINK: &str = "x-manual";
 /// Keyword that marks a top-level setting that names files in `node.secrets_dir`. The operator refuses
 /// such settings in the sites of other namespaces.

@@ -56,34 +56,34 @@ pub struct SiteConfig {
     pub origin: String,
     /// Up to 7 further origins with the same content.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#origins"))]
+    #[schemars(extend("x-manual" = "origins.md#failover"))]
     pub more_origins: Vec<String>,
     /// Whether origins stand in for each other (`failover`) or share the load (`round-robin`).
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("default" = Balance::default(), "x-manual" = "#origins"))]
+    #[schemars(extend("default" = Balance::default(), "x-manual" = "origins.md#failover"))]
     pub balance: Balance,
     /// Buffers for the uploads and uncached responses of slow clients.
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("x-manual" = "#slow-clients"))]
+    #[schemars(extend("x-manual" = "clients.md#slow-clients"))]
     pub buffer: BufferConfig,
     /// The `Host` sent to the origin: its own (`origin`) or the client's (`client`).
     #[serde(default)]
     pub host_header: HostHeader,
     /// A fixed `Host` for the origin, instead of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("x-manual" = "#routing"))]
+    #[schemars(extend("x-manual" = "origins.md#routing"))]
     pub origin_host: Option<String>,
     /// A path that is put before the path of every request to the origin, such as `/bucket/www`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("x-manual" = "#routing"))]
+    #[schemars(extend("x-manual" = "origins.md#routing"))]
     pub origin_path: Option<String>,
     /// Use HTTP/2 with `https://` origins that offer it, and for all gRPC calls.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#origins"))]
+    #[schemars(extend("x-manual" = "origins.md#protocols"))]
     pub http2: bool,
     /// CA, server name and client certificate for the origin. The files are in `node.secrets_dir`.
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("x-manual" = "#tls-to-the-origin", "x-uses-secrets" = true))]
+    #[schemars(extend("x-manual" = "origins.md#tls-to-the-origin", "x-uses-secrets" = true))]
     pub origin_tls: OriginTls,
     /// Timeout for connecting to the origin.
     #[serde(default = "number::<3_000>", deserialize_with = "amounts::millis")]
@@ -122,7 +122,7 @@ pub struct SiteConfig {
     /// Which large objects are stored in parts: none (`off`), those first requested by range
     /// (`ranges`), or `all`.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#large-objects-and-ranges"))]
+    #[schemars(extend("x-manual" = "caching.md#large-objects-and-ranges"))]
     pub parts: InParts,
     /// Allowed methods; others get 405. Empty allows all except `CONNECT` and `TRACE`.
     #[serde(default)]
@@ -137,7 +137,7 @@ pub struct SiteConfig {
     pub set_cookie: SetCookie,
     /// Cookies that make a request bypass the cache, and cookies to remove from requests.
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("x-manual" = "#cookies"))]
+    #[schemars(extend("x-manual" = "caching.md#cookies"))]
     pub cookies: CookiesConfig,
     /// Response headers that carry tags for purges.
     #[serde(default = "rules::tags")]
@@ -145,11 +145,11 @@ pub struct SiteConfig {
     pub tags: Vec<String>,
     /// The parts of a request that form the cache key.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#which-requests-share-a-response"))]
+    #[schemars(extend("x-manual" = "caching.md#which-requests-share-a-response"))]
     pub key: KeyConfig,
     /// How long responses are fresh, and may be served stale.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#set-lifetimes"))]
+    #[schemars(extend("x-manual" = "caching.md#set-lifetimes"))]
     pub ttl: TtlConfig,
     /// Headers to `set` and `remove` in requests to the origin, except framing, hop-by-hop, `Range`
     /// and conditional headers.
@@ -161,79 +161,79 @@ pub struct SiteConfig {
     pub response_headers: HeadersConfig,
     /// Compression of cached responses; none by default.
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("x-manual" = "#compression"))]
+    #[schemars(extend("x-manual" = "caching.md#compression"))]
     pub compress: CompressConfig,
     /// HTML for the errors that Shoal generates, by status, such as `502` or `5xx`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schemars(extend("x-manual" = "#error-pages"))]
+    #[schemars(extend("x-manual" = "clients.md#error-pages"))]
     pub error_pages: BTreeMap<String, String>,
     /// When one of several origins is marked down.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#origins"))]
+    #[schemars(extend("x-manual" = "origins.md#failover"))]
     pub health: HealthConfig,
     /// Limits for the requests of all nodes together to the origin.
     #[serde(default, skip_serializing_if = "BudgetConfig::is_unset")]
-    #[schemars(extend("x-manual" = "#limit-the-load-on-the-origin"))]
+    #[schemars(extend("x-manual" = "origins.md#limit-the-load-on-the-origin"))]
     pub budget: BudgetConfig,
     /// Limits for each client address at each node; requests over a limit get 429.
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("x-manual" = "#limits-per-client"))]
+    #[schemars(extend("x-manual" = "clients.md#limits-per-client"))]
     pub client_limits: ClientLimitsConfig,
     /// Serve only requests with a valid signature; others get 403.
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("x-manual" = "#signed-urls", "x-uses-secrets" = true))]
+    #[schemars(extend("x-manual" = "clients.md#signed-urls", "x-uses-secrets" = true))]
     pub signed_urls: SignedUrlsConfig,
     /// Who may use the methods `PURGE` and `BAN`, and who receives tags; nobody by default.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#purge"))]
+    #[schemars(extend("x-manual" = "purging.md"))]
     pub purge: PurgeConfig,
     /// Protocols that connections may switch to, such as WebSocket.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#websockets"))]
+    #[schemars(extend("x-manual" = "clients.md#websockets"))]
     pub upgrade: UpgradeConfig,
     /// Rewrite redirects to the origin so that they point to the cache.
     #[serde(default = "rewrite_redirects")]
-    #[schemars(extend("x-manual" = "#redirects"))]
+    #[schemars(extend("x-manual" = "origins.md#redirects"))]
     pub rewrite_redirects: bool,
     /// Forwarding headers for the origin; none by default.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#what-the-origin-learns-of-clients"))]
+    #[schemars(extend("x-manual" = "clients.md#what-the-origin-learns-of-clients"))]
     pub forwarded: ForwardedConfig,
     /// Whether to `redirect` clients to HTTPS, and to which `port`.
     #[serde(default, skip_serializing_if = "origins::is_default")]
-    #[schemars(extend("x-manual" = "#https"))]
+    #[schemars(extend("x-manual" = "clients.md#https"))]
     pub https: HttpsConfig,
     /// Store only what HTTP allows to share (`shared`), or also private content, for which the
     /// origin authorises each client (`origin`).
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#private-content"))]
+    #[schemars(extend("x-manual" = "private-content.md"))]
     pub access: Access,
     /// How clients are identified and permissions are remembered, with `access = "origin"`.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#private-content"))]
+    #[schemars(extend("x-manual" = "private-content.md"))]
     pub rights: RightsConfig,
     /// Verify content against the SHA-256 digest in its URL or headers.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#digests"))]
+    #[schemars(extend("x-manual" = "private-content.md#digests"))]
     pub digests: bool,
     /// Hosts to follow redirects to: exact, or `*.example.com`.
     #[serde(default)]
     #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
-    #[schemars(extend("x-manual" = "#redirects"))]
+    #[schemars(extend("x-manual" = "origins.md#redirects"))]
     pub follow: Vec<String>,
     /// Registries that clients may select: host names, patterns, or `NAME=URL`.
     #[serde(default)]
     #[schemars(length(max = 64), inner(length(min = 1, max = 512)))]
-    #[schemars(extend("x-manual" = "#a-mirror-for-all-registries"))]
+    #[schemars(extend("x-manual" = "upstreams.md#a-mirror-for-all-registries"))]
     pub registries: Vec<String>,
     /// Hosts whose links in documents are rewritten to point to the cache.
     #[serde(default)]
     #[schemars(length(max = 64), inner(length(min = 1, max = 259)))]
-    #[schemars(extend("x-manual" = "#links-to-other-hosts"))]
+    #[schemars(extend("x-manual" = "upstreams.md#links-to-other-hosts"))]
     pub links: Vec<String>,
     /// Adapt to the API of Hugging Face.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#a-model-hub"))]
+    #[schemars(extend("x-manual" = "upstreams.md#model-hubs"))]
     pub model_hub: bool,
     /// Keep the names of requested images, models and URLs in the nodes' memory, for `shoal ls`.
     #[serde(default, skip_serializing_if = "origins::is_default")]
@@ -241,12 +241,12 @@ pub struct SiteConfig {
     pub record_names: bool,
     /// How the site authenticates to its origin.
     #[serde(default)]
-    #[schemars(extend("x-manual" = "#credentials-for-the-origin", "x-uses-secrets" = true))]
+    #[schemars(extend("x-manual" = "private-content.md#credentials-for-the-origin", "x-uses-secrets" = true))]
     pub credentials: CredentialsConfig,
     /// Rules with a `prefix` or `glob` that override the site's keys. The first match applies.
     #[serde(default)]
     #[schemars(length(max = 64))]
-    #[schemars(extend("x-manual" = "#path-rules"))]
+    #[schemars(extend("x-manual" = "sites.md#path-rules"))]
     pub path: Vec<PathConfig>,
 }
 

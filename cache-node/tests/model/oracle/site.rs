@@ -1,4 +1,4 @@
-//! A site's settings, read as docs/sites.md describes them.
+//! A site's settings, read as the manual describes them.
 
 use std::time::Duration;
 

@@ -74,7 +74,7 @@ pub struct SwarmScenario {
     /// take N times as long).
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub against: Vec<BuiltInCompetitor>,
-    /// Compare with a program of your own, as docs/load-testing.md explains; can be repeated.
+    /// Compare with a program of your own, as CONTRIBUTING.md explains; can be repeated.
     #[arg(long, value_name = "NAME=FILE", value_parser = CompetitorProgram::parse)]
     pub against_program: Vec<CompetitorProgram>,
     /// The `shoal` binary [default: next to this program, else on PATH].

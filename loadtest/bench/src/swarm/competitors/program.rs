@@ -1,4 +1,4 @@
-//! Runs a user's program on every node. `docs/load-testing.md` documents the contract: the
+//! Runs a user's program on every node. `CONTRIBUTING.md` documents the contract: the
 //! program's arguments, and the lines that it prints (`ready`, `done`) and reads (`fetch`).
 //!
 //! Invariant: a node's time runs from when all nodes are ready until it prints `done`. The files
