@@ -96,7 +96,7 @@ fn browsers_get_a_page_without_external_resources() {
         let new: Vec<_> = files.filter(|file| !named.contains(file)).collect();
         named.extend(new);
     }
-    assert_eq!(seen, 11, "{named:?}");
+    assert_eq!(seen, 12, "{named:?}");
     running.handle.stop();
 }
 

@@ -4515,8 +4515,8 @@ spec:
                     type: integer
                   requests_per_s:
                     description: >-
-                      Requests per second, without a unit. A node saves up at most one request plus
-                      100 ms of its share.
+                      Requests per second, without a unit. An idle node may send a burst of one
+                      request plus a tenth of its rate.
                     minimum: 0.0
                     nullable: true
                     type: integer
@@ -4587,6 +4587,13 @@ spec:
                     minimum: 0.0
                     nullable: true
                     type: integer
+                  requests_per_min:
+                    description: >-
+                      Requests per minute, instead of `requests_per_s`. A client may use them all at
+                      once, unless `burst_s` is set.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
                   requests_per_s:
                     description: Requests per second, without a unit.
                     minimum: 0.0
@@ -4617,7 +4624,9 @@ spec:
                 nullable: true
                 properties:
                   codings:
-                    description: Any of `br`, `zstd` and `gzip`. A client gets the first that it accepts.
+                    description: >-
+                      Any of `br`, `zstd` and `gzip`. A client gets the first of those that it
+                      prefers most.
                     items:
                       enum:
                       - br
@@ -4868,7 +4877,7 @@ spec:
                     self.all(h,
                     h.matches('^(\\*|(\\*\\.)?[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?)$'))
               http2:
-                description: Use HTTP/2 with origins that offer it.
+                description: Use HTTP/2 with `https://` origins that offer it, and for all gRPC calls.
                 nullable: true
                 type: boolean
               https:
@@ -4934,6 +4943,11 @@ spec:
               maxObjectBytes:
                 description: "Largest body that is cached. Default: 68719476736."
                 minimum: 1.0
+                nullable: true
+                x-kubernetes-int-or-string: true
+              maxUploadBytes:
+                description: "Largest request body; larger ones get 413. 0 is no limit. Default: 0."
+                minimum: 0.0
                 nullable: true
                 x-kubernetes-int-or-string: true
               methods:
@@ -5020,14 +5034,180 @@ spec:
                 type: string
               path:
                 description: >-
-                  Rules with a `prefix` or `glob` that override `bypass`, `ttl`, `key`,
-                  `cookies`, the origin and headers. The first match applies.
+                  Rules with a `prefix` or `glob` that override the site's keys. The first match
+                  applies.
                 items:
                   properties:
+                    balance:
+                      allOf:
+                      - enum:
+                        - failover
+                        - round-robin
+                      description: Replaces the site's `balance`.
+                      nullable: true
+                      type: string
+                    between_bytes_timeout_ms:
+                      description: Replaces the site's `between_bytes_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
+                    budget:
+                      description: Replaces the site's `budget`.
+                      nullable: true
+                      properties:
+                        bytes_per_s:
+                          description: Bytes of response bodies per second, at least 64 KiB.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        concurrent_requests:
+                          description: >-
+                            Requests at a time. A request counts until its body has been read; an event
+                            stream (`text/event-stream`) counts only until its head.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        max_pause_s:
+                          description: "Longest pause after a `Retry-After`, up to 600; 0 turns pauses off. Set it alone to get pauses without other limits. Default: 30."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        node_requests:
+                          description: "Requests of each node that wait for a response head. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requests_per_s:
+                          description: >-
+                            Requests per second, without a unit. An idle node may send a burst of one
+                            request plus a tenth of its rate.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        wait_ms:
+                          description: "How long a client's request waits for the budget. Default: 10000."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                      type: object
+                    buffer:
+                      description: Replaces the site's `buffer`.
+                      nullable: true
+                      properties:
+                        chunked_requests:
+                          description: >-
+                            Also buffer uploads without `Content-Length`. Leave it off if clients read the
+                            response while they send.
+                          nullable: true
+                          type: boolean
+                        request_bytes:
+                          description: "Largest upload that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        request_pause_ms:
+                          description: "If a client pauses for longer, its upload is streamed, since it may be waiting for the response. Default: 10000."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        response_bytes:
+                          description: "Largest uncached response that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                      type: object
                     bypass:
-                      description: Whether nothing is cached.
+                      description: Replaces the site's `bypass`.
                       nullable: true
                       type: boolean
+                    client_directives:
+                      allOf:
+                      - enum:
+                        - ignore
+                        - safe
+                        - all
+                      description: Replaces the site's `client_directives`.
+                      nullable: true
+                      type: string
+                    client_limits:
+                      description: Replaces the site's `client_limits`.
+                      nullable: true
+                      properties:
+                        burst_s:
+                          description: "How many seconds of each rate a client may use at once, up to 3600. Default: 10."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        count_only:
+                          description: Count requests over a limit in `shoal_site_limited_total`, but serve them.
+                          nullable: true
+                          type: boolean
+                        exempt:
+                          description: Address ranges without limits.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        misses_per_s:
+                          description: Requests per second that need the origin, without a unit.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requests_per_min:
+                          description: >-
+                            Requests per minute, instead of `requests_per_s`. A client may use them all at
+                            once, unless `burst_s` is set.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        requests_per_s:
+                          description: Requests per second, without a unit.
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                      type: object
+                    compress:
+                      description: Replaces the site's `compress`.
+                      nullable: true
+                      properties:
+                        codings:
+                          description: >-
+                            Any of `br`, `zstd` and `gzip`. A client gets the first of those that it
+                            prefers most.
+                          items:
+                            enum:
+                            - br
+                            - zstd
+                            - gzip
+                            type: string
+                          maxItems: 3
+                          nullable: true
+                          type: array
+                        max_bytes:
+                          description: "Largest body that is compressed, up to 32 MiB. Default: 8388608."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        min_bytes:
+                          description: "Smallest body that is compressed. Default: 1024."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        types:
+                          description: "Media types to compress, without parameters. Default: [\"text/html\",\"text/css\",\"text/javascript\",\"text/plain\",\"text/xml\",\"application/javascript\",\"application/json\",\"application/xml\",\"application/atom+xml\",\"application/rss+xml\",\"application/wasm\",\"image/svg+xml\"]."
+                          items:
+                            maxLength: 128
+                            minLength: 3
+                            type: string
+                          maxItems: 64
+                          nullable: true
+                          type: array
+                      type: object
+                    connect_timeout_ms:
+                      description: Replaces the site's `connect_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
                     cookies:
                       description: Replaces the site's `cookies`.
                       nullable: true
@@ -5057,6 +5237,23 @@ spec:
                           nullable: true
                           type: array
                       type: object
+                    error_pages:
+                      additionalProperties:
+                        type: string
+                      description: Replaces the site's `error_pages`.
+                      nullable: true
+                      type: object
+                    first_byte_timeout_ms:
+                      description: Replaces the site's `first_byte_timeout_ms`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
+                    follow:
+                      description: Replaces the site's `follow`.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
                     glob:
                       description: Applies to paths that match this pattern, in which `*` matches any text.
                       nullable: true
@@ -5069,6 +5266,10 @@ spec:
                       description: Replaces the site's `host_header` and `origin_host`.
                       nullable: true
                       type: string
+                    http2:
+                      description: Replaces the site's `http2`.
+                      nullable: true
+                      type: boolean
                     key:
                       description: Replaces the site's `key`.
                       nullable: true
@@ -5105,6 +5306,28 @@ spec:
                           nullable: true
                           type: boolean
                       type: object
+                    max_object_bytes:
+                      description: Replaces the site's `max_object_bytes`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
+                    max_upload_bytes:
+                      description: Replaces the site's `max_upload_bytes`.
+                      minimum: 0.0
+                      nullable: true
+                      x-kubernetes-int-or-string: true
+                    methods:
+                      description: Replaces the site's `methods`.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
+                    more_origins:
+                      description: Replaces the site's `more_origins`.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
                     origin:
                       description: >-
                         Another origin, which gets none of the site's credentials and
@@ -5117,6 +5340,15 @@ spec:
                       type: string
                     origin_path:
                       description: Replaces the site's `origin_path`.
+                      nullable: true
+                      type: string
+                    parts:
+                      allOf:
+                      - enum:
+                        - "off"
+                        - ranges
+                        - all
+                      description: Replaces the site's `parts`.
                       nullable: true
                       type: string
                     prefix:
@@ -5157,10 +5389,29 @@ spec:
                           nullable: true
                           type: object
                       type: object
+                    rewrite_redirects:
+                      description: Replaces the site's `rewrite_redirects`.
+                      nullable: true
+                      type: boolean
+                    set_cookie:
+                      allOf:
+                      - enum:
+                        - pass
+                        - strip
+                        - store
+                      description: Replaces the site's `set_cookie`.
+                      nullable: true
+                      type: string
                     strip_prefix:
                       description: Remove `prefix`, except its final `/`, from the path that the origin gets.
                       nullable: true
                       type: boolean
+                    targeted:
+                      description: Replaces the site's `targeted`.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
                     ttl:
                       description: Replaces the site's `ttl`.
                       nullable: true
@@ -5215,6 +5466,35 @@ spec:
                           minimum: 0.0
                           nullable: true
                           x-kubernetes-int-or-string: true
+                      type: object
+                    unclear_age:
+                      allOf:
+                      - enum:
+                        - ignore
+                        - stale
+                      description: Replaces the site's `unclear_age`.
+                      nullable: true
+                      type: string
+                    upgrade:
+                      description: Replaces the site's `upgrade`.
+                      nullable: true
+                      properties:
+                        idle_ms:
+                          description: "Longest time without a byte in either direction, in milliseconds. Default: 300000."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        max:
+                          description: "Most concurrent upgraded connections of this site on each node. Default: 256."
+                          minimum: 0.0
+                          nullable: true
+                          type: integer
+                        protocols:
+                          description: Names as in `Upgrade`, such as `websocket`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
                       type: object
                   type: object
                 maxItems: 64
@@ -5288,7 +5568,7 @@ spec:
               responseHeaders:
                 description: >-
                   Headers to `set` and `remove` in responses to clients, with the same exceptions
-                  as in requests.
+                  as in requests. Errors get no lifetime from them.
                 nullable: true
                 properties:
                   remove:

@@ -138,7 +138,8 @@ fn describe_cause(
         UncachedReason::BypassCookie => "The request has a cookie of cookies.bypass.".to_owned(),
         UncachedReason::ClientDirective => "The request has no-cache or no-store.".to_owned(),
         UncachedReason::Method => {
-            "The request has another method, a body or an upgrade.".to_owned()
+            "The request has another method, a body, an upgrade or an option for an object store."
+                .to_owned()
         }
     }
 }

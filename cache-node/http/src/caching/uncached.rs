@@ -10,6 +10,7 @@ use super::directives::{RequestDirectives, ResponseDirectives};
 use super::freshness::explicit_lifetime_ms;
 use super::serve::{OnHit, is_ever_fresh, on_hit};
 use super::storable::{NotStorable, ResponseFacts};
+use crate::message::store_headers::needs_store;
 use crate::site::Site;
 
 /// Why a response cannot answer the next request without the origin.
@@ -77,7 +78,8 @@ impl UncachedReason {
 
     /// The reason for a request that does not use the cache.
     pub fn from_request(site: &Site, method: &Method, headers: &HeaderMap) -> Self {
-        if !matches!(*method, Method::GET | Method::HEAD) || !site.bypasses(headers) {
+        let is_read = matches!(*method, Method::GET | Method::HEAD);
+        if !is_read || needs_store(headers) || !site.bypasses(headers) {
             Self::Method
         } else if site.bypasses_only_by_spelling(headers) {
             Self::Spelling

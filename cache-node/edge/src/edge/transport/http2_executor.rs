@@ -67,7 +67,6 @@ impl StreamExecutor {
 mod tests {
     use std::sync::atomic::AtomicUsize;
 
-    use hyper::rt::Executor;
     use tokio::sync::oneshot;
 
     use super::*;
@@ -86,11 +85,11 @@ mod tests {
         let wakes = Arc::new(WakeCounter::default());
         let executor = StreamExecutor::new(Tasks::new(), Arc::clone(&wakes).into());
         let waker = executor.create_waker();
-        executor.execute(async move { waker.wake() });
+        executor.run(async move { waker.wake() });
         assert_eq!(wakes.0.load(Ordering::SeqCst), 0);
 
         let (waker, (done, is_done)) = (executor.create_waker(), oneshot::channel());
-        executor.execute(async move {
+        executor.run(async move {
             tokio::task::yield_now().await;
             waker.wake();
             done.send(()).unwrap();

@@ -210,6 +210,9 @@ fn find_unhealed(world: &SimWorld) -> Option<String> {
     if voters.len() != 1 {
         return Some(format!("a membership change is unfinished: {voters:?}"));
     }
+    if let Some(starting) = voting.iter().find(|node| node.is_starting()) {
+        return Some(format!("{} has not registered", starting.id));
+    }
     let contents: Vec<_> = voting.iter().map(|node| (node.id, node.raft.content())).collect();
     if contents.iter().any(|(_, content)| *content != contents[0].1) {
         return Some(format!("replicas differ: {contents:?}"));

@@ -223,6 +223,11 @@ impl SimSuperNode {
         Some(position)
     }
 
+    /// Whether this process has not registered yet, so that it refuses writes.
+    pub(super) fn is_starting(&self) -> bool {
+        self.touched_ms.lock().is_none() && !registration::is_registered(self)
+    }
+
     /// A linearizable read of all sites.
     pub(super) async fn read_sites(self: Arc<Self>) -> Option<v1::SiteTable> {
         let stale = self.world.is_planted(PlantedBug::StaleRead);
@@ -357,8 +362,7 @@ impl SuperNodeEnv for SimSuperNode {
     }
 
     async fn commit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
-        let is_new = self.touched_ms.lock().is_none() && !registration::is_registered(self);
-        if is_new && !matches!(command, Command::PutMember(_)) {
+        if self.is_starting() && !matches!(command, Command::PutMember(_)) {
             return Err(retry("not registered yet"));
         }
         let result = self.submit(command).await;
