@@ -19,6 +19,8 @@ use crate::fetch::response::body::stream_growing;
 
 /// Most bytes that a lazy snapshotter reads at once. SOCI's spans have a little over 4 MiB.
 const LAZY_READ_BYTES_MAX: u64 = 6 << 20;
+/// Parallel downloads divide a layer at multiples of this. Lazy reads follow its files instead.
+const DOWNLOAD_PART_UNIT: u64 = 1 << 20;
 /// How long a lazy read waits for a fill, and an open range for the end of a body of unknown length.
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 
@@ -48,7 +50,9 @@ impl FetchRequest {
         let length = live.head().length.filter(|_| self.policy.digest.is_some());
         length.and_then(|length| self.requested_ranges(length)).is_some_and(|wanted| {
             let bytes: u64 = wanted.iter().map(|range| range.end - range.start).sum();
-            (1..=LAZY_READ_BYTES_MAX).contains(&bytes)
+            let is_download_part = bytes >= DOWNLOAD_PART_UNIT
+                && wanted.iter().all(|it| it.start % DOWNLOAD_PART_UNIT == 0);
+            (1..=LAZY_READ_BYTES_MAX).contains(&bytes) && !is_download_part
         })
     }
 
