@@ -258,7 +258,7 @@ impl Security {
 
     /// The validity of the current certificate in Unix seconds.
     pub fn lifetime(&self) -> Option<(i64, i64)> {
-        lifetime(self.loaded()?.pem.chain().ok()?.first()?)
+        chain::read_chain_lifetime(&self.loaded()?.pem.chain().ok()?)
     }
 
     /// Reasons why other members would refuse the current identity as that of the member called

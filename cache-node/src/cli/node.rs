@@ -128,8 +128,11 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
                 .map_err(to_error)
                 .map_err(CliError::usage)?;
         }
-        print(&format_summary(&config))?;
-        return check_certificates(&config);
+        let checked = check_certificates(&config);
+        let heading =
+            if checked.is_ok() { "the configuration is valid" } else { "the check has failed" };
+        print(&format_summary(heading, &config))?;
+        return checked;
     }
     let level = logging::start(&config.log);
     for warning in &config.warnings {
@@ -200,7 +203,9 @@ fn check_certificates(config: &Config) -> Result<(), CliError> {
         faults.extend(tls.fault(now).map(|at| format!("edge.tls.cert {at}")));
         let unusable = tls.reload().err().map(|error| error.to_string());
         let empty = tls.lifetime().is_none().then(|| NO_CERTIFICATE.to_owned());
-        let listed = tls.directory_faults(now).into_iter().chain(unusable.or(empty));
+        let unusable = unusable.or(empty).unwrap_or_default();
+        let listed =
+            tls.directory_faults(now).into_iter().chain(unusable.lines().map(str::to_owned));
         faults.extend(listed.map(|at| format!("edge.tls.dir {at}")));
     }
     let admin = config.admin.tls.as_ref().and_then(|shown| shown.fault(now));
@@ -208,7 +213,7 @@ fn check_certificates(config: &Config) -> Result<(), CliError> {
     match faults.is_empty() {
         true => Ok(()),
         false => Err(CliError::usage(format!(
-            "the configuration is valid, its certificates are not:\n  {}",
+            "these certificates and keys cannot be used:\n  {}",
             faults.join("\n  ")
         ))),
     }
@@ -277,7 +282,7 @@ fn misspelt_variables(names: impl Iterator<Item = OsString>) -> Vec<String> {
 }
 
 /// Summarises the configuration for `--check`.
-fn format_summary(config: &Config) -> String {
+fn format_summary(heading: &str, config: &Config) -> String {
     let Config { node, cluster, admin, cache, log: _, otlp, warnings } = config;
     let list = |names: Vec<&str>, none: &str| match names.is_empty() {
         true => none.to_owned(),
@@ -316,7 +321,7 @@ fn format_summary(config: &Config) -> String {
     }
     rows.extend(list_tls_rows(config));
     let warnings = warnings.iter().map(|warning| format!("warning: {warning}\n"));
-    key_value_table(("the configuration is valid", ""), &rows) + &warnings.collect::<String>()
+    key_value_table((heading, ""), &rows) + &warnings.collect::<String>()
 }
 
 /// The summary's rows for the edge's TLS listener and for all certificates in use.

@@ -105,7 +105,7 @@ where
                     None
                 }
                 Ok(Ok(false)) => None,
-                Ok(Err(error)) => Some(error.to_string()),
+                Ok(Err(error)) => Some(error.to_string().replace('\n', ". ")),
                 Err(lost) => Some(lost.to_string()),
             };
             if let Some(reason) = reason.as_ref().filter(|_| reason != refused) {

@@ -79,7 +79,7 @@ fn unusable_certificates_are_named_with_their_cause() {
         (vec![("a/tls.crt", &cert), ("a/tls.key", &old_key)], EX_USAGE, "tls.crt is not served"),
         (vec![("a.key", &key)], EX_USAGE, "a.key is not used"),
         (vec![("a.crt", &joined), ("a.key", &key)], EX_USAGE, "no line break"),
-        (vec![("a.crt", &old), ("a.key", &old_key)], EX_USAGE, "a.crt is valid from"),
+        (vec![("a.crt", &old), ("a.key", &old_key)], EX_USAGE, "a.crt has expired (valid from"),
         (vec![("a.crt", &ca), ("a.key", &ca_key)], 0, "a.crt has no DNS name"),
     ] {
         files.extend([("b.crt", &good.0), ("b.key", &good.1)]);
@@ -87,5 +87,37 @@ fn unusable_certificates_are_named_with_their_cause() {
         assert_eq!(code, Some(expected), "{cause}: {errors}");
         assert!(errors.contains(cause) || output.contains(cause), "{cause}: {errors}{output}");
         assert!(output.contains("b.crt for b.test"), "{output}");
+        assert_eq!(output.contains("the configuration is valid"), expected == 0, "{output}");
+        assert!(errors.lines().all(|line| line.matches(" is not ").count() <= 1), "{errors}");
     }
+}
+
+/// Returns a certificate, its intermediate and its root, which expire in `years`, and its key.
+fn issue_chain(years: [i32; 3]) -> ([String; 3], String) {
+    let parties = [0_usize, 1, 2].map(|level| {
+        let names = if level == 0 { vec!["a.test".to_owned()] } else { Vec::new() };
+        let mut params = rcgen::CertificateParams::new(names).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, format!("level {level}"));
+        params.not_after = rcgen::date_time_ymd(years[level], 1, 1);
+        (params, rcgen::KeyPair::generate().unwrap())
+    });
+    let chain = [(0_usize, 1_usize), (1, 2), (2, 2)].map(|(own, issuer)| {
+        let issuer = rcgen::Issuer::from_params(&parties[issuer].0, &parties[issuer].1);
+        parties[own].0.signed_by(&parties[own].1, &issuer).unwrap().pem()
+    });
+    (chain, parties[0].1.serialize_pem())
+}
+
+#[test]
+fn an_expired_or_separate_intermediate_is_named() {
+    for (years, code) in [([4000, 2001, 4000], EX_USAGE), ([4000, 4000, 2001], 0)] {
+        let (chain, key) = issue_chain(years);
+        let done = check(&[("full.pem", &chain.concat()), ("a.pem", &chain[0]), ("a.key", &key)]);
+        assert_eq!(done.code, Some(code), "{}", done.errors);
+        assert_eq!(done.errors.contains("full.pem has an issuer that has expired"), code != 0);
+        assert!(!done.output.contains("lacks its"), "{}", done.output);
+    }
+    let (chain, key) = issue_chain([4000; 3]);
+    let text = check(&[("a.crt", &chain[0]), ("bundle.crt", &chain[1]), ("a.key", &key)]).output;
+    assert!(text.contains("a.crt lacks its intermediate") && text.contains("bundle.crt"), "{text}");
 }

@@ -9,7 +9,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::certificate::X509Certificate;
 
-use super::provider;
+use super::{lifetime, provider};
 
 /// Why a chain and a key cannot be used. The message follows the names of both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,6 +56,25 @@ fn find_issuer(certificate: &[u8], others: &[CertificateDer<'_>]) -> Option<usiz
     let parsed = parse_x509(certificate)?;
     let issuer = parsed.issuer().as_raw();
     others.iter().position(|it| parse_x509(it).is_some_and(|it| it.subject().as_raw() == issuer))
+}
+
+/// When both the first certificate and its direct issuer are valid, in Unix seconds. Higher
+/// certificates are ignored: clients bypass an expired cross-signature with a root of their own.
+pub(super) fn read_chain_lifetime(chain: &[CertificateDer<'_>]) -> Option<(i64, i64)> {
+    let (leaf, others) = chain.split_first()?;
+    let (own, name) = (lifetime(leaf)?, read_issued_names(leaf).map(|(_, issuer)| issuer));
+    let issuers = others.iter().filter(|der| {
+        parse_x509(der).is_some_and(|it| Some(it.subject().as_raw()) == name.as_deref())
+    });
+    let issuer = issuers.filter_map(lifetime).max_by_key(|(_, to_s)| *to_s).unwrap_or(own);
+    Some((own.0.max(issuer.0), own.1.min(issuer.1)))
+}
+
+/// A certificate's subject and issuer, DER; `None` if it is its own issuer.
+pub(super) fn read_issued_names(certificate: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let parsed = parse_x509(certificate)?;
+    let names = (parsed.subject().as_raw().to_vec(), parsed.issuer().as_raw().to_vec());
+    (names.0 != names.1).then_some(names)
 }
 
 /// Returns a supported key, and its public half in the form of [`read_public_key`].

@@ -10,6 +10,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use x509_parser::time::ASN1Time;
 
+use super::chain::read_chain_lifetime;
 use super::{
     CA, CERT, CertificateFault, IdentityError, MEMBER_NAME, Pem, lifetime, node_name, provider,
 };
@@ -29,9 +30,12 @@ fn refusals(pem: &Pem, name: &str, now: UnixTime) -> Result<BTreeSet<String>, Id
     let callers = callers.map_err(|_| pem.invalid_ca())?;
     let servers = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
     let servers = servers.map_err(|_| pem.invalid_ca())?;
+    let dates = describe_wrong_dates(&chain, now.as_secs());
     let mut found = BTreeSet::new();
     let mut note = |refused: Option<rustls::Error>, expected: &str| {
-        found.extend(refused.map(|error| describe_fault(pem, leaf, &error, expected, name)));
+        found.extend(
+            refused.map(|error| describe_fault(pem, dates.as_deref(), &error, expected, name)),
+        );
     };
     note(callers.verify_client_cert(leaf, intermediates, now).err(), "");
     for expected in [node_name(name), MEMBER_NAME.to_owned()] {
@@ -43,7 +47,7 @@ fn refusals(pem: &Pem, name: &str, now: UnixTime) -> Result<BTreeSet<String>, Id
 
 fn describe_fault(
     pem: &Pem,
-    leaf: &CertificateDer<'_>,
+    dates: Option<&str>,
     error: &rustls::Error,
     expected: &str,
     name: &str,
@@ -58,12 +62,10 @@ fn describe_fault(
             "{CERT} {cert} was not issued by the authority in {CA} {ca}; give both files of the same \
              cluster"
         ),
-        CertificateFault::Dates => format!(
-            "{CERT} {cert} is valid {}; issue it again, or correct this machine's clock",
-            lifetime(leaf)
-                .and_then(format_validity)
-                .unwrap_or_else(|| "at another time".to_owned())
-        ),
+        CertificateFault::Dates => {
+            let higher = "has an issuer that has expired or is not valid yet; renew the chain";
+            format!("{CERT} {cert} {}", dates.unwrap_or(higher))
+        }
         CertificateFault::Name => format!(
             "{CERT} {cert} does not have the name {expected}; issue it for that name, or correct \
              node.name, which is {name:?}"
@@ -73,6 +75,21 @@ fn describe_fault(
         }
         _ => format!("{CERT} {cert} {}; issue it again", reason.description()),
     }
+}
+
+/// Why a chain is not valid at `now_s`, with the remedy. The text follows the name of its file.
+pub(super) fn describe_wrong_dates(chain: &[CertificateDer<'_>], now_s: u64) -> Option<String> {
+    let now_s = i64::try_from(now_s).unwrap_or(i64::MAX);
+    let is_wrong = |(from_s, to_s): &(i64, i64)| !(*from_s..=*to_s).contains(&now_s);
+    let (subject, remedy, validity) = match lifetime(chain.first()?).filter(is_wrong) {
+        Some(own) => ("", "issue it again", own),
+        None => {
+            ("has an issuer that ", "renew the chain", read_chain_lifetime(chain).filter(is_wrong)?)
+        }
+    };
+    let state = if now_s > validity.1 { "has expired" } else { "is not valid yet" };
+    let dates = format_validity(validity)?;
+    Some(format!("{subject}{state} (valid {dates}); {remedy}, or correct this machine's clock"))
 }
 
 /// Formats the validity of a certificate.

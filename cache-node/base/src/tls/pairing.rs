@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use rustls_pki_types::CertificateDer;
 
-use super::chain::{SUPPORTED_KEYS, load_key, parse_x509, read_public_key};
+use super::chain::{SUPPORTED_KEYS, load_key, parse_x509, read_issued_names, read_public_key};
 use super::served_files::{DirectoryFiles, ServedCertificate, read_dns_names};
 use crate::secrets::{SecretError, SecretFault, SecretFile};
 
@@ -68,6 +68,7 @@ pub(super) fn pair_files(
         paired.keep_previous(certificate, files);
     }
     paired.drop_surplus(directory);
+    paired.report_separate_issuers(&chains);
     paired
 }
 
@@ -155,14 +156,37 @@ impl PairedFiles {
         self.listed.insert(previous.cert.path().to_owned(), Arc::clone(previous));
     }
 
-    /// Keeps the longest chain of each certificate, and applies [`CERTIFICATES_MAX`].
+    /// Warns of certificates that are served alone, although another file has their intermediate.
+    fn report_separate_issuers(&mut self, chains: &[(&SecretFile, Vec<CertificateDer<'_>>)]) {
+        let mut by_subject = HashMap::new();
+        for (file, chain) in chains {
+            for (subject, _) in chain.iter().filter_map(|it| read_issued_names(it)) {
+                by_subject.insert(subject, file.path());
+            }
+        }
+        for (path, served) in self.listed.iter().filter(|(_, it)| it.certified.cert.len() == 1) {
+            let Some((_, issuer)) = read_issued_names(served.leaf()) else { continue };
+            let Some(other) = by_subject.get(&issuer) else { continue };
+            self.warnings.push(format!(
+                "{} lacks its intermediate certificate, so clients may refuse it; append the one in {}",
+                path.display(),
+                other.display()
+            ));
+        }
+    }
+
+    /// Keeps the chain of each certificate that lasts longest, and applies [`CERTIFICATES_MAX`].
     fn drop_surplus(&mut self, directory: &Path) {
         let mut all: Vec<_> = std::mem::take(&mut self.listed).into_iter().collect();
+        let expiry = |it: &ServedCertificate| it.lifetime.map(|(_, to_s)| to_s);
+        // A bare certificate may outlast its chain, but clients cannot verify it.
         all.sort_by_key(|(_, it)| {
-            Reverse((it.lifetime.map(|(_, to_s)| to_s), it.certified.cert.len()))
+            let length = it.certified.cert.len();
+            Reverse((length > 1, expiry(it), length))
         });
         let mut seen = HashSet::new();
         all.retain(|(_, it)| seen.insert(it.leaf().to_vec()));
+        all.sort_by_key(|(_, it)| Reverse(expiry(it)));
         if all.len() > CERTIFICATES_MAX {
             let (path, count) = (directory.display(), all.len());
             self.errors.push(format!(

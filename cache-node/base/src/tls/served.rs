@@ -179,6 +179,6 @@ impl ServedTls {
             return Ok(true);
         }
         errors.extend(paired.errors.iter().take(DESCRIBED_ERRORS_MAX).cloned());
-        if errors.is_empty() { Ok(false) } else { Err(ServedError(errors.join(". "))) }
+        if errors.is_empty() { Ok(false) } else { Err(ServedError(errors.join("\n"))) }
     }
 }

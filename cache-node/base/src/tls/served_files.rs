@@ -12,8 +12,8 @@ use std::time::Duration;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
-use super::check::format_validity;
-use super::{certify_key, lifetime};
+use super::chain::{certify_key, read_chain_lifetime};
+use super::check::{describe_wrong_dates, format_validity};
 use crate::secrets::{SecretError, SecretFile, display_path};
 
 /// The endings of files that are read. Others are backups, requests or settings.
@@ -26,7 +26,7 @@ const ENTRIES_MAX: usize = 16_384;
 const DIRECTORY_BYTES_MAX: usize = 64 << 20;
 const FILES_EXPECTED: &str = "expected a certificate chain and its private key, PEM";
 
-/// Files that cannot be used. The message contains no part of their content.
+/// Files that cannot be used, one per line. The message contains no part of their content.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ServedError(pub(super) String);
@@ -114,7 +114,7 @@ pub(super) struct ServedCertificate {
     pub(super) certified: Arc<CertifiedKey>,
     /// The DNS names in lower case, including wildcards.
     pub(super) names: Vec<String>,
-    /// The validity in Unix seconds.
+    /// When it and its direct issuer are valid, in Unix seconds.
     pub(super) lifetime: Option<(i64, i64)>,
 }
 
@@ -148,7 +148,7 @@ impl ServedCertificate {
             let (cert, key) = (cert.path().display(), key.path().display());
             ServedError(format!("{cert} and {key} {fault}; {FILES_EXPECTED}"))
         })?;
-        let lifetime = certified.cert.first().and_then(lifetime);
+        let lifetime = read_chain_lifetime(&certified.cert);
         let names = certified.cert.first().map(read_dns_names).unwrap_or_default();
         Ok(Self { cert, key, certified: Arc::new(certified), names, lifetime })
     }
@@ -178,9 +178,11 @@ impl ServedCertificate {
 
     /// Why clients would refuse the certificate at `now`.
     pub(super) fn describe_fault(&self, now: Duration) -> Option<String> {
-        let dates = format_validity(self.lifetime.filter(|_| !self.is_valid_at(now))?)?;
-        let cert = self.cert.path().display();
-        Some(format!("{cert} is valid {dates}; issue it again, or correct this machine's clock"))
+        if self.is_valid_at(now) {
+            return None;
+        }
+        let fault = describe_wrong_dates(&self.certified.cert, now.as_secs())?;
+        Some(format!("{} {fault}", self.cert.path().display()))
     }
 }
 

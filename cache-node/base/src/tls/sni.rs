@@ -40,7 +40,7 @@ impl CertificateSet {
     }
 
     /// The directory's certificates, except those that valid ones have replaced for all their names.
-    /// Tools keep such earlier versions, whose expiry does not matter.
+    /// The dates of such earlier or future versions do not matter.
     pub(super) fn list_in_use(&self, now: Duration) -> Vec<&Arc<ServedCertificate>> {
         let is_used = |own: &&Arc<ServedCertificate>| {
             own.names.iter().any(|name| !self.is_replaced(own, name, now))
@@ -49,12 +49,22 @@ impl CertificateSet {
     }
 
     fn is_replaced(&self, own: &Arc<ServedCertificate>, name: &str, now: Duration) -> bool {
+        if !own.is_valid_at(now) {
+            return self.find_named(name).into_iter().flatten().any(|it| it.is_valid_at(now));
+        }
         let all = self.by_name.get(name).into_iter().flatten();
         all.take_while(|other| !Arc::ptr_eq(other, own)).any(|other| {
             // Some clients need the other kind of key.
             let is_alike = other.certified.key.algorithm() == own.certified.key.algorithm();
-            other.is_valid_at(now) && (is_alike || !own.is_valid_at(now))
+            other.is_valid_at(now) && is_alike
         })
+    }
+
+    /// The certificates with exactly this name, and those with its wildcard.
+    fn find_named(&self, name: &str) -> [&[Arc<ServedCertificate>]; 2] {
+        let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        [self.by_name.get(name), wildcard.and_then(|name| self.by_name.get(&name))]
+            .map(|found| found.map(Vec::as_slice).unwrap_or_default())
     }
 
     /// Selects the certificate for `host`. An exact name takes precedence over a wildcard, which
@@ -70,9 +80,8 @@ impl CertificateSet {
             return self.default.as_ref();
         };
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
-        let named = [self.by_name.get(&host), wildcard.and_then(|name| self.by_name.get(&name))];
-        let candidates = || named.into_iter().flatten().flatten();
+        let named = self.find_named(&host);
+        let candidates = || named.into_iter().flatten();
         let accepted = candidates().find(|certificate| {
             certificate.is_valid_at(now)
                 && certificate.certified.key.choose_scheme(schemes).is_some()
@@ -129,6 +138,11 @@ mod tests {
             let selected = set.select(host, &schemes, NOW).unwrap();
             assert_eq!(selected.files().cert, Path::new(file), "{host:?}");
         }
+        let faults: Vec<_> =
+            set.list_in_use(NOW).iter().filter_map(|it| it.describe_fault(NOW)).collect();
+        assert!(faults.len() == 1 && faults[0].starts_with("c-expired has expired"), "{faults:?}");
+        let early = set.listed[Path::new("b-future")].describe_fault(NOW).unwrap();
+        assert!(early.starts_with("b-future is not valid yet"), "{early}");
         let without_default = CertificateSet::new(None, set.listed);
         assert!(without_default.select(Some("a.test"), &schemes, NOW).is_none());
         assert!(without_default.select(None, &schemes, NOW).is_none());

@@ -23,6 +23,7 @@ use crate::cli::output::show_progress;
 use crate::clock;
 use crate::text::error_chain;
 use crate::text::units::format_size;
+use crate::tls::{CertificateFault, CertificateRefusal};
 
 /// How long to wait for the next data from the edge.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -69,10 +70,24 @@ pub(super) async fn send(
     response.map_err(|error| {
         let why = format!("{}: {}", args.url, error_chain(&error));
         CliError::run(match error.is_connect() {
-            true => format!("{why}\n{ADDRESS_REMEDY}"),
+            true => format!("{why}\n{}", choose_remedy(&error)),
             false => why,
         })
     })
+}
+
+/// The remedy for a failed connection.
+fn choose_remedy(error: &(dyn std::error::Error + 'static)) -> &'static str {
+    match CertificateRefusal::find(error).map(|refusal| refusal.reason) {
+        None => ADDRESS_REMEDY,
+        Some(CertificateFault::PlainText) => {
+            "That port has no TLS; use http://, or `edge.tls.listen`"
+        }
+        Some(CertificateFault::Authority) => {
+            "Give the CA with --cacert, or add the intermediate to the node's certificate"
+        }
+        Some(_) => "`shoal node --config FILE --check` lists the node's certificates and faults",
+    }
 }
 
 /// Writes the response to the destination that the flags select; returns the length of its body.
@@ -145,4 +160,15 @@ fn head_text(head: &Parts) -> Vec<u8> {
 
 fn timeout_error(url: &str, limit: Duration) -> CliError {
     CliError::run(format!("{url}: no data within {} s", limit.as_secs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_certificate_is_not_blamed_on_the_address() {
+        let expired = rustls::Error::InvalidCertificate(rustls::CertificateError::Expired);
+        assert!(choose_remedy(&io::Error::other(expired)).contains("--check"));
+    }
 }
