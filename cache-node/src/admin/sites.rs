@@ -17,9 +17,11 @@ const SERVER_ERRORS_PERCENT_MAX: u64 = 1;
 )]
 #[serde(rename_all = "lowercase")]
 pub enum OriginCondition {
-    /// No request to them has ended in the last minute.
+    /// No request to them has begun or ended in the last minute.
     #[default]
     Idle,
+    /// Requests were sent to them in the last minute, and none has a result.
+    Waiting,
     /// They respond.
     Ok,
     /// Recent requests got no response, 429, or a status of 500 or more.
@@ -31,6 +33,7 @@ impl OriginCondition {
     pub fn name(self) -> &'static str {
         match self {
             Self::Idle => "idle",
+            Self::Waiting => "waiting",
             Self::Ok => "ok",
             Self::Failing => "failing",
         }
@@ -152,10 +155,18 @@ impl SiteFigures {
         } else {
             return None;
         };
-        Some(format!(
-            "{subject}: in the last minute, {server_errors} of {requests} responses were 5xx and \
-             {stale_responses} were stale"
-        ))
+        let (errors, results) = (self.last_minute.origin_errors, self.last_minute.origin_results());
+        let responses = match requests {
+            0 => "no client got a response".to_owned(),
+            _ => format!(
+                "{server_errors} of {requests} responses were 5xx and {stale_responses} were stale"
+            ),
+        };
+        let origin = match errors {
+            0 => String::new(),
+            _ => format!("{errors} of {results} origin requests failed; "),
+        };
+        Some(format!("{subject}: in the last minute, {origin}{responses}"))
     }
 }
 

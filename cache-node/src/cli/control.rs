@@ -20,6 +20,8 @@ use crate::text::units::{DURATION_EXPECTED, parse_duration};
 const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 /// How long each voter has to answer the quorum check that follows a failed command.
 const QUORUM_DEADLINE: Duration = Duration::from_secs(1);
+/// The calls that change nothing, although their method is `POST`.
+const READING_POSTS: [&str; 4] = ["/v1/content", "/v1/explain", "/v1/pins/compare", "/v1/swarm"];
 
 /// The member to call.
 #[derive(Clone, Debug, Default, Args)]
@@ -121,10 +123,12 @@ impl ControlArgs {
     ) -> Result<Result<T, ControlError>, CliError> {
         let (address, trust) = self.target.listener()?;
         let shown = url(&address);
+        let is_read = method == Method::GET || READING_POSTS.contains(&path);
         let request = ControlRequest { method, path: path.to_owned(), body, token: self.token()? };
         let answer = client::call((&address, &trust), request, self.timeout).await;
         let (code, body) = answer.map_err(|error| {
             let remedy = match error {
+                client::AdminClientError::Deadline(_) if is_read => "Check the address and `shoal status`, or raise --timeout.",
                 client::AdminClientError::Deadline(_) => "The call may still take effect. Check the address and `shoal status`, or raise --timeout.",
                 _ => "Give the admin address of a running member with --admin or SHOAL_ADMIN.",
             };

@@ -2,7 +2,7 @@
 //!
 //! | mode | condition |
 //! |---|---|
-//! | pure | no super-node answers this member |
+//! | pure | no super-node with a quorum answers this member |
 //! | hybrid | a super-node answers, and the tier has one voter: a central index |
 //! | super-node | the tier has two or more voters; with two, losing one stops writes |
 //!
@@ -40,7 +40,7 @@ impl TierObservation {
     /// The mode, and its reason.
     fn mode(self) -> (Mode, String) {
         let (mode, why) = match (self.tier_reachable, self.voters) {
-            (false, _) => (Mode::Pure, "no super-node answers"),
+            (false, _) => (Mode::Pure, "no super-node with a quorum answers"),
             (true, 0 | 1) => (Mode::Hybrid, "one super-node keeps the index"),
             (true, 2) => (Mode::SuperNode, "2 voters: the loss of one stops writes"),
             (true, voters) => return (Mode::SuperNode, format!("{voters} voters keep the index")),

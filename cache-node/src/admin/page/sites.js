@@ -5,7 +5,7 @@ import { share, whole } from "./units.js";
 
 /** Most sentences about problems, most rows, and most reasons in a row. */
 const [PROBLEMS_MAX, ROWS_MAX, REASONS_MAX] = [3, 50, 3];
-const ORIGIN_KINDS = { idle: "soft", ok: "good", failing: "bad" };
+const ORIGIN_KINDS = { idle: "soft", waiting: "warn", ok: "good", failing: "bad" };
 
 /** Warnings about sites: [class, sentence]. */
 export function findSiteTroubles(sites) {

@@ -70,6 +70,7 @@ impl SiteWindow {
             }
         };
         match (results, is_failing) {
+            (0, _) if period.origin_requests > 0 => OriginCondition::Waiting,
             (0, _) => OriginCondition::Idle,
             (_, true) => OriginCondition::Failing,
             (_, false) => OriginCondition::Ok,
@@ -152,5 +153,18 @@ mod tests {
     #[test]
     fn an_error_that_outlasts_earlier_successes_starts_no_outage() {
         assert!(play(&[(3, 1, 0), (1, 0, 1), (40, 0, 0)]).0.is_empty());
+    }
+
+    #[test]
+    fn a_hanging_origin_is_reported_although_its_clients_have_left() {
+        let window = SiteWindow::default();
+        let sent = TrafficCounts { origin_requests: 15, ..TrafficCounts::default() };
+        assert_eq!(window.build_figures(sent).origin_state, OriginCondition::Waiting);
+        let figures = window.build_figures(TrafficCounts { origin_errors: 4, ..sent });
+        let text = figures.describe_problem("shop").unwrap();
+        assert!(
+            text.ends_with("4 of 4 origin requests failed; no client got a response"),
+            "{text}"
+        );
     }
 }
