@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
+use shoal_http::caching::changed_site::judge_stored;
 use shoal_http::caching::{advice, explain};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop;
@@ -51,15 +52,18 @@ impl ContentCalls {
             "node": self.directory.view().member(self.directory.node_id()).map(|m| m.name.clone()),
             "here": here,
             "holders": holders,
+            "quorum": self.directory.has_session_lease(),
         }))
     }
 
     fn describe_stored(&self, stored: &StoredObject, named: &ResolvedUrl) -> Value {
         let head = stored.manifest().head();
-        let (fresh, now_ms) = (&head.freshness, clock::unix_ms());
+        let (verdict, now_ms) = (judge_stored(&named.site, head), clock::unix_ms());
+        let fresh = &verdict.freshness().unwrap_or(head.freshness);
         let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
         let headers = hop::from_stored(&head.headers);
-        let (made_by, value) = explain::lifetime(&headers, status, &named.site.rules);
+        let (made_by, value) =
+            explain::find_lifetime_source(&named.site, (status, &headers), fresh);
         let purged = match self.directory.verdict(head) {
             FenceVerdict::Clear => "no",
             FenceVerdict::Stale => "softly",
@@ -79,7 +83,7 @@ impl ContentCalls {
             "lifetime_ms": fresh.lifetime_ms,
             "lifetime_from": made_by,
             "lifetime_value": value,
-            "fresh": fresh.is_fresh(now_ms) && purged == "no",
+            "fresh": verdict.is_fresh(now_ms) && purged == "no",
             "never_stale": fresh.never_stale,
             "stale_while_revalidate_ms": fresh.stale_while_revalidate_ms,
             "stale_if_error_ms": fresh.stale_if_error_ms,

@@ -93,6 +93,9 @@ fn an_origin_that_starts_and_stops_failing_is_reported_for_its_site() {
     assert_eq!(reported["origin_state"], "failing");
     let table = cluster.control("node-1", &["ls", name]).output;
     assert!(table.contains("  3      1  failing"), "{table}");
+    let (url, host) = (format!("{}/page", cluster.edge_url(0)), format!("Host: {name}.test"));
+    let text = cluster.control("node-0", &["get", "-v", &url, "-H", &host]).errors;
+    assert!(text.contains("A stored copy replaced the origin's response"), "{text}");
 
     is_failing.store(false, Ordering::Relaxed);
     let recovered = format!("the origin of site {name:?} has recovered");
@@ -119,4 +122,13 @@ fn the_history_of_the_charts_keeps_the_traffic_of_a_dead_node() {
     for member in ["node-0", "super-0"] {
         until(member, DEADLINE, || find_traffic(member, "/cluster/history"));
     }
+}
+
+#[test]
+fn a_first_conditional_request_is_not_reported_as_unstored() {
+    let (cluster, (origin, _)) = (share_cluster(2), start_origin(600));
+    let host = format!("Host: {}.test", cluster.add_site(origin.url()).name());
+    let (url, condition) = (format!("{}/page", cluster.edge_url(0)), "If-None-Match: *");
+    let text = cluster.control("node-0", &["get", "-v", &url, "-H", &host, "-H", condition]).errors;
+    assert!(text.contains("for all clients") && !text.contains("Not stored"), "{text}");
 }

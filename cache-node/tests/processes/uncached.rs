@@ -23,6 +23,9 @@ fn start_origin() -> ScriptedOrigin {
             "/private" => (200, "Cache-Control: private"),
             "/cookie" => (200, "Cache-Control: max-age=600\r\nSet-Cookie: id=canary"),
             "/vary" => (200, "Cache-Control: max-age=600\r\nVary: *"),
+            "/broken" => (500, "Server: plain"),
+            "/malformed" => (1, "Server: plain"),
+            "/events" => (200, "Content-Type: text/event-stream"),
             "/missing" => (404, "Server: plain"),
             _ => (200, "ETag: \"1\""),
         };
@@ -127,4 +130,49 @@ fn the_first_example_gives_hits_from_a_plain_web_server() {
     let url = format!("{}/plain", cluster.edge_url(0));
     let text = cluster.control("node-0", &["get", "-v", &url]).errors;
     assert!(text.contains("Stored for all clients") && text.contains("ttl.default_s"), "{text}");
+}
+
+#[test]
+fn the_deciding_setting_or_failure_is_named() {
+    const PLAIN: &str = "Accept: */*";
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    for (ttl, path, header, expected) in [
+        (json!({ "min_s": 60 }), "/no-cache", PLAIN, "60 s from the site's ttl.min_s"),
+        (json!({ "min_s": 60 }), "/plain", "Cookie: a=1", "ttl.min_s does not apply"),
+        (json!({ "forced_s": 0 }), "/fresh", PLAIN, "0 from the site's ttl.forced_s"),
+        (json!({ "default_s": 60 }), "/events", PLAIN, "text/event-stream"),
+        (json!({ "default_s": 60 }), "/plain", "Cookie: a=1", "fetch without credentials"),
+        (json!({}), "/broken", PLAIN, "read its log"),
+        (json!({}), "/malformed", PLAIN, "cause      origin http://"),
+    ] {
+        let site = cluster.add_site_with(origin.url(), json!({ "ttl": ttl }));
+        let text = explain(&cluster, &site, path, &["-H", header]);
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+}
+
+#[test]
+fn a_stored_response_is_explained_by_the_current_site_and_quorum() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let url = format!("{}/plain", cluster.edge_url(0));
+    let wait_for = |parts: &[&str]| {
+        until(parts[0], Duration::from_secs(60), || {
+            let text = cluster.control("node-0", &["get", "-v", &url]).errors;
+            parts.iter().all(|part| text.contains(*part)).then_some(())
+        });
+    };
+    for seconds in [3_000, 700] {
+        let setting = format!("ttl.default_s={seconds}");
+        let set = cluster.control("node-0", &["site", "set", "default", &setting]);
+        assert_eq!(set.code, Some(0), "{}", set.errors);
+        wait_for(&[&format!("old of {seconds} s"), &format!("lifetime of {seconds} s"), "hit ("]);
+    }
+    cluster.kill("super-0");
+    wait_for(&["no_quorum", "unconfirmed", "others are unknown"]);
+    let series = r#"shoal_uncached_responses_total{reason="no_quorum",site="default"}"#;
+    assert!(cluster.metric("node-0", series) >= 1.0);
+    let read = cluster.control("node-0", &["site", "get", "--timeout", "1s"]).errors;
+    assert!(!read.contains("take effect"), "{read}");
 }

@@ -125,6 +125,11 @@ pub trait ReadPath: Send + Sync + 'static {
     /// The response for a key, for `GET` and `HEAD`.
     fn get(&self, request: FetchRequest) -> impl Future<Output = Result<Fetched>> + Send;
 
+    /// Whether the node learns of purges, and so may serve responses without validation.
+    fn has_session_lease(&self) -> bool {
+        true
+    }
+
     /// Sends requests straight to origins.
     fn origin(&self) -> &OriginClient;
 
@@ -164,6 +169,10 @@ impl ReadPath for Fetcher {
 
     async fn get(&self, request: FetchRequest) -> Result<Fetched> {
         Self::get(self, request).await
+    }
+
+    fn has_session_lease(&self) -> bool {
+        Self::has_session_lease(self)
     }
 
     fn origin(&self) -> &OriginClient {

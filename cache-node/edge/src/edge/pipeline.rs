@@ -310,7 +310,7 @@ async fn look_up<R: ReadPath>(
     if let Err(refusal) = settled {
         return refusal.into_reply(site, &edge.metrics);
     }
-    let notes = uncached::record_lookup(edge, request, key, fetched.as_ref().ok());
+    let notes = uncached::record_lookup(edge, request, key, &fetched);
     let reply = match fetched {
         Ok(fetched) if site.record_names => recorded::respond(edge, request, fetched, forwarded),
         Ok(fetched) => respond::fetched(request, fetched, forwarded),

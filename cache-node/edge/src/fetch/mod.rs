@@ -183,6 +183,10 @@ impl Fetcher {
         &self.inner.names
     }
 
+    pub(crate) fn has_session_lease(&self) -> bool {
+        self.inner.directory.has_session_lease()
+    }
+
     /// Sends requests straight to origins.
     pub fn origin(&self) -> &OriginClient {
         &self.inner.origin

@@ -8,18 +8,21 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use serde::Serialize;
 use shoal_proto::Freshness;
 
-use super::audience::{ClientCredentials, sets_personal_cookie};
+use super::audience::{ClientCredentials, has_site_lifetime, sets_personal_cookie};
 use super::explain;
 use super::freshness::{freshness, is_confirmed_per_use, is_immutable};
 use super::storable::{RequestFacts, ResponseFacts, storable};
+use super::ttl_bounds::LifetimeBounds;
 use super::uncached::{UncachedReason, gives_hits};
 use crate::config::options::SetCookie;
 use crate::config::rules::CachingRules;
-use crate::message::hop;
+use crate::message::hop::{self, HeaderLookup};
 use crate::site::{MatchedRule, Site};
 
 /// Longest quotation of a response's headers, in characters.
 const QUOTE_CHARS_MAX: usize = 160;
+/// Longest description of a failure, in characters.
+const FAILURE_CHARS_MAX: usize = 400;
 /// The lifetime with which settings are tried, in seconds.
 const TRIAL_TTL_S: u64 = 60;
 
@@ -44,13 +47,72 @@ impl CacheDecision {
         (site, credentials): (&Site, &ClientCredentials),
         response: ResponseFacts<'_>,
     ) -> Self {
+        let (cause, remedy) = explain_site_lifetime(reason, site, credentials, response)
+            .unwrap_or_else(|| {
+                (
+                    describe_cause(reason, site, credentials, response),
+                    describe_remedy(reason, site, credentials, response),
+                )
+            });
         Self {
             summary: summary.to_owned(),
             reason: Some(reason.name()),
-            cause: Some(describe_cause(reason, site, credentials, response)),
-            remedy: Some(describe_remedy(reason, site, credentials, response)),
+            cause: Some(cause),
+            remedy: Some(remedy),
         }
     }
+
+    /// Describes a request for which the origin gave no usable response.
+    pub fn for_failure(summary: &str, cause: &str) -> Self {
+        Self {
+            summary: summary.to_owned(),
+            reason: None,
+            cause: Some(shorten(cause, FAILURE_CHARS_MAX)),
+            remedy: Some(
+                "See the origin's state in `shoal status`, and the node's log.".to_owned(),
+            ),
+        }
+    }
+}
+
+/// The cause and the remedy if a site's lifetime is 0, or is withheld from this response.
+fn explain_site_lifetime(
+    reason: UncachedReason,
+    site: &Site,
+    credentials: &ClientCredentials,
+    response: ResponseFacts<'_>,
+) -> Option<(String, String)> {
+    if !matches!(reason, UncachedReason::NoLifetime | UncachedReason::NoCache) {
+        return None;
+    }
+    let ResponseFacts { status, headers, times, .. } = response;
+    if headers.is_event_stream() {
+        let cause = "Its type is text/event-stream, to which no lifetime of the site applies.";
+        return Some((
+            cause.to_owned(),
+            "None: a stored stream would replay old events.".to_owned(),
+        ));
+    }
+    let rules = site.rules.for_status(status);
+    let (source, seconds) = explain::lifetime(headers, status, &site.rules);
+    if has_site_lifetime(&rules, headers) && seconds == "0" {
+        let remedy = "Raise or remove that setting, in the site or its path rule.";
+        return Some((format!("It has a lifetime of 0 from {source}."), remedy.to_owned()));
+    }
+    if site.ttl.min_s.is_none() || credentials.is_empty() {
+        return None;
+    }
+    let mut for_guest = headers.clone();
+    LifetimeBounds::new(site, "/", &HeaderMap::new()).apply(site, status, &mut for_guest);
+    gives_hits(&freshness(&for_guest, times, &rules)).then(|| {
+        let names = shorten(&credentials.list_names().join(", "), QUOTE_CHARS_MAX);
+        let remedy = "Omit them, or list those that identify nobody in cookies.harmless or \
+                      rights.harmless_headers.";
+        (
+            format!("ttl.min_s does not apply to a request with credentials ({names})."),
+            remedy.to_owned(),
+        )
+    })
 }
 
 /// States who gets a stored response and for how long, as the end of a sentence.
@@ -71,13 +133,8 @@ pub fn describe_sharing(
     if is_confirmed_per_use(stored) {
         return format!("for {audience}; it has no lifetime, so the origin confirms its uses");
     }
-    let (source, _) = explain::lifetime(headers, status, &site.rules);
-    let is_bounded = site.ttl.forced_s.is_none() && site.ttl.min_s.or(site.ttl.max_s).is_some();
-    let bounds = if is_bounded { ", within ttl.min_s and ttl.max_s" } else { "" };
-    format!(
-        "for {audience}, with a lifetime of {} s from {source}{bounds}",
-        stored.lifetime_ms / 1_000
-    )
+    let (source, _) = explain::find_lifetime_source(site, (status, headers), stored);
+    format!("for {audience}, with a lifetime of {} s from {source}", stored.lifetime_ms / 1_000)
 }
 
 /// Quotes those of the named headers that are present.
@@ -87,12 +144,12 @@ fn quote_headers(headers: &HeaderMap, names: &[HeaderName]) -> Option<String> {
         Some(format!("`{name}: {}`", String::from_utf8_lossy(&value)))
     };
     let lines: Vec<String> = names.iter().filter_map(quote).collect();
-    (!lines.is_empty()).then(|| shorten(&lines.join(" and ")))
+    (!lines.is_empty()).then(|| shorten(&lines.join(" and "), QUOTE_CHARS_MAX))
 }
 
 /// Makes a text from outside fit for a header and a terminal.
-fn shorten(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(QUOTE_CHARS_MAX).collect()
+fn shorten(text: &str, chars_max: usize) -> String {
+    text.chars().filter(|c| !c.is_control()).take(chars_max).collect()
 }
 
 fn describe_cause(
@@ -120,7 +177,7 @@ fn describe_cause(
         UncachedReason::Credentials => format!(
             "The request has credentials ({}), and the origin does not declare its response \
              public.{caching}",
-            shorten(&credentials.list_names().join(", "))
+            shorten(&credentials.list_names().join(", "), QUOTE_CHARS_MAX)
         ),
         UncachedReason::Status => format!("Its status is {}.{caching}", response.status.as_u16()),
         UncachedReason::Vary => format!("No other request can match it.{}", sent(&[VARY])),
@@ -132,6 +189,10 @@ fn describe_cause(
         ),
         UncachedReason::Spelling => {
             "Origins may read this spelling of the URL, or of a cookie's name, in several ways."
+                .to_owned()
+        }
+        UncachedReason::NoQuorum => {
+            "The node reaches no super-node with a quorum, so it may have missed a purge."
                 .to_owned()
         }
         UncachedReason::Bypass => "The site has bypass = true for this path.".to_owned(),
@@ -151,6 +212,10 @@ fn describe_remedy(
     response: ResponseFacts<'_>,
 ) -> String {
     let remedy = match reason {
+        _ if response.status.is_server_error() => {
+            "The origin has failed: read its log. With ttl.stale_if_error_s, an earlier copy can \
+             replace such errors."
+        }
         UncachedReason::NoLifetime
         | UncachedReason::NoCache
         | UncachedReason::StaleOnArrival
@@ -176,6 +241,7 @@ fn describe_remedy(
         UncachedReason::Bypass => "Remove bypass from the site or its path rule.",
         UncachedReason::BypassCookie => "If it is not a login, remove it from cookies.bypass.",
         UncachedReason::ClientDirective => "Set client_directives = \"safe\".",
+        UncachedReason::NoQuorum => "Start or reconnect the super-nodes: see `shoal status`.",
         UncachedReason::Method => "Send a plain GET.",
     };
     remedy.to_owned()

@@ -1,7 +1,9 @@
 //! PURE. Explains a URL's path rule and key, and the source of a lifetime, for `shoal get -v`.
 
 use http::{HeaderMap, StatusCode};
+use shoal_proto::Freshness;
 
+use super::audience::has_site_lifetime;
 use super::directives::ResponseDirectives;
 use crate::config::rules::CachingRules;
 use crate::keys::resolved_url::ResolvedUrl;
@@ -37,7 +39,29 @@ pub fn list_key_parts(url: &ResolvedUrl) -> Vec<String> {
 }
 
 /// The setting or header that determined a response's lifetime, and its value.
-pub fn lifetime(headers: &HeaderMap, status: StatusCode, rules: &CachingRules) -> (String, String) {
+pub fn find_lifetime_source(
+    site: &Site,
+    (status, headers): (StatusCode, &HeaderMap),
+    effective: &Freshness,
+) -> (String, String) {
+    // A bound has rewritten the origin's headers, so only its value reveals it.
+    let seconds = effective.lifetime_ms / 1_000;
+    let min_s = site.ttl.min_s.filter(|it| *it > 0 && !site.origin_authorizes());
+    let bounds = [("min_s", min_s), ("max_s", site.ttl.max_s)];
+    match bounds.into_iter().find(|(_, bound)| *bound == Some(seconds)) {
+        Some((name, _)) if !has_site_lifetime(&site.rules.for_status(status), headers) => {
+            (format!("the site's ttl.{name}"), seconds.to_string())
+        }
+        _ => lifetime(headers, status, &site.rules),
+    }
+}
+
+/// Like [`find_lifetime_source`], without the site's bounds.
+pub(super) fn lifetime(
+    headers: &HeaderMap,
+    status: StatusCode,
+    rules: &CachingRules,
+) -> (String, String) {
     let rules = rules.for_status(status);
     let without_site_ttl =
         CachingRules { default_ttl_s: None, forced_ttl_s: None, ..rules.clone().into_owned() };

@@ -50,6 +50,8 @@ pub enum UncachedReason {
     ClientDirective,
     /// The request is not a plain `GET` or `HEAD`.
     Method,
+    /// The node has no session lease, so it may have missed a purge.
+    NoQuorum,
 }
 
 impl UncachedReason {
@@ -73,6 +75,7 @@ impl UncachedReason {
             Self::BypassCookie => "bypass_cookie",
             Self::ClientDirective => "client_directive",
             Self::Method => "method",
+            Self::NoQuorum => "no_quorum",
         }
     }
 

@@ -97,15 +97,18 @@ fn object_lines(explained: &Value) -> Vec<(&'static str, String)> {
     }
     let (tier, stored, chunks) = (text(&local["tier"]), &local["chunks_here"], &local["chunks"]);
     let (age, lifetime) = (seconds(&local["age_ms"]), seconds(&local["lifetime_ms"]));
+    let lacks_quorum = explained["quorum"].as_bool() == Some(false);
     let state = match (local["fresh"].as_bool(), local["purged"].as_str()) {
         (_, Some("yes" | "softly")) => "purged",
+        (Some(true), _) if lacks_quorum => "unconfirmed",
         (Some(true), _) => "fresh",
         _ => "stale",
     };
     let (from, value) = (text(&local["lifetime_from"]), text(&local["lifetime_value"]));
     let holders = explained["holders"].as_array().into_iter().flatten();
     let names: Vec<_> = holders.map(|holder| text(&holder["node"])).collect();
-    let others = if names.is_empty() { "no other node".to_owned() } else { names.join(", ") };
+    let none = if lacks_quorum { "others are unknown without a quorum" } else { "no other node" };
+    let others = if names.is_empty() { none.to_owned() } else { names.join(", ") };
     lines.extend([
         ("stored", format!("on {node} ({tier}), {stored} of {chunks} chunks")),
         ("freshness", format!("{state}: {age} s old of {lifetime} s, by {from} {value}")),

@@ -66,7 +66,10 @@ pub(crate) async fn forward<R: ReadPath>(
             notes.add_to(respond::fetched(request, Fetched::Pass(response), forwarded))
         }
         Err(_) if is_too_large.load(Ordering::Relaxed) => refuse(),
-        Err(error) => Reply::failed(site, &error.into(), forwarded),
+        Err(error) => {
+            let notes = uncached::explain_error(edge, request, &error);
+            notes.add_to(Reply::failed(site, &error.into(), forwarded))
+        }
     }
 }
 

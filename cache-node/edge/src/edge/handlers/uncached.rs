@@ -4,7 +4,7 @@
 //! thus describes the real request on whichever node a load balancer chose, no node keeps state for
 //! it, and only a token's holder learns the site's settings.
 //!
-//! Invariant: hits are neither counted nor explained here, so they cost nothing.
+//! Invariant: fresh hits are neither counted nor explained here, so they cost nothing.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use shoal_http::caching::advice::{CacheDecision, describe_sharing};
 use shoal_http::caching::audience::ClientCredentials;
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::freshness::{ExchangeTimes, freshness};
-use shoal_http::caching::storable::ResponseFacts;
+use shoal_http::caching::storable::{NotStorable, ResponseFacts};
 use shoal_http::caching::uncached::{UncachedReason, gives_hits};
 use shoal_http::caching::{parts, serve};
 use shoal_http::message::{chain, hop};
@@ -24,10 +24,12 @@ use shoal_proto::{Freshness, ObjectKey};
 use shoal_swarm::Sealer;
 
 use crate::clock;
-use crate::edge::Edge;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::response::respond::Reply;
-use crate::fetch::{FetchRequest, Fetched, FetchedObject, Lookup, OriginResponse};
+use crate::edge::{Edge, ReadPath};
+use crate::fetch::{
+    FetchError, FetchRequest, Fetched, FetchedObject, Lookup, OriginResponse, StaleReason,
+};
 use crate::trace::REQUEST_ID;
 
 /// A request whose id begins with this gets [`EXPLANATION`]. Any other header would count as a
@@ -71,36 +73,54 @@ pub(crate) fn record_bypass<R>(
     record_reason(edge, request, facts, reason, "Not stored: the request bypasses the cache.")
 }
 
-/// Records the result of a lookup, if there is one.
-pub(crate) fn record_lookup<R>(
+/// Records the result of a lookup.
+pub(crate) fn record_lookup<R: ReadPath>(
     edge: &Edge<R>,
     request: &ClientRequest,
     key: ObjectKey,
-    fetched: Option<&Fetched>,
+    fetched: &Result<Fetched, FetchError>,
 ) -> ResponseNotes {
-    match fetched {
-        Some(Fetched::Pass(response)) => record_passed(edge, request, key, response),
-        Some(Fetched::Object(it)) if !matches!(it.lookup, Lookup::Hit | Lookup::Stale(_)) => {
-            record_object(edge, request, it)
-        }
-        Some(Fetched::Object(_)) | None => ResponseNotes::default(),
-    }
+    let object = match fetched {
+        Ok(Fetched::Object(object)) => object,
+        Ok(Fetched::Pass(response)) => return record_passed(edge, request, key, response),
+        Err(error) => return explain_error(edge, request, error),
+    };
+    let cause = match object.lookup {
+        Lookup::Stale(StaleReason::OriginError) => "The origin has failed.",
+        Lookup::Stale(StaleReason::OriginSlow) => "The origin did not respond in time.",
+        Lookup::Hit | Lookup::Stale(_) => return ResponseNotes::default(),
+        _ => return record_object(edge, request, object),
+    };
+    let summary = "A stored copy replaced the origin's response.";
+    explain(edge, request, || CacheDecision::for_failure(summary, cause))
 }
 
-fn record_object<R>(
+/// Explains the response that the node generates for this error.
+pub(crate) fn explain_error<R>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    error: &dyn std::error::Error,
+) -> ResponseNotes {
+    let summary = "The request failed, and the node generated this response.";
+    explain(edge, request, || CacheDecision::for_failure(summary, &error.to_string()))
+}
+
+fn record_object<R: ReadPath>(
     edge: &Edge<R>,
     request: &ClientRequest,
     object: &FetchedObject,
 ) -> ResponseNotes {
     let head = &object.head;
-    if gives_hits(&head.freshness) && !wants_explanation(request) {
+    let has_lease = edge.read_path.has_session_lease();
+    if has_lease && gives_hits(&head.freshness) && !wants_explanation(request) {
         return ResponseNotes::default();
     }
     let headers = hop::from_stored(&head.headers);
     let facts =
         build_facts(StatusCode::from_u16(head.status).unwrap_or_default(), &headers, head.length);
     let is_stored = object.lookup != Lookup::NotStored;
-    if let Some(reason) = UncachedReason::from_freshness(&request.site, facts, &head.freshness) {
+    let reason = UncachedReason::from_freshness(&request.site, facts, &head.freshness);
+    if let Some(reason) = reason.or((!has_lease).then_some(UncachedReason::NoQuorum)) {
         let summary = if is_stored {
             "Stored, but the origin validates every request."
         } else {
@@ -130,10 +150,10 @@ fn record_passed<R>(
         status => (status, Cow::Borrowed(&response.headers), response.length),
     };
     let facts = build_facts(status, &headers, length);
-    let record = |reason| record_reason(edge, request, facts, reason, "Not stored.");
+    let record = |reason, summary: &str| record_reason(edge, request, facts, reason, summary);
     let client = RequestDirectives::from_headers(&request.headers, site.rules.client_directives);
     if serve::wants_origin(&client) {
-        return record(UncachedReason::ClientDirective);
+        return record(UncachedReason::ClientDirective, "Not stored.");
     }
     // Built again, because a copy of the original would slow down every hit from disk.
     let settings = (Arc::clone(site), Arc::clone(&request.policy));
@@ -144,15 +164,26 @@ fn record_passed<R>(
         ..FetchRequest::new(settings, key, target, request.authority.to_string())
     };
     if let Err(refusal) = fetch.may_store(facts) {
-        return record(UncachedReason::from_refusal(site, facts, refusal));
+        let summary = match refusal {
+            NotStorable::GuestsOnly => {
+                "Passed to this client only. A separate fetch without credentials can store a copy."
+            }
+            _ => "Not stored.",
+        };
+        return record(UncachedReason::from_refusal(site, facts, refusal), summary);
     }
+    let is_partial = status != response.status && request.method == Method::GET;
     let fresh = freshness(&headers, facts.times, &fetch.rules_for(status));
     if let Some(reason) = UncachedReason::from_freshness(site, facts, &fresh) {
-        return record(reason);
+        let whole =
+            "Passed on. The whole object can be stored, but is validated for every request.";
+        return record(reason, if is_partial { whole } else { "Not stored." });
     }
     let is_cacheable_head = request.method == Method::HEAD;
     let start = if is_cacheable_head {
         "A HEAD stores nothing. A GET would store it"
+    } else if is_partial {
+        "Passed on. If the store has room, a separate fetch of the whole object stores it"
     } else {
         "Not stored this time. If the store has room, a plain GET stores it"
     };
