@@ -110,10 +110,10 @@ fn check_invariants(headers: &HeaderMap) {
     let facts = freshness(headers, TIMES, &rules);
     assert!(facts.age_ms(NOW_MS) >= 250, "the age is less than the response delay");
     assert!(!facts.is_fresh(NOW_MS) || facts.lifetime_ms > 0, "fresh without a lifetime");
-    let _ = explain::lifetime(headers, StatusCode::OK, &rules);
     let Some(site) = any_site().and_then(|site| Sites::new(vec![site]).ok()?.get("a")) else {
         return;
     };
+    let _ = explain::find_lifetime_source(&site, (StatusCode::OK, headers), &facts);
     let response = ResponseFacts { status: StatusCode::OK, headers, length: Some(1), times: TIMES };
     let asked = RequestFacts { method: &Method::GET, credentials: &ClientCredentials::default() };
     let kept = storable(asked, response, &site).is_ok();

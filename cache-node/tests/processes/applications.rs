@@ -211,3 +211,44 @@ fn the_first_response_to_another_cache_is_compressed() {
     let first = pages.find(|it| it.head.header("content-encoding") == "gzip").unwrap();
     assert_eq!(first.head.header("etag"), "W/\"1\"");
 }
+
+#[test]
+fn azures_304_does_not_turn_a_blob_into_an_error() {
+    let origin = ScriptedOrigin::start(|request, out| {
+        if request.head.contains("if-none-match") {
+            let error = "x-ms-error-code: ConditionNotMet\r\nContent-Type: application/xml";
+            return send(out, &format!("304 Not Modified\r\n{error}"), &[]);
+        }
+        send_range(request, out, "ETag: \"1\"\r\nContent-Type: image/png", b"blob")
+    });
+    let cluster = share_cluster(1);
+    for access in ["shared", "origin"] {
+        let keys = json!({ "access": access, "rights": { "remember_s": 0 } });
+        let (site, path) = (cluster.add_site_with(origin.url(), keys), format!("/{access}"));
+        until("a validation", DEADLINE, || {
+            let head = site.edge(0).get(&path).unwrap().head;
+            assert_eq!(
+                ["x-ms-error-code", "content-type"].map(|it| head.header(it)),
+                ["", "image/png"]
+            );
+            origin.requests_for(&path).pop().filter(|it| it.head.contains("if-none-match"))
+        });
+    }
+}
+
+#[test]
+fn the_commit_of_an_upload_in_parts_invalidates_its_object() {
+    let origin = ScriptedOrigin::start(|_, out| send(out, &format!("200 OK\r\n{FRESH}"), b"a"));
+    let cluster = share_cluster(1);
+    let site = cluster.add_site(origin.url());
+    for (read, method, write, is_kept) in [
+        ("/a?v=1", "PUT", "/a?comp=blocklist&v=1", false),
+        ("/b", "POST", "/b?uploadId=7", false),
+        ("/c", "PUT", "/c?comp=block", true),
+    ] {
+        let is_hit = || site.edge(0).get(read).unwrap().head.header("cache-status").contains("hit");
+        until("a hit", DEADLINE, || is_hit().then_some(()));
+        site.edge(0).request(method, write, &[]).unwrap();
+        assert_eq!(is_hit(), is_kept, "{write}");
+    }
+}

@@ -21,7 +21,7 @@ fn start_registry(is_down: Arc<AtomicBool>) -> ScriptedOrigin {
     let manifest = json!({ "layers": [layer] }).to_string();
     ScriptedOrigin::start(move |request, out| {
         let to = (request, out);
-        match request.target.as_str() {
+        match request.target.replace("/twin/", "/tiny/").as_str() {
             _ if is_down.load(Ordering::Relaxed) => answer(to, 503, "", b""),
             TAG => answer(to, 200, "content-type: text/plain\r\n", manifest.as_bytes()),
             "/store" => answer(to, 200, "etag: \"1\"\r\n", WEIGHTS),
@@ -91,4 +91,22 @@ fn a_model_outlasts_its_registry_until_it_is_purged_by_name() {
         }
     }
     assert_eq!(cluster.control("node-0", &["unpin", NAME]).code, Some(0));
+}
+
+#[test]
+fn a_prefetch_after_a_purge_of_shared_blobs_prepares_for_an_outage() {
+    let (cluster, is_down) = (share_cluster(2), Arc::new(AtomicBool::new(false)));
+    let registry = start_registry(Arc::clone(&is_down));
+    let site = cluster
+        .add_site_with(registry.url(), json!({ "preset": "ollama", "follow": ["cdn.test"] }));
+    let other = "ollama:twin:1b";
+    for command in [["prefetch", NAME], ["purge", other], ["prefetch", other], ["prefetch", NAME]] {
+        run_for(&cluster, &site, &command).unwrap();
+    }
+    is_down.store(true, Ordering::Relaxed);
+    // Another identity has no remembered permission.
+    let (blob, token) = (format!("{BLOBS}{}", digest(WEIGHTS)), [("authorization", "Bearer new")]);
+    until("the blob", DEADLINE, || {
+        site.edge(1).request("GET", &blob, &token).ok().filter(|it| it.body == WEIGHTS)
+    });
 }

@@ -17,6 +17,7 @@ use shoal_proto::{Header, ObjectHead};
 
 use super::vary;
 use crate::message::digest::{self, DIGEST_HEADERS};
+use crate::message::store_headers::describes_error;
 use crate::message::{date, hop};
 
 /// `Last-Modified` is a strong validator if it is at least this much older than `Date` (RFC 9110
@@ -257,7 +258,11 @@ pub fn merge_not_modified(stored: &[Header], not_modified: &HeaderMap) -> Option
         return None;
     }
     let stays_weak = strong && matches!(then, Some(EntityTag::Weak(_)));
-    let is_fixed = |name: &HeaderName| NOT_UPDATED.contains(name) || DIGEST_HEADERS.contains(name);
+    let is_fixed = |name: &HeaderName| {
+        NOT_UPDATED.contains(name)
+            || DIGEST_HEADERS.contains(name)
+            || describes_error(not_modified, name.as_str())
+    };
     let updated = |name: &HeaderName| !(is_fixed(name) || stays_weak && name == ETAG);
     let replaced = |name: &str| {
         name == "age" || not_modified.keys().any(|key| key.as_str() == name && updated(key))

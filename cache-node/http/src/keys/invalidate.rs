@@ -41,6 +41,7 @@ pub fn targets(
     }
     let ClientWrite { method, client_authority, target } = write;
     let mut targets = vec![target.to_owned()];
+    targets.extend(find_written_object(method, target));
     for name in [LOCATION, CONTENT_LOCATION] {
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
         let Some(value) = site.map_reference(client_authority, value) else { continue };
@@ -50,6 +51,21 @@ pub fn targets(
     targets.dedup();
     targets.retain(|it| method == Method::DELETE || upstream::shared_digest(site, it).is_none());
     targets
+}
+
+/// The object that an operation of a store changes, such as the commit of an upload in parts.
+fn find_written_object(method: &Method, target: &str) -> Option<String> {
+    let (path, query) = target.split_once('?')?;
+    let is_operation = |parameter: &&str| match parameter.split_once('=') {
+        Some(("comp", name)) => {
+            ["appendblock", "blocklist", "metadata", "page", "properties"].contains(&name)
+        }
+        Some(("uploadId", _)) => method == Method::POST,
+        _ => false,
+    };
+    query.split('&').find(is_operation)?;
+    let others: Vec<_> = query.split('&').filter(|it| !is_operation(it)).collect();
+    Some(if others.is_empty() { path.to_owned() } else { format!("{path}?{}", others.join("&")) })
 }
 
 /// Resolves a reference (RFC 3986 section 5.2) to path and query, if its authority is the client's

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use http::header::{AUTHORIZATION, RANGE};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderName};
 use shoal_proto::ObjectHead;
 
@@ -14,6 +14,7 @@ use shoal_proto::ObjectHead;
 const AZURE_RANGE: HeaderName = HeaderName::from_static("x-ms-range");
 /// Offers S3 to append a checksum to the body.
 const APPENDED_CHECKSUM: HeaderName = HeaderName::from_static("x-amz-te");
+const AZURE_ERROR: HeaderName = HeaderName::from_static("x-ms-error-code");
 /// Azure echoes this header, and its SDKs refuse a response with the id of another request.
 pub const AZURE_REQUEST_ID: HeaderName = HeaderName::from_static("x-ms-client-request-id");
 
@@ -61,4 +62,9 @@ pub fn translate_selectors(headers: &mut Cow<'_, HeaderMap>) {
 /// Whether every range of a stored response gets 416. Azure's SDKs recognise an empty blob by that.
 pub fn refuses_ranges(stored: &ObjectHead) -> bool {
     stored.length == Some(0) && stored.header("x-ms-blob-type").is_some()
+}
+
+/// Whether a header describes an error instead of the content. Azure sends its `304` as an error.
+pub(crate) fn describes_error(response: &HeaderMap, name: &str) -> bool {
+    (AZURE_ERROR == name || CONTENT_TYPE == name) && response.contains_key(AZURE_ERROR)
 }

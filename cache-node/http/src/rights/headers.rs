@@ -11,6 +11,7 @@ use shoal_proto::{Header, ObjectHead};
 
 use crate::config::rules::TARGETED;
 use crate::message::hop::{self, PARTS_HEADER, TAGS_HEADER, VARIANT_HEADER};
+use crate::message::store_headers::describes_error;
 use crate::site::Site;
 use crate::upstream::{self, AllowedConditions, RequestPolicy};
 
@@ -90,7 +91,7 @@ pub(super) fn split(response: &HeaderMap, is_complete: bool) -> (Vec<Header>, Ve
     let is_taken = |header: &Header| match header.name.as_str() {
         // Some servers send their default type with a `304`.
         "content-type" => is_complete,
-        name => audience(name) != Audience::Stored,
+        name => audience(name) != Audience::Stored && !describes_error(response, name),
     };
     let taken = hop::to_stored(response).into_iter().filter(is_taken);
     taken.partition(|header| audience(&header.name) <= Audience::Identity)

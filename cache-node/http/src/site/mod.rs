@@ -90,6 +90,8 @@ pub struct Site {
     pub limits: ClientLimitRules,
     /// Tells the budget of a path rule from the site's.
     own_budget: Option<String>,
+    /// The paths of a rule that has its own `upgrade.max`.
+    own_tunnels: Option<String>,
     /// How origins are told about clients.
     pub forwarded: ForwardedRules,
     /// Timeout for a connection to the origin.
@@ -433,6 +435,7 @@ fn build(
         purge,
         limits: faults.unwrap_or_record_key(read_client_limits(&config.client_limits)),
         own_budget: None,
+        own_tunnels: None,
         forwarded,
         connect_timeout: Duration::from_millis(config.connect_timeout_ms),
         first_byte_timeout: Duration::from_millis(config.first_byte_timeout_ms),

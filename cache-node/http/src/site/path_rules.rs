@@ -92,6 +92,8 @@ pub(super) fn read_path_rules(
         let variant = build(&rule.apply_to(config), Some(rule), &mut rule_errors);
         let variant = variant.map(|(mut variant, registries)| {
             variant.limits.rule = rule.client_limits.as_ref().map(|_| position);
+            let has_own_max = variant.upgrade.max != config.upgrade.max;
+            variant.own_tunnels = has_own_max.then(|| format!("{paths:?}"));
             let has_other_origin = site.is_some_and(|site| site.first != variant.first);
             let by_rule = rule.budget.map(|_| format!("{paths:?}"));
             let owner = by_rule.or_else(|| has_other_origin.then(|| variant.origin()));
@@ -150,6 +152,7 @@ impl Site {
             || self.methods != other.methods
             || self.max_upload_bytes != other.max_upload_bytes
             || self.upgrade.protocols != other.upgrade.protocols
+            || self.upgrade.max != other.upgrade.max
     }
 
     /// Takes over the limits of `other` where they are stricter, so that no spelling of a path evades
@@ -159,6 +162,10 @@ impl Site {
         let sizes = [config.max_upload_bytes, other.max_upload_bytes];
         config.max_upload_bytes = sizes.into_iter().filter(|it| *it > 0).min().unwrap_or(0);
         config.upgrade.protocols.retain(|name| other.upgrade.protocols.contains(name));
+        if other.upgrade.max < config.upgrade.max {
+            config.upgrade.max = other.upgrade.max;
+            self.own_tunnels.clone_from(&other.own_tunnels);
+        }
         if other.first == self.first && other.budget.is_stricter_than(&config.budget) {
             config.budget = other.budget;
             self.own_budget.clone_from(&other.own_budget);
@@ -181,6 +188,11 @@ impl Site {
             Some(own) => format!("{}#{own}", self.label()),
             None => self.label().to_owned(),
         }
+    }
+
+    /// The name under which this variant's tunnels are counted against `upgrade.max`.
+    pub fn tunnels_name(&self) -> String {
+        format!("{}#{}", self.name(), self.own_tunnels.as_deref().unwrap_or_default())
     }
 
     /// Whether some path rule changes where requests go, or which of them share a response.

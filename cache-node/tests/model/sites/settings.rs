@@ -203,6 +203,12 @@ fn add_needed_keys(site: &mut Value) {
 
 /// The same for the tables that sites and rules have in common.
 fn add_needed_rule_keys(table: &mut Value) {
+    // All origins of a table must have the same content.
+    if table["more_origins"].is_array() {
+        let is_routed = table["origin"] == "http://{other}";
+        table["more_origins"][0] =
+            json!(if is_routed { "http://{other}" } else { "http://{spare}" });
+    }
     if table["compress"].is_object() {
         set_default(&mut table["compress"]["codings"], json!(["gzip"]));
     }

@@ -82,6 +82,7 @@ const VALUES: &[(&str, &str)] = &[
     ("origin_host", r#"["backend.test"]"#),
     ("origin_path", r#"["/www"]"#),
     ("path[].glob", r#"["/api/*", "/account/*", "*.css", "/account/*.html", "*/r*.jar"]"#),
+    ("path[].more_origins", r#"[["http://{spare}"], ["http://{other}"]]"#),
     ("path[].origin", r#"["http://{other}"]"#),
     ("path[].origin_host", r#"["route.test"]"#),
     ("path[].origin_path", r#"["/mounted/app"]"#),

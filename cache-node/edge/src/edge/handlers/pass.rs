@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use http::header::EXPECT;
 use http::{HeaderMap, Method, StatusCode};
 use http_body::Body;
 use shoal_http::keys::invalidate::{self, ClientWrite};
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::preflight;
+use tokio::time::timeout;
 
 use super::uncached;
 use crate::edge::request::admission::is_unsigned_preflight;
@@ -25,6 +27,8 @@ use crate::origin::{OriginError, OriginResult};
 
 /// How long a gRPC client may only listen. The site's timeouts end a call whose server is silent too.
 const GRPC_SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// How long a refused upload is still read. Many clients see no response until they have sent all.
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Forwards a request to the origin, bypassing the cache.
 pub(crate) async fn forward<R: ReadPath>(
@@ -51,6 +55,9 @@ pub(crate) async fn forward<R: ReadPath>(
     });
     let refuse = || Reply::refused(StatusCode::PAYLOAD_TOO_LARGE, "upload too large");
     if is_too_large.load(Ordering::Relaxed) {
+        if let Some(mut upload) = upload.filter(|_| !headers.contains_key(EXPECT)) {
+            drop(timeout(DISCARD_TIME_MAX, upload.stream.next()).await);
+        }
         return refuse();
     }
     match request.relay_interims(Box::pin(send(edge, request, upload))).await {
@@ -95,13 +102,16 @@ fn limit_upload(body: RequestBody, bytes_max: u64, is_too_large: &Arc<AtomicBool
         return body;
     }
     is_too_large.store(body.length > Some(bytes_max), Ordering::Relaxed);
-    let (is_too_large, mut received) = (Arc::clone(is_too_large), 0);
-    let stream = body.stream.map(move |piece| {
-        received += piece.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        if received <= bytes_max {
-            return piece;
+    let state = (body.stream, Arc::clone(is_too_large), 0);
+    let stream = stream::try_unfold(state, move |(mut rest, is_too_large, before)| async move {
+        let Some(bytes) = rest.next().await.transpose()? else { return Ok(None) };
+        let received = before + bytes.len() as u64;
+        if received <= bytes_max && !is_too_large.load(Ordering::Relaxed) {
+            return Ok(Some((bytes, (rest, is_too_large, received))));
         }
         is_too_large.store(true, Ordering::Relaxed);
+        let discard = async { while let Some(Ok(_)) = rest.next().await {} };
+        let _ = timeout(DISCARD_TIME_MAX, discard).await;
         Err(BodyError::new("longer than max_upload_bytes"))
     });
     RequestBody { stream: Box::pin(stream), ..body }

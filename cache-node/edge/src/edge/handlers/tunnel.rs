@@ -108,7 +108,7 @@ pub(crate) async fn open<R: ReadPath>(
         return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "leaving");
     }
     let site = &request.site;
-    let Some(permit) = edge.tunnels.try_acquire(site.name(), site.upgrade.max) else {
+    let Some(permit) = edge.tunnels.try_acquire(&site.tunnels_name(), site.upgrade.max) else {
         return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "too many tunnels");
     };
     let switching = edge.read_path.origin().switch(site, request.for_origin(None), &protocol);

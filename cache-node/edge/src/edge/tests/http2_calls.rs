@@ -67,3 +67,19 @@ async fn an_upload_without_a_length_is_limited_too() {
     upload.send_data(Bytes::from_static(b"12345"), true).unwrap();
     assert_eq!(response.await.unwrap().status(), 413);
 }
+
+#[tokio::test]
+async fn a_client_can_finish_an_upload_that_is_too_large() {
+    const LENGTH: usize = 3 << 20;
+    let (_listener, address) = bind().await;
+    let rig = EdgeRig::with_site(&address.to_string(), "max_upload_bytes = 4").await;
+    let (response, mut upload) = post(&rig, &[("content-length", &LENGTH.to_string())]).await;
+    let mut left = LENGTH;
+    upload.reserve_capacity(left);
+    while left > 0 {
+        let count = poll_fn(|cx| upload.poll_capacity(cx)).await.unwrap().unwrap().min(left);
+        left -= count;
+        upload.send_data(vec![0; count].into(), left == 0).unwrap();
+    }
+    assert_eq!(response.await.unwrap().status(), 413);
+}

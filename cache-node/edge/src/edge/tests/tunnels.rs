@@ -165,3 +165,14 @@ async fn disallowed_upgrade_is_forwarded_as_a_plain_request() {
         assert!(response.contains(" 426 "), "{changed}: {response}");
     }
 }
+
+#[tokio::test]
+async fn a_rule_with_its_own_limit_counts_only_its_own_tunnels() {
+    let keys = "upgrade.protocols = ['websocket']\npath = [{ prefix = '/few', upgrade.max = 1 }]";
+    let rig = EdgeRig::with_site(&echo("websocket").await, keys).await;
+    let _open = open_tunnel(&rig).await;
+    let mut other = rig.connect().await;
+    other.write_all(UPGRADE_REQUEST.replace("/ws", "/few").as_bytes()).await.unwrap();
+    let declined = head(&mut other).await;
+    assert!(declined.contains("fwd=bypass"), "the origin was not asked: {declined}");
+}

@@ -14,6 +14,7 @@ use http::header::SET_COOKIE;
 use shoal_http::caching::serve;
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::{object_key, redirected_key};
+use shoal_http::rights::public::outage_period_ms;
 use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
 use shoal_proto::{ManifestId, ObjectHead};
 
@@ -119,7 +120,9 @@ impl Fetcher {
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Result<Option<Fetched>> {
-        let (mut needs_probe, mut avoid) = (authorization.grant().is_none(), None);
+        // A prefetch must leave a record for outages, which only a current permission gives.
+        let needs_record = request.is_from_node && outage_period_ms(&request.site).is_some();
+        let (mut needs_probe, mut avoid) = (needs_record || authorization.grant().is_none(), None);
         for _ in 0..READS_MAX {
             if std::mem::take(&mut needs_probe)
                 && let Some(response) = self.inner.authorize(request, authorization).await?
