@@ -157,7 +157,8 @@ const PINS: &[SiteTheme] = &[
     SiteTheme { outage_percent: 50, ..with(&[BY_ORIGIN, PUBLIC_IN_OUTAGE, "record_names = true"]) },
     SiteTheme { outage_percent: 50, ..with(&["ttl.default_s"]) },
 ];
-const FILES: &[SiteTheme] = &[SiteTheme { logins: &[Login::Cookie], ..with(&[]) }];
+const FILES: &[SiteTheme] =
+    &[SiteTheme { spared: &["bypass", "access", "preset"], logins: &[Login::Cookie], ..with(&[]) }];
 
 pub(super) fn draw_theme(rng: &mut ScenarioRng, episode: Episode) -> SiteTheme {
     rng.pick(match episode {

@@ -85,7 +85,7 @@ pub(crate) fn generate_plan(seed: u64) -> SitePlan {
     let theme = draw_theme(&mut rng, lead);
     let mut first = SiteSettings::default();
     first.add_lines(&mut rng, theme.settings);
-    let spared = if rng.chance(55) { theme.spared } else { &[] };
+    let spared = if rng.chance(60) { theme.spared } else { &[] };
     first.add_random(&mut rng, spared);
     let mut second = first.clone();
     if let Some(table) = theme.removed {

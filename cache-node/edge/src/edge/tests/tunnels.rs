@@ -168,7 +168,8 @@ async fn disallowed_upgrade_is_forwarded_as_a_plain_request() {
 
 #[tokio::test]
 async fn a_rule_with_its_own_limit_counts_only_its_own_tunnels() {
-    let keys = "upgrade.protocols = ['websocket']\npath = [{ prefix = '/few', upgrade.max = 1 }]";
+    let keys = "upgrade.protocols = ['websocket']\n\
+                path = [{ prefix = '/few', upgrade = { protocols = ['websocket'], max = 1 } }]";
     let rig = EdgeRig::with_site(&echo("websocket").await, keys).await;
     let _open = open_tunnel(&rig).await;
     let mut other = rig.connect().await;
