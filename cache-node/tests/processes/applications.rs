@@ -111,6 +111,8 @@ fn a_lazy_pull_gets_the_end_of_a_layer_and_its_fill_goes_on() {
     let site = cluster.add_site_with(origin.url(), json!({ "digests": true }));
     let get = |header| site.edge(0).request("GET", &path, &[header]).unwrap();
     assert_eq!(get(("range", "bytes=6999990-6999999")).body, layer[LENGTH - 10..]);
+    let covered = get(("range", "bytes=6000000-6000009,6500000-6500009"));
+    assert!(covered.body == layer[6_000_000..6_500_010]);
     gate.open();
     let stored = until("the fill ends without a reader", DEADLINE, || {
         Some(get(("cache-control", "only-if-cached"))).filter(|it| it.head.status == 200)
@@ -147,7 +149,14 @@ fn viewers_share_the_parts_of_a_growing_segment() {
             (!part.head.header("cache-status").contains("pass")).then_some(())
         });
     }
-    gate.open();
+    let (live, mut rest) = ([("range", "bytes=2-9007199254740991")], Vec::new());
+    let head = site.edge(1).stream("GET", "/a.m4s", &live, &mut |bytes| {
+        gate.open();
+        rest.extend_from_slice(bytes);
+        Ok(())
+    });
+    assert_eq!(head.unwrap().header("content-range"), "bytes 2-9007199254740991/*");
+    assert_eq!(rest, b"2345");
 }
 
 #[test]

@@ -35,6 +35,7 @@ impl Fetcher {
             }
             // Missing parts would need other ranges than the signed one.
             if !found.is_outline() || request.has_signed_conditions() {
+                request.cover_ranges(found.head().length);
                 break;
             }
             let outline = found.wait_until_stored().await?;

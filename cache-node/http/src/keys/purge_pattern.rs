@@ -45,7 +45,11 @@ pub(super) fn read_path(pattern: &str, is_regex: bool) -> Option<PathPatternMatc
     let pattern = pattern.trim_start_matches('^');
     let open = pattern.trim_end_matches('$');
     let start = WILDCARDS.iter().find_map(|wildcard| open.strip_suffix(wildcard));
-    let path = unescape(start.unwrap_or(open)).filter(|path| path.starts_with('/'))?;
+    let mut path = unescape(start.unwrap_or(open)).filter(|path| path.starts_with('/'))?;
+    // In a regular expression, a star also matches the absence of the character before it.
+    if is_regex && start.is_some_and(|it| it.len() + 1 == open.len()) && path != "/" {
+        path.pop();
+    }
     Some(match start {
         None if open.len() < pattern.len() => PathPatternMatch::Exact(path),
         _ if (is_regex || start.is_some()) && !path.contains('?') => {

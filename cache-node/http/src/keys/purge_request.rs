@@ -321,6 +321,7 @@ mod tests {
             ("PURGE /blog/\nX-VC-Purge-Method: Regex", "prefix /blog/"),
             ("BAN /blog", "prefix /blog"),
             ("BAN /", "prefix /"),
+            ("BAN /\nX-Url: ^/en/news/*", "prefix /en/"),
             ("BAN /\nX-Url: ^/news", "prefix /"),
             ("BAN /\nX-Ban-Url: /en/news", "prefix /en/"),
             ("BAN /\nX-Url: ^/news/", "prefix /news/"),

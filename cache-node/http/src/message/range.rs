@@ -18,6 +18,8 @@ const RANGE_BYTES_MAX: usize = 64 * 1024;
 pub const RANGES_MAX: usize = 16;
 /// Longest gap between two ranges that are merged, in bytes.
 const GAP_BYTES: u64 = 80;
+/// The end that RFC 8673 recommends for a growing body.
+const LIVE_END: u64 = 1 << 53;
 
 /// Headers with digests of exactly the bytes of a message.
 const DIGESTS: [&str; 2] = ["content-digest", "content-md5"];
@@ -76,6 +78,11 @@ pub fn select(range: Option<&[u8]>, length: Option<u64>) -> RangeSelection {
 pub fn parse_single(range: &[u8]) -> Option<Range<u64>> {
     let [RangeSpec::From { first, last }] = parse(range)?[..] else { return None };
     Some(first..last.map_or(u64::MAX, |last| last.saturating_add(1)))
+}
+
+/// Whether a range asks for all further bytes of a growing body by a very large end (RFC 8673).
+pub fn is_live(range: &Range<u64>) -> bool {
+    range.end == LIVE_END
 }
 
 /// Adds a range and merges it with those that it overlaps or nearly touches.

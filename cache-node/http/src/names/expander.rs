@@ -426,6 +426,8 @@ impl Expander {
         let has_folders = !matches!(self.name, ContentName::Sitemap(_));
         let is_match = |glob: &String| match has_folders && glob.ends_with('/') {
             true => matches_file(&format!("{glob}*"), path),
+            // Pages are named by their URLs, in which a space is encoded.
+            false if !has_folders => matches_file(&glob.replace(' ', "%20"), path),
             false => matches_file(glob, path),
         };
         let matches = |globs: &[String]| globs.iter().any(is_match);

@@ -41,7 +41,8 @@ impl Expander {
 
     /// Returns whether `text` is a complete sitemap.
     fn add_entries(&mut self, url: &ResolvedUrl, text: &str) -> Result<bool, ResolveError> {
-        if text.is_empty() || is_url(text) {
+        let mut lines = text.lines().map(str::trim);
+        if lines.find(|it| !it.is_empty() && !it.starts_with('#')).is_none_or(is_url) {
             for line in text.lines().map(str::trim) {
                 if is_url(line) {
                     self.add_entry(url, (line, line.len()), false)?;
@@ -70,6 +71,9 @@ impl Expander {
         (link, bytes): (&str, usize),
         is_sitemap: bool,
     ) -> Result<(), ResolveError> {
+        if link.contains(char::REPLACEMENT_CHARACTER) {
+            return self.note_fault(self.invalid_document(from, "in UTF-8 or UTF-16"));
+        }
         // An empty link leads to the sitemap itself, which the expansion already has.
         match self.check_link_length(from, bytes).and_then(|()| self.resolve_link(from, link)) {
             Err(fault) => self.note_fault(fault)?,

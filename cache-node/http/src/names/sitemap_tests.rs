@@ -25,6 +25,7 @@ fn sitemaps_are_read_in_every_format_and_encoding() {
          <s:loc >/a?<![CDATA[b&]]>&#x63;</s:loc ></s:url></s:urlset>",
         "<urlset a='>'><url/><url><loc/></url><url><loc> /a?b&c </loc></url></urlset>",
         "\r\nhttp://w/a?b&c\r\n\r\nhttp://else.test/\r\n",
+        "# pages\nhttp://w/a?b&c",
     ] {
         for text in [text.to_owned(), format!("\u{feff}{text}")] {
             let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -44,6 +45,7 @@ fn invalid_entries_are_left_out_up_to_a_limit() {
     };
     assert_eq!(with_entries(&"b".repeat(1 << 20), 1), Ok(("/a".to_owned(), 1)));
     assert_eq!(with_entries("/b&#10;c", FAULTS_MAX), Ok(("/a".to_owned(), FAULTS_MAX)));
+    assert_eq!(list_pages(b"http://w/n\xe9\nhttp://w/a"), Ok(("/a".to_owned(), 1)));
     assert!(with_entries("/b&#10;c", FAULTS_MAX + 1).is_err());
 }
 

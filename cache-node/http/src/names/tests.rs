@@ -326,7 +326,7 @@ fn a_playlist_expands_to_its_segments_without_keys() {
     };
     let found = video(
         "#EXTM3U\n#EXT-X-KEY:METHOD=AES-128,URI=\"key\"\n#EXT-X-MAP:URI=\"init.mp4\"\n\
-         #EXTINF:4,\nhttp://o.test/1.ts\n#EXT-X-ENDLIST\n",
+         #EXTINF:4,\nhttp://o.test/1.ts\n#EXT-X-GAP\n#EXTINF:4,\n2.ts\n#EXT-X-ENDLIST\n",
     );
     let found = found.unwrap();
     let playlists = ["/f/master.m3u8", "/en/a.m3u8", "/f/hd/v.m3u8?q=1"];
@@ -340,7 +340,7 @@ fn a_playlist_expands_to_its_segments_without_keys() {
 
 #[test]
 fn a_sitemap_expands_to_the_pages_of_its_own_site() {
-    let name = json!({ "name": "sitemap:http://edge.test/s.xml", "exclude": ["/private/*"] });
+    let name = json!({ "name": "sitemap:http://edge.test/s.xml", "exclude": ["/private area/*"] });
     let found = expand(name, |target| {
         let body = match target {
             "/s.xml" => {
@@ -350,7 +350,7 @@ fn a_sitemap_expands_to_the_pages_of_its_own_site() {
             _ => {
                 "<urlset xmlns=\"x\"><url><loc> https://www.test/a?b=1&amp;c=&#50; </loc></url>\
                  <url><loc><![CDATA[http://edge.test/d&e]]></loc></url>\
-                 <url><loc>http://edge.test/private/x</loc></url>\
+                 <url><loc>http://edge.test/private%20area/x</loc></url>\
                  <url><loc>http://hub/api/whoami</loc></url></urlset>"
             }
         };

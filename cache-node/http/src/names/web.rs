@@ -34,9 +34,12 @@ impl Expander {
             let problem = format!("{}: {} is a live playlist", self.name, url.path());
             return Err(name_error(problem, "name a playlist that ends with #EXT-X-ENDLIST"));
         }
+        let mut is_gap = false;
         for line in lines().filter(|line| !line.is_empty()) {
+            is_gap |= line == "#EXT-X-GAP";
             let is_playlist = PLAYLIST_TAGS.iter().any(|tag| line.starts_with(tag));
             let (reference, is_segment) = match line.starts_with('#') {
+                false if std::mem::take(&mut is_gap) => continue,
                 false => (Some(line), has_segments),
                 true if is_playlist => (find_uri_attribute(line), false),
                 true if line.starts_with("#EXT-X-MAP:") => (find_uri_attribute(line), true),

@@ -343,7 +343,7 @@ pub(crate) fn object(
         (RangeSelection::Bytes(wanted), length) => {
             let total = length.map_or("*".to_owned(), |length| length.to_string());
             insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, total));
-            let count = wanted.end - wanted.start;
+            let count = (!range::is_live(&wanted)).then(|| wanted.end - wanted.start);
             (object.body(Some(wanted)), count)
         }
         (RangeSelection::Several(ranges), Some(length)) => {
@@ -353,7 +353,7 @@ pub(crate) fn object(
                 return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "no randomness");
             };
             insert(&mut headers, CONTENT_TYPE, &content_type);
-            (body, count)
+            (body, Some(count))
         }
         (RangeSelection::Unsatisfiable, Some(length)) => {
             let mut reply = without_body(StatusCode::RANGE_NOT_SATISFIABLE);
@@ -371,8 +371,8 @@ pub(crate) fn object(
         }
     };
     range::remove_digests(&mut headers);
-    headers.insert(CONTENT_LENGTH, HeaderValue::from(count));
-    let body = ClientBody::stream(body, Some(count));
+    set_content_length(&mut headers, StatusCode::PARTIAL_CONTENT, count);
+    let body = ClientBody::stream(body, count);
     Reply::new(StatusCode::PARTIAL_CONTENT, headers, body, tier)
 }
 

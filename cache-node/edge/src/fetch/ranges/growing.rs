@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use http::header::CONTENT_RANGE;
+use http::header::{CONTENT_RANGE, RANGE};
 use http::{HeaderMap, Method};
 use shoal_http::caching::parts::PARTS_FROM_BYTES;
-use shoal_http::message::range;
+use shoal_http::message::{hop, range};
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 use shoal_swarm::{Live, LiveEnd};
 use tokio::time::timeout;
@@ -56,6 +56,22 @@ impl FetchRequest {
         })
     }
 
+    /// Asks the origin for one range instead of several, to which stores answer with the whole object.
+    pub(crate) fn cover_ranges(&mut self, length: Option<u64>) {
+        let is_list = self.range.as_ref().is_some_and(|it| it.as_bytes().contains(&b','));
+        let wanted = length.and_then(|it| self.requested_ranges(it)).unwrap_or_default();
+        let cover = wanted.into_iter().reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
+        // Without a digest, the origin may have another length by now.
+        let may_change = is_list && self.policy.digest.is_some() && !self.has_signed_conditions();
+        if let Some(cover) = cover.filter(|_| may_change) {
+            hop::set(
+                &mut self.conditions,
+                RANGE,
+                format!("bytes={}-{}", cover.start, cover.end - 1),
+            );
+        }
+    }
+
     /// The client's range of a body of unknown length, unless it wants all of that body.
     pub(crate) fn find_growing_range(&self, live: &Live) -> Option<Range<u64>> {
         let range = range::parse_single(self.range.as_ref()?.as_bytes())?;
@@ -77,6 +93,7 @@ impl FetchRequest {
         if !live.is_storing() {
             return false;
         }
+        let range = if range::is_live(&range) { range.start..range.start + 1 } else { range };
         let is_open = range.end > UNKNOWN_LENGTH_BYTES_MAX;
         let limit = if is_open { SHORT_WAIT } else { self.policy.range_wait };
         let last = (range.end - 1).min(UNKNOWN_LENGTH_BYTES_MAX);

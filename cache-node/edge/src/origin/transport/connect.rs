@@ -162,8 +162,8 @@ impl OriginConnector {
         let socket = if is_https {
             let by_host = || ServerName::try_from(host.to_owned());
             let name = self.server_name.clone().map_or_else(by_host, Ok)?;
-            let tls = TlsConnector::from(Arc::clone(&self.tls)).connect(name, tcp).await?;
-            Socket::Right(Box::new(tls.into()))
+            let tls = TlsConnector::from(Arc::clone(&self.tls)).connect(name, tcp).await;
+            Socket::Right(Box::new(tls.map_err(explain_alert)?.into()))
         } else {
             Socket::Left(tcp)
         };
@@ -186,6 +186,18 @@ impl Service<Uri> for OriginConnector {
         let connector = self.clone();
         Box::pin(async move { connector.open(&uri).await.map(TokioIo::new) })
     }
+}
+
+/// Adds the usual causes to an origin's refusal of the handshake, which names none.
+fn explain_alert(error: io::Error) -> io::Error {
+    let refusal = rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure);
+    if error.get_ref().and_then(|it| it.downcast_ref()) != Some(&refusal) {
+        return error;
+    }
+    io::Error::other(format!(
+        "{error}: the origin needs origin_tls.client_cert, lacks TLS 1.2 with ECDHE and AEAD, or has \
+         a key other than RSA, P-256, P-384 and Ed25519"
+    ))
 }
 
 /// An open connection, and how long its handshake took: one round trip.
