@@ -211,6 +211,18 @@ tests:
             exp_annotations:
               summary: 'A certificate of n has expired'
               description: 'Replace its edge certificate.'
+  - name: retries of one site leave the offload of others
+    interval: 1m
+    input_series:
+      - {series: 'shoal_site_requests_total{cluster="a", site="s"}', values: '0+60x20'}
+      - {series: 'shoal_site_requests_total{cluster="a", site="t"}', values: '0+60x20'}
+      - {series: 'shoal_site_origin_requests_total{cluster="a", site="s"}', values: '0+300x20'}
+      - {series: 'shoal_site_origin_requests_total{cluster="a", site="t"}', values: '0+0x20'}
+    promql_expr_test:
+      - expr: shoal:request_offload:ratio5m
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0.5}
   - name: errors and health checks are no offload
     interval: 1m
     input_series:

@@ -24,11 +24,17 @@ groups:
         # Neither 5xx nor health checks are offload. Only the sites' counters lack health checks, but
         # a scrape may drop them.
         expr: |
-          1 - (sum by (namespace, cluster) (rate(shoal_edge_server_errors_total[5m]))
+          sum by (namespace, cluster) (clamp_min(
+            sum by (namespace, cluster, site) (rate(shoal_site_requests_total[5m]))
+            - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m]))
+                > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))
+              or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))), 0))
+            / (sum by (namespace, cluster) (rate(shoal_site_requests_total[5m])) > 0)
+          or clamp_min(1 - (sum by (namespace, cluster) (rate(shoal_edge_server_errors_total[5m]))
                 > sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m]))
               or sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m])))
             / ((sum by (namespace, cluster) (rate(shoal_site_requests_total[5m]))
-              or sum by (namespace, cluster) (shoal:edge_requests:rate5m)) > 0)
+              or sum by (namespace, cluster) (shoal:edge_requests:rate5m)) > 0), 0)
       - record: shoal:site_response_bytes:rate5m
         expr: sum by (namespace, cluster, site) (rate(shoal_site_response_bytes_total[5m]))
       - record: shoal:site_origin_bytes:rate5m

@@ -48,8 +48,13 @@ def offload():
 def request_offload():
     """As shoal:request_offload:ratio5m in alerts.yaml, for the selected clusters together."""
     requests = f"({rate('shoal_site_requests_total')} or {rate('shoal_edge_requests_total')})"
-    return saved(requests, larger(rate("shoal_edge_server_errors_total"),
-                                  rate("shoal_origin_requests_total")))
+    site = "namespace, cluster, site"
+    missed = larger(rate("shoal_site_responses_total", site, label='class="5xx"'),
+                    rate("shoal_site_origin_requests_total", site))
+    offloaded = f"sum(clamp_min({rate('shoal_site_requests_total', site)} - {missed}, 0))"
+    without_sites = saved(requests, larger(rate("shoal_edge_server_errors_total"),
+                                           rate("shoal_origin_requests_total")))
+    return f"{offloaded} / ({requests} > 0) or {without_sites}"
 
 
 def top(query):

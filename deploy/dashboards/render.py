@@ -17,6 +17,7 @@ HERE = pathlib.Path(__file__).parent
 # Narrower than all series of a metric.
 PURE, DOWN, RECEIVED = 'mode="pure"', 'state="down"', 'direction="in"'
 
+SUPER_ROLE = 'role="super"'
 SERVER_ERROR = 'class="5xx"'
 
 
@@ -53,7 +54,8 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
              f"sum(sum by (namespace, cluster) (shoal_index_leader{BY}) == bool 0)",
              "Purges wait while a cluster has no leader.", [(1, "red")], link="super-nodes", width=8),
         stat("Nodes in pure mode", "short",
-             f"sum(shoal_mode{narrowed(BY, PURE)})",
+             f"sum(shoal_mode{narrowed(BY, PURE)} unless on (namespace, cluster, instance) "
+             f"shoal_member_info{narrowed(BY, SUPER_ROLE)})",
              "Nodes that reach no super-node.", [(1, "red")], link="super-nodes", width=8),
         stat("Members lost", "short",
              "sum(max by (namespace, cluster) "

@@ -267,6 +267,14 @@ impl OriginMetrics {
         self.count(&self.failures, 1, |site| &site.origin_failures);
     }
 
+    /// Counts the failure of a response that is already counted.
+    pub fn count_broken_body(&self) {
+        self.count_failure();
+        if let Some(site) = &self.site {
+            site.origin_broken_bodies.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        }
+    }
+
     fn count(&self, all: &IntCounter, by: u64, site_counter: fn(&SiteCounters) -> &IntCounter) {
         all.inc_by(by);
         if let Some(site) = &self.site {

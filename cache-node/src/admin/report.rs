@@ -237,8 +237,7 @@ impl MemberReport {
 impl Totals {
     fn with_sites(self, sites: &[SiteSummary]) -> Self {
         let sum = |period: fn(&SiteSummary) -> TrafficCounts| {
-            let counts = sites.iter().map(period);
-            TrafficSummary::from(counts.fold(TrafficCounts::default(), TrafficCounts::plus))
+            TrafficSummary::from_sites(sites.iter().map(period))
         };
         Self {
             request_offload_percent: sum(|site| site.total.counts).request_offload_percent,

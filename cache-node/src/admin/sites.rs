@@ -87,6 +87,11 @@ impl TrafficCounts {
         }
     }
 
+    /// One failed request to an origin can fail many clients, and a limit fails them without one.
+    fn not_offloaded(self) -> u64 {
+        self.origin_requests.max(self.server_errors).min(self.requests)
+    }
+
     /// Requests to origins that have ended, with or without an error.
     pub fn origin_results(self) -> u64 {
         self.origin_errors + self.origin_successes
@@ -106,15 +111,26 @@ pub struct TrafficSummary {
     pub byte_offload_percent: Option<f64>,
 }
 
+impl TrafficSummary {
+    /// Sums sites. One site's retries do not cancel the request offload of the others.
+    pub(super) fn from_sites(sites: impl Iterator<Item = TrafficCounts>) -> Self {
+        let (mut all, mut not_offloaded) = (TrafficCounts::default(), 0_u64);
+        for site in sites {
+            all = all.plus(site);
+            not_offloaded = not_offloaded.saturating_add(site.not_offloaded());
+        }
+        let request_offload_percent = offload_percent(all.requests, not_offloaded);
+        Self { request_offload_percent, ..Self::from(all) }
+    }
+}
+
 impl From<TrafficCounts> for TrafficSummary {
     fn from(counts: TrafficCounts) -> Self {
         // After a prefetch, origins have sent more than clients have received.
         let share = |all: u64, from_origins: u64| offload_percent(all, from_origins.min(all));
-        // One failed request to an origin can fail many clients, and a limit fails them without one.
-        let not_offloaded = counts.origin_requests.max(counts.server_errors);
         Self {
             counts,
-            request_offload_percent: share(counts.requests, not_offloaded),
+            request_offload_percent: offload_percent(counts.requests, counts.not_offloaded()),
             byte_offload_percent: share(counts.content_bytes, counts.origin_bytes),
         }
     }
@@ -188,7 +204,7 @@ pub struct SiteSummary {
     pub uncached: BTreeMap<String, u64>,
 }
 
-/// Sums the figures of all nodes by site. Sites with a problem come first, then the most requested.
+/// Sums the figures of all nodes by site. Order: with a problem, waiting, most requested.
 pub(super) fn summarize_sites<'a>(
     reported: impl Iterator<Item = (&'a String, &'a SiteFigures)>,
 ) -> Vec<SiteSummary> {
@@ -205,7 +221,10 @@ pub(super) fn summarize_sites<'a>(
         uncached: figures.uncached,
     });
     let mut sites: Vec<_> = sites.collect();
-    sites.sort_by_key(|it| std::cmp::Reverse((it.problem.is_some(), it.total.counts.requests)));
+    sites.sort_by_key(|it| {
+        let is_waiting = it.origin_state == OriginCondition::Waiting;
+        std::cmp::Reverse((it.problem.is_some(), is_waiting, it.total.counts.requests))
+    });
     sites
 }
 
@@ -233,9 +252,23 @@ mod tests {
     }
 
     #[test]
+    fn retries_of_one_site_leave_the_offload_of_others() {
+        let sites = [0, 50].map(|origin_requests| TrafficCounts {
+            requests: 10,
+            origin_requests,
+            ..TrafficCounts::default()
+        });
+        assert_eq!(
+            TrafficSummary::from_sites(sites.into_iter()).request_offload_percent,
+            Some(50.0)
+        );
+    }
+
+    #[test]
     fn nodes_are_summed_and_sites_with_a_problem_come_first() {
         let reported = [
             ("busy", OriginCondition::Ok, 1_000, 10),
+            ("hung", OriginCondition::Waiting, 0, 0),
             ("limited", OriginCondition::Idle, 5, 1),
             ("shop", OriginCondition::Failing, 10, 0),
             ("shop", OriginCondition::Ok, 10, 0),
@@ -248,7 +281,7 @@ mod tests {
         let sites = summarize_sites(reported.iter().map(|site| (&site.0, &site.1)));
         let order: Vec<_> =
             sites.iter().map(|it| (it.name.as_str(), it.problem.is_some())).collect();
-        assert_eq!(order, [("shop", true), ("limited", true), ("busy", false)]);
+        assert_eq!(order, [("shop", true), ("limited", true), ("hung", false), ("busy", false)]);
         assert_eq!((sites[0].total.counts.requests, sites[0].uncached["no_store"]), (20, 4));
     }
 }

@@ -40,6 +40,7 @@ fn certificates_are_paired_with_their_keys_in_any_layout() {
     let (by_address, address_key) = issue(Some("192.0.2.1"), 4000);
     let (chain, reversed) = (format!("{cert}{ca}"), format!("{ca}{cert}"));
     let combined = format!("{key}{chain}");
+    let dropped = issue(Some("dropped.test"), 2001);
     // The first file of each layout is the one to serve.
     for files in [
         vec![("haproxy.pem", &combined)],
@@ -57,6 +58,12 @@ fn certificates_are_paired_with_their_keys_in_any_layout() {
             ("archive/a/privkey2.pem", &key),
             ("archive/a/fullchain1.pem", &old),
             ("archive/a/privkey1.pem", &old_key),
+        ],
+        vec![
+            ("live/a/fullchain.pem", &chain),
+            ("live/a/privkey.pem", &key),
+            ("archive/a/fullchain1.pem", &dropped.0),
+            ("archive/a/privkey1.pem", &dropped.1),
         ],
         vec![("default.cert", &reversed), ("../default.key", &key)],
         vec![("a.pem", &combined), ("default.cert", &by_address), ("default.key", &address_key)],

@@ -79,11 +79,17 @@ spec:
           / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0)
       record: shoal:offload:ratio5m
     - expr: |
-        1 - (sum by (namespace, cluster) (rate(shoal_edge_server_errors_total[5m]))
+        sum by (namespace, cluster) (clamp_min(
+          sum by (namespace, cluster, site) (rate(shoal_site_requests_total[5m]))
+          - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m]))
+              > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))
+            or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))), 0))
+          / (sum by (namespace, cluster) (rate(shoal_site_requests_total[5m])) > 0)
+        or clamp_min(1 - (sum by (namespace, cluster) (rate(shoal_edge_server_errors_total[5m]))
               > sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m]))
             or sum by (namespace, cluster) (rate(shoal_origin_requests_total[5m])))
           / ((sum by (namespace, cluster) (rate(shoal_site_requests_total[5m]))
-            or sum by (namespace, cluster) (shoal:edge_requests:rate5m)) > 0)
+            or sum by (namespace, cluster) (shoal:edge_requests:rate5m)) > 0), 0)
       record: shoal:request_offload:ratio5m
     - expr: sum by (namespace, cluster, site) (rate(shoal_site_response_bytes_total[5m]))
       record: shoal:site_response_bytes:rate5m
@@ -3610,7 +3616,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(shoal_mode{namespace=~\"$namespace\", cluster=~\"$cluster\", mode=\"pure\"})",
+         "expr": "sum(shoal_mode{namespace=~\"$namespace\", cluster=~\"$cluster\", mode=\"pure\"} unless on (namespace, cluster, instance) shoal_member_info{namespace=~\"$namespace\", cluster=~\"$cluster\", role=\"super\"})",
          "legendFormat": "__auto",
          "instant": true,
          "range": false
@@ -4002,7 +4008,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
+         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
          "legendFormat": "__auto",
          "instant": true,
          "range": false
@@ -4614,7 +4620,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
+         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
          "legendFormat": "requests"
         }
        ],

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::{Mutex, RwLock};
 use prometheus::{IntCounter, IntCounterVec};
@@ -31,6 +32,8 @@ pub struct SiteCounters {
     pub origin_bytes: IntCounter,
     /// Failed requests to the site's origins.
     pub origin_failures: IntCounter,
+    /// The failures that were first counted as responses. Not exported.
+    pub origin_broken_bodies: Arc<AtomicU64>,
     /// Redirects that made a client bypass the cache.
     pub unfollowed_redirects: IntCounter,
     /// Responses 429 from the site's origins.
@@ -164,6 +167,7 @@ impl SiteMetrics {
             response_bytes: by_tier(&self.response_bytes),
             origin_requests: self.origin_requests.with_label_values(&[site]),
             origin_bytes: self.origin_bytes.with_label_values(&[site]),
+            origin_broken_bodies: Arc::default(),
             origin_failures: self.origin_failures.with_label_values(&[site]),
             unfollowed_redirects: self.unfollowed_redirects.with_label_values(&[site]),
             origin_throttled: self.origin_throttled.with_label_values(&[site]),

@@ -72,6 +72,13 @@ pub(super) fn pair_files(
     paired
 }
 
+/// `openssl req -x509` marks a host's certificate as a CA too, but gives it no key usage.
+fn is_dedicated_ca(der: &[u8]) -> bool {
+    let Some(parsed) = parse_x509(der) else { return false };
+    let usage = parsed.key_usage().ok().flatten();
+    parsed.is_ca() && usage.is_some_and(|it| it.value.key_cert_sign())
+}
+
 impl PairedFiles {
     fn report(&mut self, is_error: bool, message: String) {
         let list = if is_error { &mut self.errors } else { &mut self.warnings };
@@ -135,6 +142,7 @@ impl PairedFiles {
             self.errors.push(format!("{path} {fault}"));
         } else if let Some(own) = chain.iter().find(|it| find_key(it).is_some())
             && default.is_none_or(|it| it.leaf() != &own[..])
+            && !is_dedicated_ca(own)
         {
             let fault = "has no DNS name, so no client can select it; unless it is a CA, issue it \
                          with `openssl req -addext subjectAltName=DNS:HOST`";

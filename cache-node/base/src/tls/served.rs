@@ -31,6 +31,9 @@ pub const HTTP1: &[u8] = b"http/1.1";
 const PROTOCOLS: &[&[u8]] = &[HTTP2, HTTP1];
 /// Most unusable certificates that one error describes.
 const DESCRIBED_ERRORS_MAX: usize = 8;
+/// The alert `ShoalCertificateEnding` fires in this last share of a validity, up to this long.
+const ENDING_PERCENT: i64 = 20;
+const ENDING_SECONDS_MAX: i64 = 14 * 86_400;
 
 /// The certificates for clients, replaced when their files change.
 pub struct ServedTls {
@@ -118,11 +121,12 @@ impl ServedTls {
         Arc::clone(&self.config).into()
     }
 
-    /// The validity of the certificate in use that expires first, in Unix seconds.
+    /// The validity of the certificate in use that most needs renewal, in Unix seconds.
     pub fn lifetime(&self) -> Option<(i64, i64)> {
         let (set, now) = (self.resolver.0.get(), Duration::from_millis(clock::wall_ms()));
         let all = set.default.iter().chain(set.list_in_use(now));
-        all.filter_map(|certificate| certificate.lifetime).min_by_key(|(_, to_s)| *to_s)
+        let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        all.filter_map(|certificate| certificate.lifetime).min_by_key(|it| rank_renewal(*it, now_s))
     }
 
     /// Why clients would refuse the default certificate; `now` is the time since the Unix epoch.
@@ -180,5 +184,21 @@ impl ServedTls {
         }
         errors.extend(paired.errors.iter().take(DESCRIBED_ERRORS_MAX).cloned());
         if errors.is_empty() { Ok(false) } else { Err(ServedError(errors.join("\n"))) }
+    }
+}
+
+/// Orders validities: expired ones first, then by when their alert begins.
+fn rank_renewal((from_s, to_s): (i64, i64), now_s: i64) -> (bool, i64) {
+    (to_s >= now_s, to_s - ((to_s - from_s) * ENDING_PERCENT / 100).min(ENDING_SECONDS_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fresh_short_certificate_does_not_hide_an_ending_one() {
+        let hours = [(-13, -1), (-88 * 24, 48), (0, 12)];
+        assert!(hours.map(|(from, to)| rank_renewal((from * 3_600, to * 3_600), 0)).is_sorted());
     }
 }

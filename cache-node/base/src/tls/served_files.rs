@@ -90,6 +90,8 @@ pub(super) fn read_directory(directory: &Path) -> DirectoryFiles {
             let is_wanted =
                 path.extension().is_some_and(|own| EXTENSIONS.iter().any(|it| own == *it));
             match fs::metadata(&path) {
+                // certbot keeps all versions in `archive`, and links the current ones in `live`.
+                _ if path.ends_with("archive") && folder.join("live").is_dir() => {}
                 Ok(found) if found.is_dir() && level < LEVELS_MAX => {
                     folders.push_back((path, level + 1))
                 }
@@ -156,6 +158,11 @@ impl ServedCertificate {
     /// The certificate of the key, DER.
     pub(super) fn leaf(&self) -> &[u8] {
         self.certified.cert.first().map(|leaf| &leaf[..]).unwrap_or_default()
+    }
+
+    /// Whether it is in Caddy's directory for a test CA, which clients do not trust.
+    pub(super) fn is_staging(&self) -> bool {
+        self.cert.path().iter().any(|part| part.as_encoded_bytes().starts_with(b"acme-staging-"))
     }
 
     /// The file, the names and the validity.

@@ -19,7 +19,7 @@ pub(super) struct CertificateSet {
     pub(super) default: Option<Arc<ServedCertificate>>,
     /// The directory's certificates, by the paths of their chains.
     pub(super) listed: BTreeMap<PathBuf, Arc<ServedCertificate>>,
-    /// The certificates for each name or wildcard; the one that expires last comes first.
+    /// The certificates for each name or wildcard: production before staging, then latest expiry.
     by_name: HashMap<String, Vec<Arc<ServedCertificate>>>,
 }
 
@@ -29,7 +29,7 @@ impl CertificateSet {
         listed: BTreeMap<PathBuf, Arc<ServedCertificate>>,
     ) -> Self {
         let mut all: Vec<_> = listed.values().chain(&default).collect();
-        all.sort_by_key(|certificate| Reverse(certificate.lifetime.map(|(_, to_s)| to_s)));
+        all.sort_by_key(|it| (it.is_staging(), Reverse(it.lifetime.map(|(_, to_s)| to_s))));
         let mut by_name = HashMap::<String, Vec<_>>::new();
         for certificate in all {
             for name in &certificate.names {
@@ -118,6 +118,7 @@ mod tests {
             issue("expired", "old.a.test", (2030, 2031)),
             issue("b-earlier", "b.test", (2030, 2035)),
             issue("b-renewed", "b.test", (2030, 2040)),
+            issue("acme-staging-v02/b/b.crt", "b.test", (2030, 2045)),
             issue("b-future", "b.test", (2039, 2050)),
             issue("c-expired", "c.test", (2030, 2031)),
         ];

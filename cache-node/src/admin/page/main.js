@@ -6,7 +6,7 @@ import { describePins, findPinTroubles, watchContent } from "./content.js";
 import { fill, tag } from "./dom.js";
 import { watchHistory } from "./history.js";
 import { percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
-import { TIERS, percentile, rates, sum, together } from "./rates.js";
+import { TIERS, countRequests, percentile, rates, sum, together } from "./rates.js";
 import { findSiteTroubles, showSites } from "./sites.js";
 import { watchSwarm } from "./swarm.js";
 import { bytes, flow, rate, share, time, whole } from "./units.js";
@@ -59,7 +59,7 @@ function showTiles(report, now) {
     offload("requests", totals.last_minute?.request_offload_percent, totals.request_offload_percent),
     offload("bytes", totals.last_minute?.byte_offload_percent, totals.offload_percent),
     tile("First byte, last minute", time(percentile(waits, 0.5)), `p99 ${time(percentile(waits, 0.99))}`),
-    counted("Requests", `${rate(total.requests)}/s`, `${whole(sum(Object.values(totals.hits)))} in total`),
+    counted("Requests", `${rate(total.requests)}/s`, `${whole(countRequests(report))} in total`),
     counted("To clients", flow(total.response_bytes), `${bytes(totals.response_bytes)} in total`),
     counted("From origins", flow(total.origin_bytes), `${bytes(totals.origin_bytes)} in total`),
     counted("Cached", bytes(totals.cached_bytes), budget ? `${percent(totals.cached_bytes, budget)} of ${bytes(budget)}` : "no nodes"));

@@ -52,7 +52,7 @@ function names(members) {
 /** What is wrong, the worst first: [class, sentence]. */
 export function troubles(report) {
   const voters = report.members.filter((member) => member.voter);
-  const up = voters.filter((member) => member.state === "up").length;
+  const up = voters.filter((member) => member.reachable).length;
   const found = [];
   const tell = (kind, members, what) => {
     if (members.length) found.push([kind, `${names(members)} ${members.length > 1 ? "are" : "is"} ${what}`]);
@@ -78,7 +78,7 @@ export function troubles(report) {
 /** The tier in a few words. */
 export function tier(report) {
   const voters = report.members.filter((member) => member.voter);
-  const up = voters.filter((member) => member.state === "up").length;
+  const up = voters.filter((member) => member.reachable).length;
   const mode = report.mode ? `, mode ${report.mode.name}` : "";
   return `${up} of ${voters.length} voters up, leader ${report.leader ?? "unknown"}${mode}`;
 }

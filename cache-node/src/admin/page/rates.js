@@ -6,6 +6,11 @@ const FLOWS = ["response_bytes", "origin_bytes", "peer_bytes_in", "peer_bytes_ou
 
 export const sum = (counts) => counts.reduce((all, one) => all + one, 0);
 
+const siteRequests = (report) => sum((report.sites ?? []).map((site) => site.total.requests));
+
+/** All requests. Only sites count Shoal's own responses, but earlier versions report no sites. */
+export const countRequests = (report) => Math.max(siteRequests(report), sum(Object.values(report.totals.hits)));
+
 /** Of each member, by its id, and altogether; null without a former report to compare with. */
 export function rates(report, before) {
   const seconds = before ? (report.at_ms - before.at_ms) / 1000 : 0;
@@ -19,6 +24,10 @@ export function rates(report, before) {
   const all = [...members.values()];
   const total = { waits: together(all.map((one) => one.waits)) };
   for (const key of ["requests", ...TIERS, ...FLOWS]) total[key] = sum(all.map((one) => one[key]));
+  // The sites' sums jump when a node begins to answer.
+  if (report.members.every((member) => !member.hits || members.has(member.node_id))) {
+    total.requests = Math.max(total.requests, (siteRequests(report) - siteRequests(before)) / seconds);
+  }
   return { members, total };
 }
 

@@ -73,6 +73,7 @@ fn read_counts(site: &SiteCounters) -> Option<TrafficCounts> {
     let server_error = StatusClass::ServerError as usize;
     let origin_responses = site.origin_responses.each_ref().map(|counter| counter.get());
     let error_responses = origin_responses[server_error] + site.origin_throttled.get();
+    let broken = site.origin_broken_bodies.load(std::sync::atomic::Ordering::Relaxed);
     let counts = TrafficCounts {
         requests: site.responses.iter().map(|counter| counter.get()).sum(),
         server_errors: site.responses[server_error].get(),
@@ -80,7 +81,10 @@ fn read_counts(site: &SiteCounters) -> Option<TrafficCounts> {
         content_bytes: content_sources.map(|source| site.response_bytes.get(source).get()).sum(),
         origin_requests: site.origin_requests.get(),
         origin_errors: error_responses + site.origin_failures.get(),
-        origin_successes: origin_responses.iter().sum::<u64>().saturating_sub(error_responses),
+        origin_successes: origin_responses
+            .iter()
+            .sum::<u64>()
+            .saturating_sub(error_responses + broken),
         origin_bytes: site.origin_bytes.get(),
     };
     (counts != TrafficCounts::default()).then_some(counts)

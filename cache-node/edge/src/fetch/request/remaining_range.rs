@@ -105,6 +105,9 @@ impl RemainingRange {
         match self.request().await.map_err(|error| error.to_string())? {
             (Continuation::AtOffset, response) => Ok(response.body),
             (Continuation::FromStart, response) if all => Ok(response.body),
+            (Continuation::FromStart, response) => {
+                Err(format!("the origin ignores Range and answers {}", response.status))
+            }
             (_, response) => {
                 Err(format!("the origin answers {} with another version", response.status))
             }

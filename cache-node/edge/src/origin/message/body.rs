@@ -178,7 +178,7 @@ impl Stream for OriginBody {
         if piece.is_err() {
             (self.incoming.body, self.left) = (None, None);
             if self.held.upload.lock().error.is_none() {
-                self.held.metrics.count_failure();
+                self.held.metrics.count_broken_body();
             }
         }
         Poll::Ready(piece.transpose())
