@@ -132,3 +132,19 @@ fn a_first_conditional_request_is_not_reported_as_unstored() {
     let text = cluster.control("node-0", &["get", "-v", &url, "-H", &host, "-H", condition]).errors;
     assert!(text.contains("for all clients") && !text.contains("Not stored"), "{text}");
 }
+
+#[test]
+fn a_broken_body_counts_as_one_failed_request() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|_, out| {
+        out.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\npage")?;
+        Ok(AfterReply::Close)
+    });
+    let site = cluster.add_site(origin.url());
+    assert!(site.edge(0).get("/page").is_err());
+    let total = until("the error is counted", DEADLINE, || {
+        Some(fetch_site(&cluster, site.name()).0["total"].take())
+            .filter(|total| total["origin_errors"] == origin.requests())
+    });
+    assert_eq!(total["origin_successes"], 0, "{total}");
+}

@@ -311,7 +311,7 @@ def small_stores(stage):
         node.again(with_key("store", 'budget = "16MiB"'))
 
     def ask(turn):
-        fetch(f"{stage.demo.nodes[turn % 3].edge}/o/500000/round-{turn // 3 % 40}")
+        fetch(f"{stage.demo.nodes[turn % 3].edge}/o/500000/round-{turn // 3 % 120}")
     with again_and_again(ask, every=0.0):
         yield
     for node in stage.demo.nodes:
@@ -513,7 +513,7 @@ NODES = [
     (bad_line, ["ShoalBadPeer"], "a line between nodes that turns over bits"),
     (slow_line, [], "a line between nodes that carries 200 KiB/s"),
     (still_node, [], "a node stands still while it is asked"),
-    (small_stores, ["ShoalStoreTooSmall"], "stores of 16 MiB, 20 MB asked for in turn"),
+    (small_stores, ["ShoalStoreTooSmall"], "stores of 16 MiB, 60 MB asked for in turn"),
     (slow_disk, ["ShoalSlowLog"], f"a super-node whose syncs take {SLOW_DISK_MS} ms more"),
     (cut_off, ["ShoalIndexBehind"], "a super-node is cut off from the others"),
     (spoilt_index, ["ShoalIndexMismatch"], "a digest changed on a super-node's disk"),

@@ -223,6 +223,9 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     browser.await_text("#events", "member \"node-2\" is down: its lease ran out", PAGE_DEADLINE);
     browser.await_text("#health", "1 pin has too few copies", LOSS_DEADLINE);
     browser.save_screenshot("node-down");
+    cluster.kill("super-1");
+    cluster.kill("super-2");
+    browser.await_text("#tier", "1 of 3 voters up", LOSS_DEADLINE);
     cluster.kill("node-0");
     browser.await_text("#connection", "has not answered since", PAGE_DEADLINE);
     click(&mut browser, "#pause");
