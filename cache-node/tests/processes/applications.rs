@@ -149,13 +149,13 @@ fn viewers_share_the_parts_of_a_growing_segment() {
             (!part.head.header("cache-status").contains("pass")).then_some(())
         });
     }
-    let (live, mut rest) = ([("range", "bytes=2-9007199254740991")], Vec::new());
+    let (live, mut rest) = ([("range", "bytes=2-999999999999")], Vec::new());
     let head = site.edge(1).stream("GET", "/a.m4s", &live, &mut |bytes| {
         gate.open();
         rest.extend_from_slice(bytes);
         Ok(())
     });
-    assert_eq!(head.unwrap().header("content-range"), "bytes 2-9007199254740991/*");
+    assert_eq!(head.unwrap().header("content-range"), "bytes 2-999999999999/*");
     assert_eq!(rest, b"2345");
 }
 
@@ -246,13 +246,19 @@ fn azures_304_does_not_turn_a_blob_into_an_error() {
 }
 
 #[test]
-fn the_commit_of_an_upload_in_parts_invalidates_its_object() {
-    let origin = ScriptedOrigin::start(|_, out| send(out, &format!("200 OK\r\n{FRESH}"), b"a"));
+fn a_write_to_a_store_invalidates_the_urls_of_its_readers() {
+    let origin = ScriptedOrigin::start(|request, out| {
+        let store = if request.target.starts_with("/s3") { "amz" } else { "ms" };
+        send(out, &format!("200 OK\r\n{FRESH}\r\nx-{store}-request-id: 1"), b"a")
+    });
     let cluster = share_cluster(1);
     let site = cluster.add_site(origin.url());
     for (read, method, write, is_kept) in [
         ("/a?v=1", "PUT", "/a?comp=blocklist&v=1", false),
-        ("/b", "POST", "/b?uploadId=7", false),
+        ("/b", "PUT", "/b?comp=blocklist&timeout=30&sig=a", false),
+        ("/s3/a", "POST", "/s3/a?uploadId=7", false),
+        ("/s3/b", "PUT", "/s3/b?x-id=PutObject", false),
+        ("/s3/c?x-id=GetObject", "DELETE", "/s3/c", false),
         ("/c", "PUT", "/c?comp=block", true),
     ] {
         let is_hit = || site.edge(0).get(read).unwrap().head.header("cache-status").contains("hit");

@@ -19,7 +19,7 @@ pub(super) struct CertificateSet {
     pub(super) default: Option<Arc<ServedCertificate>>,
     /// The directory's certificates, by the paths of their chains.
     pub(super) listed: BTreeMap<PathBuf, Arc<ServedCertificate>>,
-    /// The certificates for each name or wildcard: production before staging, then latest expiry.
+    /// The certificates for each name or wildcard, latest expiry first.
     by_name: HashMap<String, Vec<Arc<ServedCertificate>>>,
 }
 
@@ -28,15 +28,20 @@ impl CertificateSet {
         default: Option<Arc<ServedCertificate>>,
         listed: BTreeMap<PathBuf, Arc<ServedCertificate>>,
     ) -> Self {
-        let mut all: Vec<_> = listed.values().chain(&default).collect();
+        let mut all: Vec<_> = listed.values().chain(&default).cloned().collect();
         all.sort_by_key(|it| (it.is_staging(), Reverse(it.lifetime.map(|(_, to_s)| to_s))));
-        let mut by_name = HashMap::<String, Vec<_>>::new();
+        let mut set = Self { default, listed, by_name: HashMap::new() };
         for certificate in all {
             for name in &certificate.names {
-                by_name.entry(name.clone()).or_default().push(Arc::clone(certificate));
+                // Clients refuse a staging certificate, so it must not hide even an expired one.
+                let is_taken =
+                    set.find_named(name).into_iter().flatten().any(|it| !it.is_staging());
+                if !(certificate.is_staging() && is_taken) {
+                    set.by_name.entry(name.clone()).or_default().push(Arc::clone(&certificate));
+                }
             }
         }
-        Self { default, listed, by_name }
+        set
     }
 
     /// The directory's certificates, except those that valid ones have replaced for all their names.
@@ -52,8 +57,9 @@ impl CertificateSet {
         if !own.is_valid_at(now) {
             return self.find_named(name).into_iter().flatten().any(|it| it.is_valid_at(now));
         }
-        let all = self.by_name.get(name).into_iter().flatten();
-        all.take_while(|other| !Arc::ptr_eq(other, own)).any(|other| {
+        let [all, _] = self.find_named(name);
+        let Some(rank) = all.iter().position(|it| Arc::ptr_eq(it, own)) else { return true };
+        all[..rank].iter().any(|other| {
             // Some clients need the other kind of key.
             let is_alike = other.certified.key.algorithm() == own.certified.key.algorithm();
             other.is_valid_at(now) && is_alike
@@ -119,6 +125,8 @@ mod tests {
             issue("b-earlier", "b.test", (2030, 2035)),
             issue("b-renewed", "b.test", (2030, 2040)),
             issue("acme-staging-v02/b/b.crt", "b.test", (2030, 2045)),
+            issue("acme-staging-v02/c/c.crt", "c.test", (2030, 2045)),
+            issue("acme-staging-v02/x/x.crt", "x.a.test", (2030, 2045)),
             issue("b-future", "b.test", (2039, 2050)),
             issue("c-expired", "c.test", (2030, 2031)),
         ];

@@ -41,7 +41,7 @@ pub fn targets(
     }
     let ClientWrite { method, client_authority, target } = write;
     let mut targets = vec![target.to_owned()];
-    targets.extend(find_written_object(method, target));
+    targets.extend(list_object_urls(target, headers));
     for name in [LOCATION, CONTENT_LOCATION] {
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
         let Some(value) = site.map_reference(client_authority, value) else { continue };
@@ -53,19 +53,22 @@ pub fn targets(
     targets
 }
 
-/// The object that an operation of a store changes, such as the commit of an upload in parts.
-fn find_written_object(method: &Method, target: &str) -> Option<String> {
-    let (path, query) = target.split_once('?')?;
-    let is_operation = |parameter: &&str| match parameter.split_once('=') {
-        Some(("comp", name)) => {
-            ["appendblock", "blocklist", "metadata", "page", "properties"].contains(&name)
-        }
-        Some(("uploadId", _)) => method == Method::POST,
-        _ => false,
+/// The URLs by which readers name an object that S3 or Azure has written. A writer's query names
+/// its operation, and may have its signature.
+fn list_object_urls(target: &str, response: &HeaderMap) -> Vec<String> {
+    let is_s3 = response.contains_key("x-amz-request-id");
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let is_part = |it: &str| it == "comp=block" || it.starts_with("partNumber=");
+    if !(is_s3 || response.contains_key("x-ms-request-id")) || query.split('&').any(is_part) {
+        return Vec::new();
+    }
+    let is_kept = |it: &&str| {
+        !matches!(it.split('=').next(), Some("" | "comp" | "timeout" | "uploadId" | "x-id"))
     };
-    query.split('&').find(is_operation)?;
-    let others: Vec<_> = query.split('&').filter(|it| !is_operation(it)).collect();
-    Some(if others.is_empty() { path.to_owned() } else { format!("{path}?{}", others.join("&")) })
+    let kept: Vec<_> = query.split('&').filter(is_kept).collect();
+    let mut urls = vec![target::with_parameters(path, &kept).into_owned(), path.to_owned()];
+    urls.extend(is_s3.then(|| format!("{path}?x-id=GetObject")));
+    urls
 }
 
 /// Resolves a reference (RFC 3986 section 5.2) to path and query, if its authority is the client's

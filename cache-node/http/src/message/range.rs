@@ -18,8 +18,8 @@ const RANGE_BYTES_MAX: usize = 64 * 1024;
 pub const RANGES_MAX: usize = 16;
 /// Longest gap between two ranges that are merged, in bytes.
 const GAP_BYTES: u64 = 80;
-/// The end that RFC 8673 recommends for a growing body.
-const LIVE_END: u64 = 1 << 53;
+/// Smallest end that stands for the unknown end of a growing body.
+const LIVE_END_MIN: u64 = 1_000_000_000_000;
 
 /// Headers with digests of exactly the bytes of a message.
 const DIGESTS: [&str; 2] = ["content-digest", "content-md5"];
@@ -82,7 +82,7 @@ pub fn parse_single(range: &[u8]) -> Option<Range<u64>> {
 
 /// Whether a range asks for all further bytes of a growing body by a very large end (RFC 8673).
 pub fn is_live(range: &Range<u64>) -> bool {
-    range.end == LIVE_END
+    (LIVE_END_MIN..u64::MAX).contains(&range.end)
 }
 
 /// Adds a range and merges it with those that it overlaps or nearly touches.

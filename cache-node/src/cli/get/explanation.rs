@@ -67,9 +67,12 @@ fn decision_lines(
     let summary = decision["summary"].as_str().unwrap_or_else(|| match nearest {
         None => "The response has no Cache-Status. Does the URL lead to a node? See --connect-to.",
         Some(entry) if entry.hit => explained["here"]["summary"].as_str().unwrap_or("Stored."),
+        Some(entry) if entry.fwd.is_none() => {
+            "The node answered by itself, for the reason in the line `from`."
+        }
         Some(_) => {
-            "The node sent no explanation: it generated the response itself, is of an earlier \
-             release, or did not get this command's X-Request-Id."
+            "The node sent no explanation: it is of an earlier release, or did not get this \
+             command's X-Request-Id."
         }
     });
     let mut lines = vec![("decision", summary.to_owned())];

@@ -343,7 +343,8 @@ pub(crate) fn object(
         (RangeSelection::Bytes(wanted), length) => {
             let total = length.map_or("*".to_owned(), |length| length.to_string());
             insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, total));
-            let count = (!range::is_live(&wanted)).then(|| wanted.end - wanted.start);
+            let count =
+                (length.is_some() || !range::is_live(&wanted)).then(|| wanted.end - wanted.start);
             (object.body(Some(wanted)), count)
         }
         (RangeSelection::Several(ranges), Some(length)) => {

@@ -63,7 +63,9 @@ impl FetchRequest {
         let cover = wanted.into_iter().reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
         // Without a digest, the origin may have another length by now.
         let may_change = is_list && self.policy.digest.is_some() && !self.has_signed_conditions();
-        if let Some(cover) = cover.filter(|_| may_change) {
+        let saves_half =
+            |cover: &Range<u64>| Some(cover.end - cover.start) < length.map(|it| it / 2);
+        if let Some(cover) = cover.filter(|it| may_change && saves_half(it)) {
             hop::set(
                 &mut self.conditions,
                 RANGE,
