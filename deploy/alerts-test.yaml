@@ -201,8 +201,10 @@ tests:
   - name: a certificate that had expired before the node started
     interval: 1m
     input_series:
-      - {series: 'shoal_certificate_not_before_timestamp_seconds{cluster="a", pod="n", certificate="edge"}', values: '-9000000x30'}
-      - {series: 'shoal_certificate_not_after_timestamp_seconds{cluster="a", pod="n", certificate="edge"}', values: '-2000000x30'}
+      - series: 'shoal_certificate_not_before_timestamp_seconds{cluster="a", pod="n", certificate="edge"}'
+        values: '-9000000x30'
+      - series: 'shoal_certificate_not_after_timestamp_seconds{cluster="a", pod="n", certificate="edge"}'
+        values: '-2000000x30'
     alert_rule_test:
       - alertname: ShoalCertificateEnding
         eval_time: 15m

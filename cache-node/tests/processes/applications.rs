@@ -267,3 +267,30 @@ fn a_write_to_a_store_invalidates_the_urls_of_its_readers() {
         assert_eq!(is_hit(), is_kept, "{write}");
     }
 }
+
+#[test]
+fn a_user_gets_a_range_of_its_own_page_beside_a_guests_copy() {
+    let origin = ScriptedOrigin::start(|request, out| {
+        let name = if request.head.contains("cookie: ") { "ann" } else { "guest" };
+        if request.head.contains(&format!("if-none-match: \"{name}\"")) {
+            return send(out, &format!("304 Not Modified\r\nETag: \"{name}\""), &[]);
+        }
+        // The user's request arrives while the guest's is under way.
+        std::thread::sleep(Duration::from_millis(100));
+        send_range(request, out, &format!("ETag: \"{name}\""), name.as_bytes())
+    });
+    let cluster = share_cluster(3);
+    for page in 0..6 {
+        let (site, path) = (cluster.add_site(origin.url()), format!("/{page}"));
+        let mut guest = site.edge(0);
+        std::thread::scope(|scope| {
+            scope.spawn(|| guest.get(&path).unwrap());
+            until("the guest's request", DEADLINE, || origin.requests_for(&path).pop());
+            for node in [1, 2] {
+                let headers = [("cookie", "session=1"), ("range", "bytes=1-2")];
+                let part = site.edge(node).request("GET", &path, &headers).unwrap();
+                assert_eq!((part.head.status, &part.body[..]), (206, &b"nn"[..]));
+            }
+        });
+    }
+}

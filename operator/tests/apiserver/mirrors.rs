@@ -46,6 +46,8 @@ async fn a_pool_shares_its_machines_disk_and_is_their_mirror() {
     an_ignored_mirror_is_reported(&fixture).await;
     errors_of_the_sidecar_are_reported(&fixture).await;
     the_runtime_selects_the_sidecar(&fixture).await;
+    // A deleted pool is not drained, and its DaemonSet may replace a pod before it is deleted too.
+    locked(&fixture.tier).faults.retain(|fault| !fault.starts_with("new-machines-"));
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -111,8 +113,7 @@ async fn only_a_new_pool_requests_its_storage(fixture: &OperatorFixture) {
     fixture.wait_for_condition::<CachePool>("new", "Ready", "False").await;
     fixture.patch_pool("new", json!({ "storage": { "size": "50Gi" } })).await;
     assert_eq!(storage_request(&wait_for_node(fixture, "new").await), "50Gi");
-    let name = find_node(fixture, "new").await.unwrap().name_any();
-    locked(&fixture.tier).handoff_exempt.insert(name);
+    fixture.assert_no_faults();
     fixture.api::<CachePool>().delete("new", &DeleteParams::default()).await.unwrap();
 }
 

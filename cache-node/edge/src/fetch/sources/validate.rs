@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use http::header::{IF_RANGE, RANGE};
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::audience::select_shared_update;
 use shoal_http::caching::freshness::freshness;
@@ -108,11 +109,30 @@ impl FlightJob {
         Ok(classified)
     }
 
+    /// Validates the whole object. If the client gets content of its own instead, which will pass
+    /// through, this asks again for the client's range.
+    async fn send_validation(&mut self, head: &ObjectHead) -> Result<ClassifiedResponse> {
+        let answer = self.fetch_for_fill(conditional::validators(head)).await?;
+        let (request, status) = (&self.request, answer.response.status);
+        let is_personal = status == StatusCode::OK
+            && answer
+                .storable
+                .is_err_and(|reason| !request.invalidates_stored_copy(status, reason))
+            && !resume::same_version(head, answer.response.head());
+        if !is_personal || request.range.is_none() || request.part().is_some() {
+            return Ok(answer);
+        }
+        drop(answer);
+        let wanted = request.conditions.iter().filter(|(name, _)| [RANGE, IF_RANGE].contains(name));
+        let range = wanted.map(|(name, value)| (name.clone(), value.clone())).collect();
+        self.fetch_for_fill(range).await
+    }
+
     /// Checks whether an object is current, using the pending origin response or a new one.
     async fn check_validity(&mut self, head: &ObjectHead) -> Validity {
         let answer = match self.pending_response().take() {
             Some(answer) => Ok(answer),
-            None => self.fetch_for_fill(conditional::validators(head)).await,
+            None => Box::pin(self.send_validation(head)).await,
         };
         let is_about_other = |answer: &ClassifiedResponse| {
             answer.response.status == StatusCode::NOT_MODIFIED
