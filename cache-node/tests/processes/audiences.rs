@@ -369,3 +369,15 @@ fn a_forced_lifetime_does_not_make_private_content_fresh_for_other_caches() {
     let head = site.edge(0).request("GET", "/expired/a", ANN).unwrap().head;
     assert!(head.header("age").parse::<u64>().unwrap() >= 90);
 }
+
+#[test]
+fn a_hub_tells_other_caches_all_that_its_key_contains() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let key = json!({ "cookies": ["session"], "headers": ["x-tenant"] });
+    let keys = json!({ "model_hub": true, "key": key, "ttl": { "min_s": 600 } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    let head = site.edge(0).request("GET", "/page", &[("cookie", "session=1")]).unwrap().head;
+    let names_cookie =
+        |(name, value): &(String, String)| name == "vary" && value.contains("cookie");
+    assert!(head.headers.iter().any(names_cookie), "{:?}", head.headers);
+}

@@ -291,7 +291,7 @@ pub fn merge_headers(
         headers.extend(values.map(|value| (name.clone(), value)));
     }
     if redirect.contains_key(VARY) {
-        let all = [redirect.get(VARY), response.get(VARY)].into_iter().flatten();
+        let all = [redirect.get_all(VARY), response.get_all(VARY)].into_iter().flatten();
         let all: Vec<&[u8]> = all.map(HeaderValue::as_bytes).collect();
         hop::set(&mut headers, VARY, all.join(&b", "[..]));
     }

@@ -225,13 +225,13 @@ fn is_about_xet(link: &[u8]) -> bool {
 
 /// Keeps some members of a list header.
 fn keep_members(headers: &mut HeaderMap, name: &HeaderName, keep: impl Fn(&[u8]) -> bool) {
-    let Some(list) = headers.get(name) else { return };
-    let kept: Vec<&[u8]> =
-        link_members(list.as_bytes()).into_iter().filter(|member| keep(member)).collect();
-    let list = kept.join(&b", "[..]);
-    match list.is_empty() {
-        true => drop(headers.remove(name)),
-        false => hop::set(headers, name.clone(), list),
+    let lines: Vec<HeaderValue> = headers.get_all(name).iter().cloned().collect();
+    headers.remove(name);
+    for line in lines {
+        let kept: Vec<&[u8]> =
+            link_members(line.as_bytes()).into_iter().filter(|member| keep(member)).collect();
+        let line = HeaderValue::from_bytes(&kept.join(&b", "[..])).ok();
+        headers.extend(line.filter(|it| !it.is_empty()).map(|it| (name.clone(), it)));
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Client {
 #[derive(Clone, Debug)]
 pub(crate) struct ReplyHead {
     pub(crate) status: u16,
-    headers: Vec<(String, String)>,
+    pub(crate) headers: Vec<(String, String)>,
 }
 
 impl ReplyHead {
