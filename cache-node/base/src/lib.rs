@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`clock`] | the only reader of time and randomness |
 //! | [`tasks`] | the only place that spawns |
+//! | [`backoff`] | PURE: pauses between retries |
 //! | [`files`], [`text`] | small files; sizes, durations and tables as text |
 //! | [`input`] | text files that people write, however they were saved |
 //! | [`secrets`], [`tls`], [`rpc`] | files with secrets, mutual TLS, gRPC between members |
@@ -36,6 +37,7 @@ macro_rules! named {
     };
 }
 
+pub mod backoff;
 pub mod clock;
 pub mod current;
 pub mod events;
