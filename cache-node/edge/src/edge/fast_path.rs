@@ -200,8 +200,8 @@ impl PlainClient {
         let sent = edge.metrics.record_response(label, head.source, status, took);
         sent.add(body.len() as u64);
         if let Some(log) = &mut log {
-            let outcome = (head.status, head.source);
-            log.record_response(outcome, head.read_cache_status(), request_trace.id, took);
+            let cache_status = head.read_cache_status();
+            log.record_response(head.status, head.source, cache_status, request_trace.id, took);
         }
         if body.len() <= COPIED_BYTES_MAX {
             self.out.extend_from_slice(&std::mem::take(&mut body));

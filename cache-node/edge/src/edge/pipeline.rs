@@ -207,7 +207,7 @@ impl ResponseFinisher {
         if let Some(log) = &mut self.log {
             let cache_status = response.headers().get(respond::CACHE_STATUS).cloned();
             let id = self.request_trace.id;
-            log.record_response((response.status(), tier), cache_status, id, took);
+            log.record_response(response.status(), tier, cache_status, id, took);
             log.entry.whole = is_complete;
         }
         let body = response.body_mut();
@@ -263,10 +263,10 @@ async fn dispatch<R: ReadPath>(
     if let Err(refusal) = edge.limiter.charge_pass(request) {
         return refusal.into_reply(&request.site, &edge.metrics);
     }
-    if let Some(upgrade) = upgrade
+    if let Some((client, in_flight)) = upgrade
         && let Some(protocol) = tunnel::requested_protocol(request, &body)
     {
-        return tunnel::open(edge, request, protocol, upgrade).await;
+        return tunnel::open(edge, request, protocol, client, in_flight).await;
     }
     pass::forward(edge, request, body).await
 }

@@ -154,7 +154,7 @@ impl CachedHeaders {
         {
             return Some(text.clone());
         }
-        let text = respond::serialize_hit_head((site, request.front()), hit, chain_id, now_ms)?;
+        let text = respond::serialize_hit_head(site, request.front(), hit, chain_id, now_ms)?;
         *self.text.write() = Some((facts, Arc::downgrade(site), text.clone()));
         Some(text)
     }

@@ -88,7 +88,7 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
         return Reply::refused(StatusCode::BAD_REQUEST, "shoal-purge: hard or soft");
     }
     match targets {
-        Ok(targets) => purge_all(edge, request, (targets, soft), &caller).await,
+        Ok(targets) => purge_all(edge, request, targets, soft, &caller).await,
         Err(error) => {
             // Few plug-ins show the response to their users.
             tracing::warn!(caller, site = name, %error, "a PURGE request is not supported");
@@ -111,7 +111,8 @@ fn list_targets<R>(
 async fn purge_all<R: ReadPath>(
     edge: &Edge<R>,
     request: &ClientRequest,
-    (targets, soft): (BTreeSet<PurgeTarget>, bool),
+    targets: BTreeSet<PurgeTarget>,
+    soft: bool,
     caller: &str,
 ) -> Reply {
     let (site, count) = (request.site.name(), targets.len());

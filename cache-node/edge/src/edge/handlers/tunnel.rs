@@ -102,7 +102,8 @@ pub(crate) async fn open<R: ReadPath>(
     edge: &Edge<R>,
     request: &ClientRequest,
     protocol: String,
-    (client, in_flight): (OnUpgrade, InFlightRequest),
+    client: OnUpgrade,
+    in_flight: InFlightRequest,
 ) -> Reply {
     if edge.leaving.load(Ordering::Relaxed) || edge.tunnels.tasks.is_stopped() {
         return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "leaving");

@@ -273,7 +273,8 @@ impl PendingAccessEntry {
     /// Captures the logged fields of the response's head, which was ready after `first_byte`.
     pub(crate) fn record_response(
         &mut self,
-        (status, tier): (StatusCode, ResponseSource),
+        status: StatusCode,
+        tier: ResponseSource,
         cache_status: Option<HeaderValue>,
         request_id: Option<HeaderValue>,
         first_byte: Duration,

@@ -222,17 +222,16 @@ fn object_status(head: &ObjectHead) -> StatusCode {
 fn add_cache_headers(
     headers: &mut HeaderMap,
     head: &ObjectHead,
-    found: (ResponseSource, Lookup),
+    tier: ResponseSource,
+    lookup: Lookup,
     now_ms: u64,
 ) {
     // `Age` means that a response was not generated or validated for this request (RFC 9111 section
     // 5.1). A response that comes directly from the origin keeps its own `Age`, which grows.
-    let is_direct = match found {
-        (_, Lookup::Revalidated) => true,
-        (tier, Lookup::Miss | Lookup::Replaced | Lookup::NotStored) => {
-            tier == ResponseSource::Origin
-        }
-        (_, Lookup::Hit | Lookup::Stale(_) | Lookup::Collapsed) => false,
+    let is_direct = match lookup {
+        Lookup::Revalidated => true,
+        Lookup::Miss | Lookup::Replaced | Lookup::NotStored => tier == ResponseSource::Origin,
+        Lookup::Hit | Lookup::Stale(_) | Lookup::Collapsed => false,
     };
     if !is_direct || headers.contains_key(AGE) {
         headers.insert(AGE, HeaderValue::from(head.freshness.age_ms(now_ms) / 1_000));
@@ -241,13 +240,13 @@ fn add_cache_headers(
     headers.remove(REQUEST_ID);
     headers.remove(store_headers::AZURE_REQUEST_ID);
     append_member(headers, VIA, "1.1 shoal");
-    append_member(headers, CACHE_STATUS, &cache_status(head, found, now_ms));
+    append_member(headers, CACHE_STATUS, &cache_status(head, tier, lookup, now_ms));
 }
 
 /// The headers of a whole hit.
 pub(crate) fn hit_headers(head: &ObjectHead, source: ResponseSource, now_ms: u64) -> HeaderMap {
     let mut headers = hop::from_stored(&head.headers);
-    add_cache_headers(&mut headers, head, (source, Lookup::Hit), now_ms);
+    add_cache_headers(&mut headers, head, source, Lookup::Hit, now_ms);
     set_content_length(&mut headers, object_status(head), head.length);
     headers
 }
@@ -272,7 +271,8 @@ impl SerializedHead {
 
 /// Serialises the head of a whole hit; `None` if hyper has to complete it.
 pub(crate) fn serialize_hit_head(
-    (site, front): (&Site, ClientEndpoint<'_>),
+    site: &Site,
+    front: ClientEndpoint<'_>,
     hit: &Hit,
     chain_id: Option<ChainId>,
     now_ms: u64,
@@ -323,10 +323,10 @@ pub(crate) fn object(
     now_ms: u64,
 ) -> Reply {
     let head = Arc::clone(&object.head);
-    let found @ (tier, _) = (object.tier, object.lookup);
+    let (tier, lookup) = (object.tier, object.lookup);
     let without_body = |status| {
         let mut headers = conditional::not_modified_headers(&head.headers);
-        add_cache_headers(&mut headers, &head, found, now_ms);
+        add_cache_headers(&mut headers, &head, tier, lookup, now_ms);
         if status != StatusCode::NOT_MODIFIED {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
         }
@@ -338,7 +338,7 @@ pub(crate) fn object(
         Preconditions::Failed => return without_body(StatusCode::PRECONDITION_FAILED),
     }
     let mut headers = hop::from_stored(&head.headers);
-    add_cache_headers(&mut headers, &head, found, now_ms);
+    add_cache_headers(&mut headers, &head, tier, lookup, now_ms);
     let (body, count) = match (requested_part(method, request_headers, &object), head.length) {
         (RangeSelection::Bytes(wanted), length) => {
             let total = length.map_or("*".to_owned(), |length| length.to_string());
@@ -443,11 +443,7 @@ fn set_content_length(headers: &mut HeaderMap, status: StatusCode, length: Optio
     }
 }
 
-fn cache_status(
-    head: &ObjectHead,
-    (tier, lookup): (ResponseSource, Lookup),
-    now_ms: u64,
-) -> String {
+fn cache_status(head: &ObjectHead, tier: ResponseSource, lookup: Lookup, now_ms: u64) -> String {
     let status = head.status;
     let found = match lookup {
         Lookup::Hit | Lookup::Stale(_) => format!("hit; ttl={}", ttl_s(head, now_ms)),

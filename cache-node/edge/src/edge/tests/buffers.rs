@@ -95,11 +95,7 @@ async fn uploads_that_must_stream_reach_the_origin_before_their_end() {
 /// Has the origin send [`LARGE_BYTES`] to a client that reads nothing for up to `pause`, and then
 /// reads everything. Returns whether the origin finished during the pause, and the bytes buffered
 /// after it.
-async fn download(
-    (rig, origin): (EdgeRig, TcpListener),
-    header: &str,
-    pause: Duration,
-) -> (bool, i64) {
+async fn download(rig: EdgeRig, origin: TcpListener, header: &str, pause: Duration) -> (bool, i64) {
     let mut client = send(&rig, "GET", "\r\n").await;
     let mut upstream = accept(&origin, "\r\n\r\n").await;
     let body = (0..=250).collect::<Vec<u8>>().repeat(LARGE_BYTES / 251 + 1);
@@ -130,8 +126,8 @@ async fn download(
 #[tokio::test]
 async fn a_slow_reader_does_not_occupy_the_origin() {
     for header in [&format!("Content-Length: {LARGE_BYTES}"), "Connection: close"] {
-        let rig = start("buffer = { response_bytes = \"48MiB\" }").await;
-        let (is_released, buffered) = download(rig, header, DEADLINE).await;
+        let (rig, origin) = start("buffer = { response_bytes = \"48MiB\" }").await;
+        let (is_released, buffered) = download(rig, origin, header, DEADLINE).await;
         assert!(is_released && buffered > 0, "{header}: {buffered}");
     }
 }
@@ -144,11 +140,12 @@ async fn a_response_is_buffered_within_the_limits_of_site_and_node() {
     let (origin, address) = bind().await;
     let config = EdgeConfig { buffer_bytes: 1 << 20, ..EdgeConfig::default() };
     let node_limited = (EdgeRig::with_origin(&address.to_string(), config).await, origin);
-    for (rig, limit) in [(site_limited, LIMIT), (node_limited, 1 << 20)] {
-        let (_, buffered) = download(rig, "Connection: close", pause).await;
+    for ((rig, origin), limit) in [(site_limited, LIMIT), (node_limited, 1 << 20)] {
+        let (_, buffered) = download(rig, origin, "Connection: close", pause).await;
         assert!(buffered < limit + (1 << 20), "{buffered}");
     }
-    let (_, buffered) = download(start("").await, "Content-Type: text/event-stream", pause).await;
+    let (rig, origin) = start("").await;
+    let (_, buffered) = download(rig, origin, "Content-Type: text/event-stream", pause).await;
     assert_eq!(buffered, 0);
 }
 

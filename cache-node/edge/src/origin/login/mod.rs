@@ -223,7 +223,7 @@ impl OriginClient {
                 return Err(to.unreachable("its token server has failed".to_owned()));
             }
         }
-        if let Some(reason) = explain_refusal(login, to.site, (status, &response.parts.headers)) {
+        if let Some(reason) = explain_refusal(login, to.site, status, &response.parts.headers) {
             self.logins.report(to.site, &reason);
         }
         Ok(response)
@@ -253,7 +253,8 @@ impl OriginClient {
 fn explain_refusal(
     login: &Login,
     site: &Site,
-    (status, headers): (StatusCode, &HeaderMap),
+    status: StatusCode,
+    headers: &HeaderMap,
 ) -> Option<String> {
     let credentials = &site.credentials;
     match login {
@@ -312,7 +313,7 @@ mod tests {
                 headers.insert(BUCKET_REGION, HeaderValue::from_static(region));
             }
             let status = StatusCode::from_u16(status).unwrap();
-            let found = explain_refusal(&Login::Signed(key.clone()), &site, (status, &headers));
+            let found = explain_refusal(&Login::Signed(key.clone()), &site, status, &headers);
             let found = found.unwrap_or_default();
             assert!(
                 found.contains(part) && found.is_empty() == part.is_empty(),

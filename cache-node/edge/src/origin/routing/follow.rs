@@ -132,7 +132,7 @@ impl OriginClient {
             let reason = format!("its redirect to {origin} is answered with {}", response.status);
             return Ok(Err(bad_redirect(reason)));
         }
-        merge_redirects((site, &request), &redirects, (&destination, linked), &mut response);
+        merge_redirects(site, &request, &redirects, &destination, linked, &mut response);
         Ok(Ok(response))
     }
 
@@ -158,9 +158,11 @@ impl OriginClient {
 /// Makes the final response stand for the original request: records its source, and merges in the
 /// headers of the redirects that led to it.
 fn merge_redirects(
-    (site, request): (&Site, &OriginRequest),
+    site: &Site,
+    request: &OriginRequest,
     redirects: &[(StatusCode, HeaderMap)],
-    (destination, linked): (&RequestDestination, Option<HeaderValue>),
+    destination: &RequestDestination,
+    linked: Option<HeaderValue>,
     response: &mut OriginResponse,
 ) {
     let mut pages = Vec::new();

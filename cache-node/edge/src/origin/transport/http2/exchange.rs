@@ -29,7 +29,8 @@ pub(super) async fn exchange(
     stream: StreamSlot,
     head: Request<()>,
     body: SendBody,
-    (limit, ping_delay): (Duration, Duration),
+    limit: Duration,
+    ping_delay: Duration,
 ) -> Result<Response<ReceivedBody>, ExchangeError> {
     let StreamSlot { connection, pool } = &stream;
     let interims = head.extensions().get::<Interims>().cloned();

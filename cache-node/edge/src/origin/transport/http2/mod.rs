@@ -106,7 +106,7 @@ impl Http2 {
             } else {
                 ping_delay(site.first_byte_timeout, stream.connection.state.round_trip)
             };
-            let sent = exchange(stream, to_http2(&head, &body), body, (left, ping_after)).await;
+            let sent = exchange(stream, to_http2(&head, &body), body, left, ping_after).await;
             body = match sent {
                 Ok(response) => return Ok(Http2Outcome::Answered(response)),
                 Err((_, Some(again))) if tries < TRIES_MAX => *again,
