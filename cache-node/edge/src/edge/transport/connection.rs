@@ -51,7 +51,7 @@ impl ClientConnection {
     pub(crate) fn new(
         socket: &Socket,
         client: ConnectionSource,
-        born: Instant,
+        created: Instant,
         is_http2: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -65,7 +65,7 @@ impl ClientConnection {
             resets: AtomicBool::new(false),
             parked: Mutex::default(),
             close_requested: Notify::new(),
-            created: born,
+            created,
             begun: AtomicU32::new(0),
             ended: AtomicU32::new(0),
             ended_us: AtomicU64::new(0),

@@ -102,9 +102,9 @@ impl Http2Stream {
         let connection = ClientConnection::new(&socket, client, since, true);
         let (batch, stall) = (WriteBatch::default(), IdleTimer::new(limit));
         let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
-        let idle_watchdog = IdleWatchdog::new(since, limit, Duration::from_millis(config.idle_ms));
-        let timer = Box::pin(tokio::time::sleep(idle_watchdog.check_interval()));
-        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog: idle_watchdog, timer }
+        let watchdog = IdleWatchdog::new(since, limit, Duration::from_millis(config.idle_ms));
+        let timer = Box::pin(tokio::time::sleep(watchdog.check_interval()));
+        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog, timer }
     }
 
     pub(crate) fn connection(&self) -> &Arc<ClientConnection> {
@@ -118,8 +118,8 @@ impl AsyncRead for Http2Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { socket: wire, watchdog: quiet, timer } = &mut *self;
-        let mut state = wire.state.lock();
+        let Self { socket, watchdog, timer } = &mut *self;
+        let mut state = socket.state.lock();
         if !state.read.is_empty() {
             let count = state.read.len().min(buf.remaining());
             buf.put_slice(&state.read[..count]);
@@ -134,12 +134,12 @@ impl AsyncRead for Http2Stream {
         loop {
             ready!(timer.as_mut().poll(cx));
             let now = clock::monotonic();
-            match quiet.check(now, wire.connection.activity(written)) {
+            match watchdog.check(now, socket.connection.activity(written)) {
                 WatchdogAction::Keep => {}
-                WatchdogAction::Close => wire.connection.close_requested.notify_one(),
+                WatchdogAction::Close => socket.connection.close_requested.notify_one(),
                 WatchdogAction::Abort => return Poll::Ready(Err(ErrorKind::TimedOut.into())),
             }
-            timer.as_mut().reset((now + quiet.check_interval()).into());
+            timer.as_mut().reset((now + watchdog.check_interval()).into());
         }
     }
 }

@@ -58,9 +58,9 @@ pub(super) async fn open(
     origin: &Uri,
 ) -> Result<Option<OpenedConnection>, BoxError> {
     let io = connector.open(origin).await?;
-    let facts = Arc::clone(&io.state);
+    let state = Arc::clone(&io.state);
     let is_cleartext = origin.scheme() == Some(&Scheme::HTTP) && !io.ends_at_proxy;
-    if !facts.is_http2 && !is_cleartext {
+    if !state.is_http2 && !is_cleartext {
         return Ok(None);
     }
     let (requests, mut driven) = h2::client::Builder::new()
@@ -83,7 +83,7 @@ pub(super) async fn open(
         requests,
         streams: AtomicUsize::new(0),
         begun: AtomicU64::new(0),
-        state: facts,
+        state,
         ping_requested: Notify::new(),
         silent: CancellationToken::new(),
         retired: AtomicBool::new(false),

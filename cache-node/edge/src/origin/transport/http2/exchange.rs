@@ -34,9 +34,9 @@ pub(super) async fn exchange(
 ) -> Result<Response<ReceivedBody>, ExchangeError> {
     let StreamSlot { connection, pool } = &stream;
     let interims = head.extensions().get::<Interims>().cloned();
-    let (reads, is_over) = (connection.state.reads(), body.is_end_stream());
-    let is_repeatable = is_repeatable(head.method(), is_over);
-    let (mut response, sink) = match connection.begin_request().send_request(head, is_over) {
+    let (reads, is_finished) = (connection.state.reads(), body.is_end_stream());
+    let is_repeatable = is_repeatable(head.method(), is_finished);
+    let (mut response, sink) = match connection.begin_request().send_request(head, is_finished) {
         Ok(sent) => sent,
         Err(error) => {
             // The connection ended just now.
@@ -44,7 +44,7 @@ pub(super) async fn exchange(
             return Err((SendFailure::Http2(error), is_unsent.then(|| Box::new(body))));
         }
     };
-    let mut upload = Upload { body, sink, is_finished: is_over };
+    let mut upload = Upload { body, sink, is_finished };
     let progress = upload.body.progress.clone();
     let answer = std::future::poll_fn(|cx| {
         upload.poll(cx);
