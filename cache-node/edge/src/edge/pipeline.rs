@@ -19,7 +19,7 @@ use shoal_http::message::{chain, hop};
 use shoal_http::upstream::ollama;
 
 use super::handlers::stalled_bodies;
-use super::handlers::{health, hit, legacy_keys, pass, purge, recorded, tunnel, uncached};
+use super::handlers::{earlier_releases, health, hit, pass, purge, recorded, tunnel, uncached};
 use super::request::admission;
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
@@ -299,7 +299,7 @@ async fn look_up<R: ReadPath>(
     };
     fetch.set_own_url(&request.target);
     let forwarded = if serve::wants_origin(&fetch.client) { "request" } else { "uri-miss" };
-    if let Some(key) = legacy_keys::find_legacy_key(edge, request, &fetch).await {
+    if let Some(key) = earlier_releases::find_legacy_key(edge, request, &fetch).await {
         fetch.key = key;
     }
     let miss_gate = edge.limiter.create_gate(request);

@@ -10,11 +10,11 @@
 //! | `uncached` | counts and explains why responses are not cached |
 //! | `tunnel` | connections that switch to another protocol |
 //! | `stalled_bodies` | aborts a stalled body for a client that can fall back to the origin |
-//! | `legacy_keys` | finds objects that release 0.1 stored |
+//! | `earlier_releases` | finds objects that release 0.1 stored |
 
+pub(super) mod earlier_releases;
 pub(super) mod health;
 pub(super) mod hit;
-pub(super) mod legacy_keys;
 pub(super) mod pass;
 pub(super) mod purge;
 pub(super) mod recorded;
