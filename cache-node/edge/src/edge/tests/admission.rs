@@ -19,22 +19,20 @@ const TRUST: &str = "forwarded = { trust = [\"127.0.0.1\"], address_header = \"x
 struct GuardedSite {
     rig: EdgeRig,
     log: RequestLog,
-    _origin: EdgeRig,
 }
 
 impl GuardedSite {
     async fn start(settings: &str) -> Self {
-        let (origin, log) = EdgeRig::new(|request: Request<Incoming>| async move {
+        let (origin, log) = start_origin(|request: Request<Incoming>| async move {
             let body = format!("cookie {:?}", request.headers().get("cookie"));
             Response::builder().header("cache-control", "max-age=600").body(text(body)).unwrap()
         })
         .await;
-        let address = origin.edge.sites.with(|it| it.get("a")).unwrap().authority().to_string();
-        let rig = EdgeRig::with_site(&address, settings).await;
+        let rig = EdgeRig::with_site(&origin, settings).await;
         for (number, key) in KEYS.iter().enumerate() {
             std::fs::write(rig.secrets.path().join(format!("k{number}")), key).unwrap();
         }
-        Self { rig, log, _origin: origin }
+        Self { rig, log }
     }
 
     async fn store(&self, target: &str) {

@@ -12,11 +12,10 @@ async fn careless_origin(request: Request<Incoming>) -> Response<TestBody> {
     Response::builder().header("cache-control", "max-age=600").body(text(body)).unwrap()
 }
 
-/// Starts an edge with these site keys. The second rig owns the origin.
-async fn start(keys: &str) -> (EdgeRig, EdgeRig) {
-    let (owner, _) = EdgeRig::new(careless_origin).await;
-    let origin = owner.edge.sites.with(|sites| sites.get("a")).unwrap().authority().to_string();
-    (EdgeRig::with_site(&origin, keys).await, owner)
+/// Starts an edge with these site keys.
+async fn start(keys: &str) -> EdgeRig {
+    let (origin, _) = start_origin(careless_origin).await;
+    EdgeRig::with_site(&origin, keys).await
 }
 
 /// Sends a request that may take the path without hyper, and returns the body.
@@ -34,7 +33,7 @@ async fn get_plain(rig: &EdgeRig, cookie: &str) -> String {
 async fn request_with_a_named_cookie_neither_fills_nor_reads_the_cache() {
     let keys = "cookies = { bypass = [\"login_*\"], keep = [] }\n\
                 path = [{ prefix = \"/static/\", cookies = { keep = [] } }]";
-    let (rig, _origin) = start(keys).await;
+    let rig = start(keys).await;
     let editor = "Cookie: a=1\r\nCookie: login_7=ann\r\n";
     assert_eq!(rig.get("/", editor).await.body(), "[a=1; login_7=ann]");
     assert_eq!(rig.get("/", "Cookie: a=1\r\n").await.body(), "[]");
@@ -55,7 +54,7 @@ async fn request_with_a_named_cookie_neither_fills_nor_reads_the_cache() {
 #[tokio::test]
 async fn cookies_are_removed_before_the_key_and_the_origin() {
     let keys = "cookies = { drop = [\"_ga*\"], keep = [\"lang\"] }\nkey.headers = [\"cookie\"]";
-    let (rig, _origin) = start(keys).await;
+    let rig = start(keys).await;
     assert_eq!(rig.get("/", "Cookie: _ga=1; lang=de; csrf=1\r\n").await.body(), "[lang=de]");
     until(|| rig.edge.read_path.stored.lock().unwrap().len() == 1).await;
     let same = rig.get("/", "Cookie: lang=de; _ga_x=2\r\n").await;

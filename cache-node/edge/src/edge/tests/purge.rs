@@ -104,21 +104,20 @@ async fn purge_is_forwarded_if_the_site_lists_the_method() {
 }
 
 /// An edge that has stored `/mine/a`, `/mine/b` and `/c`, each with its path as a tag.
-async fn start_with_tagged_pages(purge: &str) -> (EdgeRig, EdgeRig) {
-    let (origin, _) = EdgeRig::new(|request| {
+async fn start_with_tagged_pages(purge: &str) -> EdgeRig {
+    let (origin, _) = start_origin(|request| {
         let response = http::Response::builder()
             .header("cache-control", "max-age=600")
             .header("xkey", format!("all, {}", request.uri().path()));
         std::future::ready(response.body(text("x")).unwrap())
     })
     .await;
-    let address = origin.edge.sites.with(|sites| sites.get("a")).unwrap().authority().to_string();
-    let rig = EdgeRig::with_site(&address, &format!("tags = [\"xkey\"]\npurge = {purge}")).await;
+    let rig = EdgeRig::with_site(&origin, &format!("tags = [\"xkey\"]\npurge = {purge}")).await;
     for path in TAGGED_PAGES {
         rig.get(path, "").await;
     }
     until(|| rig.edge.read_path.stored.lock().unwrap().len() == TAGGED_PAGES.len()).await;
-    (rig, origin)
+    rig
 }
 
 const TAGGED_PAGES: [&str; 3] = ["/mine/a", "/mine/b", "/c"];
@@ -139,7 +138,7 @@ async fn plug_ins_purge_what_they_name_or_are_refused() {
         (by_token, "BAN /c", "X-Url: (", 403, [true; 3]),
         ("{}", "BAN /", "xkey: all", 405, [true; 3]),
     ] {
-        let (rig, _origin) = start_with_tagged_pages(allowed).await;
+        let rig = start_with_tagged_pages(allowed).await;
         let lines = format!("Host: a.test\r\nAuthorization: Bearer secret\r\n{header}\r\n");
         let response = rig.send(&format!("{start} HTTP/1.1\r\n{lines}\r\n")).await;
         assert_eq!(response.status(), status, "{start} {header}: {}", response.body());

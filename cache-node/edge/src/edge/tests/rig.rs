@@ -206,27 +206,8 @@ impl EdgeRig {
         F: Fn(Request<Incoming>) -> A + Clone + Send + 'static,
         A: Future<Output = Response<TestBody>> + Send + 'static,
     {
-        let log = RequestLog::default();
-        let (listener, origin) = bind().await;
-        let origins = Tasks::new();
-        let (tasks, seen) = (origins.clone(), Arc::clone(&log));
-        origins.spawn_until_stopped("origin", async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let (answer, seen) = (answer.clone(), Arc::clone(&seen));
-                let service = service_fn(move |request: Request<Incoming>| {
-                    let line = format!("{} {}", request.method(), request.uri());
-                    seen.lock().unwrap().push(line);
-                    let answer = answer(request);
-                    async move { Ok::<_, Infallible>(answer.await) }
-                });
-                tasks.spawn_until_stopped("origin-connection", async move {
-                    let server = auto::Builder::new(TokioExecutor::new());
-                    drop(server.serve_connection(TokioIo::new(stream), service).await);
-                });
-            }
-        });
-        let rig = Self::build(&origin.to_string(), EdgeConfig::default(), 20_000, origins).await;
-        (rig, log)
+        let (origin, log) = start_origin(answer).await;
+        (Self::with_origin(&origin, EdgeConfig::default()).await, log)
     }
 
     /// Starts an edge in front of `origin`, with extra site options and a token that may purge
@@ -409,6 +390,34 @@ pub(super) async fn until(done: impl Fn() -> bool) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     panic!("timed out waiting for the condition");
+}
+
+/// Starts a hyper origin that responds with `answer`. Returns its address and its request log.
+pub(super) async fn start_origin<F, A>(answer: F) -> (String, RequestLog)
+where
+    F: Fn(Request<Incoming>) -> A + Clone + Send + 'static,
+    A: Future<Output = Response<TestBody>> + Send + 'static,
+{
+    let log = RequestLog::default();
+    let (listener, origin) = bind().await;
+    let origins = Tasks::new();
+    let (tasks, seen) = (origins.clone(), Arc::clone(&log));
+    origins.spawn_until_stopped("origin", async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (answer, seen) = (answer.clone(), Arc::clone(&seen));
+            let service = service_fn(move |request: Request<Incoming>| {
+                let line = format!("{} {}", request.method(), request.uri());
+                seen.lock().unwrap().push(line);
+                let answer = answer(request);
+                async move { Ok::<_, Infallible>(answer.await) }
+            });
+            tasks.spawn_until_stopped("origin-connection", async move {
+                let server = auto::Builder::new(TokioExecutor::new());
+                drop(server.serve_connection(TokioIo::new(stream), service).await);
+            });
+        }
+    });
+    (origin.to_string(), log)
 }
 
 /// Starts a raw origin whose responses are fresh for a minute.

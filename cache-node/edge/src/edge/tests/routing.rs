@@ -16,15 +16,11 @@ async fn echo_origin(request: Request<Incoming>) -> Response<TestBody> {
     response.body(text(body)).unwrap()
 }
 
-fn origin_address(rig: &EdgeRig) -> String {
-    rig.edge.sites.with(|sites| sites.get("a")).unwrap().authority().to_string()
-}
-
 #[tokio::test]
 async fn rule_that_removes_the_origin_path_keeps_clients_under_its_prefix() {
-    let (origin, log) = EdgeRig::new(echo_origin).await;
+    let (origin, log) = start_origin(echo_origin).await;
     let keys = "origin_path = \"/www\"\npath = [{ prefix = \"/media/\", origin_path = \"/\" }]";
-    let rig = EdgeRig::with_site(&origin_address(&origin), keys).await;
+    let rig = EdgeRig::with_site(&origin, keys).await;
     assert_eq!(rig.get("/media/../private", "").await.status(), 400);
     assert_eq!(rig.get("/media/a", "").await.status(), 200);
     assert_eq!(*log.lock().unwrap(), ["GET /media/a"]);
@@ -32,9 +28,8 @@ async fn rule_that_removes_the_origin_path_keeps_clients_under_its_prefix() {
 
 #[tokio::test]
 async fn path_rules_choose_origin_path_host_and_headers() {
-    let (main, main_log) = EdgeRig::new(echo_origin).await;
-    let (api, api_log) = EdgeRig::new(echo_origin).await;
-    let (main_address, api_address) = (origin_address(&main), origin_address(&api));
+    let (main_address, main_log) = start_origin(echo_origin).await;
+    let (api_address, api_log) = start_origin(echo_origin).await;
     let keys = format!(
         "origin_path = \"/www\"\nrequest_headers.set.x-key = \"main\"\n\
          response_headers.set.x-site = \"a\"\n\
