@@ -37,7 +37,7 @@ impl GuardedSite {
 
     async fn store(&self, target: &str) {
         assert_eq!(self.rig.get(target, "").await.status(), 200);
-        until(|| !self.rig.edge.read_path.stored.lock().unwrap().is_empty()).await;
+        until(|| self.rig.cluster.count_stored() > 0).await;
     }
 
     /// Sends a request that the fast path may serve, and returns the status.
@@ -94,7 +94,7 @@ async fn all_signatures_share_one_object_that_nothing_else_reaches() {
     let cookie = sign(0, "k0", u64::MAX, |it| it.sign_cookie("http://a.test/v/"));
     let first = site.rig.get("/v/1", &format!("Cookie: a=1; {cookie}\r\n")).await;
     assert_eq!(first.body(), "cookie Some(\"a=1\")");
-    until(|| !site.rig.edge.read_path.stored.lock().unwrap().is_empty()).await;
+    until(|| site.rig.cluster.count_stored() > 0).await;
     for (target, cookie, status) in [
         (sign_video(0, "k0", u64::MAX), "a=1".to_owned(), 200),
         (sign_video(1, "k1", u64::MAX - 1), "a=1".to_owned(), 200),

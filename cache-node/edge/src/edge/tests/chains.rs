@@ -36,7 +36,7 @@ async fn get_plainly(rig: &EdgeRig, lines: &str) -> RawResponse {
 
 async fn store_page(rig: &EdgeRig) -> RawResponse {
     let response = rig.get("/x", "").await;
-    until(|| !rig.edge.read_path.stored.lock().unwrap().is_empty()).await;
+    until(|| rig.cluster.count_stored() > 0).await;
     response
 }
 

@@ -132,7 +132,8 @@ async fn drain_finishes_requests_in_flight_and_accepts_no_new_ones() {
     let mut busy = rig.connect().await;
     busy.write_all(b"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await.unwrap();
     let mut client = rig.http2().await;
-    let request = Request::get("http://a.test/").body(text("")).unwrap();
+    // Requests for the same URL would share one origin request.
+    let request = Request::get("http://a.test/other").body(text("")).unwrap();
     let multiplexed = client.send_request(request);
     until(|| rig.edge.metrics.connections.get() == 3).await;
     until(|| log.lock().unwrap().len() == 2).await;

@@ -37,7 +37,7 @@ async fn request_with_a_named_cookie_neither_fills_nor_reads_the_cache() {
     let editor = "Cookie: a=1\r\nCookie: login_7=ann\r\n";
     assert_eq!(rig.get("/", editor).await.body(), "[a=1; login_7=ann]");
     assert_eq!(rig.get("/", "Cookie: a=1\r\n").await.body(), "[]");
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 1).await;
+    until(|| rig.cluster.count_stored() == 1).await;
     assert!(rig.get("/", "Cookie: b=login_7\r\n").await.cache_status().contains("; hit"));
 
     let again = rig.get("/", editor).await;
@@ -56,7 +56,7 @@ async fn cookies_are_removed_before_the_key_and_the_origin() {
     let keys = "cookies = { drop = [\"_ga*\"], keep = [\"lang\"] }\nkey.headers = [\"cookie\"]";
     let rig = start(keys).await;
     assert_eq!(rig.get("/", "Cookie: _ga=1; lang=de; csrf=1\r\n").await.body(), "[lang=de]");
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 1).await;
+    until(|| rig.cluster.count_stored() == 1).await;
     let same = rig.get("/", "Cookie: lang=de; _ga_x=2\r\n").await;
     assert!(same.cache_status().contains("; hit"), "{same:?}");
     assert_eq!(get_plain(&rig, "other=1; lang=de").await, "[lang=de]");

@@ -58,7 +58,7 @@ async fn truncated_body_never_looks_complete() {
                 assert!(!got.text.ends_with("0\r\n\r\n"), "{got:?}");
             }
         }
-        assert!(rig.edge.read_path.stored.lock().unwrap().is_empty(), "not stored");
+        assert_eq!(rig.cluster.count_stored(), 0, "not stored");
     }
 }
 

@@ -30,7 +30,7 @@ async fn get(rig: &EdgeRig, path: &str, lines: &str) -> RawResponse {
 
 /// Returns once the response is in the store.
 async fn get_and_store(rig: &EdgeRig, path: &str, lines: &str) -> RawResponse {
-    let count_stored = || rig.edge.read_path.stored.lock().unwrap().len();
+    let count_stored = || rig.cluster.count_stored();
     let before = count_stored();
     let response = get(rig, path, lines).await;
     until(|| response.cache_status().contains("hit") || count_stored() > before).await;
@@ -72,6 +72,7 @@ async fn equivalent_hosts_are_one_host() {
         assert_eq!(get_and_store(&purging, "/", &line).await.body(), "a.test");
         let purged = purging.send("PURGE / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
         assert_eq!(purged.status(), 200, "{host}");
+        until(|| purging.cluster.count_stored() == 0).await;
     }
     assert_eq!(get(&rig, "/", "Host: a.test:443").await.body(), "a.test:443 | a.test:443");
 }

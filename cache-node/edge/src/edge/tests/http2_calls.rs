@@ -8,7 +8,6 @@ use h2::client::ResponseFuture;
 use http::{Request, Response};
 
 use super::rig::*;
-use crate::edge::ReadPath;
 
 async fn post(rig: &EdgeRig, headers: &[(&str, &str)]) -> (ResponseFuture, SendStream<Bytes>) {
     let (mut client, connection) = h2::client::handshake(rig.connect().await).await.unwrap();

@@ -17,7 +17,7 @@ async fn interim_responses_come_first_and_are_not_stored() {
     let miss = rig.get("/x", "").await;
     assert!(miss.text.starts_with(RELAYED), "{miss:?}");
     assert!(miss.text.ends_with("\r\n\r\nhi"), "{miss:?}");
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 1).await;
+    until(|| rig.cluster.count_stored() == 1).await;
     let hit = rig.get("/x", "").await;
     assert_eq!((hit.status(), hit.body(), hit.header("link")), (200, "hi", None));
 }

@@ -1,9 +1,10 @@
 //! Tests of the edge over real sockets, with raw and HTTP/2 clients and real origins. The read path
-//! is a minimal fake: a map of whole objects on top of the origin client.
+//! is that of a cluster with one node.
 
 mod admission;
 mod buffers;
 mod chains;
+mod cluster;
 mod connections;
 mod cookies;
 mod documents;

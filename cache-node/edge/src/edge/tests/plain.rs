@@ -15,6 +15,7 @@ use crate::edge::fast_path::PlainClient;
 use crate::edge::transport::proxy_protocol::ConnectionSource;
 use crate::edge::transport::stream::ParkedConnection;
 use crate::edge::{AccessAddresses, AccessFormat, AccessLog, Edge, EdgeConfig, serve};
+use crate::fetch::Fetcher;
 use crate::socket::Socket;
 
 /// Returns the path as the body, fresh for a minute. For `/large` the path is repeated, so that
@@ -47,7 +48,7 @@ async fn hits_are_the_same_however_their_requests_arrive() {
     for path in ["/a", "/large"] {
         rig.get(path, "").await;
     }
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 2).await;
+    until(|| rig.cluster.count_stored() == 2).await;
     let config = EdgeConfig { park_ms: 20, ..EdgeConfig::default() };
     let address = rig.add_edge(config).await;
     for path in ["/a", "/large"] {
@@ -73,7 +74,7 @@ async fn hits_are_the_same_however_their_requests_arrive() {
 }
 
 /// Sends a request to the fast path alone, and returns the response.
-async fn send_to_fast_path(edge: &Edge<Arc<FakeReadPath>>, request: &str) -> RawResponse {
+async fn send_to_fast_path(edge: &Edge<Fetcher>, request: &str) -> RawResponse {
     let (listener, address) = bind().await;
     let mut client = TcpStream::connect(address).await.unwrap();
     client.write_all(request.as_bytes()).await.unwrap();
@@ -96,7 +97,7 @@ async fn logged_hits_stay_on_the_fast_path_and_get_the_same_lines() {
     for target in targets {
         rig.get(target, "").await;
     }
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 2).await;
+    until(|| rig.cluster.count_stored() == 2).await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("access.log");
     let Edge { sites, read_path, metrics, .. } = &*rig.edge;
@@ -137,7 +138,7 @@ async fn logged_hits_stay_on_the_fast_path_and_get_the_same_lines() {
 async fn stalled_and_idle_clients_are_disconnected() {
     let (rig, _) = EdgeRig::new(paths).await;
     rig.get("/large", "").await;
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 1).await;
+    until(|| rig.cluster.count_stored() == 1).await;
     // Pads the request to 64 bytes, so that no read ends within a request.
     let pad = "x".repeat(22);
     let request = format!("GET /large HTTP/1.1\r\nHost: a.test\r\nX: {pad}\r\n\r\n");

@@ -97,11 +97,10 @@ async fn error_caused_by_a_spelling_is_not_cached() {
         let response = Response::builder().status(if known { 200 } else { 404 });
         response.header("cache-control", "max-age=60").body(text("x")).unwrap()
     };
-    let (rig, _) = EdgeRig::new(routes).await;
     for odd in ["/%61~", "/a%7E"] {
+        let (rig, _) = EdgeRig::new(routes).await;
         assert_eq!(rig.get(odd, "").await.status(), 404, "{odd}");
         assert_eq!(rig.get("/a~", "").await.status(), 200, "after {odd}");
-        rig.edge.read_path.stored.lock().unwrap().clear();
     }
 }
 

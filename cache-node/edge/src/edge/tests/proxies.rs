@@ -47,7 +47,7 @@ async fn proxy_header_is_required_from_listed_peers_and_refused_from_others() {
     let listed = rig.add_edge(expect_header_from("127.0.0.0/8")).await;
     let unlisted = rig.add_edge(expect_header_from("10.0.0.0/8")).await;
     rig.get("/x", "").await;
-    until(|| !rig.edge.read_path.stored.lock().unwrap().is_empty()).await;
+    until(|| rig.cluster.count_stored() > 0).await;
     for (address, header, status) in [
         (listed, "", 0),
         (listed, "PROXY UNKNOWN\r\n", 403),
@@ -84,7 +84,7 @@ async fn proxied_address_lasts_through_parking_and_applies_to_http2() {
         while !response.ends_with(b"\r\n\r\nx") {
             response.push(stream.read_u8().await.unwrap());
         }
-        until(|| !rig.edge.read_path.stored.lock().unwrap().is_empty()).await;
+        until(|| rig.cluster.count_stored() > 0).await;
         // Parking is not observable. This timer shares the edge's runtime, and fires after its own.
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
@@ -162,7 +162,7 @@ async fn redirect_to_https_keeps_the_clients_own_url() {
 async fn stored_pages_are_redirected_to_https_on_every_path() {
     let rig = start_rig(&format!("{TRUST}https.redirect = true")).await;
     assert_eq!(rig.get("/x?a=%2f", "X-Forwarded-Proto: https\r\n").await.status(), 200);
-    until(|| !rig.edge.read_path.stored.lock().unwrap().is_empty()).await;
+    until(|| rig.cluster.count_stored() > 0).await;
 
     // Without `Connection: close`, the fast path sees the request first.
     let mut stream = rig.connect().await;

@@ -1,6 +1,7 @@
 //! Tests of `PURGE`: who may use it, its responses, and that it does not reach the origin.
 
 use shoal_http::keys::key::legacy_key;
+use shoal_proto::{Manifest, ObjectHead};
 
 use super::rig::*;
 
@@ -31,7 +32,9 @@ async fn clients_in_listed_ranges_can_purge() {
     assert_eq!(done.status(), 200);
     assert_eq!(done.header("cache-control"), Some("no-store"));
     let body: serde_json::Value = serde_json::from_str(done.body()).unwrap();
-    assert_eq!((&body["purged"], &body["position"]), (&true.into(), &7.into()));
+    let position = rig.cluster.directory.fence_position();
+    assert!(position > 0);
+    assert_eq!((&body["purged"], &body["position"]), (&true.into(), &position.into()));
     assert!(!is_stored(&rig, "/x?q").await);
     rig.get("/%7ex%2f", "").await;
     assert_eq!(purge(&rig, "/~x%2F", "").await.status(), 200, "in any spelling");
@@ -49,11 +52,14 @@ async fn objects_under_legacy_keys_are_served_and_purged() {
     rig.get("/a%2Fb", "").await;
     let site = rig.edge.sites.with(|sites| sites.get("a")).unwrap();
     let earlier = legacy_key(&[7; 32], &site, "a.test", "/a%2fb").unwrap();
-    {
-        let mut stored = rig.edge.read_path.stored.lock().unwrap();
-        let object = stored.drain().next().unwrap().1;
-        stored.insert(earlier, object);
-    }
+    let store = &rig.cluster.store;
+    let (current, _) = store.list(None, 1)[0];
+    let object = store.get(&current).await.unwrap();
+    let manifest = object.manifest();
+    let head = ObjectHead { key: earlier, ..manifest.head().clone() };
+    let moved = Manifest::new(head, manifest.length(), manifest.hashes().to_vec()).unwrap();
+    store.put_whole(&moved, &object.read_all_chunks().await.unwrap()).await.unwrap();
+    store.remove(&current).await.unwrap();
     assert!(is_stored(&rig, "/a%2fb").await);
     assert_eq!(purge(&rig, "/a%2Fb", "").await.status(), 200);
     assert!(!is_stored(&rig, "/a%2fb").await);
@@ -116,7 +122,7 @@ async fn start_with_tagged_pages(purge: &str) -> EdgeRig {
     for path in TAGGED_PAGES {
         rig.get(path, "").await;
     }
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == TAGGED_PAGES.len()).await;
+    until(|| rig.cluster.count_stored() == TAGGED_PAGES.len()).await;
     rig
 }
 

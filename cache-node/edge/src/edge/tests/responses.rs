@@ -279,7 +279,7 @@ async fn upload_is_streamed_to_the_origin() {
 #[tokio::test]
 async fn a_successful_unsafe_request_invalidates_and_a_failed_one_does_not() {
     let (rig, log) = EdgeRig::new(echo).await;
-    let stored = || rig.edge.read_path.stored.lock().unwrap().len();
+    let stored = || rig.cluster.count_stored();
     for path in ["/x", "/made", "/other"] {
         rig.get(path, "").await;
     }
@@ -310,6 +310,7 @@ async fn http2_responses_match_http1_without_connection_headers() {
             assert!(!head.headers.contains_key(name), "{name}");
         }
         assert!(head.headers["cache-status"].to_str().unwrap().ends_with(detail));
+        rig.cluster.wait_for_flights().await;
     }
     let request = Request::get("http://a.test/x").header("range", "bytes=1-2");
     let sent = client.send_request(request.body(text("")).unwrap()).await;

@@ -1,13 +1,11 @@
 //! The test rig: an edge with clients, sites, a read path without peers, and an origin.
 
-use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use http::{Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
@@ -15,160 +13,16 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use shoal_http::caching::freshness::{ExchangeTimes, freshness};
-use shoal_http::caching::storable::{RequestFacts, ResponseFacts, is_for_all_spellings, storable};
-use shoal_http::keys::{label, tags};
-use shoal_http::message::hop;
 use shoal_http::site::SiteConfig;
-use shoal_proto::{ChunkHash, Manifest, ObjectHead, ObjectKey};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::clock;
+use super::cluster::OneNodeCluster;
 use crate::edge::*;
-use crate::fetch::{BodyError, FetchError, FetchedObject, Lookup, OriginRequest};
-use crate::metrics::{Metrics, OriginMetrics, ResponseSource, SiteMetrics};
+use crate::fetch::BodyError;
+use crate::metrics::{Metrics, OriginMetrics, SiteMetrics};
+use crate::origin::OriginClient;
 use crate::tasks::Tasks;
-
-/// A read path with only memory and an origin: no peers, disk, request collapsing or revalidation.
-pub(super) struct FakeReadPath {
-    origin: OriginClient,
-    pub(super) stored: Mutex<HashMap<ObjectKey, (Arc<ObjectHead>, Bytes)>>,
-}
-
-impl FakeReadPath {
-    fn find_fresh(&self, key: &ObjectKey) -> Option<Fetched> {
-        let (head, bytes) = self.stored.lock().unwrap().get(key)?.clone();
-        if !head.freshness.is_fresh(clock::unix_ms()) {
-            return None;
-        }
-        Some(Fetched::Object(object_from_bytes(head, bytes, Lookup::Hit, ResponseSource::Memory)))
-    }
-}
-
-fn object_from_bytes(
-    head: Arc<ObjectHead>,
-    bytes: Bytes,
-    lookup: Lookup,
-    tier: ResponseSource,
-) -> FetchedObject {
-    FetchedObject::new(head, tier, lookup, move |range| {
-        let part = match range {
-            Some(range) => bytes.slice(range.start as usize..range.end as usize),
-            None => bytes.clone(),
-        };
-        Box::pin(futures::stream::iter([Ok(part)]))
-    })
-}
-
-impl ReadPath for Arc<FakeReadPath> {
-    fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
-        let (head, bytes) = self.stored.lock().unwrap().get(&query.key)?.clone();
-        if !head.freshness.is_fresh(query.now_ms) || bytes.is_empty() {
-            return None;
-        }
-        let hashes = vec![ChunkHash::from_chunk(&bytes)];
-        let manifest = Manifest::new((*head).clone(), bytes.len() as u64, hashes).ok()?;
-        Some(Hit::new(manifest, bytes))
-    }
-
-    async fn get(&self, request: FetchRequest) -> Result<Fetched, FetchError> {
-        if let Some(found) = self.find_fresh(&request.key) {
-            return Ok(found);
-        }
-        if request.client.only_if_cached {
-            return Err(FetchError::NotCached);
-        }
-        request.charge_miss()?;
-        let credentials = request.credentials();
-        let request_ms = clock::unix_ms();
-        let origin_request = OriginRequest {
-            method: request.method.clone(),
-            target: request.target.clone(),
-            client_authority: request.client_authority,
-            headers: request.headers,
-            interims: request.interims,
-            ..OriginRequest::default()
-        };
-        let response = self.origin.send(&request.site, origin_request).await?;
-        let times = ExchangeTimes { request_ms, response_ms: clock::unix_ms() };
-        let facts = ResponseFacts {
-            status: response.status,
-            headers: &response.headers,
-            length: response.length,
-            times,
-        };
-        let request_facts = RequestFacts { method: &request.method, credentials: &credentials };
-        let is_shared = is_for_all_spellings(&request.target, facts.status, facts.headers).is_ok();
-        if !is_shared || storable(request_facts, facts, &request.site).is_err() {
-            return Ok(Fetched::Pass(response));
-        }
-        let tagged = (&response.headers, &request.site.rules.tags[..]);
-        let labels = label::labels(&[7; 32], request.site.name(), &request.target, tagged);
-        let head = Arc::new(ObjectHead {
-            key: request.key,
-            site: request.site.name().to_owned(),
-            status: response.status.as_u16(),
-            headers: tags::store_tags(&request.site, hop::to_stored(&response.headers)),
-            length: response.length,
-            chunk_size: shoal_proto::limits::CHUNK_BYTES_MIN,
-            freshness: freshness(&response.headers, times, &request.site.rules),
-            fence_position: 0,
-            labels,
-        });
-        let body = Mutex::new(Some((response.body, Arc::clone(self), Arc::clone(&head))));
-        Ok(Fetched::Object(FetchedObject::new(
-            head,
-            ResponseSource::Origin,
-            Lookup::Miss,
-            move |range| {
-                assert!(range.is_none(), "this read path cuts no range from a fill");
-                let (mut body, this, filled) = body.lock().unwrap().take().expect("one reader");
-                let (send, receive) = tokio::sync::mpsc::channel(1);
-                Tasks::new().spawn("tee", async move {
-                    let mut whole = Vec::new();
-                    while let Some(piece) = body.next().await {
-                        match &piece {
-                            Ok(bytes) => whole.extend_from_slice(bytes),
-                            Err(_) => return drop(send.send(piece).await),
-                        }
-                        drop(send.send(piece).await);
-                    }
-                    let head = ObjectHead { length: Some(whole.len() as u64), ..(*filled).clone() };
-                    let entry = (Arc::new(head), Bytes::from(whole));
-                    this.stored.lock().unwrap().insert(filled.key, entry);
-                });
-                Box::pin(tokio_stream::wrappers::ReceiverStream::new(receive))
-            },
-        )))
-    }
-
-    fn origin(&self) -> &OriginClient {
-        &self.origin
-    }
-
-    async fn purge(&self, _: &Site, key: ObjectKey, _: bool) -> Result<PurgeResult, RpcError> {
-        let found = self.stored.lock().unwrap().remove(&key).is_some();
-        Ok(PurgeResult { found, position: 7, nodes_acknowledged: 1, ..PurgeResult::default() })
-    }
-
-    async fn purge_matching(&self, matcher: Matcher, _: bool) -> Result<PurgeResult, RpcError> {
-        let (Matcher::Prefix(_, label) | Matcher::Tag(_, label)) = matcher else {
-            panic!("the edge purges only by label");
-        };
-        self.stored.lock().unwrap().retain(|_, (head, _)| !head.labels.hashes.contains(&label));
-        Ok(PurgeResult {
-            found: true,
-            position: 7,
-            nodes_acknowledged: 1,
-            ..PurgeResult::default()
-        })
-    }
-
-    async fn invalidate(&self, _: &Site, key: ObjectKey, _: bool) {
-        self.stored.lock().unwrap().remove(&key);
-    }
-}
 
 /// A body that an origin of these tests may send.
 pub(super) type TestBody = UnsyncBoxBody<Bytes, BodyError>;
@@ -180,7 +34,8 @@ pub(super) fn text(body: impl Into<Bytes>) -> TestBody {
 
 pub(super) struct EdgeRig {
     pub(super) address: SocketAddr,
-    pub(super) edge: Arc<Edge<Arc<FakeReadPath>>>,
+    pub(super) edge: Arc<Edge<Fetcher>>,
+    pub(super) cluster: OneNodeCluster,
     pub(super) tasks: Tasks,
     pub(super) metrics: Metrics,
     /// The node's directory of secrets.
@@ -271,19 +126,19 @@ impl EdgeRig {
         let site: SiteConfig = toml::from_str(&text).unwrap();
         // Edges with different origins are different clusters.
         let origin_name = origin.to_owned();
-        let sites = Arc::new(Sites::new(vec![site]).unwrap().into());
+        let sites: Arc<Current<Sites>> = Arc::new(Sites::new(vec![site]).unwrap().into());
         let metrics = Metrics::new().unwrap();
         let tasks = Tasks::new();
         let by_site = SiteMetrics::new(&metrics).unwrap();
         by_site.set_sites(["a"]);
         let origin_metrics = OriginMetrics::new(&metrics).unwrap().by_site(by_site.clone());
-        let origin = OriginClient::new(origin_metrics, origins.clone()).unwrap();
+        let origin = OriginClient::new(origin_metrics.clone(), origins.clone()).unwrap();
         let origin = origin.with_chain_id(ChainId::new(&[7; 32], &origin_name));
         let secrets = tempfile::tempdir().unwrap();
         let origin = origin.with_secrets(Some(secrets.path().to_owned()));
-        let direct = Arc::new(FakeReadPath { origin, stored: Mutex::default() });
+        let cluster = Box::pin(OneNodeCluster::start(sites.clone(), origin, origin_metrics)).await;
         let edge_metrics = EdgeMetrics::new(&metrics).unwrap().by_site(by_site);
-        let mut edge = Edge::new(config, sites, [7; 32], direct, edge_metrics);
+        let mut edge = Edge::new(config, sites, [7; 32], cluster.fetcher.clone(), edge_metrics);
         edge.token_purges = Some(TokenPurges::new(|secret, site, path| {
             let is_allowed = secret == b"secret" && site == "a" && path.starts_with("/mine/");
             is_allowed.then(|| "ci".to_owned())
@@ -291,7 +146,7 @@ impl EdgeRig {
         let edge = Arc::new(edge);
         let (listener, address) = bind().await;
         tasks.spawn("edge", serve(listener, Arc::clone(&edge), tasks.clone()));
-        Self { address, edge, tasks, origins, metrics, secrets }
+        Self { address, edge, cluster, tasks, origins, metrics, secrets }
     }
 
     pub(super) async fn connect(&self) -> TcpStream {
@@ -299,7 +154,7 @@ impl EdgeRig {
     }
 
     /// Sends a raw request and reads the response. Adds `Connection: close`, so that the response
-    /// ends with the connection.
+    /// ends with the connection. A cacheable response is in the store when this returns.
     pub(super) async fn send(&self, request: &str) -> RawResponse {
         self.send_to(self.address, request).await
     }
@@ -312,6 +167,7 @@ impl EdgeRig {
         let _ = stream.write_all(request.as_bytes()).await;
         let mut bytes = Vec::new();
         let ended = stream.read_to_end(&mut bytes).await;
+        self.cluster.wait_for_flights().await;
         RawResponse { text: String::from_utf8(bytes).unwrap(), reset: ended.is_err() }
     }
 
@@ -381,9 +237,9 @@ pub(super) async fn collect_response(
     Ok((parts, body.collect().await?.to_bytes()))
 }
 
-/// Waits until `done`, for a few seconds at most.
+/// Waits until `done`, for about 20 seconds at most.
 pub(super) async fn until(done: impl Fn() -> bool) {
-    for _ in 0..500 {
+    for _ in 0..2_000 {
         if done() {
             return;
         }

@@ -42,7 +42,7 @@ async fn path_rules_choose_origin_path_host_and_headers() {
     assert_eq!(rig.get("/a?b", "").await.body(), format!("{main_address} /www/a?b main"));
     assert_eq!(rig.get("/a.css", "").await.body(), "a.test /www/a.css css");
     assert_eq!(rig.get("/api/a?b", "").await.body(), "api.internal /v2/a?b -");
-    until(|| rig.edge.read_path.stored.lock().unwrap().len() == 3).await;
+    until(|| rig.cluster.count_stored() == 3).await;
     for (path, of_rule) in [("/api/a?b", Some("1")), ("/a?b", None)] {
         let hit = rig.get(path, "").await;
         assert!(hit.cache_status().contains("; hit"), "{hit:?}");
@@ -54,7 +54,7 @@ async fn path_rules_choose_origin_path_host_and_headers() {
         assert_eq!(rig.get(path, "").await.status(), 400, "{path}");
     }
     assert_eq!(rig.send("DELETE /api/a?b HTTP/1.1\r\nHost: a.test\r\n\r\n").await.status(), 200);
-    assert_eq!(rig.edge.read_path.stored.lock().unwrap().len(), 2, "the write invalidates it");
+    assert_eq!(rig.cluster.count_stored(), 2, "the write invalidates it");
     assert_eq!(*main_log.lock().unwrap(), ["GET /www/a?b", "GET /www/a.css"]);
     assert_eq!(*api_log.lock().unwrap(), ["GET /v2/a?b", "GET /v2/old", "DELETE /v2/a?b"]);
 }
