@@ -27,7 +27,7 @@ use super::transport::http2_server::Http2Server;
 use super::transport::proxy_protocol::{ConnectionSource, read_proxy_header};
 use super::transport::stream::{ClientStream, ParkedConnection};
 use super::transport::upload::ClientUpload;
-use super::{Edge, EdgeTls, ReadPath, pipeline};
+use super::{Edge, EdgeTls, pipeline};
 use crate::refusals::LoggedRefusals;
 use crate::socket::Socket;
 use crate::tasks::Tasks;
@@ -53,11 +53,7 @@ impl From<TcpListener> for ClientListener {
 
 /// Serves clients until `tasks` is stopped, and then until all requests in flight have ended or the
 /// drain deadline has passed.
-pub async fn serve<R: ReadPath>(
-    client_listener: impl Into<ClientListener>,
-    edge: Arc<Edge<R>>,
-    tasks: Tasks,
-) {
+pub async fn serve(client_listener: impl Into<ClientListener>, edge: Arc<Edge>, tasks: Tasks) {
     let ClientListener { listener, tls } = client_listener.into();
     let connections = Tasks::new();
     let server = ConnectionServer::new(edge.clone(), &connections);
@@ -108,8 +104,8 @@ async fn accept(
 }
 
 /// State shared by all connections.
-struct ConnectionServer<R> {
-    edge: Arc<Edge<R>>,
+struct ConnectionServer {
+    edge: Arc<Edge>,
     http1: http1::Builder,
     /// The tasks of connections and their streams.
     tasks: Tasks,
@@ -157,8 +153,8 @@ macro_rules! drive {
     }};
 }
 
-impl<R: ReadPath> ConnectionServer<R> {
-    fn new(edge: Arc<Edge<R>>, connections: &Tasks) -> Arc<Self> {
+impl ConnectionServer {
+    fn new(edge: Arc<Edge>, connections: &Tasks) -> Arc<Self> {
         let mut http1 = http1::Builder::new();
         http1
             // `ClientStream` limits the time itself: hyper would create a timer per request.

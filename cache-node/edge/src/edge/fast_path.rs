@@ -38,7 +38,7 @@ use super::response::respond::SerializedHead;
 use super::transport::head_scanner::HEADERS_MAX;
 use super::transport::proxy_protocol::ConnectionSource;
 use super::transport::stream::ParkedConnection;
-use super::{Edge, EdgeConfig, ReadPath};
+use super::{Edge, EdgeConfig};
 use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::socket::Socket;
@@ -112,9 +112,9 @@ impl PlainClient {
 
     /// Serves requests until one needs hyper; returns `None` if the connection ends first. `stop`
     /// closes it after the current response, `abort` immediately.
-    pub(crate) async fn serve<R: ReadPath>(
+    pub(crate) async fn serve(
         mut self,
-        edge: &Edge<R>,
+        edge: &Edge,
         stop: &CancellationToken,
         abort: &CancellationToken,
     ) -> Option<ParkedConnection> {
@@ -151,7 +151,7 @@ impl PlainClient {
     }
 
     /// Builds the response to the next request; `None` if the request needs hyper.
-    fn prepare_response<R: ReadPath>(&mut self, edge: &Edge<R>) -> Option<PlainResponse> {
+    fn prepare_response(&mut self, edge: &Edge) -> Option<PlainResponse> {
         let start = clock::monotonic();
         if edge.leaving.load(Ordering::Relaxed) {
             return None;

@@ -8,7 +8,7 @@
 //!
 //! Invariants: a request for an unknown host never causes a fetch; a response is either complete or
 //! its connection is aborted; no client can keep a connection open forever; error texts name no
-//! origin and no URL. This module must reach objects only through [`ReadPath`].
+//! origin and no URL. This module must reach objects only through [`Fetcher`].
 //!
 //! Decided (RFC 9111 section 5.2.1): only the `Cache-Control` directives that the site allows are
 //! honoured, by default those that cost the origin nothing. Decided (RFC 9110 section 7.8):
@@ -39,12 +39,11 @@ mod transport;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use http::{HeaderMap, StatusCode};
+use http::StatusCode;
 use shoal_http::config::client_features::IpRange;
 use shoal_http::message::chain::ChainId;
-use shoal_http::site::{Site, Sites};
+use shoal_http::site::Sites;
 use shoal_http::uri::raw_target::RawTargetMark;
-use shoal_proto::{ObjectKey, RpcError};
 use tokio::sync::Semaphore;
 
 pub use crate::tls::ServedTls as EdgeTls;
@@ -56,10 +55,8 @@ pub use response::access_log::{AccessAddresses, AccessFormat, AccessLog};
 
 use crate::clock;
 use crate::current::Current;
-use crate::directory::Matcher;
-use crate::fetch::{FetchRequest, Fetched, Fetcher, Hit, HitQuery, PurgeResult, Result};
+use crate::fetch::Fetcher;
 use crate::metrics::EdgeMetrics;
-use crate::origin::OriginClient;
 use crate::trace::RequestIds;
 use crate::usage::NameRecords;
 use handlers::purge::PurgeRefusals;
@@ -111,94 +108,8 @@ impl Default for EdgeConfig {
     }
 }
 
-/// The read path's interface, as used by the edge.
-pub trait ReadPath: Send + Sync + 'static {
-    /// Returns the response for a key if it is available without waiting. On `None`, call
-    /// [`ReadPath::get`].
-    fn hit(&self, query: &HitQuery<'_>) -> Option<Hit>;
-
-    /// Chooses between a hit and its compressed copy. On `None`, call [`ReadPath::get`].
-    fn select_coding(&self, _site: &Site, _headers: &HeaderMap, original: Hit) -> Option<Hit> {
-        Some(original)
-    }
-
-    /// The response for a key, for `GET` and `HEAD`.
-    fn get(&self, request: FetchRequest) -> impl Future<Output = Result<Fetched>> + Send;
-
-    /// Whether the node learns of purges, and so may serve responses without validation.
-    fn has_session_lease(&self) -> bool {
-        true
-    }
-
-    /// Sends requests straight to origins.
-    fn origin(&self) -> &OriginClient;
-
-    /// Purges the key's URL and all its variants. No node serves them after this returns.
-    fn purge(
-        &self,
-        site: &Site,
-        key: ObjectKey,
-        soft: bool,
-    ) -> impl Future<Output = Result<PurgeResult, RpcError>> + Send;
-
-    /// Purges the objects that match. No node serves them after this returns.
-    fn purge_matching(
-        &self,
-        matcher: Matcher,
-        soft: bool,
-    ) -> impl Future<Output = Result<PurgeResult, RpcError>> + Send;
-
-    /// Invalidates the URL's object and its variants on all nodes, after a successful unsafe
-    /// request. `is_named` means that the response to that request only names the URL.
-    fn invalidate(
-        &self,
-        site: &Site,
-        key: ObjectKey,
-        is_named: bool,
-    ) -> impl Future<Output = ()> + Send;
-}
-
-impl ReadPath for Fetcher {
-    fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
-        Self::hit(self, query)
-    }
-
-    fn select_coding(&self, site: &Site, headers: &HeaderMap, original: Hit) -> Option<Hit> {
-        Self::select_coding(self, site, headers, original)
-    }
-
-    async fn get(&self, request: FetchRequest) -> Result<Fetched> {
-        Self::get(self, request).await
-    }
-
-    fn has_session_lease(&self) -> bool {
-        Self::has_session_lease(self)
-    }
-
-    fn origin(&self) -> &OriginClient {
-        Self::origin(self)
-    }
-
-    async fn purge(
-        &self,
-        site: &Site,
-        key: ObjectKey,
-        soft: bool,
-    ) -> Result<PurgeResult, RpcError> {
-        Self::purge(self, site, key, soft).await
-    }
-
-    async fn purge_matching(&self, matcher: Matcher, soft: bool) -> Result<PurgeResult, RpcError> {
-        Self::purge_matching(self, matcher, soft).await
-    }
-
-    async fn invalidate(&self, site: &Site, key: ObjectKey, is_named: bool) {
-        self.invalidate_written(site, key, is_named).await;
-    }
-}
-
 /// The HTTP server on top of a read path. Set the public fields before serving clients.
-pub struct Edge<R> {
+pub struct Edge {
     /// The access log, which receives one line per response.
     pub access: Option<Arc<AccessLog>>,
     /// Which tokens may purge.
@@ -218,7 +129,7 @@ pub struct Edge<R> {
     secret: [u8; 32],
     /// The id with which the origin client marks this cluster's requests.
     chain_id: Option<ChainId>,
-    read_path: R,
+    fetcher: Fetcher,
     metrics: EdgeMetrics,
     /// Remaining connection slots, shared by all listeners.
     slots: Arc<Semaphore>,
@@ -233,14 +144,14 @@ pub struct Edge<R> {
     mark: RawTargetMark,
 }
 
-impl<R: ReadPath> Edge<R> {
+impl Edge {
     /// Creates an edge for the current `sites`. `secret` is the cluster's secret, with which cache
     /// keys are hashed.
     pub fn new(
         config: EdgeConfig,
         sites: Arc<Current<Sites>>,
         secret: [u8; 32],
-        read_path: R,
+        fetcher: Fetcher,
         metrics: EdgeMetrics,
     ) -> Self {
         Self {
@@ -249,14 +160,14 @@ impl<R: ReadPath> Edge<R> {
             history: None,
             health: None,
             names: Arc::default(),
-            chain_id: read_path.origin().chain_id(),
+            chain_id: fetcher.origin().chain_id(),
             leaving: Arc::default(),
             slots: Arc::new(Semaphore::new(config.connections_max)),
             buffers: BufferPool::new(config.buffer_bytes, metrics.buffered_bytes.clone()),
             config,
             sites,
             secret,
-            read_path,
+            fetcher,
             purge_refusals: PurgeRefusals::default(),
             signing_keys: SigningKeys::default(),
             limiter: ClientLimiter::new(metrics.clone()),

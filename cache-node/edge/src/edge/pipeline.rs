@@ -18,6 +18,7 @@ use shoal_http::caching::serve;
 use shoal_http::message::{chain, hop};
 use shoal_http::upstream::ollama;
 
+use super::Edge;
 use super::handlers::stalled_bodies;
 use super::handlers::{earlier_releases, health, hit, pass, purge, recorded, tunnel, uncached};
 use super::request::admission;
@@ -35,7 +36,6 @@ use super::response::respond::{self, Reply};
 use super::transport::connection::{ClientConnection, InFlightRequest};
 use super::transport::http2;
 use super::transport::upload::ClientUpload;
-use super::{Edge, ReadPath};
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched};
 use crate::trace;
@@ -45,8 +45,8 @@ type ServiceResult = Result<Response<ClientBody>, Infallible>;
 pub(crate) type ResponseFuture = Either<Ready<ServiceResult>, BoxFuture<'static, ServiceResult>>;
 
 /// Handles a request and never fails. Memory hits complete immediately.
-pub(crate) fn handle<R: ReadPath>(
-    edge: &Arc<Edge<R>>,
+pub(crate) fn handle(
+    edge: &Arc<Edge>,
     request: Request<ClientUpload>,
     connection: &Arc<ClientConnection>,
 ) -> ResponseFuture {
@@ -56,8 +56,8 @@ pub(crate) fn handle<R: ReadPath>(
 
 /// Routes and answers a request. If its site's signing keys are outdated, reloads them and starts
 /// again, once.
-fn route_and_answer<R: ReadPath>(
-    edge: &Arc<Edge<R>>,
+fn route_and_answer(
+    edge: &Arc<Edge>,
     request: Request<ClientUpload>,
     connection: &Arc<ClientConnection>,
     mut finisher: ResponseFinisher,
@@ -83,7 +83,7 @@ fn route_and_answer<R: ReadPath>(
         drop((settled, signed));
         let (edge, connection) = (Arc::clone(edge), Arc::clone(connection));
         return Either::Right(Box::pin(async move {
-            edge.signing_keys.reload(&site, edge.read_path.origin().secrets_folder()).await;
+            edge.signing_keys.reload(&site, edge.fetcher.origin().secrets_folder()).await;
             route_and_answer(&edge, request, &connection, finisher, true).await
         }));
     }
@@ -106,8 +106,8 @@ fn route_and_answer<R: ReadPath>(
 }
 
 /// Counts a request against its client's limit and admits it, or returns the response that refuses it.
-fn admit_request<R>(
-    edge: &Edge<R>,
+fn admit_request(
+    edge: &Edge,
     request: &RequestParts<'_>,
     signed: &SignedForm<'_>,
 ) -> Option<Reply> {
@@ -137,8 +137,8 @@ struct ResponseFinisher {
 }
 
 impl ResponseFinisher {
-    fn new<R>(
-        edge: &Edge<R>,
+    fn new(
+        edge: &Edge,
         request: &Request<ClientUpload>,
         connection: &Arc<ClientConnection>,
     ) -> Self {
@@ -163,9 +163,9 @@ impl ResponseFinisher {
     }
 
     /// Finishes a response that needed no waiting.
-    fn finish_now<R>(
+    fn finish_now(
         mut self,
-        edge: &Edge<R>,
+        edge: &Edge,
         request: &Request<ClientUpload>,
         reply: Reply,
     ) -> ResponseFuture {
@@ -177,7 +177,7 @@ impl ResponseFinisher {
     }
 
     /// Counts, logs and sends a response.
-    fn finish<R>(mut self, edge: &Edge<R>, reply: Reply) -> ServiceResult {
+    fn finish(mut self, edge: &Edge, reply: Reply) -> ServiceResult {
         let Reply { mut response, tier, failed, stale, site, .. } = reply;
         let took = clock::since(self.start);
         let label = site.as_ref().map(|site| site.label());
@@ -221,8 +221,8 @@ impl ResponseFinisher {
 }
 
 /// Answers a request that has to wait. Only the body and the upgrade of `incoming` are used.
-async fn answer<R: ReadPath>(
-    edge: &Edge<R>,
+async fn answer(
+    edge: &Edge,
     mut incoming: Request<ClientUpload>,
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
@@ -233,7 +233,7 @@ async fn answer<R: ReadPath>(
         upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
     let reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
     let reply =
-        edge.buffers.buffer_response(request.site.buffer, &edge.read_path.origin().tasks, reply);
+        edge.buffers.buffer_response(request.site.buffer, &edge.fetcher.origin().tasks, reply);
     let mut reply = reply.filtered(Arc::clone(&request.site), request.front());
     if reply.response.status() == StatusCode::OK
         && let Some(location) = ollama::locate_blob(&request.target, &request.headers)
@@ -244,8 +244,8 @@ async fn answer<R: ReadPath>(
 }
 
 /// Dispatches the request to a purge, a tunnel, the cache or the origin.
-async fn dispatch<R: ReadPath>(
-    edge: &Edge<R>,
+async fn dispatch(
+    edge: &Edge,
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
     body: ClientUpload,
@@ -272,8 +272,8 @@ async fn dispatch<R: ReadPath>(
 }
 
 /// Serves `GET` and `HEAD` through the cache.
-async fn look_up<R: ReadPath>(
-    edge: &Edge<R>,
+async fn look_up(
+    edge: &Edge,
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
@@ -318,16 +318,16 @@ async fn look_up<R: ReadPath>(
     };
     let reply = notes.add_to(reply);
     if policy.client_has_fallback {
-        return stalled_bodies::watch(reply, &edge.read_path.origin().slow, site, key);
+        return stalled_bodies::watch(reply, &edge.fetcher.origin().slow, site, key);
     }
     reply
 }
 
 /// Reads a response. If the origin sends only the client's range of a body that a filter transforms,
 /// the whole body is read instead.
-async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Result<Fetched> {
+async fn read(edge: &Edge, request: FetchRequest) -> fetch::Result<Fetched> {
     let ranged = request.range.is_some().then(|| request.clone());
-    let fetched = edge.read_path.get(request).await?;
+    let fetched = edge.fetcher.get(request).await?;
     let (Some(mut whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
     if part.status != StatusCode::PARTIAL_CONTENT
         || !filters::transforms(&whole.site, 200, &part.headers)
@@ -338,5 +338,5 @@ async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Resu
     for name in [RANGE, IF_RANGE] {
         whole.conditions.remove(name);
     }
-    Box::pin(edge.read_path.get(whole)).await
+    Box::pin(edge.fetcher.get(whole)).await
 }

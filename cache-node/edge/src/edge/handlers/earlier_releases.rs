@@ -7,14 +7,14 @@ use shoal_http::caching::serve::wants_origin;
 use shoal_http::keys::key::legacy_key;
 use shoal_proto::ObjectKey;
 
+use crate::edge::Edge;
 use crate::edge::request::settled::RequestParts;
-use crate::edge::{Edge, ReadPath};
 use crate::fetch::FetchRequest;
 
 /// Returns the legacy key of the request's URL if this node has an object under that key but none
 /// under the current one.
-pub(crate) async fn find_legacy_key<R: ReadPath>(
-    edge: &Edge<R>,
+pub(crate) async fn find_legacy_key(
+    edge: &Edge,
     request: &RequestParts<'_>,
     fetch: &FetchRequest,
 ) -> Option<ObjectKey> {
@@ -27,6 +27,6 @@ pub(crate) async fn find_legacy_key<R: ReadPath>(
     let client = RequestDirectives { only_if_cached: true, ..fetch.client };
     let current = FetchRequest { client, interims: None, ..fetch.clone() };
     let legacy = FetchRequest { key, ..current.clone() };
-    let is_new = edge.read_path.get(current).await.is_err();
-    (is_new && edge.read_path.get(legacy).await.is_ok()).then_some(key)
+    let is_new = edge.fetcher.get(current).await.is_err();
+    (is_new && edge.fetcher.get(legacy).await.is_ok()).then_some(key)
 }

@@ -30,13 +30,13 @@ impl HealthCheck {
 }
 
 /// Whether `target` is the path of health checks, with or without a query.
-pub(crate) fn is_check<R>(edge: &Edge<R>, target: &str) -> bool {
+pub(crate) fn is_check(edge: &Edge, target: &str) -> bool {
     let path = target.split('?').next().unwrap_or_default();
     edge.health.as_ref().is_some_and(|health| path == health.path)
 }
 
 /// The answer, if the request is a health check.
-pub(crate) fn reply<R, B>(edge: &Edge<R>, request: &Request<B>) -> Option<Reply> {
+pub(crate) fn reply<B>(edge: &Edge, request: &Request<B>) -> Option<Reply> {
     let health = edge.health.as_ref().filter(|health| request.uri().path() == health.path)?;
     // RFC 9112 section 3.2 requires a 400, which is sent elsewhere.
     let unnamed = request.version() == Version::HTTP_11 && !request.headers().contains_key(HOST);

@@ -23,10 +23,10 @@ use shoal_http::upstream::ollama;
 use shoal_proto::ObjectHead;
 
 use crate::clock;
+use crate::edge::Edge;
 use crate::edge::request::settled::{CacheRequest, RequestParts};
 use crate::edge::response::filters;
 use crate::edge::response::respond::{self, Reply, SerializedHead};
-use crate::edge::{Edge, ReadPath};
 use crate::fetch::{FetchedObject, Hit, HitQuery};
 use crate::metrics::ResponseSource;
 
@@ -35,8 +35,8 @@ pub(crate) const CONDITIONS: [HeaderName; 5] =
     [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE];
 
 /// Returns the response if it needs no waiting; otherwise the cache request, if that was computed.
-pub(crate) fn reply<'a, R: ReadPath>(
-    edge: &Edge<R>,
+pub(crate) fn reply<'a>(
+    edge: &Edge,
     request: &'a RequestParts<'_>,
 ) -> Result<Reply, Option<CacheRequest<'a>>> {
     let RequestParts { site, method, headers, .. } = request;
@@ -58,8 +58,8 @@ fn wants_all(headers: &HeaderMap) -> bool {
 
 /// The response to a plain `GET` for the whole object, if it needs no waiting. Returns the head for
 /// HTTP/1.1, and the body.
-pub(crate) fn serialized_response<R: ReadPath>(
-    edge: &Edge<R>,
+pub(crate) fn serialized_response(
+    edge: &Edge,
     request: &RequestParts<'_>,
 ) -> Option<(SerializedHead, Bytes)> {
     // Settling may have turned another header into a range.
@@ -76,8 +76,8 @@ pub(crate) fn serialized_response<R: ReadPath>(
 /// Finds the response if it qualifies for a fast path: it needs no authorisation, the read path
 /// would serve it immediately, and it is identical for all clients. Otherwise returns the computed
 /// cache request, if any.
-fn find<'a, R: ReadPath>(
-    edge: &Edge<R>,
+fn find<'a>(
+    edge: &Edge,
     request: &'a RequestParts<'_>,
     now_ms: u64,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
@@ -99,9 +99,9 @@ fn find<'a, R: ReadPath>(
     };
     let query =
         HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };
-    let hit = edge.read_path.hit(&query);
+    let hit = edge.fetcher.hit(&query);
     let hit = match hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())) {
-        Some(hit) if site.compress.is_enabled() => edge.read_path.select_coding(site, headers, hit),
+        Some(hit) if site.compress.is_enabled() => edge.fetcher.select_coding(site, headers, hit),
         hit => hit,
     };
     hit.ok_or(Some(cached))

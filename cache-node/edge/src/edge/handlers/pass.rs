@@ -15,13 +15,13 @@ use shoal_http::message::preflight;
 use tokio::time::timeout;
 
 use super::uncached;
+use crate::edge::Edge;
 use crate::edge::request::admission::is_unsigned_preflight;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::request::settled::RequestParts;
 use crate::edge::response::body;
 use crate::edge::response::respond::{self, Reply};
 use crate::edge::transport::upload::ClientUpload;
-use crate::edge::{Edge, ReadPath};
 use crate::fetch::{BodyError, Fetched, OriginRequest, RequestBody};
 use crate::origin::{OriginError, OriginResult};
 
@@ -31,11 +31,7 @@ const GRPC_SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Forwards a request to the origin, bypassing the cache.
-pub(crate) async fn forward<R: ReadPath>(
-    edge: &Edge<R>,
-    request: &ClientRequest,
-    upload: ClientUpload,
-) -> Reply {
+pub(crate) async fn forward(edge: &Edge, request: &ClientRequest, upload: ClientUpload) -> Reply {
     let RequestParts { site, method, headers, .. } = &**request;
     let forwarded = match *method {
         _ if site.bypasses(headers) => "bypass",
@@ -80,11 +76,7 @@ pub(crate) async fn forward<R: ReadPath>(
     }
 }
 
-async fn send<R: ReadPath>(
-    edge: &Edge<R>,
-    request: &ClientRequest,
-    mut body: Option<RequestBody>,
-) -> OriginResult {
+async fn send(edge: &Edge, request: &ClientRequest, mut body: Option<RequestBody>) -> OriginResult {
     if let Some(upload) = body {
         let buffered =
             edge.buffers.buffer_upload(request.site.buffer, &request.headers, upload).await;
@@ -92,7 +84,7 @@ async fn send<R: ReadPath>(
     }
     let interims = request.interims.clone().filter(|_| !is_unsigned_preflight(request));
     let sent = OriginRequest { interims, ..request.for_origin(body) };
-    edge.read_path.origin().fetch(&request.site, sent, false).await
+    edge.fetcher.origin().fetch(&request.site, sent, false).await
 }
 
 /// Sets `is_too_large` once the declared or received length exceeds `bytes_max`, unless that is 0.
@@ -118,20 +110,16 @@ fn limit_upload(body: RequestBody, bytes_max: u64, is_too_large: &Arc<AtomicBool
 }
 
 /// Invalidates what an unsafe request has changed, before its client learns of the success.
-async fn invalidate<R: ReadPath>(
-    edge: &Edge<R>,
-    request: &ClientRequest,
-    status: StatusCode,
-    headers: &HeaderMap,
-) {
+async fn invalidate(edge: &Edge, request: &ClientRequest, status: StatusCode, headers: &HeaderMap) {
     let RequestParts { site, method, authority, target, .. } = &**request;
     let write = ClientWrite { method, client_authority: authority, target };
     // All at once, so that their waits do not add up.
     let mut invalidations = Vec::new();
     for target in invalidate::targets(site, write, status, headers) {
         let (keys, is_named) = (request.purged_keys(edge, &target), *target != *request.target);
-        invalidations
-            .extend(keys.into_iter().map(|key| edge.read_path.invalidate(site, key, is_named)));
+        invalidations.extend(
+            keys.into_iter().map(|key| edge.fetcher.invalidate_written(site, key, is_named)),
+        );
     }
     join_all(invalidations).await;
 }

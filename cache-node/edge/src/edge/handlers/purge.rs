@@ -23,11 +23,11 @@ use shoal_http::uri::target;
 use shoal_proto::RpcError;
 
 use crate::directory::Matcher;
+use crate::edge::Edge;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::request::route;
 use crate::edge::request::settled::RequestParts;
 use crate::edge::response::respond::Reply;
-use crate::edge::{Edge, ReadPath};
 use crate::fetch::PurgeResult;
 use crate::refusals::LoggedRefusals;
 
@@ -61,7 +61,7 @@ impl TokenPurges {
 pub(crate) type PurgeRefusals = LoggedRefusals<IpAddr, String>;
 
 /// Handles a request whose method is a purge at its site.
-pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest) -> Reply {
+pub(crate) async fn handle(edge: &Edge, request: &ClientRequest) -> Reply {
     let (site, name) = (&request.site, request.site.name());
     if !site.purge.is_enabled() {
         return match site.methods() {
@@ -98,8 +98,8 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
     }
 }
 
-fn list_targets<R>(
-    edge: &Edge<R>,
+fn list_targets(
+    edge: &Edge,
     request: &ClientRequest,
 ) -> Result<BTreeSet<PurgeTarget>, UnsupportedPurge> {
     let RequestParts { site, method, target, headers, .. } = &**request;
@@ -108,8 +108,8 @@ fn list_targets<R>(
     PurgeRequest { method, target, headers, tag_headers, is_own_host: &is_own_host }.list_targets()
 }
 
-async fn purge_all<R: ReadPath>(
-    edge: &Edge<R>,
+async fn purge_all(
+    edge: &Edge,
     request: &ClientRequest,
     targets: BTreeSet<PurgeTarget>,
     soft: bool,
@@ -139,8 +139,8 @@ async fn purge_all<R: ReadPath>(
     Reply::document(status, "application/json", format!("{body}\n"), "detail=purge")
 }
 
-async fn purge_and_record<R: ReadPath>(
-    edge: &Edge<R>,
+async fn purge_and_record(
+    edge: &Edge,
     request: &ClientRequest,
     target: PurgeTarget,
     soft: bool,
@@ -164,8 +164,8 @@ async fn purge_and_record<R: ReadPath>(
     purged
 }
 
-async fn purge_target<R: ReadPath>(
-    edge: &Edge<R>,
+async fn purge_target(
+    edge: &Edge,
     request: &ClientRequest,
     target: PurgeTarget,
     soft: bool,
@@ -174,7 +174,7 @@ async fn purge_target<R: ReadPath>(
     let matchers = match target {
         PurgeTarget::Url(url) => {
             let keys = request.purged_keys(edge, &url).into_iter();
-            let purges = keys.map(|key| edge.read_path.purge(site, key, soft));
+            let purges = keys.map(|key| edge.fetcher.purge(site, key, soft));
             return try_join_all(purges).await.map(PurgeResult::merge);
         }
         PurgeTarget::Prefix(path) => {
@@ -185,13 +185,13 @@ async fn purge_target<R: ReadPath>(
             vec![Matcher::Tag(name.to_owned(), label::tag_label(&edge.secret, name, &tag))]
         }
     };
-    let purges = matchers.into_iter().map(|matcher| edge.read_path.purge_matching(matcher, soft));
+    let purges = matchers.into_iter().map(|matcher| edge.fetcher.purge_matching(matcher, soft));
     try_join_all(purges).await.map(PurgeResult::merge)
 }
 
 /// Returns the caller's name for the log, if the caller may purge all the paths in `scopes`.
-fn authorized_caller<R>(
-    edge: &Edge<R>,
+fn authorized_caller(
+    edge: &Edge,
     request: &ClientRequest,
     scopes: &BTreeSet<&str>,
 ) -> Option<String> {

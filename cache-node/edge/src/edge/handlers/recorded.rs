@@ -18,8 +18,8 @@ use crate::metrics::ResponseSource::{Disk, Memory, Peer};
 use crate::usage::SavedBytes;
 
 /// Builds the response like [`respond::fetched`], and records the request.
-pub(crate) fn respond<R>(
-    edge: &Edge<R>,
+pub(crate) fn respond(
+    edge: &Edge,
     request: &ClientRequest,
     fetched: Fetched,
     why: ForwardReason,

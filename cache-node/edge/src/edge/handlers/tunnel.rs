@@ -22,10 +22,10 @@ use tokio::io::copy_bidirectional;
 use tokio_util::io::InspectReader;
 
 use crate::clock;
+use crate::edge::Edge;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::response::respond::{self, Reply};
 use crate::edge::transport::connection::InFlightRequest;
-use crate::edge::{Edge, ReadPath};
 use crate::fetch::{Duplex, Fetched, UpgradeOutcome};
 use crate::tasks::Tasks;
 
@@ -98,8 +98,8 @@ pub(crate) fn requested_protocol(request: &ClientRequest, body: &impl Body) -> O
 }
 
 /// Asks the origin to switch protocols and, if it does, upgrades the client's connection too.
-pub(crate) async fn open<R: ReadPath>(
-    edge: &Edge<R>,
+pub(crate) async fn open(
+    edge: &Edge,
     request: &ClientRequest,
     protocol: String,
     client: OnUpgrade,
@@ -112,7 +112,7 @@ pub(crate) async fn open<R: ReadPath>(
     let Some(permit) = edge.tunnels.try_acquire(&site.tunnels_name(), site.upgrade.max) else {
         return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "too many tunnels");
     };
-    let switching = edge.read_path.origin().switch(site, request.for_origin(None), &protocol);
+    let switching = edge.fetcher.origin().switch(site, request.for_origin(None), &protocol);
     let (headers, origin) = match switching.await {
         Ok(UpgradeOutcome::Upgraded { headers, stream }) => (headers, stream),
         Ok(UpgradeOutcome::Declined(response)) => {

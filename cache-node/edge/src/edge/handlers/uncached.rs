@@ -24,9 +24,9 @@ use shoal_proto::{Freshness, ObjectKey};
 use shoal_swarm::Sealer;
 
 use crate::clock;
+use crate::edge::Edge;
 use crate::edge::request::client_request::ClientRequest;
 use crate::edge::response::respond::Reply;
-use crate::edge::{Edge, ReadPath};
 use crate::fetch::{
     FetchError, FetchRequest, Fetched, FetchedObject, Lookup, OriginResponse, StaleReason,
 };
@@ -63,8 +63,8 @@ impl ResponseNotes {
 }
 
 /// Records the response to a request that does not use the cache.
-pub(crate) fn record_bypass<R>(
-    edge: &Edge<R>,
+pub(crate) fn record_bypass(
+    edge: &Edge,
     request: &ClientRequest,
     response: &OriginResponse,
 ) -> ResponseNotes {
@@ -74,8 +74,8 @@ pub(crate) fn record_bypass<R>(
 }
 
 /// Records the result of a lookup.
-pub(crate) fn record_lookup<R: ReadPath>(
-    edge: &Edge<R>,
+pub(crate) fn record_lookup(
+    edge: &Edge,
     request: &ClientRequest,
     key: ObjectKey,
     fetched: &Result<Fetched, FetchError>,
@@ -96,8 +96,8 @@ pub(crate) fn record_lookup<R: ReadPath>(
 }
 
 /// Explains the response that the node generates for this error.
-pub(crate) fn explain_error<R>(
-    edge: &Edge<R>,
+pub(crate) fn explain_error(
+    edge: &Edge,
     request: &ClientRequest,
     error: &dyn std::error::Error,
 ) -> ResponseNotes {
@@ -105,13 +105,9 @@ pub(crate) fn explain_error<R>(
     explain(edge, request, || CacheDecision::for_failure(summary, &error.to_string()))
 }
 
-fn record_object<R: ReadPath>(
-    edge: &Edge<R>,
-    request: &ClientRequest,
-    object: &FetchedObject,
-) -> ResponseNotes {
+fn record_object(edge: &Edge, request: &ClientRequest, object: &FetchedObject) -> ResponseNotes {
     let head = &object.head;
-    let has_lease = edge.read_path.has_session_lease();
+    let has_lease = edge.fetcher.has_session_lease();
     if has_lease && gives_hits(&head.freshness) && !wants_explanation(request) {
         return ResponseNotes::default();
     }
@@ -135,8 +131,8 @@ fn record_object<R: ReadPath>(
 
 /// Judges a passed response by the read path's own rule. For a `HEAD`, a range or a `304`, that
 /// shows what a plain `GET` would get.
-fn record_passed<R>(
-    edge: &Edge<R>,
+fn record_passed(
+    edge: &Edge,
     request: &ClientRequest,
     key: ObjectKey,
     response: &OriginResponse,
@@ -196,8 +192,8 @@ fn build_facts(status: StatusCode, headers: &HeaderMap, length: Option<u64>) -> 
     ResponseFacts { status, headers, length, times }
 }
 
-fn record_reason<R>(
-    edge: &Edge<R>,
+fn record_reason(
+    edge: &Edge,
     request: &ClientRequest,
     response: ResponseFacts<'_>,
     reason: UncachedReason,
@@ -211,8 +207,8 @@ fn record_reason<R>(
     })
 }
 
-fn explain_cacheable<R>(
-    edge: &Edge<R>,
+fn explain_cacheable(
+    edge: &Edge,
     request: &ClientRequest,
     response: ResponseFacts<'_>,
     fresh: &Freshness,
@@ -231,8 +227,8 @@ fn wants_explanation(request: &ClientRequest) -> bool {
         && !chain::is_from_child(&request.headers)
 }
 
-fn explain<R>(
-    edge: &Edge<R>,
+fn explain(
+    edge: &Edge,
     request: &ClientRequest,
     describe: impl FnOnce() -> CacheDecision,
 ) -> ResponseNotes {

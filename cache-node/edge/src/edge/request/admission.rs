@@ -29,8 +29,8 @@ pub(crate) enum Refusal {
 }
 
 /// Admits a request, or refuses it.
-pub(crate) fn admit<R>(
-    edge: &Edge<R>,
+pub(crate) fn admit(
+    edge: &Edge,
     request: &RequestParts<'_>,
     signed: &SignedForm<'_>,
 ) -> Result<(), Refusal> {

@@ -71,7 +71,7 @@ impl ClientRequest {
     }
 
     /// The keys that a purge of a URL of this site covers.
-    pub(crate) fn purged_keys<R>(&self, edge: &Edge<R>, target: &str) -> Vec<ObjectKey> {
+    pub(crate) fn purged_keys(&self, edge: &Edge, target: &str) -> Vec<ObjectKey> {
         let whole = edge.sites.with(|sites| sites.get(self.site.name()));
         let site = whole.map_or_else(|| Arc::clone(&self.site), |whole| whole.for_target(target));
         purged_keys(&edge.secret, &site, &self.authority, &site.key.target(target))

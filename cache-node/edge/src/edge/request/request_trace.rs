@@ -20,7 +20,7 @@ pub(crate) struct RequestTrace {
 
 impl RequestTrace {
     /// Creates only what a hit needs. `sent_id` is the client's own id for the request.
-    pub(crate) fn new<R>(edge: &Edge<R>, sent_id: Option<HeaderValue>) -> Self {
+    pub(crate) fn new(edge: &Edge, sent_id: Option<HeaderValue>) -> Self {
         let needs_id = trace::is_exported() || edge.access.is_some();
         Self { id: sent_id.or_else(|| needs_id.then(|| edge.ids.next())), span: None }
     }
@@ -34,9 +34,9 @@ impl RequestTrace {
     }
 
     /// Creates the id and the span if they are missing, and returns the trace.
-    pub(crate) fn ensure_span<R, B>(
+    pub(crate) fn ensure_span<B>(
         &mut self,
-        edge: &Edge<R>,
+        edge: &Edge,
         request: &Request<B>,
         secure: bool,
     ) -> Trace {

@@ -24,8 +24,8 @@ const TARGET_BYTES_MAX: usize = 8 * 1024;
 pub(crate) type RouteRejection = (StatusCode, &'static str);
 
 /// Finds the site's settings for a request, and the target under which it is cached.
-pub(super) fn route<'a, R>(
-    edge: &Edge<R>,
+pub(super) fn route<'a>(
+    edge: &Edge,
     authority: &str,
     target: Result<Cow<'a, str>, RouteRejection>,
     headers: &HeaderMap,
@@ -56,8 +56,8 @@ pub(super) fn route<'a, R>(
 }
 
 /// The path and query of a request that hyper has parsed.
-pub(super) fn read_target<'a, R, B>(
-    edge: &Edge<R>,
+pub(super) fn read_target<'a, B>(
+    edge: &Edge,
     request: &'a Request<B>,
 ) -> Result<Cow<'a, str>, RouteRejection> {
     match request.uri().path_and_query() {
@@ -71,13 +71,13 @@ pub(super) fn read_target<'a, R, B>(
 }
 
 /// Whether `authority` is a valid host of this site.
-pub(crate) fn is_host_of<R>(edge: &Edge<R>, site: &Site, authority: &str) -> bool {
+pub(crate) fn is_host_of(edge: &Edge, site: &Site, authority: &str) -> bool {
     is_host(authority)
         && edge.sites.with(|sites| sites.find(authority)).is_some_and(|it| it.name() == site.name())
 }
 
 /// Finds the site for a request's host, even if the request is refused.
-pub(crate) fn find_site<R, B>(edge: &Edge<R>, request: &Request<B>) -> Option<Arc<Site>> {
+pub(crate) fn find_site<B>(edge: &Edge, request: &Request<B>) -> Option<Arc<Site>> {
     let authority = authority(request).ok()?;
     edge.sites.with(|sites| sites.find(authority))
 }

@@ -38,8 +38,8 @@ pub(crate) struct ArrivedRequest<'a> {
 
 impl<'a> ArrivedRequest<'a> {
     /// Borrows a request that hyper has parsed, or rejects it.
-    pub(crate) fn from_hyper<R, B: Body>(
-        edge: &Edge<R>,
+    pub(crate) fn from_hyper<B: Body>(
+        edge: &Edge,
         request: &'a Request<B>,
         connection: &ClientConnection,
     ) -> Result<Self, RouteRejection> {
@@ -108,8 +108,8 @@ pub(crate) struct CacheRequest<'a> {
 
 impl<'a> SettledRequest<'a> {
     /// Routes a request and brings it into its final form, or rejects it.
-    pub(crate) fn new<R>(
-        edge: &Edge<R>,
+    pub(crate) fn new(
+        edge: &Edge,
         arrived: ArrivedRequest<'a>,
     ) -> Result<(Self, SignedForm<'a>), RouteRejection> {
         let ArrivedRequest { method, observed, target, headers: sent, has_body } = arrived;

@@ -226,8 +226,8 @@ pub(crate) struct PendingAccessEntry {
 
 impl PendingAccessEntry {
     /// Captures the logged fields of a request before it is validated; `None` without a log.
-    pub(crate) fn begin<R>(
-        edge: &Edge<R>,
+    pub(crate) fn begin(
+        edge: &Edge,
         start: Instant,
         request: &RequestHead<'_>,
         client: Option<IpAddr>,

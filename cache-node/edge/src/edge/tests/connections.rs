@@ -178,8 +178,8 @@ async fn every_response_has_a_line_in_the_access_log() {
     let lost = rig.edge.metrics.access_lines_lost.clone();
     let (log, lines) = AccessLog::open(&path, options, lost).await.unwrap();
     let (sites, metrics) = (rig.edge.sites.clone(), rig.edge.metrics.clone());
-    let (config, read_path) = (EdgeConfig::default(), rig.edge.read_path.clone());
-    let mut edge = crate::edge::Edge::new(config, sites, [7; 32], read_path, metrics);
+    let (config, fetcher) = (EdgeConfig::default(), rig.edge.fetcher.clone());
+    let mut edge = crate::edge::Edge::new(config, sites, [7; 32], fetcher, metrics);
     edge.access = Some(std::sync::Arc::new(log));
     let edge = std::sync::Arc::new(edge);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -15,7 +15,6 @@ use crate::edge::fast_path::PlainClient;
 use crate::edge::transport::proxy_protocol::ConnectionSource;
 use crate::edge::transport::stream::ParkedConnection;
 use crate::edge::{AccessAddresses, AccessFormat, AccessLog, Edge, EdgeConfig, serve};
-use crate::fetch::Fetcher;
 use crate::socket::Socket;
 
 /// Returns the path as the body, fresh for a minute. For `/large` the path is repeated, so that
@@ -74,7 +73,7 @@ async fn hits_are_the_same_however_their_requests_arrive() {
 }
 
 /// Sends a request to the fast path alone, and returns the response.
-async fn send_to_fast_path(edge: &Edge<Fetcher>, request: &str) -> RawResponse {
+async fn send_to_fast_path(edge: &Edge, request: &str) -> RawResponse {
     let (listener, address) = bind().await;
     let mut client = TcpStream::connect(address).await.unwrap();
     client.write_all(request.as_bytes()).await.unwrap();
@@ -100,12 +99,12 @@ async fn logged_hits_stay_on_the_fast_path_and_get_the_same_lines() {
     until(|| rig.cluster.count_stored() == 2).await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("access.log");
-    let Edge { sites, read_path, metrics, .. } = &*rig.edge;
+    let Edge { sites, fetcher, metrics, .. } = &*rig.edge;
     let options = (AccessFormat::Json, AccessAddresses::Truncated);
     let opened = AccessLog::open(&path, options, metrics.access_lines_lost.clone()).await;
     let (log, lines) = opened.unwrap();
     let config = EdgeConfig::default();
-    let mut edge = Edge::new(config, sites.clone(), [7; 32], read_path.clone(), metrics.clone());
+    let mut edge = Edge::new(config, sites.clone(), [7; 32], fetcher.clone(), metrics.clone());
     edge.access = Some(Arc::new(log));
     let (edge, (listener, address)) = (Arc::new(edge), bind().await);
     rig.tasks.spawn("edge", serve(listener, Arc::clone(&edge), rig.tasks.clone()));

@@ -34,7 +34,7 @@ pub(super) fn text(body: impl Into<Bytes>) -> TestBody {
 
 pub(super) struct EdgeRig {
     pub(super) address: SocketAddr,
-    pub(super) edge: Arc<Edge<Fetcher>>,
+    pub(super) edge: Arc<Edge>,
     pub(super) cluster: OneNodeCluster,
     pub(super) tasks: Tasks,
     pub(super) metrics: Metrics,
@@ -75,8 +75,8 @@ impl EdgeRig {
 
     /// Starts another edge on the same read path.
     pub(super) async fn add_edge(&self, config: EdgeConfig) -> SocketAddr {
-        let Edge { sites, read_path, metrics, .. } = &*self.edge;
-        let edge = Edge::new(config, sites.clone(), [7; 32], read_path.clone(), metrics.clone());
+        let Edge { sites, fetcher, metrics, .. } = &*self.edge;
+        let edge = Edge::new(config, sites.clone(), [7; 32], fetcher.clone(), metrics.clone());
         let (listener, address) = bind().await;
         self.tasks.spawn("edge", serve(listener, edge.into(), self.tasks.clone()));
         address
