@@ -278,7 +278,7 @@ impl FetcherState {
                         "the site may not store the response, so it cannot be pinned".to_owned()
                     );
                 }
-                let response = verify::verify_passed((site, policy), response);
+                let response = verify::verify_passed(site, policy, response);
                 let head = ObjectHead {
                     key: request.key,
                     site: site.name().to_owned(),

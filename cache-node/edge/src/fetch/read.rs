@@ -49,7 +49,7 @@ impl Fetcher {
         };
         Ok(match fetched {
             Fetched::Pass(response) if has_body => {
-                Fetched::Pass(verify::verify_passed((&site, &policy), response))
+                Fetched::Pass(verify::verify_passed(&site, &policy, response))
             }
             fetched => fetched,
         })

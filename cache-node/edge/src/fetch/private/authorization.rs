@@ -61,7 +61,8 @@ impl FetcherState {
     pub(crate) fn record_permission(
         &self,
         request: &FetchRequest,
-        (conditions, sent): (&HeaderMap, Instant),
+        conditions: &HeaderMap,
+        sent: Instant,
         response: &OriginResponse,
     ) -> Arc<Permission> {
         let (permission, once) =
@@ -83,12 +84,7 @@ impl FetcherState {
             if is_personal {
                 self.permissions.forget(&authorization.claim);
             } else {
-                self.permissions.grant(
-                    &authorization.claim,
-                    &permission,
-                    (sent, remembered),
-                    period,
-                );
+                self.permissions.grant(&authorization.claim, &permission, sent, remembered, period);
             }
             *grant = Some(HeldPermission {
                 permission: Arc::clone(&permission),
@@ -111,7 +107,7 @@ impl FetcherState {
         let Some(authorization) = &request.authorization else { return };
         match response.status {
             StatusCode::OK | StatusCode::PARTIAL_CONTENT if request.part().is_none() => {
-                self.record_permission(request, (&HeaderMap::new(), sent), response);
+                self.record_permission(request, &HeaderMap::new(), sent, response);
             }
             StatusCode::PRECONDITION_FAILED => {}
             status if ProbeResult::from_status(status) == ProbeResult::Refused => {
@@ -179,8 +175,9 @@ impl FetcherState {
         &self,
         request: &FetchRequest,
     ) -> Option<Arc<Permission>> {
-        let claim = (&self.find_earlier_claim(request)?, &*request.policy);
-        let earlier = self.permissions.find_own(claim, OUTAGE_PERIOD, clock::monotonic());
+        let claim = self.find_earlier_claim(request)?;
+        let earlier =
+            self.permissions.find_own(&claim, &request.policy, OUTAGE_PERIOD, clock::monotonic());
         earlier.filter(|earlier| earlier.covers_any(&request.policy))
     }
 
@@ -235,11 +232,8 @@ impl FetcherState {
                     return (ProbeOutcome::Unavailable, fits.then_some(answer.response));
                 }
                 ProbeResult::Allowed => {
-                    let permission = self.record_permission(
-                        request,
-                        (&probe.conditions, sent),
-                        &answer.response,
-                    );
+                    let permission =
+                        self.record_permission(request, &probe.conditions, sent, &answer.response);
                     let outcome = ProbeOutcome::Allowed(permission);
                     // The body may be stored, if the cluster turns out not to have it.
                     if fits && status.is_success() && probe.method == Method::GET {

@@ -38,7 +38,8 @@ impl Permissions {
     /// Finds a permission for the claim that is younger than `period`.
     pub(crate) fn find(
         &self,
-        (claim, policy): (&AccessClaim, &RequestPolicy),
+        claim: &AccessClaim,
+        policy: &RequestPolicy,
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
@@ -62,7 +63,8 @@ impl Permissions {
     /// Like [`Permissions::find`], but without what only an anonymous client has shown.
     pub(crate) fn find_own(
         &self,
-        (claim, policy): (&AccessClaim, &RequestPolicy),
+        claim: &AccessClaim,
+        policy: &RequestPolicy,
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
@@ -94,7 +96,8 @@ impl Permissions {
         &self,
         claim: &AccessClaim,
         permission: &Arc<Permission>,
-        (sent, period): (Instant, Duration),
+        sent: Instant,
+        period: Duration,
         kept: Duration,
     ) {
         self.documents.lock().remove(&claim.own);
@@ -176,20 +179,20 @@ mod tests {
     }
 
     fn has(permissions: &Permissions, claim: &AccessClaim, now: Instant) -> bool {
-        permissions.find((claim, &RequestPolicy::default()), MINUTE, now).is_some()
+        permissions.find(claim, &RequestPolicy::default(), MINUTE, now).is_some()
     }
 
     #[test]
     fn permissions_expire_and_are_revoked_by_a_refusal() {
         let (permissions, start) = (Permissions::default(), clock::monotonic());
         let tagged = permission("etag", "\"1\"");
-        permissions.grant(&claim(1, 1), &tagged, (start, MINUTE), MINUTE);
+        permissions.grant(&claim(1, 1), &tagged, start, MINUTE, MINUTE);
         assert!(has(&permissions, &claim(1, 1), start + MINUTE / 2));
         assert!(!has(&permissions, &claim(1, 1), start + MINUTE));
         assert!(!has(&permissions, &claim(2, 1), start), "another client");
         permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
         assert!(!has(&permissions, &claim(1, 1), start));
-        permissions.grant(&claim(0, 1), &tagged, (start, MINUTE), MINUTE);
+        permissions.grant(&claim(0, 1), &tagged, start, MINUTE, MINUTE);
         assert!(
             has(&permissions, &claim(2, 1), start),
             "an anonymous permission covers every client"
@@ -202,7 +205,8 @@ mod tests {
         permissions.grant(
             &claim(1, 1),
             &permission("link", &"a".repeat(HEADER_BYTES_MAX)),
-            (start, MINUTE),
+            start,
+            MINUTE,
             MINUTE,
         );
         assert!(!has(&permissions, &claim(1, 1), start), "too large");
@@ -214,20 +218,21 @@ mod tests {
             (Permissions::default(), clock::monotonic(), MINUTE * 1_440);
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
         for (client, url) in [(1, 1), (0, 1), (0, 5)] {
-            permissions.grant(&claim(client, url), &digest, (start, MINUTE), day);
+            permissions.grant(&claim(client, url), &digest, start, MINUTE, day);
         }
         let later = start + MINUTE * 60;
         for _ in 0..300 {
-            permissions.grant(&claim(3, 1), &digest, (later, MINUTE), day);
+            permissions.grant(&claim(3, 1), &digest, later, MINUTE, day);
         }
         let had = |client, url| {
-            let claim = (&claim(client, url), &RequestPolicy::default());
-            permissions.find_own(claim, day, later).is_some()
+            permissions
+                .find_own(&claim(client, url), &RequestPolicy::default(), day, later)
+                .is_some()
         };
         assert!(!has(&permissions, &claim(1, 1), later));
         assert_eq!([had(1, 1), had(1, 5), had(1, 6)], [true, true, false]);
         assert_eq!([had(2, 1), had(2, 5)], [false, false], "only a guest has read these");
-        permissions.grant(&claim(1, 5), &digest, (later, MINUTE), day);
+        permissions.grant(&claim(1, 5), &digest, later, MINUTE, day);
         permissions.revoke(&claim(1, 1), StatusCode::UNAUTHORIZED);
         assert!(!had(1, 5), "the password was refused");
     }
@@ -236,9 +241,9 @@ mod tests {
     fn expired_permissions_are_freed() {
         let (permissions, start) = (Permissions::default(), clock::monotonic());
         let (old, new) = (permission("etag", "\"1\""), permission("etag", "\"2\""));
-        permissions.grant(&claim(1, 1), &old, (start, MINUTE), MINUTE);
+        permissions.grant(&claim(1, 1), &old, start, MINUTE, MINUTE);
         for _ in 0..300 {
-            permissions.grant(&claim(2, 1), &new, (start + MINUTE, MINUTE), MINUTE);
+            permissions.grant(&claim(2, 1), &new, start + MINUTE, MINUTE, MINUTE);
         }
         assert_eq!(Arc::strong_count(&old), 1);
     }
@@ -247,18 +252,19 @@ mod tests {
     fn readers_of_a_scope_get_only_what_is_known_to_be_in_it() {
         let (permissions, now) = (Permissions::default(), clock::monotonic());
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
-        permissions.grant(&claim(1, 1), &digest, (now, MINUTE), MINUTE);
+        permissions.grant(&claim(1, 1), &digest, now, MINUTE, MINUTE);
         assert!(!has(&permissions, &claim(1, 5), now), "not known to be there");
-        permissions.grant(&claim(2, 5), &digest, (now, MINUTE), MINUTE);
+        permissions.grant(&claim(2, 5), &digest, now, MINUTE, MINUTE);
         assert!(has(&permissions, &claim(1, 5), now));
         permissions.grant(
             &claim(3, 1),
             &permission("content-type", "text/html"),
-            (now, MINUTE),
+            now,
+            MINUTE,
             MINUTE,
         );
         assert!(!has(&permissions, &claim(3, 5), now), "a login page opens no scope");
-        permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), (now, MINUTE), MINUTE);
+        permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), now, MINUTE, MINUTE);
         assert!(
             !has(&permissions, &claim(1, 7), now),
             "only a client without access to the scope has seen it"

@@ -136,7 +136,7 @@ impl Fetcher {
             classified = request.classify(response, classified.times, classified.position);
         }
         if is_slice || classified.response.status == StatusCode::NOT_MODIFIED {
-            self.inner.record_permission(request, (&conditions, sent), &classified.response);
+            self.inner.record_permission(request, &conditions, sent, &classified.response);
         }
         Ok(classified)
     }
@@ -239,7 +239,7 @@ impl Fetcher {
         }
         for _ in 0..OUTLINES_MAX {
             if let (Some(outline), Some((range, total))) = (known.take(), in_parts.clone())
-                && is_outline_of(request, outline.head(), (&classified.response.headers, total))
+                && is_outline_of(request, outline.head(), &classified.response.headers, total)
             {
                 let rest =
                     RemainingRange::new(&self.inner, request, parts::whole(outline.head()), range);
@@ -313,7 +313,8 @@ fn window(body: BodyStream, skip: u64, length: u64) -> BodyStream {
 fn is_outline_of(
     request: &FetchRequest,
     stored: &ObjectHead,
-    (headers, total): (&HeaderMap, u64),
+    headers: &HeaderMap,
+    total: u64,
 ) -> bool {
     parts::total(stored) == Some(total)
         && strong_tag(stored).as_ref() == headers.get(ETAG)

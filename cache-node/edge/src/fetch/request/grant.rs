@@ -50,7 +50,7 @@ impl Authorization {
             claim = claim.for_node();
         }
         let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
-        let remembered = inner.permissions.find((&claim, policy), period, arrived);
+        let remembered = inner.permissions.find(&claim, policy, period, arrived);
         let this =
             Self { claim, arrived, grant: Mutex::default(), probe_response: Mutex::default() };
         this.set_permission(remembered, PermissionBasis::Remembered);

@@ -180,7 +180,8 @@ impl FetcherState {
     /// lists. With `as_site`, the site's credentials replace the client's.
     async fn send(
         &self,
-        (method, as_site): (Method, bool),
+        method: Method,
+        as_site: bool,
         request: &FetchRequest,
         extra: HeaderMap,
     ) -> Result<OriginResponse> {
@@ -221,7 +222,7 @@ impl FetcherState {
         extra: HeaderMap,
     ) -> Result<OriginResponse> {
         let sent = clock::monotonic();
-        let response = self.send((method, false), request, extra).await?;
+        let response = self.send(method, false, request, extra).await?;
         self.update_permission(request, sent, &response);
         Ok(response)
     }
@@ -243,7 +244,7 @@ impl FetcherState {
         let response = match permission.filter(|_| request.fills_as_site()) {
             Some(shown) => {
                 shown.restrict(policy, &mut extra);
-                let mut response = self.send((Method::GET, true), request, extra.clone()).await?;
+                let mut response = self.send(Method::GET, true, request, extra.clone()).await?;
                 if !shown.covers_response(policy, response.head(), &extra) {
                     return Err(other_version());
                 }
@@ -252,7 +253,7 @@ impl FetcherState {
             }
             // A prefetch or a copy, whose response reaches no client without a permission.
             None if request.authorization.is_none() && request.fills_as_site() => {
-                let mut response = self.send((Method::GET, true), request, extra).await?;
+                let mut response = self.send(Method::GET, true, request, extra).await?;
                 rights::headers::keep_stored(site, &mut response.headers);
                 response
             }
@@ -270,8 +271,8 @@ impl FetcherState {
         if !request.site.origin_authorizes() || !follow::is_enabled(&request.site) {
             return Ok(None);
         }
-        let sender = (Method::GET, request.fills_as_site());
-        let response = self.send(sender, request, parts::range_header(&(0..1))).await?;
+        let first_byte = parts::range_header(&(0..1));
+        let response = self.send(Method::GET, request.fills_as_site(), request, first_byte).await?;
         Ok(response.locator(request))
     }
 

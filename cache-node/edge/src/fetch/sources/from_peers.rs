@@ -188,8 +188,7 @@ impl FlightJob {
         holders: &ObjectHolders,
     ) -> Option<(Manifest, Option<Bytes>)> {
         let zone = self.inner.gatherer.zone();
-        let me = (self.inner.gatherer.me, zone.as_str());
-        let order = order_for_manifest(&holders.nodes, me, self.key());
+        let order = order_for_manifest(&holders.nodes, self.inner.gatherer.me, &zone, self.key());
         self.fetch_first_manifest(order, holders).await
     }
 
@@ -306,7 +305,8 @@ impl FlightJob {
 /// manifest may predate a revalidation.
 fn order_for_manifest<'a>(
     holders: &'a [Member],
-    (me, zone): (NodeId, &str),
+    me: NodeId,
+    zone: &str,
     key: ObjectKey,
 ) -> Vec<&'a Member> {
     let mut seed = *key.as_bytes();
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn first_holder_varies_and_the_publisher_is_first_or_second() {
         let holders: Vec<_> = (1..=4).map(|id| holder(id, "")).collect();
-        let order_for = |me| order_for_manifest(&holders, (NodeId(me), ""), KEY);
+        let order_for = |me| order_for_manifest(&holders, NodeId(me), "", KEY);
         let firsts: BTreeSet<_> = (10..60).map(|me| order_for(me)[0].id).collect();
         assert_eq!(firsts.len(), holders.len());
         for me in 10..60 {
@@ -349,9 +349,9 @@ mod tests {
     fn holder_in_the_same_zone_comes_first() {
         let holders = [holder(1, "a"), holder(2, "a"), holder(3, "b")];
         for me in 10..30 {
-            let order = order_for_manifest(&holders, (NodeId(me), "b"), KEY);
+            let order = order_for_manifest(&holders, NodeId(me), "b", KEY);
             assert_eq!(order[0].id, NodeId(3));
         }
-        assert!(order_for_manifest(&[], (NodeId(1), "b"), KEY).is_empty());
+        assert!(order_for_manifest(&[], NodeId(1), "b", KEY).is_empty());
     }
 }

@@ -71,7 +71,8 @@ fn verified_after(
 
 /// Verifies the response to a `GET` that passes through.
 pub(crate) fn verify_passed(
-    (site, policy): (&Site, &RequestPolicy),
+    site: &Site,
+    policy: &RequestPolicy,
     response: OriginResponse,
 ) -> OriginResponse {
     let digests = expected_digests(policy, response.status.as_u16(), &response.headers);
