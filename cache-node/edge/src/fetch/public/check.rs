@@ -67,7 +67,7 @@ pub(super) enum Finding {
 
 /// Why a client's response may change who may read a pin.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum PinDoubt {
+pub(super) enum GuestCheckReason {
     /// A registry asks a client without a token for one. Its token server may be down.
     Challenge,
     /// The client did not get content, or what may be a login page.
@@ -141,13 +141,13 @@ impl PublicCheck {
     pub(super) fn spawn(
         self,
         finding: Option<Finding>,
-        doubt: Option<PinDoubt>,
+        check_reason: Option<GuestCheckReason>,
     ) -> Option<oneshot::Receiver<Option<GuestVerdict>>> {
         let finding = finding.filter(|finding| {
             let may_be_refusal = !matches!(finding, Finding::Content(_));
             self.keys.is_some_and(|keys| keys.applies_to_client || may_be_refusal)
         });
-        if finding.is_none() && doubt.is_none() {
+        if finding.is_none() && check_reason.is_none() {
             return None;
         }
         let inner = Arc::clone(&self.fetcher.inner);
@@ -155,7 +155,7 @@ impl PublicCheck {
         let (done, checked) = oneshot::channel();
         let check = async move {
             let is_content = matches!(finding, Some(Finding::Content(_)));
-            let _ = done.send(Box::pin(self.run(finding, doubt)).await);
+            let _ = done.send(Box::pin(self.run(finding, check_reason)).await);
             if is_content {
                 let _ = tokio::time::timeout(PROBE_MAX, Box::pin(self.record_by_digest())).await;
             }
@@ -175,7 +175,11 @@ impl PublicCheck {
         }
     }
 
-    async fn run(&self, finding: Option<Finding>, doubt: Option<PinDoubt>) -> Option<GuestVerdict> {
+    async fn run(
+        &self,
+        finding: Option<Finding>,
+        check_reason: Option<GuestCheckReason>,
+    ) -> Option<GuestVerdict> {
         let lock = self.fetcher.inner.checks.locks.lock_for(self.claim().own);
         let mut latest = lock.lock().await;
         let known = self.find_known().await;
@@ -185,7 +189,7 @@ impl PublicCheck {
             Some(finding) => self.apply_finding(finding, &known).await,
             None => false,
         };
-        if !doubts_records && !self.doubts_pins(doubt).await {
+        if !doubts_records && !self.should_check_pins(check_reason).await {
             return None;
         }
         if let Some((began, verdict)) = *latest
@@ -241,23 +245,25 @@ impl PublicCheck {
         }
     }
 
-    async fn doubts_pins(&self, doubt: Option<PinDoubt>) -> bool {
+    async fn should_check_pins(&self, check_reason: Option<GuestCheckReason>) -> bool {
         let inner = &self.fetcher.inner;
-        match doubt {
+        match check_reason {
             None => false,
-            Some(PinDoubt::Challenge) => true,
-            Some(PinDoubt::Refusal) if !self.request.site.origin_authorizes() => {
+            Some(GuestCheckReason::Challenge) => true,
+            Some(GuestCheckReason::Refusal) if !self.request.site.origin_authorizes() => {
                 inner.find_guest_access(&self.request) == GuestAccess::Allowed
             }
-            Some(PinDoubt::Refusal) => inner.find_guest_access(&self.request) != GuestAccess::Never,
-            Some(PinDoubt::Page) => {
+            Some(GuestCheckReason::Refusal) => {
+                inner.find_guest_access(&self.request) != GuestAccess::Never
+            }
+            Some(GuestCheckReason::Page) => {
                 inner.find_public_head(&self.request).await.is_some_and(|head| !head.is_html())
             }
-            Some(PinDoubt::Document) => {
+            Some(GuestCheckReason::Document) => {
                 let head = inner.find_public_head(&self.request).await;
                 head.is_some_and(|head| ContentVersion::is_named_in(&head))
             }
-            Some(PinDoubt::Reopened) => !self.was_refused_within(REOPEN_PAUSE),
+            Some(GuestCheckReason::Reopened) => !self.was_refused_within(REOPEN_PAUSE),
         }
     }
 

@@ -18,7 +18,7 @@ use shoal_http::rights::{PermissionBasis, ProbeResult};
 use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_http::uri::resource::ResourceKind;
 
-use super::check::{Finding, GuestVerdict, PinDoubt, PublicCheck};
+use super::check::{Finding, GuestCheckReason, GuestVerdict, PublicCheck};
 use super::recording::answers_from_record;
 use super::records::RequestArrival;
 use crate::directory::GuestAccess;
@@ -42,23 +42,25 @@ impl Fetcher {
     ) -> (Fetched, Option<OriginLapse>) {
         let keeps_records = outage_period_ms(&request.site).is_some();
         let finding = keeps_records.then(|| read_finding(request, &fetched)).flatten();
-        let (route, doubt) = self.find_doubted_route(request, &fetched, lapse).unzip();
+        let (route, check_reason) =
+            self.find_check_reasoned_route(request, &fetched, lapse).unzip();
         let pinned = self.follow_any_route(request, route).await;
-        let mut doubt = doubt.filter(|_| pinned.is_some());
+        let mut check_reason = check_reason.filter(|_| pinned.is_some());
         let is_challenge = pinned.as_ref().unwrap_or(request).policy.scope.is_some()
             && request.user().is_none()
             && matches!(&fetched, Fetched::Pass(it) if it.status == StatusCode::UNAUTHORIZED);
         if is_challenge {
-            doubt = doubt.and(Some(PinDoubt::Challenge));
+            check_reason = check_reason.and(Some(GuestCheckReason::Challenge));
         }
         let is_urgent = (pinned.is_some() && lapse.is_some())
             || finding.as_ref().is_some_and(|finding| affects_next_request(request, finding));
         // Pins may know the content by another URL than records, such as a branch's commit.
         let other = pinned.as_ref().filter(|pinned| pinned.target != request.target);
-        let of_other = other.and_then(|it| PublicCheck::new(self, it, arrival).spawn(None, doubt));
-        let doubt = doubt.filter(|_| other.is_none());
-        let of_own = (finding.is_some() || doubt.is_some())
-            .then(|| PublicCheck::new(self, request, arrival).spawn(finding, doubt));
+        let of_other =
+            other.and_then(|it| PublicCheck::new(self, it, arrival).spawn(None, check_reason));
+        let check_reason = check_reason.filter(|_| other.is_none());
+        let of_own = (finding.is_some() || check_reason.is_some())
+            .then(|| PublicCheck::new(self, request, arrival).spawn(finding, check_reason));
         let mut verdict = None;
         for checked in [of_own.flatten(), of_other].into_iter().flatten().filter(|_| is_urgent) {
             let checked = tokio::time::timeout(CHECK_WAIT, checked).await;
@@ -105,25 +107,29 @@ impl Fetcher {
     }
 
     /// How pins concern the request, if the response raises a doubt about them.
-    fn find_doubted_route(
+    fn find_check_reasoned_route(
         &self,
         request: &FetchRequest,
         fetched: &Fetched,
         lapse: Option<OriginLapse>,
-    ) -> Option<(PinnedRoute, PinDoubt)> {
+    ) -> Option<(PinnedRoute, GuestCheckReason)> {
         let route = self.inner.route_to_pin(request)?;
-        let doubt = match lapse {
+        let check_reason = match lapse {
             Some(OriginLapse::Missing) if !request.site.origin_authorizes() => None,
-            Some(lapse) => {
-                route.may_replace(&request.site, lapse, fetched).then_some(PinDoubt::Refusal)
-            }
-            None => self.find_doubt(request, fetched),
+            Some(lapse) => route
+                .may_replace(&request.site, lapse, fetched)
+                .then_some(GuestCheckReason::Refusal),
+            None => self.find_check_reason(request, fetched),
         }?;
-        Some((route, doubt))
+        Some((route, check_reason))
     }
 
     /// Why a response that is no lapse may still change who may read a pin.
-    fn find_doubt(&self, request: &FetchRequest, fetched: &Fetched) -> Option<PinDoubt> {
+    fn find_check_reason(
+        &self,
+        request: &FetchRequest,
+        fetched: &Fetched,
+    ) -> Option<GuestCheckReason> {
         let is_redirect = |it: StatusCode| it.is_redirection() && it != StatusCode::NOT_MODIFIED;
         let has_no_version = |it: &OriginResponse| {
             it.status.is_success() && !ContentVersion::is_named_in(&it.headers)
@@ -131,17 +137,17 @@ impl Fetcher {
         match fetched {
             _ if !request.site.origin_authorizes() => None,
             Fetched::Pass(it) if has_no_version(it) && it.headers.is_json() => {
-                Some(PinDoubt::Document)
+                Some(GuestCheckReason::Document)
             }
             // Both may be a login page, or lead to one.
             Fetched::Pass(it) if has_no_version(it) || is_redirect(it.status) => {
-                Some(PinDoubt::Refusal)
+                Some(GuestCheckReason::Refusal)
             }
-            Fetched::Pass(it) if it.headers.is_html() => Some(PinDoubt::Page),
-            Fetched::Object(it) if it.head.is_html() => Some(PinDoubt::Page),
+            Fetched::Pass(it) if it.headers.is_html() => Some(GuestCheckReason::Page),
+            Fetched::Object(it) if it.head.is_html() => Some(GuestCheckReason::Page),
             _ => (request.policy.scope.is_some()
                 && self.inner.find_guest_access(request) == GuestAccess::Withdrawn)
-                .then_some(PinDoubt::Reopened),
+                .then_some(GuestCheckReason::Reopened),
         }
     }
 

@@ -377,13 +377,13 @@ pub(crate) async fn store_parts(
 
 /// Cuts a response, whose body is the range `rest`, into parts; returns the same bytes for its client.
 async fn split_into_parts(rest: &RemainingRange, classified: ClassifiedResponse) -> BodyStream {
-    let at = Arc::new(watch::Sender::new(parts::covering(&rest.range).start));
-    let mut range_fill = RangeFill::new(rest.clone(), classified, at.subscribe());
+    let current_part = Arc::new(watch::Sender::new(parts::covering(&rest.range).start));
+    let mut range_fill = RangeFill::new(rest.clone(), classified, current_part.subscribe());
     let (before, after) = range_fill.take_borders();
     let complete = range_fill.complete();
     range_fill.start().await;
     let RemainingRange { inner, request, whole, .. } = rest.clone();
     let whole =
-        Assembly { fetcher: Fetcher { inner }, request, head: Arc::new(whole), current_part: at };
+        Assembly { fetcher: Fetcher { inner }, request, head: Arc::new(whole), current_part };
     Box::pin(before.chain(whole.stream(complete)).chain(after))
 }

@@ -134,11 +134,11 @@ impl FetchRequest {
         times: ExchangeTimes,
         position: u64,
     ) -> ClassifiedResponse {
-        let (storable, used) = match self.matches_locator(&response) {
+        let (storable, sharing) = match self.matches_locator(&response) {
             true => self.classify_sharing(&response, times),
             false => (Err(NotStorable::Refused), None),
         };
-        ClassifiedResponse { response, times, position, storable, sharing: used }
+        ClassifiedResponse { response, times, position, storable, sharing }
     }
 
     /// Whether a response may be stored, and whether the next requests for its key can share a response.
@@ -164,14 +164,14 @@ impl FetchRequest {
             }
             _ => storable,
         };
-        let used = match whole_storable {
+        let sharing = match whole_storable {
             // Another spelling of the URL, or another client, may still get a shareable response.
             Ok(()) | Err(NotStorable::Spelling | NotStorable::Refused) => Sharing::Shared,
             Err(NotStorable::TooLarge) => Sharing::Unshared,
             Err(NotStorable::GuestsOnly) => Sharing::GuestsOnly,
             Err(_) => self.user().map_or(Sharing::Unshared, Sharing::Personal),
         };
-        (storable, Some(used))
+        (storable, Some(sharing))
     }
 }
 
@@ -322,14 +322,14 @@ impl FetcherState {
         &self,
         request: &FetchRequest,
         status: StatusCode,
-        used: Option<Sharing>,
+        sharing: Option<Sharing>,
     ) {
-        let Some(used) = used.filter(|_| request.part().is_none()) else { return };
+        let Some(sharing) = sharing.filter(|_| request.part().is_none()) else { return };
         let for_one = matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
-        match used {
+        match sharing {
             Sharing::GuestsOnly => {}
             Sharing::Shared if !for_one => self.recent.lock().forget(&request.key),
-            used => self.recent.lock().record(clock::unix_ms(), request.key, used),
+            sharing => self.recent.lock().record(clock::unix_ms(), request.key, sharing),
         }
     }
 }

@@ -47,7 +47,7 @@ impl SharingHistory {
     pub(crate) fn record(&mut self, now_ms: u64, key: ObjectKey, sharing: Sharing) {
         // One user's response says nothing about others: an editor may be among many visitors with
         // cookies.
-        let used = match (sharing, self.get(now_ms, &key)) {
+        let sharing = match (sharing, self.get(now_ms, &key)) {
             (Sharing::Personal(user), Some(Sharing::Personal(other))) if other != user => {
                 Sharing::Personal(ALL_USERS)
             }
@@ -55,7 +55,7 @@ impl SharingHistory {
             _ => sharing,
         };
         self.0.sweep(|(_, until_ms)| now_ms < *until_ms);
-        self.0.insert(key, (used, now_ms + REMEMBERED_MS));
+        self.0.insert(key, (sharing, now_ms + REMEMBERED_MS));
     }
 
     /// Forgets a key once its response is stored.
@@ -82,7 +82,7 @@ impl SharingHistory {
 
     fn get(&self, now_ms: u64, key: &ObjectKey) -> Option<Sharing> {
         let known = self.0.get(key);
-        known.filter(|(_, until_ms)| now_ms < *until_ms).map(|(used, _)| *used)
+        known.filter(|(_, until_ms)| now_ms < *until_ms).map(|(sharing, _)| *sharing)
     }
 }
 

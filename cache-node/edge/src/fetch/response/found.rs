@@ -164,9 +164,8 @@ impl FoundObject {
                 // The client's cache directives do not apply to fetching chunks.
                 let client = RequestDirectives::default();
                 let request = FetchRequest { client, ..request.without_client() };
-                let backup = ChunkFetcher::new(inner.clone(), request, repairs_damage);
-                let body =
-                    BodySource::Stored(Arc::new(StoredBody { object, chunk_fetcher: backup }));
+                let chunk_fetcher = ChunkFetcher::new(inner.clone(), request, repairs_damage);
+                let body = BodySource::Stored(Arc::new(StoredBody { object, chunk_fetcher }));
                 FetchedObject { head, tier, lookup, body, parts: None, grown_range: None }
             }
             ObjectState::Growing(live) => {
