@@ -9,9 +9,9 @@
 //! chunks have flights of their own.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
+use shoal_base::backoff::Backoff;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::FetcherState;
@@ -27,10 +27,8 @@ use crate::trace;
 
 /// Maximum sources that a flight tries before this node fetches from the origin without a lease.
 const SOURCES_MAX: u32 = 12;
-/// Pause before a flight's second source; doubled before each further one.
-const PAUSE_MS: u64 = 20;
-/// Longest pause between two sources.
-const PAUSE_MS_MAX: u64 = 1_000;
+/// The pauses between a flight's sources.
+const SOURCE_BACKOFF: Backoff = Backoff::from_millis(20, 1_000);
 
 impl FetcherState {
     /// Fetches an object for the store, unless a flight for it is under way.
@@ -103,8 +101,7 @@ impl FlightJob {
         }
         for attempt in 0..SOURCES_MAX {
             if attempt > 0 {
-                let pause = (PAUSE_MS << (attempt - 1).min(10)).min(PAUSE_MS_MAX);
-                tokio::time::sleep(Duration::from_millis(pause)).await;
+                tokio::time::sleep(SOURCE_BACKOFF.pause_after(attempt - 1)).await;
             }
             if self.inner.tasks.is_stopped() {
                 return FlightEnd::failed(FetchError::Closed).into_step();

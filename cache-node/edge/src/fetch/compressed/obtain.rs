@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream;
 use parking_lot::Mutex;
+use shoal_base::backoff::Backoff;
 use shoal_http::caching::compression;
 use shoal_http::config::compress::Coding;
 use shoal_http::keys::label;
@@ -35,8 +36,8 @@ use crate::{clock, tasks};
 const PENDING_COPIES_MAX: usize = 64;
 /// Most queries of the key's home for one copy.
 const ROUNDS_MAX: u32 = 8;
-/// Pause while another node compresses; doubled in each round.
-const PAUSE: Duration = Duration::from_millis(25);
+/// The pauses between rounds while another node compresses.
+const ROUND_BACKOFF: Backoff = Backoff::from_millis(25, 3_200);
 /// How long a copy is not attempted again after a failure, such as a full disk.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
@@ -148,7 +149,7 @@ impl FetcherState {
                 failed_holders = std::mem::take(&mut job.known.failed);
             }
             if matches!(next, CopyRound::Wait) {
-                tokio::time::sleep(PAUSE * (1 << round)).await;
+                tokio::time::sleep(ROUND_BACKOFF.pause_after(round)).await;
             }
         }
         Err("no other node provided the copy, and this node got no lease for it".to_owned())
