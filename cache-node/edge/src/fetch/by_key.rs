@@ -1,8 +1,10 @@
 //! Reads the response for a key, and gives it the form that the client wants: compressed, or
 //! assembled from parts.
 
+use std::ops::Range;
+
 use super::Fetcher;
-use super::request::types::{ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Result};
+use super::request::types::{ATTEMPTS_MAX, BodyStream, Extent, FetchError, FetchRequest, Result};
 use super::response::fetched::Fetched;
 use super::response::found::LookupResult;
 use crate::origin::OriginError;
@@ -69,5 +71,18 @@ impl Fetcher {
             return Err(FetchError::NotCached);
         }
         self.pass_request(&request).await.map(Fetched::Pass)
+    }
+
+    /// Reads `range` of an object whose stored copy was damaged; `None` if the origin's response is
+    /// no longer stored.
+    pub(super) async fn read_for_repair(
+        &self,
+        mut request: FetchRequest,
+        range: Range<u64>,
+    ) -> Result<Option<BodyStream>> {
+        let found = self.find(&mut request, &mut (0..ATTEMPTS_MAX)).await?;
+        let LookupResult::Object(found) = found else { return Ok(None) };
+        // Damage in the new object is not repaired: a disk that damages data twice is broken.
+        Ok(Some(found.with_body(&self.inner, request, false).body(Some(range))))
     }
 }

@@ -20,7 +20,7 @@ use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::holders::{ObjectHolders, RemoteFill};
 use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use super::flights::state::StaleCopy;
-use super::request::origin_response::ClassifiedResponse;
+use super::request::classified::ClassifiedResponse;
 use super::request::types::{FetchError, FetchRequest, OriginResponse};
 use crate::directory::AcquireOutcome;
 use crate::trace;

@@ -17,12 +17,12 @@
 //! | `pinned` | the answers of pins |
 //! | `private` | sites whose origin authorises each client |
 //! | `by_key` | gives a key's response the form that its client wants |
-//! | `purges` | decides what may be served, what may enter the store, and what must leave it |
 //! | `compressed` | compressed copies of stored responses |
 //! | `ranges` | large objects that are fetched and stored in parts |
 //! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
+//! | `purges` | decides what may be served, what may enter the store, and what must leave it |
 //! | `flights` | one flight per key and node, and its state |
 //! | `response` | the result of a read, and its body |
 //! | `request` | a request to the read path, and its exchange with the origin |

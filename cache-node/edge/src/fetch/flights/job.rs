@@ -17,7 +17,7 @@ use super::state::{OriginState, PeerState};
 use crate::clock;
 use crate::directory::{AcquireHints, AcquireOutcome, FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse};
 use crate::fetch::response::found::FoundObject;
 use crate::metrics::ResponseSource;
@@ -43,6 +43,12 @@ pub(crate) enum FlightStep {
     NextSource,
     /// End the flight.
     End(Box<FlightEnd>),
+}
+
+impl FlightEnd {
+    pub(crate) fn into_step(self) -> FlightStep {
+        FlightStep::End(Box::new(self))
+    }
 }
 
 /// On whose behalf a flight fetches.

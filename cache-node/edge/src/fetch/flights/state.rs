@@ -8,7 +8,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::holders::SlowHolders;
 use crate::directory::GrantedLease;
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 
 /// The state of a flight's exchange with the origin.
 #[derive(Default)]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
 use shoal_http::config::access::OutagePolicy;
 use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord};
 use shoal_http::rights::{
@@ -20,8 +21,8 @@ use shoal_http::upstream::throttling::is_anonymous_read;
 
 use crate::clock;
 use crate::fetch::FetcherState;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
-use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
 
 const OUTAGE_PERIOD: Duration = Duration::from_secs(EARLIER_PERMISSION_S);
@@ -38,6 +39,25 @@ pub(crate) enum ProbeOutcome {
     /// The origin answered that it cannot decide now.
     Unavailable,
     Failed(FetchError),
+}
+
+impl Authorization {
+    /// Starts with the client's remembered permission, if there is one.
+    pub(crate) fn new(inner: &FetcherState, request: &FetchRequest) -> Self {
+        let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
+        let sent = (method, request.own_target(), headers);
+        let mut claim =
+            AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        if request.is_from_node {
+            claim = claim.for_node();
+        }
+        let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
+        let remembered = inner.permissions.find(&claim, policy, period, arrived);
+        let this =
+            Self { claim, arrived, grant: Mutex::default(), probe_response: Mutex::default() };
+        this.set_permission(remembered, PermissionBasis::Remembered);
+        this
+    }
 }
 
 impl FetchRequest {

@@ -24,7 +24,7 @@ use super::range_fill::{PartSource, RangeFill};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{

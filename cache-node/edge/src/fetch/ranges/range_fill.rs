@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, watch};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
 use crate::fetch::flights::job::FlightJob;
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{
     BodyError, BodyPiece, BodyStream, FetchRequest, OriginResponse, Trailers,

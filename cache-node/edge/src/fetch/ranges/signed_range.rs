@@ -33,7 +33,7 @@ use crate::clock;
 use crate::fetch::Fetcher;
 use crate::fetch::flights::flight::{FlightOutcome, wait_for_outcome};
 use crate::fetch::flights::job::FlightJob;
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{
     BodyError, BodyStream, FetchError, FetchRequest, Lookup, OriginResponse, Result,

@@ -1,16 +1,13 @@
 //! The permission that a request holds while it is served. `private/authorization.rs` obtains it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use shoal_http::rights::{AccessClaim, Permission, PermissionBasis};
 use shoal_proto::Header;
 
-use super::origin_response::ClassifiedResponse;
-use super::types::FetchRequest;
-use crate::clock;
-use crate::fetch::FetcherState;
+use super::classified::ClassifiedResponse;
 
 /// A permission, as one request holds it.
 #[derive(Clone)]
@@ -40,23 +37,6 @@ impl std::fmt::Debug for Authorization {
 }
 
 impl Authorization {
-    /// Starts with the client's remembered permission, if there is one.
-    pub(crate) fn new(inner: &FetcherState, request: &FetchRequest) -> Self {
-        let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
-        let sent = (method, request.own_target(), headers);
-        let mut claim =
-            AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
-        if request.is_from_node {
-            claim = claim.for_node();
-        }
-        let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
-        let remembered = inner.permissions.find(&claim, policy, period, arrived);
-        let this =
-            Self { claim, arrived, grant: Mutex::default(), probe_response: Mutex::default() };
-        this.set_permission(remembered, PermissionBasis::Remembered);
-        this
-    }
-
     /// Replaces the latest permission.
     pub(crate) fn set_permission(
         &self,

@@ -8,8 +8,6 @@ use std::fmt;
 
 use parking_lot::Mutex;
 
-use super::types::{FetchError, FetchRequest, Result};
-
 /// What has happened at a [`MissGate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MissCharge {
@@ -39,23 +37,17 @@ impl MissGate {
         Self { charge: Mutex::new(MissCharge::Unused), pay: Box::new(pay) }
     }
 
+    /// Charges the request at its first miss, and returns whether it may proceed.
+    pub(super) fn try_pass(&self) -> bool {
+        let mut charge = self.charge.lock();
+        if *charge == MissCharge::Unused {
+            *charge = (self.pay)();
+        }
+        *charge != MissCharge::Refused
+    }
+
     /// Opens the gate for the response's body, and returns what has happened so far.
     pub(crate) fn open(&self) -> MissCharge {
         std::mem::replace(&mut *self.charge.lock(), MissCharge::Free)
-    }
-}
-
-impl FetchRequest {
-    /// Call this before the request causes work for peers or the origin.
-    ///
-    /// # Errors
-    /// [`FetchError::NotCached`] if the client has exceeded its limit for misses.
-    pub(crate) fn charge_miss(&self) -> Result<()> {
-        let Some(gate) = &self.miss_gate else { return Ok(()) };
-        let mut charge = gate.charge.lock();
-        if *charge == MissCharge::Unused {
-            *charge = (gate.pay)();
-        }
-        if *charge == MissCharge::Refused { Err(FetchError::NotCached) } else { Ok(()) }
     }
 }

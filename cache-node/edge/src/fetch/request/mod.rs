@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `types` | the request, the result of its lookup, and errors |
+//! | `classified` | an origin response, and whether it may be stored and shared |
 //! | `credentials` | the client's credentials, and the request without them |
 //! | `grant` | the permission that the request holds |
 //! | `guest` | the one probe that shows what a guest gets |
@@ -12,6 +13,7 @@
 //! | `remaining_range` | requests the rest of an interrupted body |
 //! | `sharing_history` | the keys whose responses could not be shared recently |
 
+pub(super) mod classified;
 pub(super) mod credentials;
 pub(super) mod grant;
 pub(super) mod guest;

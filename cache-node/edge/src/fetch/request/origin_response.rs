@@ -19,6 +19,7 @@ use shoal_http::rewrite::follow;
 use shoal_http::rights::{self, ContentLocator};
 use shoal_proto::ObjectHead;
 
+use super::classified::{ClassifiedResponse, Storable};
 use super::sharing_history::Sharing;
 use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
@@ -37,22 +38,6 @@ impl OriginResponse {
     }
 }
 
-/// Whether a response may be stored, or the first reason not to.
-type Storable = Result<(), NotStorable>;
-
-/// An origin response with its timing and classification.
-pub(crate) struct ClassifiedResponse {
-    pub(crate) response: OriginResponse,
-    pub(crate) times: ExchangeTimes,
-    /// The last fence position known before the origin request was sent.
-    pub(crate) position: u64,
-    /// Whether it may be stored as it is.
-    pub(crate) storable: Storable,
-    /// Whether the next requests for its key can share a response; `None` if this response does not
-    /// reveal that.
-    pub(crate) sharing: Option<Sharing>,
-}
-
 impl ClassifiedResponse {
     /// The headers of the whole object, of which the response is a part, if that object may be stored.
     pub(crate) fn headers_of_whole(
@@ -64,16 +49,6 @@ impl ClassifiedResponse {
         let whole = self.facts(StatusCode::OK, &headers, length);
         (request.matches_locator(&self.response) && request.may_store(whole).is_ok())
             .then_some(headers)
-    }
-
-    /// The facts of an object that the response completes or confirms.
-    pub(crate) fn facts<'a>(
-        &self,
-        status: StatusCode,
-        headers: &'a HeaderMap,
-        length: Option<u64>,
-    ) -> ResponseFacts<'a> {
-        ResponseFacts { status, headers, length, times: self.times }
     }
 }
 
@@ -172,6 +147,24 @@ impl FetchRequest {
             Err(_) => self.user().map_or(Sharing::Unshared, Sharing::Personal),
         };
         (storable, Some(sharing))
+    }
+
+    /// Whether no other client could get this response, and it may depend on the URL. A failing
+    /// origin is not sent a second request.
+    pub(crate) fn is_for_one_client(&self, response: &OriginResponse) -> bool {
+        let now_ms = clock::unix_ms();
+        let times = ExchangeTimes { request_ms: now_ms, response_ms: now_ms };
+        let is_about_conditions = matches!(
+            response.status,
+            StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE
+        );
+        match self.classify_sharing(response, times) {
+            (storable, Some(Sharing::Shared)) => storable == Err(NotStorable::Spelling),
+            (_, Some(Sharing::Unshared | Sharing::Personal(_) | Sharing::GuestsOnly)) => true,
+            (storable, None) => {
+                storable.is_err() && !is_transient(response.status) && !is_about_conditions
+            }
+        }
     }
 }
 

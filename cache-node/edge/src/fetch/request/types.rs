@@ -145,6 +145,15 @@ impl FetchRequest {
         Self { conditions: HeaderMap::new(), interims: None, own_url: None, ..self }
     }
 
+    /// Call this before the request causes work for peers or the origin.
+    ///
+    /// # Errors
+    /// [`FetchError::NotCached`] if the client has exceeded its limit for misses.
+    pub(crate) fn charge_miss(&self) -> Result<()> {
+        let Some(gate) = &self.miss_gate else { return Ok(()) };
+        if gate.try_pass() { Ok(()) } else { Err(FetchError::NotCached) }
+    }
+
     /// The target of requests with the client's own credentials.
     pub(crate) fn own_target(&self) -> &str {
         self.client_target.as_deref().unwrap_or(&self.target)

@@ -20,10 +20,9 @@ use shoal_http::message::resume::Continuation;
 use shoal_proto::{ChunkHash, ObjectId, ObjectKey, RpcError};
 use shoal_swarm::ChunkTarget;
 
-use super::found::LookupResult;
 use crate::directory::{ChunkHolder, HoldingChange};
 use crate::fetch::request::remaining_range::RemainingRange;
-use crate::fetch::request::types::{ATTEMPTS_MAX, BodyError, BodyPiece, Extent, FetchRequest};
+use crate::fetch::request::types::{BodyError, BodyPiece, Extent, FetchRequest};
 use crate::fetch::{Fetcher, FetcherState};
 use crate::store::{StoreError, StoredObject};
 
@@ -94,12 +93,8 @@ impl ChunkFetcher {
             request.extent = Extent::Whole;
         }
         let fetcher = Fetcher { inner: self.inner.clone() };
-        let found = fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await;
-        let LookupResult::Object(found) = found.map_err(BodyError::new)? else {
-            return Err(other_version());
-        };
-        // Damage in the new object is not repaired: a disk that damages data twice is broken.
-        let mut body = found.with_body(&self.inner, request, false).body(Some(range));
+        let body = fetcher.read_for_repair(request, range).await.map_err(BodyError::new)?;
+        let mut body = body.ok_or_else(other_version)?;
         let mut chunk = BytesMut::with_capacity(length);
         while chunk.len() <= length
             && let Some(piece) = body.next().await

@@ -19,7 +19,7 @@ use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, StaleReason};
 use crate::fetch::response::found::FoundObject;
 use crate::origin::OriginError;

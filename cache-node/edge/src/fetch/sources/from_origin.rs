@@ -22,7 +22,7 @@ use crate::directory::{FenceVerdict, GrantedLease};
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{BodyStream, FetchError, OriginResponse};
 use crate::metrics::ResponseSource;

@@ -25,7 +25,7 @@ use shoal_proto::wire::v1::follow_failed::Reason;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{FetchError, OriginResponse};
 use crate::origin::OriginError;

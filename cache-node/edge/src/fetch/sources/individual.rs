@@ -20,7 +20,7 @@ use shoal_proto::{Header, ObjectHead};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::flight::{Flight, FlightOutcome};
 use crate::fetch::flights::job::FlightJob;
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::fetch::response::found::{FoundObject, LookupResult};
 

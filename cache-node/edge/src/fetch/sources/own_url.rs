@@ -9,15 +9,56 @@
 //! Invariant: a response to the client's own URL is never stored and never grants a permission, so
 //! ignored parameters cannot change what other clients receive.
 
+use std::sync::Arc;
+
 use http::Method;
+use http::header::ACCEPT;
 
 use crate::fetch::flights::job::FlightJob;
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::own_url::OwnUrl;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::fetch::{Fetched, Fetcher};
 use crate::origin::OriginError;
+
+/// The length of a path segment that can hold a token: 64 bits in base64.
+const TOKEN_CHARS_MIN: usize = 11;
+
+impl FetchRequest {
+    /// Whether a browser loads a page whose URL has room for a token that nobody can guess. The first
+    /// request for such a link must be the client's own.
+    pub(crate) fn may_work_once(&self) -> bool {
+        let (accept, target) = (self.headers.get(ACCEPT), self.own_target());
+        accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
+            && (target.contains(|it: char| it == '?' || it.is_ascii_uppercase())
+                || target.split('/').any(|segment| segment.len() >= TOKEN_CHARS_MIN))
+    }
+
+    /// Records the client's path and query, if the site's `key` has changed them.
+    pub(crate) fn set_own_url(&mut self, target: &str) {
+        // A signed request is always sent as it is. The site's secret must not be used with
+        // parameters that the site removes.
+        if !self.site.key.changes_query()
+            || target == self.own_target()
+            || self.uses_open_secret(&self.target)
+            || self.uses_open_secret(target)
+        {
+            return;
+        }
+        self.own_url = Some(Arc::new(OwnUrl::new(target, self.may_work_once())));
+    }
+
+    /// The client's own URL, if it may be requested now. While an origin authorises the client, its
+    /// responses update a permission, which is for the key's URL.
+    pub(crate) fn usable_own_url(&self) -> Option<&Arc<OwnUrl>> {
+        self.own_url.as_ref().filter(|_| self.authorization.is_none() && self.part().is_none())
+    }
+
+    fn with_own_url(&self, own: &OwnUrl) -> Self {
+        Self { client_target: Some(own.target.clone()), ..self.clone() }
+    }
+}
 
 impl Fetcher {
     /// Replaces a response for one client that was fetched with the key's URL.

@@ -23,7 +23,7 @@ use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, Lookup, Result, StaleReason};
 use crate::fetch::response::found::FoundObject;
 use crate::store::StoredObject;

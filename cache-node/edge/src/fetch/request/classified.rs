@@ -1,0 +1,36 @@
+//! An origin response with the decisions that `origin_response.rs` made on its arrival.
+
+use http::{HeaderMap, StatusCode};
+use shoal_http::caching::freshness::ExchangeTimes;
+use shoal_http::caching::storable::{NotStorable, ResponseFacts};
+
+use super::sharing_history::Sharing;
+use crate::origin::OriginResponse;
+
+/// Whether a response may be stored, or the first reason not to.
+pub(super) type Storable = Result<(), NotStorable>;
+
+/// An origin response with its timing and classification.
+pub(crate) struct ClassifiedResponse {
+    pub(crate) response: OriginResponse,
+    pub(crate) times: ExchangeTimes,
+    /// The last fence position known before the origin request was sent.
+    pub(crate) position: u64,
+    /// Whether it may be stored as it is.
+    pub(crate) storable: Storable,
+    /// Whether the next requests for its key can share a response; `None` if this response does not
+    /// reveal that.
+    pub(crate) sharing: Option<Sharing>,
+}
+
+impl ClassifiedResponse {
+    /// The facts of an object that the response completes or confirms.
+    pub(crate) fn facts<'a>(
+        &self,
+        status: StatusCode,
+        headers: &'a HeaderMap,
+        length: Option<u64>,
+    ) -> ResponseFacts<'a> {
+        ResponseFacts { status, headers, length, times: self.times }
+    }
+}
