@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use shoal_proto::ObjectKey;
 
+use super::heap::on_heap;
 use super::{Fetcher, FetcherState};
 use crate::clock;
 use crate::membership::Member;
@@ -64,7 +65,7 @@ impl Fetcher {
                 futures::stream::iter(reports).buffer_unordered(OWNERS_AT_ONCE).concat().await;
             pause = (clock::since(begun) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
             let settle = |key| async move {
-                if !is_new_view || Box::pin(inner.return_to_owner(key)).await.is_none() {
+                if !is_new_view || on_heap(|| inner.return_to_owner(key)).await.is_none() {
                     inner.store.forget_borrowed(&key);
                 }
             };

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::Fetcher;
+use super::heap::on_heap;
 use super::request::types::{ATTEMPTS_MAX, BodyStream, Extent, FetchError, FetchRequest, Result};
 use super::response::fetched::Fetched;
 use super::response::found::LookupResult;
@@ -14,7 +15,7 @@ impl Fetcher {
     /// the URL's key holds another variant.
     pub(crate) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
         let (url, compresses) = (request.key, request.site.compress.is_enabled());
-        if compresses && let Some(copy) = Box::pin(self.find_named_copy(&request)).await {
+        if compresses && let Some(copy) = on_heap(|| self.find_named_copy(&request)).await {
             return Ok(copy);
         }
         let mut attempts = 0..ATTEMPTS_MAX;
@@ -23,7 +24,8 @@ impl Fetcher {
                 LookupResult::Object(found) => found,
                 LookupResult::Origin(response) => return Ok(Fetched::Pass(response)),
             };
-            if compresses && let Some(copy) = Box::pin(self.find_compressed(&found, &request)).await
+            if compresses
+                && let Some(copy) = on_heap(|| self.find_compressed(&found, &request)).await
             {
                 return Ok(copy);
             }
@@ -70,7 +72,7 @@ impl Fetcher {
         if request.fallback.is_some() {
             return Err(FetchError::NotCached);
         }
-        self.pass_request(&request).await.map(Fetched::Pass)
+        on_heap(|| self.pass_request(&request)).await.map(Fetched::Pass)
     }
 
     /// Reads `range` of an object whose stored copy was damaged; `None` if the origin's response is

@@ -20,6 +20,7 @@ use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::holders::{ObjectHolders, RemoteFill};
 use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use super::flights::state::StaleCopy;
+use super::heap::on_heap;
 use super::request::classified::ClassifiedResponse;
 use super::request::types::{FetchError, FetchRequest, OriginResponse};
 use crate::directory::AcquireOutcome;
@@ -65,7 +66,7 @@ impl FlightJob {
     fn spawn_fill(mut self) {
         let tasks = self.inner.tasks.clone();
         let fill = async move {
-            let last = self.fill(None).await;
+            let last = on_heap(|| self.fill(None)).await;
             self.finish(last).await;
         };
         tasks.spawn("flight", trace::carried(fill));
@@ -90,12 +91,12 @@ impl FlightJob {
             return FlightEnd::found(found).into_step();
         }
         // Boxed, because most flights end above, and this future is large.
-        Box::pin(self.try_indexed_sources()).await
+        on_heap(|| self.try_indexed_sources()).await
     }
 
     async fn try_indexed_sources(&mut self) -> FlightStep {
         if self.peers.stale_copy == StaleCopy::Wanted
-            && let end @ FlightStep::End(_) = Box::pin(self.take_stale_copy()).await
+            && let end @ FlightStep::End(_) = on_heap(|| self.take_stale_copy()).await
         {
             return end;
         }
@@ -127,12 +128,12 @@ impl FlightJob {
         let mut step = first;
         loop {
             step = match step {
-                FlightStep::Locate => self.locate().await,
-                FlightStep::Copy(copy) => self.take_copy(*copy).await,
-                FlightStep::Pull(holders) => self.pull(holders).await,
-                FlightStep::Follow(filler) => self.follow(filler).await,
-                FlightStep::Fill(lease) => self.fill(lease).await,
-                FlightStep::FetchRest(live) => self.fetch_rest(&live).await,
+                FlightStep::Locate => on_heap(|| self.locate()).await,
+                FlightStep::Copy(copy) => on_heap(|| self.take_copy(*copy)).await,
+                FlightStep::Pull(holders) => on_heap(|| self.pull(holders)).await,
+                FlightStep::Follow(filler) => on_heap(|| self.follow(filler)).await,
+                FlightStep::Fill(lease) => on_heap(|| self.fill(lease)).await,
+                FlightStep::FetchRest(live) => on_heap(|| self.fetch_rest(&live)).await,
                 FlightStep::NextSource => return None,
                 FlightStep::End(_) => return Some(step),
             };
@@ -169,7 +170,7 @@ impl FlightJob {
             if let Ok(AcquireOutcome::Fill(lease)) = acquired
                 && self.live.is_none()
                 && self.inner.store.locate(&self.key()).is_some()
-                && let Some(found) = Box::pin(self.find_arrived_object()).await
+                && let Some(found) = on_heap(|| self.find_arrived_object()).await
             {
                 directory.release(self.key(), Some(lease), 0).await;
                 return FlightEnd::found(found).into_step();
@@ -183,7 +184,7 @@ impl FlightJob {
             }
             self.tierless = true;
         }
-        if let Some(step) = self.validate_local().await {
+        if let Some(step) = on_heap(|| self.validate_local()).await {
             return step;
         }
         match directory.acquire_tierless(self.key(), &site, &self.known).await {

@@ -17,6 +17,7 @@ use super::Fetcher;
 use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::job::FlightJob;
 use super::flights::state::StaleCopy;
+use super::heap::on_heap;
 use super::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
 use super::response::found::{FoundObject, LookupResult};
 use super::sources::from_store::LocalLookup;
@@ -136,11 +137,11 @@ impl Fetcher {
                     }
                 }
                 ReadState::Validate(known) => {
-                    ReadState::Answered(self.fetch_individually(request, known).await?)
+                    ReadState::Answered(on_heap(|| self.fetch_individually(request, known)).await?)
                 }
-                ReadState::Pass => {
-                    ReadState::Answered(LookupResult::Origin(self.pass_request(request).await?))
-                }
+                ReadState::Pass => ReadState::Answered(LookupResult::Origin(
+                    on_heap(|| self.pass_request(request)).await?,
+                )),
                 ReadState::Answered(answer) => return Ok(answer),
             };
         }
@@ -154,8 +155,9 @@ impl Fetcher {
         if request.method == Method::HEAD
             && !flights.has(&request.key)
             && self.inner.store.get(&request.key).await.is_none()
-            && !(trusts_tier_reply && Box::pin(self.inner.relay(request.key)).await.is_some())
-            && !(seeks_stale && self.inner.find_holders(&request.site, request.key).await.is_some())
+            && !(trusts_tier_reply && on_heap(|| self.inner.relay(request.key)).await.is_some())
+            && !(seeks_stale
+                && on_heap(|| self.inner.find_holders(&request.site, request.key)).await.is_some())
         {
             return Ok(ReadState::Pass);
         }

@@ -26,6 +26,7 @@
 //! | `flights` | one flight per key and node, and its state |
 //! | `response` | the result of a read, and its body |
 //! | `request` | a request to the read path, and its exchange with the origin |
+//! | `heap` | keeps large futures off the stack |
 //!
 //! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
 //! home.
@@ -35,6 +36,7 @@ mod by_key;
 mod compressed;
 mod flight_steps;
 mod flights;
+mod heap;
 mod lookup;
 mod named;
 mod outage;

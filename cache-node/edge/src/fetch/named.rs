@@ -21,6 +21,7 @@ use shoal_http::names::{self, CallerLogin};
 use shoal_http::uri::resource::ResourceKind;
 use shoal_http::{rights, upstream};
 
+use super::heap::on_heap;
 use super::request::types::{FetchError, FetchRequest, OriginRequest, Result};
 use super::{Fetched, Fetcher};
 use crate::origin::CallerError;
@@ -100,11 +101,11 @@ impl Fetcher {
         let is_listing = request.policy.resource == ResourceKind::Listing
             || (as_site && names::is_hub_document(&request.site, &request.target));
         let fetched = if is_listing || request.site.bypass {
-            Box::pin(self.pass_named(&request, as_site)).await
+            on_heap(|| self.pass_named(&request, as_site)).await
         } else if as_site {
-            Box::pin(self.read_unchecked(&request)).await
+            on_heap(|| self.read_unchecked(&request)).await
         } else {
-            Box::pin(self.get(request.clone())).await
+            on_heap(|| self.get(request.clone())).await
         };
         Ok((request, fetched?))
     }
@@ -131,7 +132,7 @@ impl Fetcher {
         let mut headers = std::mem::take(&mut request.headers);
         if let Some(login) = login {
             let sent = OriginRequest { headers: headers.clone(), ..origin_request(&request) };
-            let own = Box::pin(self.inner.origin.authorize_caller(site, sent, login)).await?;
+            let own = on_heap(|| self.inner.origin.authorize_caller(site, sent, login)).await?;
             headers.extend(own);
             request.policy = Arc::new(upstream::classify(site, &request.target, &headers));
             request.client_target = request.policy.is_signed.then(|| request.target.clone());
@@ -202,7 +203,7 @@ impl Fetcher {
         bytes_max: usize,
     ) -> Option<NamedDocument> {
         let request = self.build_named_request(url, None, Method::GET).await.ok()?;
-        let answer = Box::pin(self.read_pinned_unchecked(&request)).await?;
+        let answer = on_heap(|| self.read_pinned_unchecked(&request)).await?;
         collect_document(Fetched::Object(answer), bytes_max).await.ok()
     }
 

@@ -13,6 +13,7 @@ use shoal_proto::wire::v1::ExchangeKind;
 use shoal_swarm::{ObjectOwner, SmallObject};
 use tokio::sync::oneshot;
 
+use super::heap::on_heap;
 use super::sources::failure::is_failure;
 use super::{Fetcher, FetcherState};
 use crate::membership::owners::find_owner;
@@ -26,7 +27,7 @@ impl ObjectOwner for Fetcher {
         let read = async move {
             let inner = &self.inner;
             let stored = if kind == ExchangeKind::Relay {
-                Box::pin(inner.relay(key)).await
+                on_heap(|| inner.relay(key)).await
             } else {
                 // Only what the index knows: a write may miss what this node has borrowed from a lost owner.
                 inner.store.get(&key).await.filter(|it| !it.is_borrowed())

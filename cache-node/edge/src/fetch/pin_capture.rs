@@ -29,6 +29,7 @@ use crate::clock;
 use crate::directory::PinnedObject;
 use crate::fetch::flights::flight::wait_for_outcome;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::guest::collect_body;
 use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::Fetched;
@@ -137,7 +138,7 @@ impl Fetcher {
         };
         let CapturedResponse { mut head, body: stream, is_document } = response;
         self.inner.names.record_prefetch((&url.site, &url.authority, &url.target), &head);
-        let is_public = Box::pin(self.inner.is_public(&request, &head, proof)).await?;
+        let is_public = on_heap(|| self.inner.is_public(&request, &head, proof)).await?;
         let request = if named.source.is_some() {
             // A tag does not have the lifetime of a digest.
             head.headers.retain(|it| !matches!(it.name.as_str(), "cache-control" | "expires"));
@@ -174,10 +175,12 @@ impl Fetcher {
             self.inner.names.record_snapshot(url, head.key, key);
         }
         let notes = match named.notes.clone() {
-            Some(notes) => Some(Box::pin(self.inner.store_notes(&request, &answer, notes)).await?),
+            Some(notes) => {
+                Some(on_heap(|| self.inner.store_notes(&request, &answer, notes)).await?)
+            }
             None => None,
         };
-        let stored = Box::pin(self.inner.store_answer(&request, answer, stream)).await?;
+        let stored = on_heap(|| self.inner.store_answer(&request, answer, stream)).await?;
         let answer = PinnedObject {
             lookup,
             key,
@@ -199,7 +202,7 @@ impl Fetcher {
         let url = named.source.as_deref().unwrap_or(&named.url);
         let mut attempts = 1..STORE_ATTEMPTS_MAX;
         loop {
-            let (sent, fetched) = Box::pin(self.send_named(url, login, Method::GET)).await?;
+            let (sent, fetched) = on_heap(|| self.send_named(url, login, Method::GET)).await?;
             let status = match &fetched {
                 Fetched::Object(object) => object.head.status,
                 Fetched::Pass(response) => response.status.as_u16(),
@@ -252,7 +255,7 @@ impl Fetcher {
         let is_whole =
             |it: &Arc<StoredObject>| it.is_whole() && parts::total(it.manifest().head()).is_none();
         let stored = match store.get(&key).await.filter(is_whole) {
-            Some(stored) => Box::pin(self.inner.keep_on_disk(stored)).await,
+            Some(stored) => on_heap(|| self.inner.keep_on_disk(stored)).await,
             None => None,
         };
         stored.map(Some).ok_or_else(|| "the node has no room for it; raise store.budget".to_owned())
@@ -376,7 +379,7 @@ impl FetcherState {
             let partial = self.store.begin(head).await.map_err(|error| {
                 format!("{error}; the called node's store needs room for twice the file")
             })?;
-            Box::pin(job.store_body(partial, body)).await;
+            on_heap(|| job.store_body(partial, body)).await;
             let stored = self.store.get(&key).await.filter(|it| it.is_whole());
             return stored
                 .ok_or_else(|| "the response broke off, was purged, or did not fit".to_owned());

@@ -15,6 +15,7 @@ use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
 use shoal_swarm::{PrefetchJob, Source};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::heap::on_heap;
 use super::request::types::{FetchError, FetchRequest};
 use super::response::fetched::FetchedObject;
 use super::{Fetched, Fetcher, Lookup};
@@ -69,7 +70,7 @@ impl Fetcher {
         let site = site.ok_or_else(|| "the node does not know the site".to_owned())?;
         let Source { authority, target, secure, .. } = source;
         let url = ResolvedUrl { site, authority, target, secure };
-        Ok(Box::pin(self.fetch_named(&url, None)).await?.fetched_bytes)
+        Ok(on_heap(|| self.fetch_named(&url, None)).await?.fetched_bytes)
     }
 
     /// Fetches an object as a client with this login would, and waits until it is stored. If browsers
@@ -143,11 +144,11 @@ impl Fetcher {
         has_login: bool,
     ) -> Result<FetchedObject, CallerError> {
         if !has_login && request.fills_as_site() {
-            return expect_object(Box::pin(self.read_unchecked(request)).await);
+            return expect_object(on_heap(|| self.read_unchecked(request)).await);
         }
-        match expect_object(Box::pin(self.get(request.clone())).await) {
+        match expect_object(on_heap(|| self.get(request.clone())).await) {
             Err(refusal) if !has_login && request.site.origin_authorizes() => {
-                expect_object(Box::pin(self.read_unchecked(request)).await).map_err(|_| refusal)
+                expect_object(on_heap(|| self.read_unchecked(request)).await).map_err(|_| refusal)
             }
             opened => opened,
         }
@@ -166,7 +167,7 @@ impl Fetcher {
                 let parts = list_parts(stored.manifest().head());
                 keys.extend(parts.iter().map(|part| part.key(&self.inner.secret, &key)));
                 if stored.is_whole() && keys.iter().all(|part| self.inner.has_part(part)) {
-                    let Some(_) = Box::pin(self.inner.keep_on_disk(stored)).await else { break };
+                    let Some(_) = on_heap(|| self.inner.keep_on_disk(stored)).await else { break };
                     keys.push(key);
                     keys.iter().for_each(|key| self.inner.store.expect_use(key));
                     return Ok(keys);

@@ -24,6 +24,7 @@ use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::flights::flight::FlightOutcome;
 use super::flights::job::FlightJob;
+use super::heap::on_heap;
 use super::{Fetcher, FetcherState};
 use crate::directory::{
     FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, ReportedFill, UrlPurge,
@@ -242,7 +243,7 @@ impl FlightJob {
             let began_with_tier =
                 grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
             let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
-            Box::pin(directory.report_fill(fill)).await;
+            on_heap(|| directory.report_fill(fill)).await;
         }
     }
 }
@@ -343,7 +344,7 @@ impl Fetcher {
         let is_pinned = self.inner.directory.find_pinned(&lookup).is_some();
         let kind = if is_pinned && is_named {
             Invalidation::Soft
-        } else if is_pinned || Box::pin(self.inner.is_here_or_at_owner(key)).await {
+        } else if is_pinned || on_heap(|| self.inner.is_here_or_at_owner(key)).await {
             return self.invalidate(site, key).await;
         } else {
             Invalidation::IfCached

@@ -19,6 +19,7 @@ use http::Method;
 use shoal_http::rights::pinned::OriginLapse;
 
 use super::Fetcher;
+use super::heap::on_heap;
 use super::outage::deadline::Awaited;
 use super::outage::lapse::classify;
 use super::public::records::RequestArrival;
@@ -42,8 +43,8 @@ impl Fetcher {
         let fetched = match request.own_url.clone() {
             Some(own) => {
                 own.set_answered(false);
-                let by_key = Box::pin(self.get_or_fall_back(request.clone())).await?;
-                Box::pin(self.repeat_with_own_url(&request, &own, by_key)).await?
+                let by_key = on_heap(|| self.get_or_fall_back(request.clone())).await?;
+                on_heap(|| self.repeat_with_own_url(&request, &own, by_key)).await?
             }
             None => self.get_or_fall_back(request).await?,
         };
@@ -71,9 +72,9 @@ impl Fetcher {
         };
         let (fetched, lapse) = self.examine(&request, arrival, fetched).await;
         match lapse {
-            Some(lapse) => Box::pin(self.replace_result(&request, lapse, fetched)).await,
+            Some(lapse) => on_heap(|| self.replace_result(&request, lapse, fetched)).await,
             None if self.inner.uses_pins(&request) => {
-                Box::pin(self.complete_from_pin(&request, fetched)).await
+                on_heap(|| self.complete_from_pin(&request, fetched)).await
             }
             None => fetched,
         }
@@ -84,10 +85,9 @@ impl Fetcher {
         let Some(authorization) = request.authorization.clone() else {
             return self.read(request).await;
         };
-        // Boxed, because these futures together would overflow the stack.
-        match Box::pin(self.read_by_fresh_record(&request)).await {
+        match on_heap(|| self.read_by_fresh_record(&request)).await {
             Some(fetched) => Ok(fetched),
-            None => Box::pin(self.get_private(request, authorization)).await,
+            None => on_heap(|| self.get_private(request, authorization)).await,
         }
     }
 
@@ -103,7 +103,8 @@ impl Fetcher {
         match fetched {
             Ok(fetched) if has_guests && !lapse.is_some_and(OriginLapse::is_undecided) => {
                 self.inner.challenges.note(request, &fetched);
-                let (fetched, lapse) = Box::pin(self.learn(request, arrival, fetched, lapse)).await;
+                let (fetched, lapse) =
+                    on_heap(|| self.learn(request, arrival, fetched, lapse)).await;
                 (Ok(fetched), lapse)
             }
             fetched => (fetched, lapse),

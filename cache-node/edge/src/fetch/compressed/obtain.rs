@@ -28,6 +28,7 @@ use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::store::StoredObject;
 use crate::{clock, tasks};
@@ -104,7 +105,7 @@ impl FetcherState {
         let request = FetchRequest::new(rules, key, String::new(), String::new()).in_background();
         let inner = Arc::clone(self);
         self.tasks.spawn_until_stopped("compress", async move {
-            let obtained = Box::pin(inner.obtain_copy(&original, coding, request)).await;
+            let obtained = on_heap(|| inner.obtain_copy(&original, coding, request)).await;
             ended.cancel();
             if let Err(reason) = obtained {
                 tracing::info!(reason, "a response was not compressed");

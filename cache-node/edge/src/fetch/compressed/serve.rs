@@ -16,6 +16,7 @@ use shoal_http::site::Site;
 use shoal_proto::{Manifest, ObjectHead};
 use shoal_swarm::Live;
 
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{ATTEMPTS_MAX, FetchRequest};
 use crate::fetch::response::fetched::Fetched;
 use crate::fetch::response::found::{FoundObject, LookupResult};
@@ -111,7 +112,8 @@ impl Fetcher {
             return None;
         }
         let mut lookup = FetchRequest { range: None, ..request.clone().without_client() };
-        match Box::pin(self.find(&mut lookup, &mut (0..ATTEMPTS_MAX))).await.ok()? {
+        let mut attempts = 0..ATTEMPTS_MAX;
+        match on_heap(|| self.find(&mut lookup, &mut attempts)).await.ok()? {
             LookupResult::Object(found) => self.find_compressed(&found, request).await,
             LookupResult::Origin(_) => None,
         }

@@ -14,6 +14,7 @@ use shoal_http::rights::pinned::OriginLapse;
 use super::fallbacks::FALLBACKS;
 use crate::clock;
 use crate::fetch::Fetcher;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, Result};
 use crate::fetch::response::fetched::Fetched;
 use crate::origin::{OriginError, Slowness};
@@ -96,7 +97,7 @@ impl Fetcher {
                     || next >= UNREACHABLE_AFTER
                     || slow.has(&Slowness::late(site));
                 let list = if is_trusted { &FALLBACKS[..] } else { &[] };
-                Box::pin(self.fall_back(request, OriginLapse::Slow, list)).await
+                on_heap(|| self.fall_back(request, OriginLapse::Slow, list)).await
             };
             let fallback = tokio::select! {
                 biased;

@@ -21,6 +21,7 @@ use super::challenges::BASIC_CHALLENGE;
 use super::lapse::{is_stale_after_error, read_status};
 use crate::clock;
 use crate::fetch::Fetcher;
+use crate::fetch::heap::on_heap;
 use crate::fetch::private::earlier::build_response;
 use crate::fetch::request::types::{FetchRequest, Lookup, Result, StaleReason};
 use crate::fetch::response::fetched::Fetched;
@@ -83,7 +84,7 @@ impl Fetcher {
             }
             _ => return fetched,
         };
-        if Box::pin(self.inner.contradicts_pins(request, &stale, false)).await {
+        if on_heap(|| self.inner.contradicts_pins(request, &stale, false)).await {
             let reason = "it fails, and the stored copy is not of the pinned commit".to_owned();
             return Err(OriginError::Unreachable { origin: request.site.origin(), reason }.into());
         }
@@ -106,12 +107,12 @@ impl Fetcher {
         };
         let request = FetchRequest { fallback: Some(reason), interims: None, ..request.clone() };
         for fallback in fallbacks {
-            let read = Box::pin(self.read_fallback(&request, lapse, *fallback)).await;
+            let read = on_heap(|| self.read_fallback(&request, lapse, *fallback)).await;
             if let Some(Fetched::Object(mut object)) = read.filter(is_usable) {
                 let (head, is_public) =
                     (Arc::clone(&object.head), *fallback == Fallback::PublicRecord);
-                let conflict = self.inner.contradicts_pins(&request, &head, is_public);
-                if *fallback != Fallback::Pin && Box::pin(conflict).await {
+                let conflict = || self.inner.contradicts_pins(&request, &head, is_public);
+                if *fallback != Fallback::Pin && on_heap(conflict).await {
                     continue;
                 }
                 object.lookup = Lookup::Stale(reason);
@@ -131,12 +132,12 @@ impl Fetcher {
         match fallback {
             Fallback::Pin => {
                 let route = inner.route_to_pin(request).filter(|_| inner.uses_pins(request))?;
-                Box::pin(self.read_pinned(request, &route, lapse)).await
+                on_heap(|| self.read_pinned(request, &route, lapse)).await
             }
             Fallback::StaleCopy if site.origin_authorizes() => {
-                Box::pin(self.read_with_held_permission(request)).await
+                on_heap(|| self.read_with_held_permission(request)).await
             }
-            Fallback::StaleCopy => Box::pin(self.read(request.clone())).await.ok(),
+            Fallback::StaleCopy => on_heap(|| self.read(request.clone())).await.ok(),
             Fallback::PublicRecord | Fallback::EarlierPermission => {
                 // The origin has named the content, and the request only waits for its bytes.
                 let is_settled = request.grant().is_some_and(|grant| {
@@ -146,7 +147,7 @@ impl Fetcher {
                 if !site.origin_authorizes() || (is_settled && lapse == OriginLapse::Slow) {
                     return None;
                 }
-                let read = Box::pin(self.read_earlier(request, fallback));
+                let read = on_heap(|| self.read_earlier(request, fallback));
                 tokio::time::timeout(FLIGHT_WAIT, read).await.ok()?
             }
             Fallback::Challenge => inner.challenges.is_due(request).then(|| {
@@ -173,7 +174,7 @@ impl Fetcher {
             }
             if let Some(document) = self.inner.find_earlier_document(request) {
                 // Purges do not reach this node's memory, so the pin stands in for the document.
-                Box::pin(self.read_pinned_subject(request)).await?;
+                on_heap(|| self.read_pinned_subject(request)).await?;
                 return self.read_record(request, &document).await;
             }
             let permission = self.inner.find_earlier_permission(request)?;

@@ -15,6 +15,7 @@ use shoal_proto::{ObjectHead, ObjectKey};
 
 use super::readers::AnswerReaders;
 use crate::directory::{GuestAccess, PinnedMatch};
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{BodyStream, FetchRequest};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::{Fetcher, FetcherState};
@@ -173,7 +174,7 @@ impl Fetcher {
         let readers = inner.find_readers(pinned, answer, lapse)?;
         let mut object = self.read_answer(pinned, answer, readers).await?;
         if let Some(notes) = notes {
-            object = Box::pin(inner.answer_from_notes(&request, notes, &object.head)).await?;
+            object = on_heap(|| inner.answer_from_notes(&request, notes, &object.head)).await?;
         }
         Some(Fetched::Object(object))
     }

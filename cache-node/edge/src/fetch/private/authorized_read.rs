@@ -19,6 +19,7 @@ use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionB
 use shoal_proto::{ManifestId, ObjectHead};
 
 use crate::fetch::Fetcher;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
 use crate::fetch::request::types::{FetchError, FetchRequest, Result};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
@@ -97,14 +98,14 @@ impl Fetcher {
         let fetched = if serve::wants_origin(&request.client) {
             Ok(None)
         } else if request.is_signed_range() {
-            let fetched = Box::pin(self.get_signed_range(request.clone())).await;
+            let fetched = on_heap(|| self.get_signed_range(request.clone())).await;
             fetched.map(|fetched| release_if_permitted(&request, fetched))
         } else {
-            Box::pin(self.read_private(&request, &authorization)).await
+            on_heap(|| self.read_private(&request, &authorization)).await
         };
         let fetched = match fetched {
             Ok(Some(fetched)) => Ok(fetched),
-            Ok(None) => self.pass_request(&request).await.map(Fetched::Pass),
+            Ok(None) => on_heap(|| self.pass_request(&request)).await.map(Fetched::Pass),
             Err(error) => Err(error),
         };
         // Bodies hold on to the request, so drop the unused probe response to free its origin
@@ -125,7 +126,8 @@ impl Fetcher {
         let (mut needs_probe, mut avoid) = (needs_record || authorization.grant().is_none(), None);
         for _ in 0..READS_MAX {
             if std::mem::take(&mut needs_probe)
-                && let Some(response) = self.inner.authorize(request, authorization).await?
+                && let Some(response) =
+                    on_heap(|| self.inner.authorize(request, authorization)).await?
             {
                 return Ok(Some(Fetched::Pass(response)));
             }
@@ -148,7 +150,7 @@ impl Fetcher {
         let locator =
             authorization.grant().and_then(|grant| grant.permission.locator(&request.policy));
         let request = request.with_locator(&self.inner.secret, locator);
-        Ok(match self.fetch_individually(&request, None).await? {
+        Ok(match on_heap(|| self.fetch_individually(&request, None)).await? {
             LookupResult::Origin(response) => Some(Fetched::Pass(response)),
             LookupResult::Object(found) if found.is_outline() => None,
             LookupResult::Object(found) => release_if_permitted(

@@ -12,6 +12,7 @@ use shoal_http::upstream;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{BodyStream, FetchRequest, Lookup};
 use crate::fetch::response::fetched::{BodySource, Fetched, FetchedObject};
 use crate::fetch::{Fetcher, FetcherState};
@@ -85,7 +86,7 @@ impl Fetcher {
         if !self.is_known(&request.site, key).await {
             return None;
         }
-        Box::pin(self.read_with_earlier_permission(request, permission)).await
+        on_heap(|| self.read_with_earlier_permission(request, permission)).await
     }
 }
 

@@ -23,6 +23,7 @@ use super::records::{RecordKeys, RequestArrival};
 use crate::clock;
 use crate::directory::GuestAccess;
 use crate::fetch::Fetcher;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::guest::GuestResult;
 use crate::fetch::request::types::FetchRequest;
 use crate::generations::Generations;
@@ -155,9 +156,9 @@ impl PublicCheck {
         let (done, checked) = oneshot::channel();
         let check = async move {
             let is_content = matches!(finding, Some(Finding::Content(_)));
-            let _ = done.send(Box::pin(self.run(finding, check_reason)).await);
+            let _ = done.send(on_heap(|| self.run(finding, check_reason)).await);
             if is_content {
-                let _ = tokio::time::timeout(PROBE_MAX, Box::pin(self.record_by_digest())).await;
+                let _ = tokio::time::timeout(PROBE_MAX, on_heap(|| self.record_by_digest())).await;
             }
             drop(permit);
         };
@@ -199,7 +200,7 @@ impl PublicCheck {
             return Some(verdict);
         }
         let began = clock::monotonic();
-        let mut probe = Box::pin(self.probe(&known));
+        let mut probe = on_heap(|| self.probe(&known));
         let probed = tokio::time::timeout(PROBE_MAX, &mut probe).await;
         let is_late = probed.is_err();
         let result = probed.unwrap_or_else(|late| GuestResult::Unavailable(late.to_string()));

@@ -28,6 +28,7 @@ use crate::clock;
 use crate::directory::FenceVerdict;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::fetch::{Fetched, Fetcher, FetcherState};
 
@@ -177,7 +178,7 @@ impl FetcherState {
             labels: job.labels(&HeaderMap::new()),
         };
         let Ok(partial) = self.store.begin(head).await else { return };
-        Box::pin(job.store_body(partial, Box::pin(stream::iter([Ok(body)])))).await;
+        on_heap(|| job.store_body(partial, Box::pin(stream::iter([Ok(body)])))).await;
         if let Some(stored) = self.store.get(&key).await {
             job.request_copies(Some(stored.object_id()));
         }

@@ -24,6 +24,7 @@ use super::range_fill::{PartSource, RangeFill};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::sharing_history::Sharing;
@@ -204,7 +205,7 @@ impl FlightJob {
         }
         for hole in [0..part.start, part.end..total] {
             if body_end.is_ok() {
-                body_end = self.fetch_range(&live, hole).await;
+                body_end = on_heap(|| self.fetch_range(&live, hole)).await;
             }
         }
         self.finish_fill(&live, body_end.map(|_| total)).await
@@ -286,7 +287,7 @@ impl FlightJob {
             || self.request.site.parts == InParts::Off
             || self.request.has_digest(&headers);
         if !kept_whole && parts::has_strong_tag(&headers) {
-            return self.fill_parts(head, range, classified).await;
+            return on_heap(|| self.fill_parts(head, range, classified)).await;
         }
         if range == (0..total) {
             return match self.inner.store.begin(head).await {

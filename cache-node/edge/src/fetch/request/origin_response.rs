@@ -24,6 +24,7 @@ use super::sharing_history::Sharing;
 use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
 use crate::fetch::FetcherState;
+use crate::fetch::heap::on_heap;
 use crate::origin::OriginError;
 
 impl OriginResponse {
@@ -195,8 +196,8 @@ impl FetcherState {
             policy: Arc::clone(&request.policy),
             priority: request.priority.clone(),
         };
-        // Boxed, because this future and its callers' together would overflow the stack.
-        let response = self.origin.fetch(&request.site, sent, true).boxed().await?;
+        let response: BoxFuture<'_, _> = on_heap(|| self.origin.fetch(&request.site, sent, true));
+        let response = response.await?;
         if response.status == StatusCode::NOT_MODIFIED && !is_conditional {
             let reason = "304 answers a request without a condition".to_owned();
             return Err(OriginError::Malformed { origin: request.site.origin(), reason }.into());

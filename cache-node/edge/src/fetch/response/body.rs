@@ -10,6 +10,7 @@ use shoal_swarm::{Live, LiveEnd, LiveProgress, ReaderGuard};
 use tokio::sync::watch;
 
 use super::missing_chunks::ChunkFetcher;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream};
 use crate::splice::PartQueue;
 use crate::store::{ReadPosition, Slices, StoreError, StoredObject};
@@ -90,10 +91,11 @@ impl StoredBody {
         match self.object.read_chunk(wanted.start).await {
             Ok((data, _)) => Ok(data),
             Err(StoreError::NoChunk { .. }) => {
-                self.chunk_fetcher.fetch_chunk(&self.object, wanted).await
+                on_heap(|| self.chunk_fetcher.fetch_chunk(&self.object, wanted)).await
             }
             Err(damage @ StoreError::Corrupt { .. }) => {
-                self.chunk_fetcher.replace_chunk(&self.object, wanted.start, damage).await
+                on_heap(|| self.chunk_fetcher.replace_chunk(&self.object, wanted.start, damage))
+                    .await
             }
             Err(error) => Err(BodyError::new(error)),
         }

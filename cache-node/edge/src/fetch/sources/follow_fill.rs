@@ -14,6 +14,7 @@ use crate::clock;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::RemoteFill;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 
@@ -135,7 +136,7 @@ impl FlightJob {
             if self.inner.directory.is_purged(&head) {
                 return Some(self.pass_through());
             }
-            if let Err(step) = self.confirm(&head).await {
+            if let Err(step) = on_heap(|| self.confirm(&head)).await {
                 return Some(step);
             }
         } else if let Some(purged) =

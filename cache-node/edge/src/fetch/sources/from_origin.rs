@@ -22,6 +22,7 @@ use crate::directory::{FenceVerdict, GrantedLease};
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{BodyStream, FetchError, OriginResponse};
@@ -48,7 +49,7 @@ impl FlightJob {
             Some(live) if !self.selects(live.head()) => {
                 FlightEnd::aborted("the rest of another variant cannot be requested").into_step()
             }
-            Some(live) => self.continue_at_origin(live).await,
+            Some(live) => on_heap(|| self.continue_at_origin(live)).await,
             None => self.fill_from_start().await,
         };
         if !matches!(step, FlightStep::End(_)) {
@@ -64,7 +65,7 @@ impl FlightJob {
             return self.replace_by_guests(pending).await;
         }
         if self.request.own_url.is_some()
-            && let Some(own) = Box::pin(self.try_own_url()).await
+            && let Some(own) = on_heap(|| self.try_own_url()).await
         {
             let own = own.map_err(|error| self.end_with_origin_error(error))?;
             if own.sharing == Some(Sharing::GuestsOnly) {
@@ -107,33 +108,33 @@ impl FlightJob {
         };
         let status = classified.response.status;
         if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
-            return self.refresh_stale(classified).await;
+            return on_heap(|| self.refresh_stale(classified)).await;
         }
         if let Some(end) = self.end_with_stale_for(status) {
             return end;
         }
         if let Some(part) = self.request.part().cloned() {
-            return self.fill_part(classified, &part).await;
+            return on_heap(|| self.fill_part(classified, &part)).await;
         }
         self.report_fill(status, classified.storable.is_ok(), classified.times.request_ms).await;
         let range_statuses = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
         if let Some(requested) =
             self.origin.requested.take().filter(|_| range_statuses.contains(&status))
         {
-            return self.fill_first(classified, requested).await;
+            return on_heap(|| self.fill_first(classified, requested)).await;
         }
         if status == StatusCode::PARTIAL_CONTENT {
-            return self.fill_range(classified).await;
+            return on_heap(|| self.fill_range(classified)).await;
         }
         self.inner.record_sharing(&self.request, status, classified.sharing);
         if let Err(reason) = classified.storable {
             if self.request.invalidates_stored_copy(status, reason) {
-                self.remove_stale(status).await;
+                on_heap(|| self.remove_stale(status)).await;
             }
             return pass_response(classified.response, classified.sharing, &reason.to_string());
         }
         if self.would_replace_content(status.as_u16()).await {
-            return self.store_error(classified).await;
+            return on_heap(|| self.store_error(classified)).await;
         }
         let (status, headers, length) = classified.response.head();
         let head = self.build_head(classified.facts(status, headers, length), classified.position);
@@ -237,7 +238,7 @@ impl FlightJob {
             Some(Ok(stored)) => {
                 // New requests find the object in the store from here on.
                 self.land(FlightEnd::default());
-                Box::pin(self.place_filled(&stored, live.head())).await;
+                on_heap(|| self.place_filled(&stored, live.head())).await;
                 self.request_late_copies(live, stored.object_id());
             }
             Some(Err(error)) if live.is_storing() => {

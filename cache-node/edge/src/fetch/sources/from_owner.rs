@@ -17,6 +17,7 @@ use crate::clock;
 use crate::directory::FenceVerdict;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose};
+use crate::fetch::heap::on_heap;
 use crate::fetch::purges::Admission;
 use crate::fetch::request::types::Lookup;
 use crate::fetch::response::found::FoundObject;
@@ -112,8 +113,8 @@ impl FlightJob {
             let _admission = inner.admit_small(&object).await?;
             inner.store.borrow_whole(&object.manifest, &object.chunks)
         } else {
-            let stored = Box::pin(inner.write_small(&object)).await?;
-            Box::pin(inner.announce(key, stored.object_id())).await;
+            let stored = on_heap(|| inner.write_small(&object)).await?;
+            on_heap(|| inner.announce(key, stored.object_id())).await;
             stored
         };
         if inner.may_serve(&stored)

@@ -17,6 +17,7 @@ use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::flights::state::StaleCopy;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::Lookup;
 use crate::fetch::response::found::FoundObject;
 use crate::membership::{Member, placement};
@@ -37,7 +38,7 @@ impl FlightJob {
             return self.decline_error(manifest.head().status);
         }
         if self.tierless && self.live.is_none() {
-            manifest = match self.confirm_manifest(manifest).await {
+            manifest = match on_heap(|| self.confirm_manifest(manifest)).await {
                 Ok(Some(manifest)) => manifest,
                 Ok(None) => return self.exclude_holders(holders.ids()),
                 Err(step) => return step,

@@ -25,6 +25,7 @@ use shoal_proto::wire::v1::follow_failed::Reason;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{FetchError, OriginResponse};
@@ -106,7 +107,7 @@ impl FlightJob {
         }
         let status = stale.map_or(StatusCode::OK.as_u16(), |stale| stale.status);
         let expected = ExpectedResponse { status, ..ExpectedResponse::default() };
-        Some(Box::pin(self.fetch_as_guest(credentials, expected, None)).await)
+        Some(on_heap(|| self.fetch_as_guest(credentials, expected, None)).await)
     }
 
     /// Replaces the client's own response by a guest's, if only that one could be shared.
@@ -145,7 +146,7 @@ impl FlightJob {
             let may_wait = is_usable && self.request.site.budget.concurrent_requests.is_none();
             waiting = Some(own.response).filter(|_| may_wait);
         }
-        Box::pin(self.fetch_as_guest(credentials, expected, waiting)).await
+        on_heap(|| self.fetch_as_guest(credentials, expected, waiting)).await
     }
 
     /// Continues the flight as a guest. Ends it if the guest's response cannot answer the client,

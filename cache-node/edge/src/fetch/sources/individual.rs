@@ -20,6 +20,7 @@ use shoal_proto::{Header, ObjectHead};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::flight::{Flight, FlightOutcome};
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::fetch::response::found::{FoundObject, LookupResult};
@@ -44,7 +45,7 @@ impl Fetcher {
         request.charge_miss()?;
         let known = known.filter(|known| self.inner.is_usable(known.head(), request));
         if self.prefers_own_url(request, known.is_some()) {
-            return self.pass_request(request).await.map(LookupResult::Origin);
+            return on_heap(|| self.pass_request(request)).await.map(LookupResult::Origin);
         }
         let head = known.as_ref().map(|known| parts::whole(known.head()));
         let validation = Validation::new(&request.conditions, head.as_ref());
@@ -67,7 +68,7 @@ impl Fetcher {
                     return self.store(request, Some(known), classified, flight).await;
                 }
                 if request.user().is_none() && request.ends_outage_use(&head, &classified) {
-                    Box::pin(self.inner.remove_outdated(request, status, known.head())).await;
+                    on_heap(|| self.inner.remove_outdated(request, status, known.head())).await;
                 }
                 let head = confirmed_head(&known, head, &classified, request);
                 Ok(LookupResult::Object(known.confirmed(head)))
@@ -98,7 +99,7 @@ impl Fetcher {
             && status != StatusCode::PARTIAL_CONTENT
             && request.invalidates_stored_copy(status, reason)
         {
-            Box::pin(self.inner.remove_outdated(request, status, known.head())).await;
+            on_heap(|| self.inner.remove_outdated(request, status, known.head())).await;
         }
         // The origin has evaluated these conditions, so the edge must not evaluate them again.
         let has_preconditions = [IF_MATCH, IF_UNMODIFIED_SINCE]
@@ -133,7 +134,7 @@ impl Fetcher {
             (_, Some(response)) => Ok(LookupResult::Origin(response)),
             (FlightOutcome::Found(found), None) => Ok(LookupResult::Object(found)),
             (FlightOutcome::Failed(error), None) => Err(error),
-            _ => self.pass_request(request).await.map(LookupResult::Origin),
+            _ => on_heap(|| self.pass_request(request)).await.map(LookupResult::Origin),
         }
     }
 
@@ -144,7 +145,7 @@ impl Fetcher {
         }
         request.charge_miss()?;
         if let Some(own) = request.usable_own_url() {
-            return Box::pin(self.pass_own_url(request, own)).await;
+            return on_heap(|| self.pass_own_url(request, own)).await;
         }
         let (method, conditions) = (request.method.clone(), request.conditions.clone());
         let response = self.inner.send_as_client(method, request, conditions).await?;

@@ -24,6 +24,7 @@ use crate::clock;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::holders::{ObjectHolders, SlowHolders};
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::membership::Member;
 
 /// How long a holder has to send a manifest before the next holder is asked too.
@@ -155,7 +156,7 @@ impl FlightJob {
     /// them unless the origin promptly sends the same version.
     pub(crate) async fn continue_at_origin(&mut self, live: Arc<Live>) -> FlightStep {
         let before = std::mem::replace(&mut self.peers.slow_holders, SlowHolders::Stay);
-        let SlowHolders::Left(holders) = before else { return self.resume(live).await };
+        let SlowHolders::Left(holders) = before else { return on_heap(|| self.resume(live)).await };
         let end = live.head().length.unwrap_or(u64::MAX);
         let stored_bytes = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
         let beginning = match self.hash_beginning(&live, stored_bytes.min(end)).await {

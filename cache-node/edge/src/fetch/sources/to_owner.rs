@@ -12,6 +12,7 @@ use shoal_proto::{NodeId, ObjectHead, ObjectKey};
 use super::from_owner::is_exchanged;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::heap::on_heap;
 use crate::membership::Member;
 use crate::membership::owners::{CopyTarget, find_owner};
 use crate::store::{PartialObject, StoreError, StoredObject};
@@ -143,7 +144,8 @@ impl FlightJob {
 
     async fn publish_borrowed(&self, stored: &Arc<StoredObject>) {
         let holder = self.store_at_owner(stored).await;
-        if holder.is_some() || Box::pin(self.inner.keep_on_disk(Arc::clone(stored))).await.is_some()
+        if holder.is_some()
+            || on_heap(|| self.inner.keep_on_disk(Arc::clone(stored))).await.is_some()
         {
             self.publish_for(holder, stored.manifest()).await;
         }

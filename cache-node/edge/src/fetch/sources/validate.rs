@@ -23,6 +23,7 @@ use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, Lookup, Result, StaleReason};
 use crate::fetch::response::found::FoundObject;
@@ -132,7 +133,7 @@ impl FlightJob {
     async fn check_validity(&mut self, head: &ObjectHead) -> Validity {
         let answer = match self.pending_response().take() {
             Some(answer) => Ok(answer),
-            None => Box::pin(self.send_validation(head)).await,
+            None => on_heap(|| self.send_validation(head)).await,
         };
         let is_about_other = |answer: &ClassifiedResponse| {
             answer.response.status == StatusCode::NOT_MODIFIED
@@ -280,7 +281,7 @@ impl FlightJob {
             return self.continue_without_stale("the origin validated another version");
         };
         if let Err(reason) = self.may_store_renewed(head, &headers, &classified) {
-            return self.confirm_once(stale, reason).await;
+            return on_heap(|| self.confirm_once(stale, reason)).await;
         }
         let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
         let refreshed = match self.inner.admit(manifest.head(), 0).await {
@@ -296,7 +297,7 @@ impl FlightJob {
                     stored.clone(),
                     Lookup::Revalidated,
                 )));
-                Box::pin(self.place_validated(&stored)).await;
+                on_heap(|| self.place_validated(&stored)).await;
                 if !stored.is_whole() {
                     // The tier assumes that a publisher has all chunks.
                     self.inner.announce(self.key(), stored.object_id()).await;
