@@ -186,11 +186,11 @@ impl PublicCheck {
         let known = self.find_known().await;
         let refusal =
             if let Some(Finding::Refusal(status)) = finding { Some(status) } else { None };
-        let doubts_records = match finding {
+        let should_check_records = match finding {
             Some(finding) => self.apply_finding(finding, &known).await,
             None => false,
         };
-        if !doubts_records && !self.should_check_pins(check_reason).await {
+        if !should_check_records && !self.should_check_pins(check_reason).await {
             return None;
         }
         if let Some((began, verdict)) = *latest

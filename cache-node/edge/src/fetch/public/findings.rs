@@ -42,8 +42,7 @@ impl Fetcher {
     ) -> (Fetched, Option<OriginLapse>) {
         let keeps_records = outage_period_ms(&request.site).is_some();
         let finding = keeps_records.then(|| read_finding(request, &fetched)).flatten();
-        let (route, check_reason) =
-            self.find_check_reasoned_route(request, &fetched, lapse).unzip();
+        let (route, check_reason) = self.find_route_to_check(request, &fetched, lapse).unzip();
         let pinned = self.follow_any_route(request, route).await;
         let mut check_reason = check_reason.filter(|_| pinned.is_some());
         let is_challenge = pinned.as_ref().unwrap_or(request).policy.scope.is_some()
@@ -106,8 +105,8 @@ impl Fetcher {
         self.inner.follow_route(request, &route?).await
     }
 
-    /// How pins concern the request, if the response raises a doubt about them.
-    fn find_check_reasoned_route(
+    /// How pins concern the request, if the response gives a reason to check them.
+    fn find_route_to_check(
         &self,
         request: &FetchRequest,
         fetched: &Fetched,

@@ -118,7 +118,7 @@ impl FetchRequest {
     }
 
     /// Whether a response may be stored, and whether the next requests for its key can share a response.
-    pub(super) fn classify_sharing(
+    fn classify_sharing(
         &self,
         response: &OriginResponse,
         times: ExchangeTimes,
