@@ -17,15 +17,16 @@
 //! | `pinned` | the answers of pins |
 //! | `private` | sites whose origin authorises each client |
 //! | `by_key` | gives a key's response the form that its client wants |
-//! | `purges` | decides what may be served, what may enter the store, and what must leave it |
 //! | `compressed` | compressed copies of stored responses |
 //! | `ranges` | large objects that are fetched and stored in parts |
 //! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
+//! | `purges` | decides what may be served, what may enter the store, and what must leave it |
 //! | `flights` | one flight per key and node, and its state |
 //! | `response` | the result of a read, and its body |
 //! | `request` | a request to the read path, and its exchange with the origin |
+//! | `heap` | keeps large futures off the stack |
 //!
 //! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
 //! home.
@@ -35,6 +36,7 @@ mod by_key;
 mod compressed;
 mod flight_steps;
 mod flights;
+mod heap;
 mod lookup;
 mod named;
 mod outage;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream;
 use parking_lot::Mutex;
+use shoal_base::backoff::Backoff;
 use shoal_http::caching::compression;
 use shoal_http::config::compress::Coding;
 use shoal_http::keys::label;
@@ -27,6 +28,7 @@ use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::store::StoredObject;
 use crate::{clock, tasks};
@@ -35,8 +37,8 @@ use crate::{clock, tasks};
 const PENDING_COPIES_MAX: usize = 64;
 /// Most queries of the key's home for one copy.
 const ROUNDS_MAX: u32 = 8;
-/// Pause while another node compresses; doubled in each round.
-const PAUSE: Duration = Duration::from_millis(25);
+/// The pauses between rounds while another node compresses.
+const ROUND_BACKOFF: Backoff = Backoff::from_millis(25, 3_200);
 /// How long a copy is not attempted again after a failure, such as a full disk.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
@@ -103,7 +105,7 @@ impl FetcherState {
         let request = FetchRequest::new(rules, key, String::new(), String::new()).in_background();
         let inner = Arc::clone(self);
         self.tasks.spawn_until_stopped("compress", async move {
-            let obtained = Box::pin(inner.obtain_copy(&original, coding, request)).await;
+            let obtained = on_heap(|| inner.obtain_copy(&original, coding, request)).await;
             ended.cancel();
             if let Err(reason) = obtained {
                 tracing::info!(reason, "a response was not compressed");
@@ -148,7 +150,7 @@ impl FetcherState {
                 failed_holders = std::mem::take(&mut job.known.failed);
             }
             if matches!(next, CopyRound::Wait) {
-                tokio::time::sleep(PAUSE * (1 << round)).await;
+                tokio::time::sleep(ROUND_BACKOFF.pause_after(round)).await;
             }
         }
         Err("no other node provided the copy, and this node got no lease for it".to_owned())

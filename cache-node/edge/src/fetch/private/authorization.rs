@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
 use shoal_http::config::access::OutagePolicy;
 use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord};
 use shoal_http::rights::{
@@ -20,8 +21,8 @@ use shoal_http::upstream::throttling::is_anonymous_read;
 
 use crate::clock;
 use crate::fetch::FetcherState;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
-use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
 
 const OUTAGE_PERIOD: Duration = Duration::from_secs(EARLIER_PERMISSION_S);
@@ -38,6 +39,25 @@ pub(crate) enum ProbeOutcome {
     /// The origin answered that it cannot decide now.
     Unavailable,
     Failed(FetchError),
+}
+
+impl Authorization {
+    /// Starts with the client's remembered permission, if there is one.
+    pub(crate) fn new(inner: &FetcherState, request: &FetchRequest) -> Self {
+        let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
+        let sent = (method, request.own_target(), headers);
+        let mut claim =
+            AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        if request.is_from_node {
+            claim = claim.for_node();
+        }
+        let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
+        let remembered = inner.permissions.find(&claim, policy, period, arrived);
+        let this =
+            Self { claim, arrived, grant: Mutex::default(), probe_response: Mutex::default() };
+        this.set_permission(remembered, PermissionBasis::Remembered);
+        this
+    }
 }
 
 impl FetchRequest {
@@ -61,7 +81,8 @@ impl FetcherState {
     pub(crate) fn record_permission(
         &self,
         request: &FetchRequest,
-        (conditions, sent): (&HeaderMap, Instant),
+        conditions: &HeaderMap,
+        sent: Instant,
         response: &OriginResponse,
     ) -> Arc<Permission> {
         let (permission, once) =
@@ -83,12 +104,7 @@ impl FetcherState {
             if is_personal {
                 self.permissions.forget(&authorization.claim);
             } else {
-                self.permissions.grant(
-                    &authorization.claim,
-                    &permission,
-                    (sent, remembered),
-                    period,
-                );
+                self.permissions.grant(&authorization.claim, &permission, sent, remembered, period);
             }
             *grant = Some(HeldPermission {
                 permission: Arc::clone(&permission),
@@ -111,7 +127,7 @@ impl FetcherState {
         let Some(authorization) = &request.authorization else { return };
         match response.status {
             StatusCode::OK | StatusCode::PARTIAL_CONTENT if request.part().is_none() => {
-                self.record_permission(request, (&HeaderMap::new(), sent), response);
+                self.record_permission(request, &HeaderMap::new(), sent, response);
             }
             StatusCode::PRECONDITION_FAILED => {}
             status if ProbeResult::from_status(status) == ProbeResult::Refused => {
@@ -179,8 +195,9 @@ impl FetcherState {
         &self,
         request: &FetchRequest,
     ) -> Option<Arc<Permission>> {
-        let claim = (&self.find_earlier_claim(request)?, &*request.policy);
-        let earlier = self.permissions.find_own(claim, OUTAGE_PERIOD, clock::monotonic());
+        let claim = self.find_earlier_claim(request)?;
+        let earlier =
+            self.permissions.find_own(&claim, &request.policy, OUTAGE_PERIOD, clock::monotonic());
         earlier.filter(|earlier| earlier.covers_any(&request.policy))
     }
 
@@ -235,11 +252,8 @@ impl FetcherState {
                     return (ProbeOutcome::Unavailable, fits.then_some(answer.response));
                 }
                 ProbeResult::Allowed => {
-                    let permission = self.record_permission(
-                        request,
-                        (&probe.conditions, sent),
-                        &answer.response,
-                    );
+                    let permission =
+                        self.record_permission(request, &probe.conditions, sent, &answer.response);
                     let outcome = ProbeOutcome::Allowed(permission);
                     // The body may be stored, if the cluster turns out not to have it.
                     if fits && status.is_success() && probe.method == Method::GET {

@@ -24,7 +24,8 @@ use super::range_fill::{PartSource, RangeFill};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
-use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::heap::on_heap;
+use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{
@@ -204,7 +205,7 @@ impl FlightJob {
         }
         for hole in [0..part.start, part.end..total] {
             if body_end.is_ok() {
-                body_end = self.fetch_range(&live, hole).await;
+                body_end = on_heap(|| self.fetch_range(&live, hole)).await;
             }
         }
         self.finish_fill(&live, body_end.map(|_| total)).await
@@ -286,7 +287,7 @@ impl FlightJob {
             || self.request.site.parts == InParts::Off
             || self.request.has_digest(&headers);
         if !kept_whole && parts::has_strong_tag(&headers) {
-            return self.fill_parts(head, range, classified).await;
+            return on_heap(|| self.fill_parts(head, range, classified)).await;
         }
         if range == (0..total) {
             return match self.inner.store.begin(head).await {
@@ -377,13 +378,13 @@ pub(crate) async fn store_parts(
 
 /// Cuts a response, whose body is the range `rest`, into parts; returns the same bytes for its client.
 async fn split_into_parts(rest: &RemainingRange, classified: ClassifiedResponse) -> BodyStream {
-    let at = Arc::new(watch::Sender::new(parts::covering(&rest.range).start));
-    let mut range_fill = RangeFill::new(rest.clone(), classified, at.subscribe());
+    let current_part = Arc::new(watch::Sender::new(parts::covering(&rest.range).start));
+    let mut range_fill = RangeFill::new(rest.clone(), classified, current_part.subscribe());
     let (before, after) = range_fill.take_borders();
     let complete = range_fill.complete();
     range_fill.start().await;
     let RemainingRange { inner, request, whole, .. } = rest.clone();
     let whole =
-        Assembly { fetcher: Fetcher { inner }, request, head: Arc::new(whole), current_part: at };
+        Assembly { fetcher: Fetcher { inner }, request, head: Arc::new(whole), current_part };
     Box::pin(before.chain(whole.stream(complete)).chain(after))
 }

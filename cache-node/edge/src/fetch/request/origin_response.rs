@@ -19,10 +19,12 @@ use shoal_http::rewrite::follow;
 use shoal_http::rights::{self, ContentLocator};
 use shoal_proto::ObjectHead;
 
+use super::classified::{ClassifiedResponse, Storable};
 use super::sharing_history::Sharing;
 use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
 use crate::fetch::FetcherState;
+use crate::fetch::heap::on_heap;
 use crate::origin::OriginError;
 
 impl OriginResponse {
@@ -37,22 +39,6 @@ impl OriginResponse {
     }
 }
 
-/// Whether a response may be stored, or the first reason not to.
-type Storable = Result<(), NotStorable>;
-
-/// An origin response with its timing and classification.
-pub(crate) struct ClassifiedResponse {
-    pub(crate) response: OriginResponse,
-    pub(crate) times: ExchangeTimes,
-    /// The last fence position known before the origin request was sent.
-    pub(crate) position: u64,
-    /// Whether it may be stored as it is.
-    pub(crate) storable: Storable,
-    /// Whether the next requests for its key can share a response; `None` if this response does not
-    /// reveal that.
-    pub(crate) sharing: Option<Sharing>,
-}
-
 impl ClassifiedResponse {
     /// The headers of the whole object, of which the response is a part, if that object may be stored.
     pub(crate) fn headers_of_whole(
@@ -64,16 +50,6 @@ impl ClassifiedResponse {
         let whole = self.facts(StatusCode::OK, &headers, length);
         (request.matches_locator(&self.response) && request.may_store(whole).is_ok())
             .then_some(headers)
-    }
-
-    /// The facts of an object that the response completes or confirms.
-    pub(crate) fn facts<'a>(
-        &self,
-        status: StatusCode,
-        headers: &'a HeaderMap,
-        length: Option<u64>,
-    ) -> ResponseFacts<'a> {
-        ResponseFacts { status, headers, length, times: self.times }
     }
 }
 
@@ -134,15 +110,15 @@ impl FetchRequest {
         times: ExchangeTimes,
         position: u64,
     ) -> ClassifiedResponse {
-        let (storable, used) = match self.matches_locator(&response) {
+        let (storable, sharing) = match self.matches_locator(&response) {
             true => self.classify_sharing(&response, times),
             false => (Err(NotStorable::Refused), None),
         };
-        ClassifiedResponse { response, times, position, storable, sharing: used }
+        ClassifiedResponse { response, times, position, storable, sharing }
     }
 
     /// Whether a response may be stored, and whether the next requests for its key can share a response.
-    pub(super) fn classify_sharing(
+    fn classify_sharing(
         &self,
         response: &OriginResponse,
         times: ExchangeTimes,
@@ -164,14 +140,32 @@ impl FetchRequest {
             }
             _ => storable,
         };
-        let used = match whole_storable {
+        let sharing = match whole_storable {
             // Another spelling of the URL, or another client, may still get a shareable response.
             Ok(()) | Err(NotStorable::Spelling | NotStorable::Refused) => Sharing::Shared,
             Err(NotStorable::TooLarge) => Sharing::Unshared,
             Err(NotStorable::GuestsOnly) => Sharing::GuestsOnly,
             Err(_) => self.user().map_or(Sharing::Unshared, Sharing::Personal),
         };
-        (storable, Some(used))
+        (storable, Some(sharing))
+    }
+
+    /// Whether no other client could get this response, and it may depend on the URL. A failing
+    /// origin is not sent a second request.
+    pub(crate) fn is_for_one_client(&self, response: &OriginResponse) -> bool {
+        let now_ms = clock::unix_ms();
+        let times = ExchangeTimes { request_ms: now_ms, response_ms: now_ms };
+        let is_about_conditions = matches!(
+            response.status,
+            StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE
+        );
+        match self.classify_sharing(response, times) {
+            (storable, Some(Sharing::Shared)) => storable == Err(NotStorable::Spelling),
+            (_, Some(Sharing::Unshared | Sharing::Personal(_) | Sharing::GuestsOnly)) => true,
+            (storable, None) => {
+                storable.is_err() && !is_transient(response.status) && !is_about_conditions
+            }
+        }
     }
 }
 
@@ -180,7 +174,8 @@ impl FetcherState {
     /// lists. With `as_site`, the site's credentials replace the client's.
     async fn send(
         &self,
-        (method, as_site): (Method, bool),
+        method: Method,
+        as_site: bool,
         request: &FetchRequest,
         extra: HeaderMap,
     ) -> Result<OriginResponse> {
@@ -201,8 +196,8 @@ impl FetcherState {
             policy: Arc::clone(&request.policy),
             priority: request.priority.clone(),
         };
-        // Boxed, because this future and its callers' together would overflow the stack.
-        let response = self.origin.fetch(&request.site, sent, true).boxed().await?;
+        let response: BoxFuture<'_, _> = on_heap(|| self.origin.fetch(&request.site, sent, true));
+        let response = response.await?;
         if response.status == StatusCode::NOT_MODIFIED && !is_conditional {
             let reason = "304 answers a request without a condition".to_owned();
             return Err(OriginError::Malformed { origin: request.site.origin(), reason }.into());
@@ -221,7 +216,7 @@ impl FetcherState {
         extra: HeaderMap,
     ) -> Result<OriginResponse> {
         let sent = clock::monotonic();
-        let response = self.send((method, false), request, extra).await?;
+        let response = self.send(method, false, request, extra).await?;
         self.update_permission(request, sent, &response);
         Ok(response)
     }
@@ -243,7 +238,7 @@ impl FetcherState {
         let response = match permission.filter(|_| request.fills_as_site()) {
             Some(shown) => {
                 shown.restrict(policy, &mut extra);
-                let mut response = self.send((Method::GET, true), request, extra.clone()).await?;
+                let mut response = self.send(Method::GET, true, request, extra.clone()).await?;
                 if !shown.covers_response(policy, response.head(), &extra) {
                     return Err(other_version());
                 }
@@ -252,7 +247,7 @@ impl FetcherState {
             }
             // A prefetch or a copy, whose response reaches no client without a permission.
             None if request.authorization.is_none() && request.fills_as_site() => {
-                let mut response = self.send((Method::GET, true), request, extra).await?;
+                let mut response = self.send(Method::GET, true, request, extra).await?;
                 rights::headers::keep_stored(site, &mut response.headers);
                 response
             }
@@ -270,8 +265,8 @@ impl FetcherState {
         if !request.site.origin_authorizes() || !follow::is_enabled(&request.site) {
             return Ok(None);
         }
-        let sender = (Method::GET, request.fills_as_site());
-        let response = self.send(sender, request, parts::range_header(&(0..1))).await?;
+        let first_byte = parts::range_header(&(0..1));
+        let response = self.send(Method::GET, request.fills_as_site(), request, first_byte).await?;
         Ok(response.locator(request))
     }
 
@@ -321,14 +316,14 @@ impl FetcherState {
         &self,
         request: &FetchRequest,
         status: StatusCode,
-        used: Option<Sharing>,
+        sharing: Option<Sharing>,
     ) {
-        let Some(used) = used.filter(|_| request.part().is_none()) else { return };
+        let Some(sharing) = sharing.filter(|_| request.part().is_none()) else { return };
         let for_one = matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
-        match used {
+        match sharing {
             Sharing::GuestsOnly => {}
             Sharing::Shared if !for_one => self.recent.lock().forget(&request.key),
-            used => self.recent.lock().record(clock::unix_ms(), request.key, used),
+            sharing => self.recent.lock().record(clock::unix_ms(), request.key, sharing),
         }
     }
 }
