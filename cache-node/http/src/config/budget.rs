@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::amounts;
-use super::options::InvalidSetting;
+use super::errors::InvalidSetting;
 use crate::message::date;
 
 /// Default of `node_requests`.

@@ -11,7 +11,8 @@ use http::{HeaderMap, HeaderName};
 
 use super::access::RightsConfig;
 use super::cookies;
-use super::options::{InvalidSetting, header_name, read_list};
+use super::errors::InvalidSetting;
+use super::lists::{header_name, read_list};
 use crate::message::cookies::{list_possible_names, split_cookies};
 use crate::message::hop::{self, retain};
 use crate::uri::target;

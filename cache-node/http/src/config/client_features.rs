@@ -14,7 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::amounts;
-use super::options::{InvalidSetting, read_list};
+use super::errors::InvalidSetting;
+use super::lists::read_list;
 use crate::message::hop::members;
 
 /// Most address ranges that a site may list, and most protocols.

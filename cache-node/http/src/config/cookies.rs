@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
-use super::options::{LIST_MAX, read_list};
+use super::lists::{LIST_MAX, read_list};
 use crate::message::cookies::{
     cookie_name, list_possible_names, may_match_name, retain_cookies, split_cookies,
 };

@@ -1,6 +1,7 @@
 //! Collects all errors in a site's settings, so that they are reported at once.
 
-use super::options::InvalidSetting;
+/// An invalid value, and what to write instead.
+pub(crate) type InvalidSetting = (String, &'static str);
 
 /// A key with its table, such as `cookies.keep`, and what is wrong with it.
 pub(crate) type InvalidKey = (&'static str, InvalidSetting);

@@ -15,8 +15,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::client_features::{IpRange, read_ranges};
+use super::errors::InvalidSetting;
 use super::forwarded_address::{find_client_address, list_for_parameters};
-use super::options::InvalidSetting;
 use crate::message::hop;
 
 const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");

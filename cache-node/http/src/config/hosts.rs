@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use http::uri::{Authority, Scheme};
 
-use super::options::{InvalidSetting, read_list};
+use super::errors::InvalidSetting;
+use super::lists::read_list;
 use crate::uri::address::{canonical, host_is_valid, host_of};
 
 /// Most hosts in one list.

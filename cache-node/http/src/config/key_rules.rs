@@ -7,8 +7,10 @@ use http::header::COOKIE;
 use http::{HeaderMap, HeaderName};
 use shoal_proto::ObjectKey;
 
+use super::cache_options::KeyConfig;
 use super::client_credentials::IdentityRules;
-use super::options::{InvalidSetting, KeyConfig, LIST_MAX, header_name, read_list};
+use super::errors::InvalidSetting;
+use super::lists::{LIST_MAX, header_name, read_list};
 use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
 use crate::message::cookies::{

@@ -1,9 +1,10 @@
 //! PURE. Finds settings that are valid but have no effect, or not the intended one. They are
 //! refused in new input; sites that are already stored keep working.
 
+use super::cache_options::KeyConfig;
 use super::errors::SiteError;
-use super::options::{KeyConfig, PathConfig, read_paths};
-use super::site_config::SiteConfig;
+use super::path_rules::read_paths;
+use super::site_config::{PathConfig, SiteConfig};
 use crate::uri::pattern::PathPattern;
 
 /// What is wrong with a value, and what to write instead.

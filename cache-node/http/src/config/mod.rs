@@ -1,16 +1,23 @@
 //! PURE. The settings of a site. Each module has the types that are deserialised, their
 //! validation, and the parsed form. [`crate::site`] combines them.
 //!
+//! Invariant: a module that defines a table of `site_config` imports neither `site_config` nor
+//! `options`, so that imports form no circle.
+//!
 //! | module | purpose |
 //! |---|---|
-//! | `site_config` | all settings of a site |
+//! | `site_config` | all settings of a site and of a path rule |
 //! | `schema` | their JSON Schema |
 //! | `presets` | settings for the usual kinds of upstreams |
 //! | `errors` | collects invalid settings |
 //! | `lint` | finds valid settings that have no effect |
 //! | `void_patterns` | finds patterns and names that cannot match as intended |
 //! | `amounts` | times and sizes, with or without a unit |
-//! | `options` | lifetimes, header edits, path rules and health checks |
+//! | `lists`, `path_patterns` | parse lists of names, and prefixes and globs |
+//! | `cache_options` | what is cached, under which key, and for how long |
+//! | `header_edits` | headers to set and to remove |
+//! | `health` | health checks of origins |
+//! | `options` | exports the types of optional settings |
 //! | `path_rules` | combines a path rule with its site's settings |
 //! | `routing` | maps the paths of clients to those of the origin |
 //! | `cookies` | cookies that bypass the cache, or are removed |
@@ -18,7 +25,7 @@
 //! | `key_rules`, `query` | the parts of a request that belong to its cache key |
 //! | `access` | who decides which clients may read stored content |
 //! | `client_credentials` | the headers and parameters that identify a client |
-//! | `credentials` | a site's own credentials for its origin |
+//! | `credentials`, `site_credentials` | a site's own credentials for its origin |
 //! | `client_features` | the method `PURGE`, and protocol upgrades |
 //! | `signed_urls`, `client_limits` | the signatures that requests need, and the rates of each client |
 //! | `forwarded` | tells origins how clients reached a site |
@@ -36,6 +43,7 @@
 pub mod access;
 pub(crate) mod amounts;
 pub mod budget;
+pub(crate) mod cache_options;
 pub mod client_credentials;
 pub mod client_features;
 pub mod client_limits;
@@ -47,14 +55,18 @@ pub(crate) mod error_pages;
 pub mod errors;
 pub mod forwarded;
 mod forwarded_address;
+pub(crate) mod header_edits;
+pub(crate) mod health;
 pub mod hosts;
 pub mod https;
 pub mod key_rules;
 pub(crate) mod lint;
+pub(crate) mod lists;
 pub mod options;
 pub(crate) mod origins;
 pub mod ownership;
-mod path_rules;
+mod path_patterns;
+pub(crate) mod path_rules;
 pub mod presets;
 pub(crate) mod query;
 pub(crate) mod registry_routes;
@@ -63,5 +75,6 @@ pub mod rules;
 pub mod schema;
 pub mod signed_urls;
 pub(crate) mod site_config;
+pub(crate) mod site_credentials;
 pub(crate) mod tls;
 pub mod void_patterns;

@@ -1,109 +1,18 @@
-//! PURE. The keys of a path rule, and how they combine with its site's settings.
+//! PURE. Combines a path rule with its site's settings.
 //!
 //! Invariant: a rule with an `origin` of its own inherits nothing that authenticates the site to
 //! its origin, so that no secret reaches another server.
 
-use std::collections::BTreeMap;
-
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use super::amounts;
-use super::budget::BudgetConfig;
-use super::client_features::UpgradeConfig;
-use super::client_limits::ClientLimitsConfig;
-use super::compress::CompressConfig;
-use super::cookies::CookiesConfig;
 use super::credentials::CredentialsConfig;
-use super::options::{HeadersConfig, InParts, KeyConfig, SetCookie, TtlConfig};
-use super::origins::{Balance, BufferConfig};
-use super::rules::{ClientDirectives, UnclearAge};
-use super::site_config::{HostHeader, SiteConfig};
+use super::errors::InvalidSetting;
+use super::header_edits::HeadersConfig;
+use super::path_patterns::read_path_pattern;
+use super::site_config::{HostHeader, PathConfig, SiteConfig};
+use crate::uri::pattern::PathPattern;
 
-/// Defines [`PathConfig`]. Each listed key replaces the site's key of the same name as a whole.
-macro_rules! define_path_config {
-    ($($(#[$attribute:meta])* $key:ident: $value:ty,)*) => {
-        /// Settings for some of a site's paths.
-        #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
-        #[serde(deny_unknown_fields, default)]
-        pub struct PathConfig {
-            /// Applies to paths with this prefix.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub prefix: Option<String>,
-            /// Applies to paths that match this pattern, in which `*` matches any text.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub glob: Option<String>,
-            $(
-                #[doc = concat!("Replaces the site's `", stringify!($key), "`.")]
-                #[serde(skip_serializing_if = "Option::is_none")]
-                $(#[$attribute])*
-                pub $key: Option<$value>,
-            )*
-            /// Another origin, which gets none of the site's credentials and `request_headers.set`.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub origin: Option<String>,
-            /// Remove `prefix`, except its final `/`, from the path that the origin gets.
-            #[serde(skip_serializing_if = "std::ops::Not::not")]
-            pub strip_prefix: bool,
-            /// Replaces the site's `origin_path`.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub origin_path: Option<String>,
-            /// Replaces the site's `origin_host` and `host_header`.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub origin_host: Option<String>,
-            /// Replaces the site's `host_header` and `origin_host`.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub host_header: Option<HostHeader>,
-            /// Applied after the site's `request_headers`.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub request_headers: Option<HeadersConfig>,
-            /// Applied after the site's `response_headers`.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub response_headers: Option<HeadersConfig>,
-        }
-
-        impl PathConfig {
-            fn replace_keys(self, site: &mut SiteConfig) {
-                $(if let Some(value) = self.$key {
-                    site.$key = value;
-                })*
-            }
-        }
-    };
-}
-
-define_path_config! {
-    bypass: bool,
-    ttl: TtlConfig,
-    key: KeyConfig,
-    cookies: CookiesConfig,
-    balance: Balance,
-    #[serde(deserialize_with = "amounts::millis")]
-    between_bytes_timeout_ms: u64,
-    budget: BudgetConfig,
-    buffer: BufferConfig,
-    client_directives: ClientDirectives,
-    client_limits: ClientLimitsConfig,
-    compress: CompressConfig,
-    #[serde(deserialize_with = "amounts::millis")]
-    connect_timeout_ms: u64,
-    error_pages: BTreeMap<String, String>,
-    #[serde(deserialize_with = "amounts::millis")]
-    first_byte_timeout_ms: u64,
-    follow: Vec<String>,
-    http2: bool,
-    #[serde(deserialize_with = "amounts::bytes")]
-    max_object_bytes: u64,
-    #[serde(deserialize_with = "amounts::bytes")]
-    max_upload_bytes: u64,
-    methods: Vec<String>,
-    more_origins: Vec<String>,
-    parts: InParts,
-    rewrite_redirects: bool,
-    set_cookie: SetCookie,
-    targeted: Vec<String>,
-    unclear_age: UnclearAge,
-    upgrade: UpgradeConfig,
+/// Parses the prefix or the glob of a rule.
+pub(crate) fn read_paths(rule: &PathConfig) -> Result<PathPattern, InvalidSetting> {
+    read_path_pattern(rule.prefix.as_deref(), rule.glob.as_deref())
 }
 
 impl PathConfig {
@@ -154,6 +63,7 @@ fn add_edits(site: &mut HeadersConfig, rule: Option<HeadersConfig>) {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::config::schema::{properties, site_schema};
 
     /// A rule cannot set what identifies the site or its upstream, names a secret, or decides who a
@@ -169,5 +79,22 @@ mod tests {
             "access credentials digests forwarded health hosts https links model_hub name \
              origin_tls path preset purge record_names registries rights signed_urls tags"
         );
+    }
+
+    #[test]
+    fn a_path_rule_has_one_pattern() {
+        let rule = |prefix: Option<&str>, glob: Option<&str>| {
+            let owned = |text: &str| text.to_owned();
+            read_paths(&PathConfig {
+                prefix: prefix.map(owned),
+                glob: glob.map(owned),
+                ..PathConfig::default()
+            })
+        };
+        assert!(rule(Some("/a/"), None).unwrap().matches("/a/b"));
+        assert!(rule(None, Some("*.iso")).unwrap().matches("/a/b.iso"));
+        for wrong in [rule(None, None), rule(Some("/a"), Some("/b")), rule(Some("a"), None)] {
+            assert!(wrong.is_err());
+        }
     }
 }

@@ -18,7 +18,7 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-use super::options::InvalidSetting;
+use super::errors::InvalidSetting;
 use crate::uri::address::{OriginUrl, host_is_valid, parse_origin};
 use crate::uri::glob::glob_matches;
 use crate::uri::reference::split_reference;

@@ -12,8 +12,8 @@ use http::uri::Authority;
 
 use super::credentials::Scheme;
 use super::errors::SiteErrors;
-use super::options::{PathConfig, read_paths};
-use super::site_config::{HostHeader, SiteConfig};
+use super::path_rules::read_paths;
+use super::site_config::{HostHeader, PathConfig, SiteConfig};
 use crate::uri::address::{canonical, host_is_valid};
 use crate::uri::pattern::PathPattern;
 use crate::uri::readings::PathReadings;

@@ -9,7 +9,9 @@ use http::{HeaderName, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::options::{InvalidSetting, SetCookie, header_name, read_list};
+use super::cache_options::SetCookie;
+use super::errors::InvalidSetting;
+use super::lists::{header_name, read_list};
 
 /// Most targeted fields of a site.
 const TARGETED_MAX: usize = 8;

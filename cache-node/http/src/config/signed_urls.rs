@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::credentials::is_plain_name;
 use super::errors::SiteErrors;
-use super::site_config::SiteConfig;
 
 /// The query parameters of a signature, in their order. They are never part of a cache key.
 pub const SIGNATURE_PARAMETERS: [&str; 4] = ["URLPrefix", "Expires", "KeyName", "Signature"];
@@ -48,11 +47,15 @@ pub fn is_key_name(name: &str) -> bool {
     is_plain_name(name) && !name.starts_with('.')
 }
 
-/// Reports invalid values.
-pub(crate) fn check_signed_urls(site: &SiteConfig, faults: &mut SiteErrors) {
+/// Reports invalid values, and a conflict with the site's `registries`.
+pub(crate) fn check_signed_urls(
+    config: &SignedUrlsConfig,
+    registries: &[String],
+    faults: &mut SiteErrors,
+) {
     const KEYS: &str = "signed_urls.keys";
     const PREFIXES: &str = "signed_urls.unsigned_prefixes";
-    let SignedUrlsConfig { keys, unsigned_prefixes } = &site.signed_urls;
+    let SignedUrlsConfig { keys, unsigned_prefixes } = config;
     if keys.len() > KEYS_MAX || !keys.iter().all(|name| is_key_name(name)) {
         // The value is not shown: it may be the key itself.
         let remedy = "write at most 8 names of files in node.secrets_dir, not paths and not keys";
@@ -73,7 +76,7 @@ pub(crate) fn check_signed_urls(site: &SiteConfig, faults: &mut SiteErrors) {
     if keys.is_empty() && !unsigned_prefixes.is_empty() {
         faults.add(KEYS, "missing", "name a key, or nothing needs a signature");
     }
-    if !keys.is_empty() && !site.registries.is_empty() {
+    if !keys.is_empty() && !registries.is_empty() {
         let remedy = "remove signed_urls or registries: their clients cannot sign";
         faults.add(KEYS, "(not shown)", remedy);
     }

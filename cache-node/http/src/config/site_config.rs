@@ -13,16 +13,16 @@ use shoal_proto::limits::OBJECT_BYTES_MAX;
 use super::access::{Access, RightsConfig};
 use super::amounts;
 use super::budget::BudgetConfig;
+use super::cache_options::{InParts, KeyConfig, SetCookie, TtlConfig};
 use super::client_features::{PurgeConfig, UpgradeConfig};
 use super::client_limits::ClientLimitsConfig;
 use super::compress::CompressConfig;
 use super::cookies::CookiesConfig;
 use super::credentials::CredentialsConfig;
 use super::forwarded::ForwardedConfig;
+use super::header_edits::HeadersConfig;
+use super::health::HealthConfig;
 use super::https::HttpsConfig;
-use super::options::{
-    HeadersConfig, HealthConfig, InParts, KeyConfig, PathConfig, SetCookie, TtlConfig,
-};
 use super::origins::{self, Balance, BufferConfig};
 use super::rules::{self, ClientDirectives, UnclearAge};
 use super::signed_urls::SignedUrlsConfig;
@@ -248,6 +248,92 @@ pub struct SiteConfig {
     #[schemars(length(max = 64))]
     #[schemars(extend("x-manual" = "sites.md#path-rules"))]
     pub path: Vec<PathConfig>,
+}
+
+/// Defines [`PathConfig`]. Each listed key replaces the site's key of the same name as a whole.
+macro_rules! define_path_config {
+    ($($(#[$attribute:meta])* $key:ident: $value:ty,)*) => {
+        /// Settings for some of a site's paths.
+        #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
+        #[serde(deny_unknown_fields, default)]
+        pub struct PathConfig {
+            /// Applies to paths with this prefix.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub prefix: Option<String>,
+            /// Applies to paths that match this pattern, in which `*` matches any text.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub glob: Option<String>,
+            $(
+                #[doc = concat!("Replaces the site's `", stringify!($key), "`.")]
+                #[serde(skip_serializing_if = "Option::is_none")]
+                $(#[$attribute])*
+                pub $key: Option<$value>,
+            )*
+            /// Another origin, which gets none of the site's credentials and `request_headers.set`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub origin: Option<String>,
+            /// Remove `prefix`, except its final `/`, from the path that the origin gets.
+            #[serde(skip_serializing_if = "std::ops::Not::not")]
+            pub strip_prefix: bool,
+            /// Replaces the site's `origin_path`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub origin_path: Option<String>,
+            /// Replaces the site's `origin_host` and `host_header`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub origin_host: Option<String>,
+            /// Replaces the site's `host_header` and `origin_host`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub host_header: Option<HostHeader>,
+            /// Applied after the site's `request_headers`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub request_headers: Option<HeadersConfig>,
+            /// Applied after the site's `response_headers`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub response_headers: Option<HeadersConfig>,
+        }
+
+        impl PathConfig {
+            pub(super) fn replace_keys(self, site: &mut SiteConfig) {
+                $(if let Some(value) = self.$key {
+                    site.$key = value;
+                })*
+            }
+        }
+    };
+}
+
+define_path_config! {
+    bypass: bool,
+    ttl: TtlConfig,
+    key: KeyConfig,
+    cookies: CookiesConfig,
+    balance: Balance,
+    #[serde(deserialize_with = "amounts::millis")]
+    between_bytes_timeout_ms: u64,
+    budget: BudgetConfig,
+    buffer: BufferConfig,
+    client_directives: ClientDirectives,
+    client_limits: ClientLimitsConfig,
+    compress: CompressConfig,
+    #[serde(deserialize_with = "amounts::millis")]
+    connect_timeout_ms: u64,
+    error_pages: BTreeMap<String, String>,
+    #[serde(deserialize_with = "amounts::millis")]
+    first_byte_timeout_ms: u64,
+    follow: Vec<String>,
+    http2: bool,
+    #[serde(deserialize_with = "amounts::bytes")]
+    max_object_bytes: u64,
+    #[serde(deserialize_with = "amounts::bytes")]
+    max_upload_bytes: u64,
+    methods: Vec<String>,
+    more_origins: Vec<String>,
+    parts: InParts,
+    rewrite_redirects: bool,
+    set_cookie: SetCookie,
+    targeted: Vec<String>,
+    unclear_age: UnclearAge,
+    upgrade: UpgradeConfig,
 }
 
 fn rewrite_redirects() -> bool {

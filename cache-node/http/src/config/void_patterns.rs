@@ -7,14 +7,14 @@
 //! Decided: characters that are common in real names are refused only where they look like syntax,
 //! so `/wiki/Shoal_(fish)`, `/c++/`, `/$metadata` and `/app.*.js` need no escape.
 
+use super::cache_options::KeyConfig;
 use super::errors::SiteError;
-use super::options::{HeadersConfig, KeyConfig, PathConfig, read_paths};
-use super::site_config::SiteConfig;
+use super::header_edits::HeadersConfig;
+use super::path_patterns::replace_escapes;
+use super::path_rules::read_paths;
+use super::site_config::{PathConfig, SiteConfig};
 use crate::uri::glob::glob_matches;
 
-/// The characters that a backslash makes literal in a path pattern. Others are percent-encoded,
-/// since URLs treat both of their spellings alike.
-const ESCAPED: &str = "()[]$+:;,=\\";
 /// Parts of a path pattern that are syntax elsewhere: groups, repetition, parameters and lists.
 const PATH_SYNTAX: [&str; 14] =
     ["/(", ".(", "(/", "*(", ".+", "/:", " /", ",/", ",*", ", *", " *.", "*;/", "/;/", ";*."];
@@ -72,22 +72,6 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
     let names = cookies.flat_map(|it| it.bypass.iter().chain(&it.drop));
     report("cookies", WRITE_COOKIE, names.filter(|name| name.starts_with('/')).collect());
     errors
-}
-
-/// Removes the backslashes that make characters of a prefix or glob literal.
-pub(super) fn unescape_path(pattern: &str, is_prefix: bool) -> String {
-    replace_escapes(pattern, is_prefix, |literal| literal)
-}
-
-/// Replaces each backslash that makes a character literal, together with that character.
-fn replace_escapes(pattern: &str, is_prefix: bool, replace: impl Fn(char) -> char) -> String {
-    let is_escapable = |it: char| ESCAPED.contains(it) || (is_prefix && it == '*');
-    let (mut rest, mut replaced) = (pattern.chars().peekable(), String::new());
-    while let Some(next) = rest.next() {
-        let literal = rest.next_if(|after| next == '\\' && is_escapable(*after));
-        replaced.push(literal.map_or(next, &replace));
-    }
-    replaced
 }
 
 fn is_foreign_path(pattern: &str) -> bool {

@@ -13,6 +13,7 @@ use http::{HeaderMap, Method};
 use shoal_proto::limits::{NAME_BYTES_MAX, OBJECT_BYTES_MAX};
 
 use crate::config::access::Access;
+use crate::config::cache_options::{TTL_S_MAX, check_negative};
 use crate::config::client_credentials::IdentityRules;
 use crate::config::client_features::{self, PurgeRules, UPGRADE_FORM, is_purge_method};
 use crate::config::client_limits::{ClientLimitRules, read_client_limits};
@@ -20,13 +21,17 @@ use crate::config::credentials::{self, Credentials};
 use crate::config::error_pages::check_error_pages;
 use crate::config::errors::SiteErrors;
 use crate::config::forwarded::{self, ForwardedRules};
+use crate::config::header_edits::read_edits;
+use crate::config::health::{HEALTH_FORM, check_health};
 use crate::config::hosts::{HostList, LinkHosts};
 use crate::config::key_rules::{self, KeyRules};
-use crate::config::options::{self, HEALTH_FORM, HeaderEdits, InParts, PathConfig, TTL_S_MAX};
+use crate::config::lists::{read_methods, read_tags};
+use crate::config::options::{HeaderEdits, InParts, PathConfig};
 use crate::config::registry_routes::{self, ListedRegistry};
 use crate::config::routing::OriginRouting;
 use crate::config::rules::{self, CachingRules, LifetimeMode};
 use crate::config::signed_urls::check_signed_urls;
+use crate::config::site_credentials::check_identity_routing;
 use crate::message::store_headers;
 use crate::uri::address::{canonical, host_is_valid, parse_origin};
 use registries::{MirroredRegistry, SelectedRegistry};
@@ -289,7 +294,7 @@ fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
     for pattern in config.hosts.iter().filter(|pattern| !host_is_valid(pattern)) {
         faults.add("hosts", pattern, "write a host name without port, \"*.example.com\", or \"*\"");
     }
-    check_signed_urls(&config, faults);
+    check_signed_urls(&config.signed_urls, &config.registries, faults);
 
     let built = build(&config, None, faults).map(|(site, listed)| site.with_variants(listed));
     let paths = path_rules::read_path_rules(&config, built.as_ref(), faults);
@@ -357,7 +362,7 @@ fn origins(config: &SiteConfig, faults: &mut SiteErrors) -> Option<(OriginUrl, V
 /// Validates the caching rules.
 fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
     let ttl = &config.ttl;
-    faults.unwrap_or_record("ttl", options::check_negative(&ttl.negative_s));
+    faults.unwrap_or_record("ttl", check_negative(&ttl.negative_s));
     CachingRules {
         targeted: faults.unwrap_or_record("targeted", rules::read_targeted(&config.targeted)),
         unclear_age: config.unclear_age,
@@ -369,7 +374,7 @@ fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
         stale_if_error_s: ttl.stale_if_error_s,
         stale_despite_s_maxage: ttl.stale_despite_s_maxage,
         set_cookie: config.set_cookie,
-        tags: faults.unwrap_or_record("tags", options::read_tags(&config.tags)),
+        tags: faults.unwrap_or_record("tags", read_tags(&config.tags)),
         lifetimes: config.access.lifetimes(),
     }
 }
@@ -383,12 +388,11 @@ fn build(
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
     check_tables(config, faults);
-    let edits = options::read_edits;
     let request_headers =
-        faults.unwrap_or_record("request_headers", edits(&config.request_headers));
+        faults.unwrap_or_record("request_headers", read_edits(&config.request_headers));
     let response_headers =
-        faults.unwrap_or_record("response_headers", edits(&config.response_headers));
-    let methods = faults.unwrap_or_record("methods", options::read_methods(&config.methods));
+        faults.unwrap_or_record("response_headers", read_edits(&config.response_headers));
+    let methods = faults.unwrap_or_record("methods", read_methods(&config.methods));
     let purge = faults.unwrap_or_record("purge", client_features::read_purge(&config.purge));
     faults.unwrap_or_record("upgrade", client_features::check_protocols(&config.upgrade.protocols));
     let forwarded =
@@ -406,7 +410,7 @@ fn build(
         "credentials",
         credentials::read_credentials(&config.credentials, config.access),
     );
-    faults.unwrap_or_record("credentials", credentials::check_identity_routing(config));
+    faults.unwrap_or_record("credentials", check_identity_routing(config));
     let is_listed =
         |name: &str| registries.iter().any(|it| it.pattern == name || it.locate(name).is_some());
     if let Some(name) = credentials.registries().find(|name| !is_listed(name)) {
@@ -453,7 +457,7 @@ fn build(
 
 /// Checks the tables that a site uses as they are written.
 fn check_tables(config: &SiteConfig, faults: &mut SiteErrors) {
-    faults.unwrap_or_record("health", options::check_health(&config.health));
+    faults.unwrap_or_record("health", check_health(&config.health));
     faults.unwrap_or_record("budget", config.budget.check());
     faults.unwrap_or_record_key(config.cookies.check());
     config.buffer.check(faults);

@@ -8,7 +8,8 @@ use http::{HeaderName, HeaderValue};
 
 use super::{Site, SiteConfig, build};
 use crate::config::errors::{SiteError, SiteErrors};
-use crate::config::options::{self, HeaderEdits, PathConfig, TtlConfig};
+use crate::config::options::{HeaderEdits, PathConfig, TtlConfig};
+use crate::config::path_rules::read_paths;
 use crate::config::rules::CachingRules;
 use crate::uri::pattern::PathPattern;
 
@@ -81,7 +82,7 @@ pub(super) fn read_path_rules(
     }
     let mut read = Vec::with_capacity(config.path.len());
     for (position, rule) in config.path.iter().enumerate() {
-        let paths = match options::read_paths(rule) {
+        let paths = match read_paths(rule) {
             Ok(paths) => paths,
             Err((value, remedy)) => {
                 faults.add("path", value, remedy);

@@ -6,10 +6,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CredentialsConfig, Scheme};
-use crate::config::options::InvalidSetting;
-use crate::config::site_config::{HostHeader, SiteConfig};
-
 /// The cloud whose workload identity a node uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -30,46 +26,6 @@ impl CloudIdentity {
             Self::Google => "google",
             Self::Azure => "azure",
         }
-    }
-}
-
-/// Checks that the site's identities agree with its scheme and its secrets.
-pub(super) fn check_identities(config: &CredentialsConfig) -> Result<(), InvalidSetting> {
-    let has_secret =
-        |name: &&String| config.registries.keys().any(|other| other.eq_ignore_ascii_case(name));
-    if let Some(name) = config.registry_identities.keys().find(has_secret) {
-        let remedy = "name a registry in credentials.registries or in \
-                      credentials.registry_identities, not in both";
-        return Err((name.clone(), remedy));
-    }
-    let remedy = match (config.identity, config.scheme) {
-        (None, _) => return Ok(()),
-        _ if !config.secret.is_empty() => "choose one: credentials.identity or credentials.secret",
-        (_, Scheme::Registry)
-        | (Some(CloudIdentity::Aws), Scheme::S3)
-        | (Some(CloudIdentity::Google | CloudIdentity::Azure), Scheme::Bearer) => return Ok(()),
-        (Some(CloudIdentity::Aws), _) => {
-            "write credentials.scheme = \"s3\" for a bucket, or \"registry\" for ECR"
-        }
-        _ => "write credentials.scheme = \"bearer\" for a store, or \"registry\" for a registry",
-    };
-    Err((format!("identity = {:?}", config.identity.map_or("", CloudIdentity::name)), remedy))
-}
-
-/// Checks that requests with an identity name only the origin. Clouds route by `Host` and by the
-/// TLS server name, so either could lead from a listed address to another tenant's service.
-pub(crate) fn check_identity_routing(site: &SiteConfig) -> Result<(), InvalidSetting> {
-    let has_identity = site.credentials.identity.is_some();
-    if has_identity && site.host_header == HostHeader::Client {
-        let remedy = "with credentials.identity, set host_header = \"origin\"";
-        return Err(("host_header = \"client\"".to_owned(), remedy));
-    }
-    let has_any = has_identity || !site.credentials.registry_identities.is_empty();
-    match &site.origin_tls.server_name {
-        Some(name) if has_any => {
-            Err((name.clone(), "with an identity, remove origin_tls.server_name"))
-        }
-        _ => Ok(()),
     }
 }
 

@@ -17,14 +17,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use identity::CloudIdentity;
-pub(crate) use identity::check_identity_routing;
 
 use super::access::Access;
 use super::client_credentials::without_credentials;
+use super::errors::InvalidSetting;
 use super::hosts::HostList;
-use super::options::InvalidSetting;
 use super::registry_routes::DOCKER_HUB;
-use super::site_config::SiteConfig;
 use crate::uri::address::OriginUrl;
 use crate::uri::resource::ResourceKind;
 use paths::AllowedPaths;
@@ -190,16 +188,16 @@ impl Credentials {
         self.token_hosts.contains(host) || (is_docker_hubs && self.is_anonymous())
     }
 
-    /// Credentials for anonymous registry tokens, from the token servers that the site lists.
-    pub fn for_guest(site: &SiteConfig) -> Self {
-        let token_hosts = HostList::read(&site.credentials.token_hosts).unwrap_or_default();
-        Self { scheme: Scheme::Registry, token_hosts, is_guest: true, ..Self::default() }
-    }
-
-    /// Credentials for tokens that are requested with a caller's password. The password may go to
-    /// the same token servers as a secret.
-    pub fn for_caller(site: &SiteConfig) -> Self {
-        Self { has_caller_password: true, is_guest: false, ..Self::for_guest(site) }
+    /// Credentials that request registry tokens without the site's secret: with a caller's
+    /// password, or else as a guest.
+    pub(super) fn without_secret(config: &CredentialsConfig, has_caller_password: bool) -> Self {
+        Self {
+            scheme: Scheme::Registry,
+            token_hosts: HostList::read(&config.token_hosts).unwrap_or_default(),
+            is_guest: !has_caller_password,
+            has_caller_password,
+            ..Self::default()
+        }
     }
 
     /// Whether these credentials request anonymous registry tokens.
@@ -275,7 +273,7 @@ pub(crate) fn read_credentials(
 ) -> Result<Credentials, InvalidSetting> {
     let CredentialsConfig { scheme, secret, region, service, .. } = config;
     let refuse = |value: &str, remedy| Err((value.to_owned(), remedy));
-    identity::check_identities(config)?;
+    check_identities(config)?;
     let has_registries = !config.registries.is_empty() || !config.registry_identities.is_empty();
     match (*scheme == Scheme::None, secret.is_empty()) {
         (true, true) if !has_registries && !config.paths.is_empty() => {
@@ -333,6 +331,29 @@ pub(crate) fn read_credentials(
         is_open: access == Access::Shared,
         ..Credentials::default()
     })
+}
+
+/// Checks that the site's identities agree with its scheme and its secrets.
+fn check_identities(config: &CredentialsConfig) -> Result<(), InvalidSetting> {
+    let has_secret =
+        |name: &&String| config.registries.keys().any(|other| other.eq_ignore_ascii_case(name));
+    if let Some(name) = config.registry_identities.keys().find(has_secret) {
+        let remedy = "name a registry in credentials.registries or in \
+                      credentials.registry_identities, not in both";
+        return Err((name.clone(), remedy));
+    }
+    let remedy = match (config.identity, config.scheme) {
+        (None, _) => return Ok(()),
+        _ if !config.secret.is_empty() => "choose one: credentials.identity or credentials.secret",
+        (_, Scheme::Registry)
+        | (Some(CloudIdentity::Aws), Scheme::S3)
+        | (Some(CloudIdentity::Google | CloudIdentity::Azure), Scheme::Bearer) => return Ok(()),
+        (Some(CloudIdentity::Aws), _) => {
+            "write credentials.scheme = \"s3\" for a bucket, or \"registry\" for ECR"
+        }
+        _ => "write credentials.scheme = \"bearer\" for a store, or \"registry\" for a registry",
+    };
+    Err((format!("identity = {:?}", config.identity.map_or("", CloudIdentity::name)), remedy))
 }
 
 /// Checks that a site with an account states who may read, in exactly one way.

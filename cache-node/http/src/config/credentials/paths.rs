@@ -2,7 +2,8 @@
 //!
 //! Invariant: the credentials are used only if every reading of the path matches a pattern.
 
-use crate::config::options::{self, InvalidSetting, PathConfig};
+use crate::config::errors::InvalidSetting;
+use crate::config::path_patterns::read_path_pattern;
 use crate::uri::pattern::PathPattern;
 use crate::uri::readings::PathReadings;
 
@@ -23,8 +24,8 @@ impl AllowedPaths {
             return Err((format!("{} paths", globs.len()), "write at most 64 credentials.paths"));
         }
         let read = |glob: &String| {
-            let rule = PathConfig { glob: Some(glob.clone()), ..PathConfig::default() };
-            let paths = options::read_paths(&rule).map_err(|(value, _)| (value, FORM))?;
+            let paths =
+                read_path_pattern(None, Some(glob.as_str())).map_err(|(value, _)| (value, FORM))?;
             let text = paths.pattern();
             let can_match = !["//", "/./", ";", "\\"].iter().any(|part| text.contains(part))
                 && PathReadings::new(text).all(std::slice::from_ref(&paths));
