@@ -12,8 +12,8 @@ use shoal_proto::ObjectHead;
 
 use super::directives::ResponseDirectives;
 use super::freshness::freshness;
+use super::response_facts::{NotStorable, ResponseFacts};
 use super::serve::is_ever_fresh;
-use super::storable::{NotStorable, ResponseFacts};
 use super::vary::LOGIN_HEADERS;
 use crate::config::options::SetCookie;
 use crate::config::rules::{CachingRules, LifetimeMode};

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `audience` | decides who may get a response |
 //! | `storable` | decides which responses may be stored |
+//! | `response_facts` | the types that `audience` and `storable` share |
 //! | `changed_site` | applies a site's current settings to what is stored |
 //! | `serve` | decides how a stored response may be used |
 //! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
@@ -27,6 +28,7 @@ pub mod directives;
 pub mod explain;
 pub mod freshness;
 pub mod parts;
+mod response_facts;
 pub mod serve;
 pub mod storable;
 pub mod surrogate;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::HeaderValue;
 
 use super::*;
+use crate::caching::freshness::ExchangeTimes;
 use crate::headers_tests::headers;
 use crate::site::Sites;
 

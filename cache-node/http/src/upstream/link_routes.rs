@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use super::packages;
 use crate::site::{OriginUrl, Site};
 use crate::uri::address::parse_origin;
 use crate::uri::target;
@@ -19,7 +18,7 @@ pub fn route<'a>(site: &Site, target: &'a str) -> Option<(OriginUrl, Cow<'a, str
     if site.links.is_empty() || site.is_other_host() {
         return None;
     }
-    if let Some((name, rest)) = packages::checksum_database(site, target) {
+    if let Some((name, rest)) = checksum_database(site, target) {
         let origin = parse_origin(&format!("{}://{name}", site.scheme())).ok()?;
         let is_listed = site.links.contains(&origin.scheme, &origin.authority);
         return is_listed.then_some((origin, rest.into()));
@@ -32,4 +31,12 @@ pub fn route<'a>(site: &Site, target: &'a str) -> Option<(OriginUrl, Cow<'a, str
     let origin = parse_origin(&format!("{scheme}://{}", host.replacen('~', ":", 1))).ok()?;
     let is_listed = site.links.contains(&origin.scheme, &origin.authority);
     is_listed.then(|| (origin, target::with_slash(rest)))
+}
+
+/// The name of the checksum database that a request to a Go proxy is for, and the target there.
+fn checksum_database<'a>(site: &Site, target: &'a str) -> Option<(&'a str, &'a str)> {
+    let named = target.strip_prefix("/sumdb/").filter(|_| site.preset.as_deref() == Some("go"))?;
+    let (name, rest) = named.split_at(named.find('/')?);
+    // `go` needs only a successful status, and a checksum database has no `/supported` page.
+    Some((name, if rest == "/supported" { "/latest" } else { rest }))
 }

@@ -39,11 +39,3 @@ pub(super) fn is_implicit_audit(site: &Site, target: &str, headers: &HeaderMap) 
         && target.starts_with("/-/npm/v1/security/")
         && headers.get("npm-command").is_some_and(|command| command != "audit")
 }
-
-/// The name of the checksum database that a request to a Go proxy is for, and the target there.
-pub(crate) fn checksum_database<'a>(site: &Site, target: &'a str) -> Option<(&'a str, &'a str)> {
-    let named = target.strip_prefix("/sumdb/").filter(|_| site.preset.as_deref() == Some("go"))?;
-    let (name, rest) = named.split_at(named.find('/')?);
-    // `go` needs only a successful status, and a checksum database has no `/supported` page.
-    Some((name, if rest == "/supported" { "/latest" } else { rest }))
-}

@@ -1,7 +1,7 @@
 //! PURE. The prefixes and globs by which settings select paths.
 
 use super::glob::{glob_matches, glob_matches_by};
-use super::readings::decode;
+use super::target::decode_once;
 
 /// The paths to which a setting applies. Its text is normalised.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl PathPattern {
 
     fn any_decoding(&self, is_match: impl Fn(&[u8]) -> bool) -> bool {
         let pattern = self.pattern().as_bytes();
-        let decodings = || std::iter::successors(decode(pattern), |it| decode(it));
+        let decodings = || std::iter::successors(decode_once(pattern), |it| decode_once(it));
         is_match(pattern) || decodings().any(|decoded| is_match(&decoded))
     }
 

@@ -10,8 +10,6 @@
 
 use std::borrow::Cow;
 
-use percent_encoding::percent_decode;
-
 use super::pattern::PathPattern;
 use super::target;
 
@@ -28,7 +26,7 @@ const SCRIPT_EXTENSIONS: [&str; 8] =
 type Transformation = fn(&[u8]) -> Option<Vec<u8>>;
 
 const TRANSFORMATIONS: [Transformation; 10] = [
-    decode,
+    target::decode_once,
     decode_utf16_escapes,
     fold_to_ascii,
     replace_backslashes,
@@ -211,14 +209,6 @@ fn split_segments(path: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
 fn map_segments(path: &[u8], change: fn(&[u8]) -> &[u8]) -> Option<Vec<u8>> {
     split_segments(path).find(|segment| change(segment) != *segment)?;
     Some(split_segments(path).map(change).collect::<Vec<_>>().join(&b'/'))
-}
-
-/// Removes one layer of percent-encoding. Each proxy of a chain may do that.
-pub(super) fn decode(path: &[u8]) -> Option<Vec<u8>> {
-    match Cow::from(percent_decode(path)) {
-        Cow::Owned(decoded) => Some(decoded),
-        Cow::Borrowed(_) => None,
-    }
 }
 
 /// IIS reads `%u002e` as a dot.

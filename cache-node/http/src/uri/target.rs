@@ -12,7 +12,7 @@
 
 use std::borrow::Cow;
 
-use percent_encoding::percent_encode_byte;
+use percent_encoding::{percent_decode, percent_encode_byte};
 
 use crate::byte_set::ByteSet;
 
@@ -180,6 +180,14 @@ fn is_unreserved(byte: u8) -> bool {
 
 fn must_be_encoded(byte: u8) -> bool {
     !byte.is_ascii() || NEVER_PLAIN.contains(&byte)
+}
+
+/// Removes one layer of percent-encoding. Each proxy of a chain may do that.
+pub(super) fn decode_once(path: &[u8]) -> Option<Vec<u8>> {
+    match Cow::from(percent_decode(path)) {
+        Cow::Owned(decoded) => Some(decoded),
+        Cow::Borrowed(_) => None,
+    }
 }
 
 #[cfg(test)]
