@@ -174,10 +174,12 @@ impl Body {
     /// short enough for the catalog must be a whole body, so it is read from there. Blocks.
     pub(super) fn read(
         &self,
-        (index, offset, length): (u32, u64, u32),
+        index: u32,
+        offset: u64,
+        length: u32,
         hash: ChunkHash,
     ) -> Result<Bytes, Fault> {
-        let chunk = self.read_uncached((offset, length), hash)?;
+        let chunk = self.read_uncached(offset, length, hash)?;
         self.disk.memory.put_chunk(self.id(), index, chunk.clone());
         Ok(chunk)
     }
@@ -185,7 +187,8 @@ impl Body {
     /// Like [`Body::read`], but leaves the memory cache unchanged.
     pub(super) fn read_uncached(
         &self,
-        (offset, length): (u64, u32),
+        offset: u64,
+        length: u32,
         hash: ChunkHash,
     ) -> Result<Bytes, Fault> {
         let missing = || Fault::Damaged("its small body is missing".to_owned());

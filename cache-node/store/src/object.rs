@@ -166,8 +166,8 @@ impl StoredObject {
         let read = move |_: &Arc<StoreState>| {
             let manifest = &object.described.manifest;
             let key = manifest.head().key;
-            let place = (index, object.offset(index), manifest.chunk_length(index));
-            object.body.read(place, hash).map_err(|fault| {
+            let length = manifest.chunk_length(index);
+            object.body.read(index, object.offset(index), length, hash).map_err(|fault| {
                 fault.into_error(|reason| {
                     object.note_damage(index, &reason);
                     StoreError::Corrupt { key, chunk: index, reason }

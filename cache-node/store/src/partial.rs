@@ -410,7 +410,7 @@ impl PartialObject {
             (written.hash(index), written.chunk_length(index))
         };
         let hash = hash.ok_or(StoreError::NoChunk { key, chunk: index })?;
-        let read = self.body.read((index, self.offset(index), length), hash);
+        let read = self.body.read(index, self.offset(index), length, hash);
         read.map_err(|fault| {
             fault.into_error(|reason| {
                 self.shared.metrics.corrupt_chunks.inc();

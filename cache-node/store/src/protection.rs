@@ -103,7 +103,7 @@ impl Store {
                 if index == 0 {
                     object.body.file.drop_cached_pages();
                 }
-                let read = object.body.read_uncached((object.offset(index), length), hash);
+                let read = object.body.read_uncached(object.offset(index), length, hash);
                 if let Err(Fault::Damaged(reason)) = &read {
                     object.note_damage(index, reason);
                 }

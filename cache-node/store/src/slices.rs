@@ -96,8 +96,10 @@ impl Slices {
     /// or one slice if memory is short. `chunk` reads the whole verified chunk.
     async fn read(
         &mut self,
-        (shared, body): (&StoreState, &Arc<Body>),
-        (index, start): (u32, u64),
+        shared: &StoreState,
+        body: &Arc<Body>,
+        index: u32,
+        start: u64,
         from: usize,
         chunk: impl Future<Output = Result<Bytes>>,
     ) -> Result<Bytes> {
@@ -154,8 +156,8 @@ impl StoredObject {
     /// As [`StoredObject::read_chunk`].
     pub async fn read_slice(&self, index: u32, from: usize, slices: &mut Slices) -> Result<Bytes> {
         let chunk = async { self.read_chunk(index).await.map(|(chunk, _)| chunk) };
-        let place = (index, self.offset(index));
-        slices.read((&self.shared, &self.body), place, from, chunk).await
+        let start = self.offset(index);
+        slices.read(&self.shared, &self.body, index, start, from, chunk).await
     }
 }
 
@@ -170,7 +172,7 @@ impl PartialObject {
         from: usize,
         slices: &mut Slices,
     ) -> Result<Bytes> {
-        let place = (index, self.offset(index));
-        slices.read((&self.shared, &self.body), place, from, self.read_chunk(index)).await
+        let start = self.offset(index);
+        slices.read(&self.shared, &self.body, index, start, from, self.read_chunk(index)).await
     }
 }

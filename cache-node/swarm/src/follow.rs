@@ -215,7 +215,7 @@ impl FollowerStream {
             // Read the end first, so that the loop below sees everything that led to it.
             let end = progress.borrow_and_update().end.clone();
             while let Some(hash) = if whole { live.hash(next) } else { live.known_hash(next) } {
-                self.send_completed(live, (next, hash), whole).await?;
+                self.send_completed(live, next, hash, whole).await?;
                 next += 1;
             }
             let piece_due = self.plan_piece(live, next);
@@ -243,7 +243,8 @@ impl FollowerStream {
     async fn send_completed(
         &mut self,
         live: &Live,
-        (index, hash): (u32, ChunkHash),
+        index: u32,
+        hash: ChunkHash,
         whole: bool,
     ) -> Result<(), FollowError> {
         let now_ms = self.elapsed_ms();

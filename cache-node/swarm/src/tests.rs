@@ -119,8 +119,7 @@ pub(super) async fn node_by(transport: TestTransport, id: u64) -> TestPeer {
 }
 
 /// A peer that sends wrong data on any transport.
-async fn liar(transport: TestTransport, lie: (Bytes, PeerLie), tasks: &Tasks) -> Member {
-    let (body, lie) = lie;
+async fn liar(transport: TestTransport, body: Bytes, lie: PeerLie, tasks: &Tasks) -> Member {
     let lanes = Arc::new(transports::LaneLiar(body.clone(), lie));
     transport.listen(PeerServer::new(Liar(body, lie)), lanes, 3, tasks).await
 }
@@ -180,7 +179,7 @@ async fn assert_liar_is_replaced(transport: TestTransport) {
     let (honest, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
     let body = body(LENGTH);
     let manifest = Arc::new(honest.hold(&body).await);
-    let liar = liar(transport, (body.clone(), PeerLie::Flipped), &honest.tasks).await;
+    let liar = liar(transport, body.clone(), PeerLie::Flipped, &honest.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let holders = [honest.me.clone(), liar];
     taker.gatherer(&[]).pull(&manifest, &holders, &live).await.unwrap();
@@ -204,7 +203,7 @@ async fn assert_nothing_is_stored_from_a_liar(transport: TestTransport) {
     let holder = node_by(transport, 2).await;
     let body = body(LENGTH);
     let manifest = Arc::new(holder.hold(&body).await);
-    let liar = liar(transport, (body, PeerLie::Flipped), &holder.tasks).await;
+    let liar = liar(transport, body, PeerLie::Flipped, &holder.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let failed = taker.gatherer(&[]).pull(&manifest, &[liar], &live).await;
     assert!(matches!(failed, Err(GatherError::Stuck { .. })), "{failed:?}");
@@ -216,7 +215,7 @@ async fn assert_nothing_is_stored_from_a_liar(transport: TestTransport) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manifest_of_another_object_is_refused() {
     let node = node(1).await;
-    let liar = liar(TestTransport::Grpc, (Bytes::new(), PeerLie::Flipped), &node.tasks).await;
+    let liar = liar(TestTransport::Grpc, Bytes::new(), PeerLie::Flipped, &node.tasks).await;
     let wanted = ObjectId::new([9; 32]);
     let refused = node.peers.manifest(&liar, KEY, wanted).await.unwrap_err();
     assert_eq!(refused.kind, shoal_proto::ErrorKind::Corrupt, "{refused}");
@@ -436,7 +435,7 @@ async fn failed_fill_is_reported_to_its_followers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunk_that_does_not_match_its_hash_is_refused() {
     let node = node(1).await;
-    let liar = liar(TestTransport::Grpc, (Bytes::new(), PeerLie::Flipped), &node.tasks).await;
+    let liar = liar(TestTransport::Grpc, Bytes::new(), PeerLie::Flipped, &node.tasks).await;
     let events =
         node.peers.follow(&liar, (KEY, LeaseId(1)), (follower(&node), false)).await.unwrap();
     let seen: Vec<_> = events.collect().await;

@@ -194,12 +194,12 @@ impl IdentityRules {
         const PARAMETERS: &str = "in credential_parameters and harmless_parameters, write at most 64 \
                                   whole names each, without '&', '=', ',' and '*'";
         let header = |name: &str| header_name(name).filter(|_| !name.contains('*'));
-        let headers = |list| read_list(list, (NAMES_MAX, "names"), HEADERS, header);
+        let headers = |list| read_list(list, NAMES_MAX, "names", HEADERS, header);
         let parameter = |name: &str| {
             let is_plain = !name.is_empty() && !name.contains(['&', '=', '#', ' ', ',', '*']);
             is_plain.then(|| name_of(name))
         };
-        let parameters = |list| read_list(list, (NAMES_MAX, "names"), PARAMETERS, parameter);
+        let parameters = |list| read_list(list, NAMES_MAX, "names", PARAMETERS, parameter);
         let rules = Self {
             credential_headers: headers(&config.credential_headers)?,
             harmless_headers: headers(&config.harmless_headers)?,

@@ -150,7 +150,7 @@ pub(crate) fn read_purge(config: &PurgeConfig) -> Result<PurgeRules, InvalidSett
 pub(crate) fn read_ranges(texts: &[String]) -> Result<Vec<IpRange>, InvalidSetting> {
     const WRITE: &str = "write at most 64 address ranges such as \"10.0.0.0/8\", \"fd00::/8\" or \
                          \"127.0.0.1\", without bits beyond the range";
-    read_list(texts, (RANGES_MAX, "ranges"), WRITE, IpRange::parse)
+    read_list(texts, RANGES_MAX, "ranges", WRITE, IpRange::parse)
 }
 
 impl UpgradeConfig {
@@ -186,7 +186,7 @@ pub(crate) fn check_protocols(protocols: &[String]) -> Result<(), InvalidSetting
         name.starts_with("h2c") || name.starts_with("http") || name.starts_with("tls")
     };
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./+".contains(c);
-    let read = read_list(protocols, (PROTOCOLS_MAX, "protocols"), UPGRADE_FORM, |name| {
+    let read = read_list(protocols, PROTOCOLS_MAX, "protocols", UPGRADE_FORM, |name| {
         let fits = (1..=PROTOCOL_BYTES_MAX).contains(&name.len()) && name.chars().all(plain);
         (fits && !is_http(name)).then_some(())
     });

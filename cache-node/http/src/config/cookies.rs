@@ -62,7 +62,7 @@ impl CookiesConfig {
             if let Some(name) = list.iter().find(|name| is_regular_expression(name)) {
                 return Err((field, (name.clone(), WRITE_GLOB)));
             }
-            read_list(list, (LIST_MAX, "names"), WRITE, read).map_err(|error| (field, error))?;
+            read_list(list, LIST_MAX, "names", WRITE, read).map_err(|error| (field, error))?;
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ impl HostList {
         let write = "write a host name without port, or \"*.example.com\"";
         let is_valid = |host: &str| host != "*" && host_is_valid(host);
         let read = |host: &str| is_valid(host).then(|| canonical(host).into_owned());
-        read_list(hosts, (HOSTS_MAX, "hosts"), write, read).map(Self)
+        read_list(hosts, HOSTS_MAX, "hosts", write, read).map(Self)
     }
 
     /// Whether the list is empty.

@@ -154,9 +154,9 @@ pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
     let KeyConfig { query, ignore, sort, headers, cookies, scheme } = config;
     let is_plain = |name: &str| !name.is_empty() && !name.contains(['&', '=', '#', ' ', ';']);
     for list in [query.names(), ignore, headers, cookies] {
-        read_list(list, (LIST_MAX, "names"), WRITE, |name| is_plain(name).then_some(()))?;
+        read_list(list, LIST_MAX, "names", WRITE, |name| is_plain(name).then_some(()))?;
     }
-    let mut headers = read_list(headers, (LIST_MAX, "names"), WRITE, header_name)?;
+    let mut headers = read_list(headers, LIST_MAX, "names", WRITE, header_name)?;
     headers.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
     headers.dedup();
     let normal = |name: &String| target::normalize(name).into_owned();

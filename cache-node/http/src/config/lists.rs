@@ -11,7 +11,8 @@ pub(crate) const LIST_MAX: usize = 64;
 /// says what to write instead.
 pub(crate) fn read_list<T>(
     list: &[String],
-    (max, entries): (usize, &str),
+    max: usize,
+    entries: &str,
     remedy: &'static str,
     read: impl Fn(&str) -> Option<T>,
 ) -> Result<Vec<T>, InvalidSetting> {
@@ -26,12 +27,12 @@ pub(crate) fn header_name(name: &str) -> Option<HeaderName> {
 }
 
 pub(crate) fn read_tags(names: &[String]) -> Result<Vec<HeaderName>, InvalidSetting> {
-    read_list(names, (8, "names"), "write at most 8 names of response headers", header_name)
+    read_list(names, 8, "names", "write at most 8 names of response headers", header_name)
 }
 
 pub(crate) fn read_methods(names: &[String]) -> Result<Vec<Method>, InvalidSetting> {
     const WRITE: &str = "write methods such as \"GET\", at most 64; CONNECT and TRACE are refused";
-    read_list(names, (LIST_MAX, "methods"), WRITE, |name| {
+    read_list(names, LIST_MAX, "methods", WRITE, |name| {
         // Methods are case-sensitive, and all common ones are in upper case.
         let method = name.trim().to_ascii_uppercase().parse().ok();
         method.filter(|method| ![Method::CONNECT, Method::TRACE].contains(method))

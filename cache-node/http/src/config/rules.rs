@@ -128,7 +128,7 @@ pub(crate) fn tags() -> Vec<String> {
 pub(crate) fn read_targeted(names: &[String]) -> Result<Vec<HeaderName>, InvalidSetting> {
     const WRITE: &str = "name at most 8 response fields other than Cache-Control";
     let read = |name: &str| header_name(name).filter(|name| name != http::header::CACHE_CONTROL);
-    read_list(names, (TARGETED_MAX, "names"), WRITE, read)
+    read_list(names, TARGETED_MAX, "names", WRITE, read)
 }
 
 impl CachingRules {

@@ -43,7 +43,7 @@ pub fn request_key(
     digest: Option<UrlDigest>,
 ) -> ObjectKey {
     let domain = domain(site, target);
-    key_for_spelling(secret, (domain, site), client_authority, &target::normalize(target), digest)
+    key_for_spelling(secret, domain, site, client_authority, &target::normalize(target), digest)
 }
 
 /// The key of a request whose URL has the key `url`. A path that is encoded needlessly gets an object
@@ -98,11 +98,11 @@ pub fn purged_keys(
     spellings.extend(target::earlier_spellings(&normal));
     spellings.extend([target.to_owned(), normal.replace("%2A", "*")]);
     let mut seen = HashSet::new();
-    let former = (if site.origin_authorizes() { PRIVATE } else { SHARED }, site);
+    let former = if site.origin_authorizes() { PRIVATE } else { SHARED };
     let digest = upstream::former_key_digest(site, target);
     let keys = spellings
         .iter()
-        .map(|text| key_for_spelling(secret, former, client_authority, text, digest));
+        .map(|text| key_for_spelling(secret, former, site, client_authority, text, digest));
     let current = object_key(secret, site, client_authority, target);
     std::iter::once(current).chain(keys).filter(|key| seen.insert(*key)).collect()
 }
@@ -118,7 +118,7 @@ pub fn keys_of_all_versions(
 ) -> Vec<ObjectKey> {
     let mut keys = purged_keys(secret, site, client_authority, target);
     if site.origin_authorizes() || upstream::former_key_digest(site, target).is_some() {
-        keys.push(key_for_spelling(secret, (SHARED, site), client_authority, target, None));
+        keys.push(key_for_spelling(secret, SHARED, site, client_authority, target, None));
     }
     let bare = [":80", ":443"].into_iter().find_map(|port| client_authority.strip_suffix(port));
     let of_bare = bare.map(|host| object_key(secret, site, host, target));
@@ -138,12 +138,13 @@ pub fn legacy_key(
     let is_known = normal != target
         && target::earlier_spellings(&normal).iter().any(|spelling| spelling == target)
         && domain(site, target) == SHARED;
-    is_known.then(|| key_for_spelling(secret, (SHARED, site), client_authority, target, None))
+    is_known.then(|| key_for_spelling(secret, SHARED, site, client_authority, target, None))
 }
 
 fn key_for_spelling(
     secret: &[u8; 32],
-    (domain, site): (&[u8], &Site),
+    domain: &[u8],
+    site: &Site,
     client_authority: &str,
     target: &str,
     digest: Option<UrlDigest>,

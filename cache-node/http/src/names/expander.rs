@@ -261,7 +261,7 @@ impl Expander {
         headers: &HeaderMap,
     ) -> bool {
         if let DocumentKind::Sitemap { is_listed } = pending.kind {
-            return self.skip_sitemap(&pending.url, is_listed, (status, headers));
+            return self.skip_sitemap(&pending.url, is_listed, status, headers);
         }
         let is_platform =
             matches!(pending.kind, DocumentKind::Manifest(_)) && self.resolved.is_some();

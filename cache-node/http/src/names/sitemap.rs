@@ -45,7 +45,7 @@ impl Expander {
         if lines.find(|it| !it.is_empty() && !it.starts_with('#')).is_none_or(is_url) {
             for line in text.lines().map(str::trim) {
                 if is_url(line) {
-                    self.add_entry(url, (line, line.len()), false)?;
+                    self.add_entry(url, line, line.len(), false)?;
                 } else if !line.is_empty() && !line.starts_with('#') {
                     self.note_fault(self.invalid_document(url, "one URL per line"))?;
                 }
@@ -53,10 +53,10 @@ impl Expander {
             return Ok(true);
         }
         for element in xml::read_elements(text) {
-            let link = (element.text.trim(), element.text_bytes);
+            let (link, bytes) = (element.text.trim(), element.text_bytes);
             match element.path.as_str() {
-                "/urlset/url/loc" => self.add_entry(url, link, false)?,
-                "/sitemapindex/sitemap/loc" => self.add_entry(url, link, true)?,
+                "/urlset/url/loc" => self.add_entry(url, link, bytes, false)?,
+                "/sitemapindex/sitemap/loc" => self.add_entry(url, link, bytes, true)?,
                 "/urlset" | "/sitemapindex" => return Ok(true),
                 _ => {}
             }
@@ -68,7 +68,8 @@ impl Expander {
     fn add_entry(
         &mut self,
         from: &ResolvedUrl,
-        (link, bytes): (&str, usize),
+        link: &str,
+        bytes: usize,
         is_sitemap: bool,
     ) -> Result<(), ResolveError> {
         if link.contains(char::REPLACEMENT_CHARACTER) {
@@ -95,7 +96,8 @@ impl Expander {
         &mut self,
         url: &ResolvedUrl,
         is_listed: bool,
-        (status, headers): (StatusCode, &HeaderMap),
+        status: StatusCode,
+        headers: &HeaderMap,
     ) -> bool {
         // A pin must have the answer to its own name, and keeps no redirects.
         if status.is_redirection()

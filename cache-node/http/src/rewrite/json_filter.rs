@@ -39,7 +39,7 @@ impl JsonMemberFilter {
                 (Some(escaped), _) => Some(*byte == b'\\' && !escaped),
             };
             match self.removed {
-                Some(removed) => self.blank(removed, mark, &mut out),
+                Some((depth, with_comma)) => self.blank(depth, with_comma, mark, &mut out),
                 None => self.copy(mark, *byte, &mut out),
             }
         }
@@ -52,7 +52,7 @@ impl JsonMemberFilter {
     }
 
     /// Replaces a byte of a removed value, or copies the one that ends the value.
-    fn blank(&mut self, (depth, with_comma): (u32, bool), mark: u8, out: &mut Vec<u8>) {
+    fn blank(&mut self, depth: u32, with_comma: bool, mark: u8, out: &mut Vec<u8>) {
         self.removed = match mark {
             b'{' | b'[' => Some((depth + 1, with_comma)),
             b'}' | b']' if depth > 0 => Some((depth - 1, with_comma)),

@@ -110,7 +110,7 @@ impl Site {
         let key = KeyRules { bare: self.key.bare.clone(), ..KeyRules::default() };
         let between_bytes_timeout = self.between_bytes_timeout.min(READ_TIMEOUT_MAX);
         let is_own = self.is_own_origin(&origin);
-        let credentials = self.credentials.for_registry((name, &listed.pattern), is_own);
+        let credentials = self.credentials.for_registry(name, &listed.pattern, is_own);
         let mut variant = self.for_other_host(origin);
         if is_own {
             variant.tls.clone_from(&self.tls);

@@ -10,7 +10,7 @@ async fn pull_with_liar(transport: TestTransport, lie: PeerLie) -> TestPeer {
     let (honest, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
     let body = body(LENGTH);
     let manifest = honest.hold(&body).await;
-    let liar = liar(transport, (body.clone(), lie), &honest.tasks).await;
+    let liar = liar(transport, body.clone(), lie, &honest.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let (holders, gatherer) = ([honest.me.clone(), liar], taker.gatherer(&[]));
     let pull = gatherer.pull(&manifest, &holders, &live);
@@ -59,7 +59,7 @@ async fn pull_from_only_a_liar_fails_as_stuck() {
         let (taker, other) = (node_by(way, 1).await, node_by(way, 2).await);
         let body = body(LENGTH);
         let manifest = other.hold(&body).await;
-        let liar = liar(way, (body, lie), &other.tasks).await;
+        let liar = liar(way, body, lie, &other.tasks).await;
         let live = taker.begin(Some(LENGTH), None).await;
         let (holders, gatherer) = ([liar], taker.gatherer(&[]));
         let pull = gatherer.pull(&manifest, &holders, &live);

@@ -155,7 +155,7 @@ pub struct LoginFacts<'a> {
 impl Credentials {
     /// The credentials for the registry `name`, which the site lists as `pattern`. `is_own` means
     /// that the registry is the site's own origin.
-    pub(crate) fn for_registry(&self, (name, pattern): (&str, &str), is_own: bool) -> Self {
+    pub(crate) fn for_registry(&self, name: &str, pattern: &str, is_own: bool) -> Self {
         let registries = BTreeMap::new();
         let exact = self.registries.get(name);
         match exact.or_else(|| self.registries.get(pattern)) {
