@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use shoal_base::backoff::Backoff;
 use tokio::sync::watch;
 
 use super::body::{Body, free_leftover};
@@ -57,10 +58,9 @@ pub(super) fn spawn_recovery(shared: &Arc<StoreState>) {
     shared.disk.background.spawn_until_stopped("store-mend", async move {
         while health.wait_for(Option::is_some).await.is_ok() {
             writable.set(0);
-            let mut pause = PAUSE_MIN;
+            let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
             while health.borrow().is_some() {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                tokio::time::sleep(backoff.next_pause()).await;
                 let Some(shared) = store.upgrade() else { return };
                 if let Err(error) = shared.recover().await {
                     tracing::warn!(%error, "the disk still refuses writes");

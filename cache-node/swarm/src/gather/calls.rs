@@ -1,8 +1,7 @@
 //! The calls that a transfer makes to one peer. They report to the transfer by messages.
 
-use std::time::Duration;
-
 use futures::StreamExt;
+use shoal_base::backoff::Backoff;
 use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, RpcError};
 use tokio::sync::mpsc;
@@ -11,9 +10,9 @@ use super::TaskMessage;
 use crate::client::{ChunkTarget, Peers};
 use crate::membership::Member;
 
-/// First pause before a mate is contacted again, in milliseconds; doubled each time. A mate may be
-/// reported before it has prepared the object.
-const LISTEN_PAUSE_MS: u64 = 10;
+/// The pauses before a mate is contacted again. A mate may be reported before it has prepared the
+/// object.
+const LISTEN_BACKOFF: Backoff = Backoff::from_millis(20, 5_120);
 /// Most attempts to contact a mate, which take 10 s in total.
 const LISTEN_TRIES_MAX: u32 = 10;
 
@@ -27,9 +26,10 @@ pub(super) async fn listen(
 ) {
     let (peer, tries) = (member.id, if mate { LISTEN_TRIES_MAX } else { 1 });
     let mut events = peers.availability(&member, wanted).await.ok();
-    for tried in 1..tries {
+    let mut backoff = LISTEN_BACKOFF;
+    for _ in 1..tries {
         if events.is_none() {
-            tokio::time::sleep(Duration::from_millis(LISTEN_PAUSE_MS << tried)).await;
+            tokio::time::sleep(backoff.next_pause()).await;
             events = peers.availability(&member, wanted).await.ok();
         }
     }

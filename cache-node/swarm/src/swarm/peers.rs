@@ -1,5 +1,7 @@
 //! PURE. The state of a peer: its chunks, its rate, and its open requests.
 
+use shoal_base::backoff::Backoff;
+
 use super::PeerInfo;
 use super::chunks::Chunks;
 
@@ -13,9 +15,8 @@ const WINDOW_MAX: u32 = 16;
 const AHEAD_MS: u64 = 250;
 /// Number of chunks over which times are averaged.
 const AVERAGED: u64 = 8;
-/// First and longest pause after a peer was busy, in milliseconds; doubled each time.
-const BUSY_MS: u64 = 50;
-const BUSY_MS_MAX: u64 = 2_000;
+/// The pauses after a peer was busy.
+const BUSY_BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
 /// One peer.
 #[derive(Clone, Debug, Default)]
@@ -33,13 +34,14 @@ pub(super) struct PeerState {
     wait_ms: u64,
     /// Most chunks that are requested from it at a time.
     window: u32,
-    pause_ms: u64,
+    /// How often the peer was busy since its last delivery.
+    busy_replies: u32,
     paused_until_ms: u64,
 }
 
 impl PeerState {
     pub(super) fn new(facts: PeerInfo) -> Self {
-        Self { facts, window: WINDOW_FIRST, pause_ms: BUSY_MS, ..Self::default() }
+        Self { facts, window: WINDOW_FIRST, ..Self::default() }
     }
 
     /// Whether the peer fetches the object in this zone.
@@ -62,7 +64,7 @@ impl PeerState {
         }
         self.delivered_ms = now_ms;
         self.strikes = 0;
-        self.pause_ms = BUSY_MS;
+        self.busy_replies = 0;
     }
 
     /// Records the time from a request to its first chunk.
@@ -80,8 +82,9 @@ impl PeerState {
 
     /// Pauses the peer, because it had no free slot.
     pub(super) fn back_off(&mut self, now_ms: u64) {
-        self.paused_until_ms = now_ms + self.pause_ms;
-        self.pause_ms = (self.pause_ms * 2).min(BUSY_MS_MAX);
+        let pause = BUSY_BACKOFF.pause_after(self.busy_replies);
+        self.paused_until_ms = now_ms + pause.as_millis() as u64;
+        self.busy_replies = self.busy_replies.saturating_add(1);
     }
 
     /// How many more chunks may be requested from the peer now.
