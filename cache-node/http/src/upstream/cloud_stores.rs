@@ -1,7 +1,7 @@
 //! PURE. What the APIs of Google Cloud Storage and Azure Blob Storage add to that of S3, so that a node's
 //! identity reads only objects there.
 
-use super::{decode_leniently, plain_segments, split_query};
+use super::targets::{decode_leniently, plain_segments, split_query};
 use crate::config::credentials::CloudIdentity;
 use crate::uri::resource::ResourceKind;
 

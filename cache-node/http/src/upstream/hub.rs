@@ -21,9 +21,10 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
-use super::{
-    AdaptedRequest, Adapter, DigestGroup, RequestPolicy, Upstream, plain_segments, split_query,
-};
+use super::kind::{Upstream, UpstreamKind};
+use super::pin_protocol::{COMMIT_HEADER, PinProtocol};
+use super::policy::{AdaptedRequest, Adapter, DigestGroup, RequestPolicy};
+use super::targets::{plain_segments, split_query};
 use crate::caching::directives::ResponseDirectives;
 use crate::message::digest::UrlDigest;
 use crate::message::hop::{self, link_members};
@@ -43,7 +44,7 @@ const BRANCH_S: u32 = 9;
 /// Number of hexadecimal digits in a commit hash.
 const COMMIT_DIGITS: usize = 40;
 
-const REPO_COMMIT: HeaderName = HeaderName::from_static(super::hub_pins::COMMIT_HEADER);
+const REPO_COMMIT: HeaderName = HeaderName::from_static(COMMIT_HEADER);
 const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 const XET_HEADERS: [HeaderName; 2] =
     [HeaderName::from_static("x-xet-hash"), HeaderName::from_static("x-xet-refresh-route")];
@@ -57,8 +58,8 @@ impl Upstream for ModelHub {
         site.model_hub
     }
 
-    fn kind(&self) -> super::UpstreamKind {
-        super::UpstreamKind::Hub
+    fn kind(&self) -> UpstreamKind {
+        UpstreamKind::Hub
     }
 
     fn resource(&self, _: &Site, target: &str) -> ResourceKind {
@@ -110,7 +111,7 @@ impl Upstream for ModelHub {
         true
     }
 
-    fn pin_protocol(&self) -> Option<&'static dyn super::pinned::PinProtocol> {
+    fn pin_protocol(&self) -> Option<&'static dyn PinProtocol> {
         Some(&Self)
     }
 

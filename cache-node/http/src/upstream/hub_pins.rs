@@ -6,12 +6,12 @@ use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 
 use super::hub::{ModelHub, is_commit};
-use super::pinned::{BranchTarget, NotedResponse, PinProtocol, list_parameters};
-use super::{plain_segments, split_query};
+use super::pin_protocol::{BranchTarget, NotedResponse, PinProtocol};
+use super::targets::{list_parameters, plain_segments, split_query};
 use crate::message::hop::HeaderLookup;
 
-/// The header in which a hub names the commit of a response.
-pub const COMMIT_HEADER: &str = "x-repo-commit";
+pub use super::pin_protocol::COMMIT_HEADER;
+
 /// The header by which clients tell a missing file from a missing repository, and its value then.
 const ERROR_HEADER: &str = "x-error-code";
 const MISSING_ENTRY: &str = "EntryNotFound";

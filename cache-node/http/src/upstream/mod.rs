@@ -13,6 +13,9 @@
 //! | [`packages`] | package indexes, which are otherwise like `web` |
 //! | `web` | everything else, git-lfs included |
 //!
+//! They implement the traits in `kind` and `pin_protocol`, fill in the types in `policy`, and share
+//! the parsers in `targets`.
+//!
 //! Three modules apply to every kind: `site_variant` selects a site's settings for a target,
 //! [`link_routes`] routes requests for rewritten links, and [`throttling`] decides whose throttling
 //! affects the cluster. [`pinned`] has what pins need of a protocol, from `hub_pins` and
@@ -23,293 +26,45 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
-use http::header::ACCEPT_ENCODING;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, StatusCode};
 
 use crate::config::registry_routes;
 use crate::message::digest::{Sha256, UrlDigest};
-use crate::message::hop::HeaderLookup;
 use crate::site::Site;
 use crate::uri::resource::ResourceKind;
 use crate::uri::target;
+use kind::Upstream;
+use policy::{DIGEST_RANGE_WAIT, DIGEST_READER_WAIT, RANGE_WAIT, READER_WAIT};
+use targets::decode_leniently;
 
 mod cloud_stores;
 mod hub;
 pub mod hub_pins;
+mod kind;
 pub mod link_routes;
 pub mod ollama;
 pub mod packages;
+mod pin_protocol;
 pub mod pinned;
+mod policy;
 mod registry;
 pub(crate) mod registry_pins;
 mod s3;
 mod site_variant;
+mod targets;
 pub mod throttling;
 mod web;
 
+pub(crate) use kind::UpstreamKind;
+pub use policy::{
+    AdaptedRequest, Adapter, AllowedConditions, DigestGroup, ProbeMethod, RequestPolicy,
+};
+pub use registry::routes_by_query;
 pub(crate) use s3::find_host_bucket;
 
 /// The kinds of upstreams that a site's settings can select. The first match applies.
 const UPSTREAMS: [&dyn Upstream; 3] = [&hub::ModelHub, &s3::ObjectStore, &registry::Registry];
-
-/// How long the client of a range waits until a running fill has reached that range.
-const RANGE_WAIT: Duration = Duration::from_secs(2);
-/// How long a fill without readers waits for the next reader.
-const READER_WAIT: Duration = Duration::from_secs(2);
-/// The range wait and the reader wait for content with a digest in its URL, which is always filled
-/// whole. Clients such as containerd request its ranges in parallel, and resume interrupted
-/// downloads.
-const DIGEST_RANGE_WAIT: Duration = Duration::from_secs(20);
-const DIGEST_READER_WAIT: Duration = Duration::from_secs(30);
-
-/// The kinds of upstreams, which differ in the names of their content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UpstreamKind {
-    Hub,
-    ObjectStore,
-    Registry,
-    Web,
-}
-
-/// The rules of one kind of upstream. Paths and targets are normalised.
-trait Upstream: Sync {
-    /// Whether the site's settings select this kind.
-    fn serves(&self, site: &Site) -> bool;
-
-    /// The kind, for the names of its content.
-    fn kind(&self) -> UpstreamKind {
-        UpstreamKind::Web
-    }
-
-    /// What a target stands for.
-    fn resource(&self, _site: &Site, _target: &str) -> ResourceKind {
-        ResourceKind::Content
-    }
-
-    /// The digest that a path names.
-    fn digest(&self, path: &str) -> Option<UrlDigest> {
-        web::digest(path)
-    }
-
-    /// The digest under which the content of a target is stored for all URLs that name it.
-    fn shared_digest(&self, _target: &str) -> Option<UrlDigest> {
-        None
-    }
-
-    /// Adds what is specific to this kind to the policy of a request.
-    fn refine(&self, _site: &Site, _target: &str, _policy: &mut RequestPolicy) {}
-
-    /// Whether a response header of this kind of upstream describes the content, not the client.
-    fn describes_content(&self, name: &str) -> bool;
-
-    /// See [`RequestPolicy::write_headers`].
-    fn write_headers(&self) -> &'static [&'static str] {
-        &[]
-    }
-
-    /// Whether `Link` headers lead to the next page of a listing.
-    fn pages_by_link(&self) -> bool {
-        false
-    }
-
-    /// Whether redirects from the origin to itself are followed without a setting.
-    fn follows_own_redirects(&self, _site: &Site) -> bool {
-        false
-    }
-
-    /// The JSON document for an error, if this kind's clients expect one.
-    fn describe_error(&self, _site: &Site, _status: StatusCode, _detail: &str) -> Option<String> {
-        None
-    }
-
-    /// The headers of an empty success that Shoal returns during an outage, if clients request this
-    /// target only to test their connection.
-    fn ping_headers(&self, _target: &str) -> Option<&'static [(&'static str, &'static str)]> {
-        None
-    }
-
-    /// What pins need to know of this kind's protocol.
-    fn pin_protocol(&self) -> Option<&'static dyn pinned::PinProtocol> {
-        None
-    }
-
-    /// The changes to this kind's requests and responses.
-    fn adapter(&self) -> Option<&'static dyn Adapter> {
-        None
-    }
-}
-
-/// Changes requests to an upstream, and its responses before they are stored.
-pub trait Adapter: Sync + std::fmt::Debug {
-    /// Prepares the headers of a request for `target`.
-    fn prepare(&self, target: &str, headers: &mut HeaderMap);
-
-    /// Adapts the head of a response. Returns the members to remove from its JSON body.
-    fn adapt(
-        &self,
-        request: AdaptedRequest<'_>,
-        status: StatusCode,
-        headers: &mut HeaderMap,
-    ) -> &'static [&'static str];
-}
-
-/// What an [`Adapter`] knows of the request that a response answers.
-#[derive(Clone, Copy, Debug)]
-pub struct AdaptedRequest<'a> {
-    /// The site.
-    pub site: &'a Site,
-    /// Path and query.
-    pub target: &'a str,
-    /// Nothing in the request identifies the client.
-    pub is_anonymous: bool,
-}
-
-/// The cheapest request that the upstream authorises like a `GET`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ProbeMethod {
-    /// A `GET` for one byte.
-    #[default]
-    Range,
-    /// `HEAD`. The upstream may count every `GET`.
-    Head,
-    /// `HEAD`, and a `GET` for one byte if that is refused.
-    HeadThenRange,
-}
-
-/// Which conditions and ranges may be sent with the client's credentials.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AllowedConditions {
-    /// Any.
-    #[default]
-    Free,
-    /// The client's signature covers those that it sent. Others may be added.
-    Signed,
-    /// The URL names a slice of an object, which the upstream sends with `206`. Conditions may be added,
-    /// but no range.
-    Slice,
-    /// Only the unchanged request is valid.
-    Fixed,
-}
-
-/// URLs that share all content for which their responses name the same digest.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DigestGroup {
-    /// The path that the URLs have in common.
-    pub prefix: String,
-    /// Whether the requested URL always stands for the same digest.
-    pub is_immutable: bool,
-}
-
-/// How the edge and the read path treat one request.
-#[derive(Clone, Debug)]
-pub struct RequestPolicy {
-    /// What the URL stands for.
-    pub resource: ResourceKind,
-    /// The target whose token the request needs, if the origin has redirected it from there to a path that
-    /// its protocol does not define.
-    pub redirected_from: Option<String>,
-    /// The digest that the URL names. Such content is filled whole, and verified.
-    pub digest: Option<Sha256>,
-    /// The digest that replaces the URL in the cache key.
-    pub shared_digest: Option<UrlDigest>,
-    /// The URLs with which content is shared if the response names its digest.
-    pub digest_group: Option<DigestGroup>,
-    /// The response headers that change when an object is written again. With the same bytes it keeps its
-    /// entity-tag, but may have other metadata.
-    pub write_headers: &'static [&'static str],
-    /// Whether bodies are verified against the digests in their headers.
-    pub verifies_headers: bool,
-    /// How the client's permission is probed at the origin.
-    pub probe: ProbeMethod,
-    /// The set of URLs for which the upstream grants access together, and which have the same
-    /// content for all authorised readers.
-    pub scope: Option<String>,
-    /// The client has signed its request, for one method and one URL.
-    pub is_signed: bool,
-    /// Which conditions and ranges may be sent.
-    pub conditions: AllowedConditions,
-    /// Whether all content has an entity-tag, so that an API document without one must be a
-    /// listing.
-    pub tags_all_content: bool,
-    /// How long the client of a range waits until a running fill has reached that range.
-    pub range_wait: Duration,
-    /// How long a fill without readers waits for the next reader.
-    pub reader_wait: Duration,
-    /// The client contacts the upstream itself after an error, so it must not wait long here.
-    pub client_has_fallback: bool,
-    /// The client continues without a response, but waits long for one.
-    pub is_optional: bool,
-    /// Changes the request and its response.
-    pub adapter: Option<&'static dyn Adapter>,
-}
-
-impl Default for RequestPolicy {
-    fn default() -> Self {
-        Self {
-            resource: ResourceKind::Content,
-            redirected_from: None,
-            digest: None,
-            shared_digest: None,
-            digest_group: None,
-            write_headers: &[],
-            verifies_headers: false,
-            probe: ProbeMethod::Range,
-            scope: None,
-            is_signed: false,
-            conditions: AllowedConditions::Free,
-            tags_all_content: false,
-            range_wait: RANGE_WAIT,
-            reader_wait: READER_WAIT,
-            client_has_fallback: false,
-            is_optional: false,
-            adapter: None,
-        }
-    }
-}
-
-impl RequestPolicy {
-    /// Prepares the headers of the request for the upstream.
-    pub fn prepare(&self, target: &str, headers: &mut HeaderMap) {
-        if self.digest.is_some() {
-            // The digest is that of the content without an encoding.
-            headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        }
-        if let Some(adapter) = self.adapter {
-            adapter.prepare(target, headers);
-        }
-    }
-
-    /// Updates the policy after the origin has redirected the request to another of its own targets.
-    /// Origins keep content under paths that no protocol defines.
-    pub fn follow_redirect(&mut self, site: &Site, from: &str, to: &str) {
-        let earlier = self.redirected_from.take();
-        match resource(site, to) {
-            ResourceKind::Other => self.redirected_from = earlier.or_else(|| Some(from.to_owned())),
-            ResourceKind::Content => {}
-            known => self.resource = known,
-        }
-    }
-
-    /// Whether `response` shows that the object was written again since `stored` was fetched.
-    pub fn is_rewritten(&self, stored: &impl HeaderLookup, response: &impl HeaderLookup) -> bool {
-        let differs = |name: &&str| Some(stored.value(name)? != response.value(name)?);
-        self.write_headers.iter().any(|name| differs(name) == Some(true))
-    }
-
-    /// The status with which a client gets a response. A slice is stored as a whole object, with `200`.
-    pub fn client_status(&self, status: u16, head: &impl HeaderLookup) -> u16 {
-        let is_slice =
-            self.conditions == AllowedConditions::Slice && head.value("content-range").is_some();
-        if is_slice && status == 200 { 206 } else { status }
-    }
-
-    /// Whether a success turns out to be a listing, although its URL looked like that of content.
-    pub fn is_hidden_listing(&self, status: StatusCode, headers: &HeaderMap) -> bool {
-        self.tags_all_content && status.is_success() && s3::is_api_document(headers)
-    }
-}
 
 fn select(site: &Site) -> &'static dyn Upstream {
     UPSTREAMS.into_iter().find(|upstream| upstream.serves(site)).unwrap_or(&web::Web)
@@ -350,6 +105,24 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
     policy
 }
 
+impl RequestPolicy {
+    /// Updates the policy after the origin has redirected the request to another of its own targets.
+    /// Origins keep content under paths that no protocol defines.
+    pub fn follow_redirect(&mut self, site: &Site, from: &str, to: &str) {
+        let earlier = self.redirected_from.take();
+        match resource(site, to) {
+            ResourceKind::Other => self.redirected_from = earlier.or_else(|| Some(from.to_owned())),
+            ResourceKind::Content => {}
+            known => self.resource = known,
+        }
+    }
+
+    /// Whether a success turns out to be a listing, although its URL looked like that of content.
+    pub fn is_hidden_listing(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        self.tags_all_content && status.is_success() && s3::is_api_document(headers)
+    }
+}
+
 /// For the target of a tag: the target that names the same content by its `digest`.
 pub fn target_by_digest(policy: &RequestPolicy, target: &str, digest: &Sha256) -> Option<String> {
     let is_tag = policy.scope.is_some() && policy.digest.is_none();
@@ -367,11 +140,6 @@ pub fn resource(site: &Site, target: &str) -> ResourceKind {
         ResourceKind::Content if registry::is_listing(&lower) => ResourceKind::Listing,
         resource => resource,
     }
-}
-
-/// A target as the most lenient server reads it: decoded, and in lower case.
-fn decode_leniently(target: &str) -> String {
-    percent_encoding::percent_decode_str(target).decode_utf8_lossy().to_ascii_lowercase()
 }
 
 /// The digest that a target names, if the site verifies digests.
@@ -418,11 +186,6 @@ pub(crate) fn follows_own_redirects(site: &Site) -> bool {
     select(site).follows_own_redirects(site)
 }
 
-/// Whether a client's next request needs more than a path to reach the same upstream.
-pub fn routes_by_query(site: &Site) -> bool {
-    !site.registries.is_empty()
-}
-
 /// Changes a reference to this cache so that it leads to the upstream that sent it.
 pub fn keep_route(site: &Site, reference: &str) -> String {
     match site.selected_registry() {
@@ -460,20 +223,6 @@ pub fn refusal(site: &Site, target: &str) -> Option<(StatusCode, &'static str)> 
 /// printable ASCII.
 pub fn describe_error(site: &Site, status: StatusCode, detail: &str) -> Option<String> {
     select(site).describe_error(site, status, detail)
-}
-
-/// The segments of a path, if no server could resolve it to another path.
-fn plain_segments(path: &str) -> Option<Vec<&str>> {
-    let segments: Vec<_> = path.split('/').skip(1).collect();
-    let is_odd = |segment: &&str| matches!(*segment, "" | "." | "..");
-    (!path.contains(['\\', ';']) && !segments.iter().any(is_odd)).then_some(segments)
-}
-
-/// Splits a target into its path and the names of its query parameters.
-fn split_query(target: &str) -> (&str, impl Iterator<Item = &str>) {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    (path, pairs.map(|pair| pair.split('=').next().unwrap_or(pair)))
 }
 
 #[cfg(test)]

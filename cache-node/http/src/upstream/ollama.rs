@@ -10,7 +10,7 @@
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use super::{AdaptedRequest, Adapter};
+use super::policy::{AdaptedRequest, Adapter};
 use crate::message::digest::read_prefixed;
 use crate::message::hop::HeaderLookup;
 use crate::site::Site;

@@ -11,7 +11,11 @@
 
 use http::StatusCode;
 
-use super::{ProbeMethod, RequestPolicy, Upstream, ollama, plain_segments, split_query, web};
+use super::kind::{Upstream, UpstreamKind};
+use super::pin_protocol::PinProtocol;
+use super::policy::{ProbeMethod, RequestPolicy};
+use super::targets::{find_storage_digest, plain_segments, split_query};
+use super::{ollama, web};
 use crate::config::credentials::Scheme;
 use crate::message::digest::{DigestKind, Sha256, UrlDigest, read_prefixed};
 use crate::site::Site;
@@ -28,8 +32,8 @@ impl Upstream for Registry {
         site.digests || is_declared(site)
     }
 
-    fn kind(&self) -> super::UpstreamKind {
-        super::UpstreamKind::Registry
+    fn kind(&self) -> UpstreamKind {
+        UpstreamKind::Registry
     }
 
     fn resource(&self, site: &Site, target: &str) -> ResourceKind {
@@ -43,7 +47,8 @@ impl Upstream for Registry {
     }
 
     fn digest(&self, path: &str) -> Option<UrlDigest> {
-        Reference::parse(path).map_or_else(|| web::digest(path), |reference| reference.digest())
+        Reference::parse(path)
+            .map_or_else(|| find_storage_digest(path), |reference| reference.digest())
     }
 
     fn shared_digest(&self, target: &str) -> Option<UrlDigest> {
@@ -72,7 +77,7 @@ impl Upstream for Registry {
         (target == "/v2/").then_some(&[("docker-distribution-api-version", "registry/2.0")])
     }
 
-    fn pin_protocol(&self) -> Option<&'static dyn super::pinned::PinProtocol> {
+    fn pin_protocol(&self) -> Option<&'static dyn PinProtocol> {
         Some(&Self)
     }
 
@@ -90,9 +95,14 @@ impl Upstream for Registry {
     }
 }
 
+/// Whether a client's next request needs more than a path to reach the same upstream.
+pub fn routes_by_query(site: &Site) -> bool {
+    !site.registries.is_empty()
+}
+
 /// Whether the site's settings say that its origin is a registry and nothing else.
 fn is_declared(site: &Site) -> bool {
-    super::routes_by_query(site)
+    routes_by_query(site)
         || site.credentials.scheme == Scheme::Registry
         || matches!(site.preset.as_deref(), Some("ollama" | "registry"))
 }

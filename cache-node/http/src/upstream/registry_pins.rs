@@ -8,9 +8,9 @@ use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::pinned::{NotedResponse, PinProtocol, list_parameters};
+use super::pin_protocol::{NotedResponse, PinProtocol};
 use super::registry::Registry;
-use super::split_query;
+use super::targets::{list_parameters, split_query};
 use crate::message::digest::read_hex;
 
 /// What follows `sha256-HEX` in the tags of attachments: the fallback of the referrers API, and

@@ -8,10 +8,11 @@ use http::HeaderMap;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG, RANGE};
 use percent_encoding::percent_decode_str;
 
+use super::cloud_stores;
+use super::kind::{Upstream, UpstreamKind};
+use super::policy::{AllowedConditions, RequestPolicy};
 use super::registry::Registry;
-use super::{
-    AllowedConditions, RequestPolicy, Upstream, cloud_stores, decode_leniently, split_query,
-};
+use super::targets::{decode_leniently, split_query};
 use crate::config::credentials::Scheme;
 use crate::message::digest::UrlDigest;
 use crate::message::hop::conditional;
@@ -50,8 +51,8 @@ impl Upstream for ObjectStore {
         signs || has_identity || site.preset.as_deref() == Some("s3")
     }
 
-    fn kind(&self) -> super::UpstreamKind {
-        super::UpstreamKind::ObjectStore
+    fn kind(&self) -> UpstreamKind {
+        UpstreamKind::ObjectStore
     }
 
     fn resource(&self, site: &Site, target: &str) -> ResourceKind {

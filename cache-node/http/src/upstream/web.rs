@@ -4,8 +4,8 @@
 //! Invariant: nothing guarantees that such a URL has the content that it names, since users may be
 //! able to write there. The content is therefore verified, and stored only under that URL.
 
-use super::{ProbeMethod, RequestPolicy, Upstream};
-use crate::message::digest::{DigestKind, UrlDigest, read_hex};
+use super::kind::Upstream;
+use super::policy::{ProbeMethod, RequestPolicy};
 use crate::site::Site;
 
 /// Any web server.
@@ -28,19 +28,4 @@ impl Upstream for Web {
     fn describes_content(&self, _: &str) -> bool {
         false
     }
-}
-
-/// The digest that a path names.
-pub(super) fn digest(path: &str) -> Option<UrlDigest> {
-    let segments: Vec<_> = path.split('/').skip(1).collect();
-    let (kind, hex) = match segments[..] {
-        [.., "blobs", "sha256", first, hex, "data"] if hex.starts_with(first) => {
-            (DigestKind::Stored, hex)
-        }
-        [.., above, "objects", hex] if above == "lfs" || above.ends_with("-lfs") => {
-            (DigestKind::Lfs, hex)
-        }
-        _ => return None,
-    };
-    Some(UrlDigest { kind, sha256: read_hex(hex)? })
 }
