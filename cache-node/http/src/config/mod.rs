@@ -9,6 +9,7 @@
 //! | `site_config` | all settings of a site and of a path rule |
 //! | `schema` | their JSON Schema |
 //! | `presets` | settings for the usual kinds of upstreams |
+//! | `earlier_releases` | earlier versions of the presets |
 //! | `errors` | collects invalid settings |
 //! | `lint` | finds valid settings that have no effect |
 //! | `void_patterns` | finds patterns and names that cannot match as intended |
@@ -50,6 +51,7 @@ pub mod client_limits;
 pub mod compress;
 pub mod cookies;
 pub mod credentials;
+mod earlier_releases;
 pub mod egress;
 pub(crate) mod error_pages;
 pub mod errors;

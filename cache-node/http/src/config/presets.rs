@@ -4,7 +4,6 @@
 //! Invariant: a preset contains nothing that a user could not write, and replaces nothing that the
 //! user has written. The tables in [`MERGED_TABLES`] are filled in key by key; any other counts as one key.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 /// The tables that are merged key by key: the preset fills in the keys that the user has not set.
@@ -47,12 +46,6 @@ impl SitePreset {
     pub fn origin(&self) -> Option<String> {
         let keys: toml::Table = toml::from_str(self.keys).unwrap_or_default();
         keys.get("origin").and_then(toml::Value::as_str).map(str::to_owned)
-    }
-
-    /// The keys that earlier releases filled in, one table per version of the preset.
-    pub fn earlier_versions(&self) -> Vec<toml::Table> {
-        let all = toml::from_str::<BTreeMap<String, _>>(include_str!("presets-earlier.toml"));
-        all.unwrap_or_default().remove(self.name).unwrap_or_default()
     }
 
     /// Instructions for configuring clients that reach `origin` through the cache at `url`.

@@ -12,6 +12,8 @@ use crate::hash::{add_part, to_key};
 use crate::message::digest::UrlDigest;
 use crate::site::Site;
 use crate::upstream;
+use crate::upstream::earlier_releases::former_key_digest;
+use crate::uri::earlier_releases::earlier_spellings;
 use crate::uri::target;
 
 /// The domains of keys for sites without and with `access = "origin"`.
@@ -95,11 +97,11 @@ pub fn purged_keys(
 ) -> Vec<ObjectKey> {
     let normal = target::normalize(target);
     let mut spellings = vec![normal.clone().into_owned()];
-    spellings.extend(target::earlier_spellings(&normal));
+    spellings.extend(earlier_spellings(&normal));
     spellings.extend([target.to_owned(), normal.replace("%2A", "*")]);
     let mut seen = HashSet::new();
     let former = if site.origin_authorizes() { PRIVATE } else { SHARED };
-    let digest = upstream::former_key_digest(site, target);
+    let digest = former_key_digest(site, target);
     let keys = spellings
         .iter()
         .map(|text| key_for_spelling(secret, former, site, client_authority, text, digest));
@@ -117,7 +119,7 @@ pub fn keys_of_all_versions(
     target: &str,
 ) -> Vec<ObjectKey> {
     let mut keys = purged_keys(secret, site, client_authority, target);
-    if site.origin_authorizes() || upstream::former_key_digest(site, target).is_some() {
+    if site.origin_authorizes() || former_key_digest(site, target).is_some() {
         keys.push(key_for_spelling(secret, SHARED, site, client_authority, target, None));
     }
     let bare = [":80", ":443"].into_iter().find_map(|port| client_authority.strip_suffix(port));
@@ -136,7 +138,7 @@ pub fn legacy_key(
 ) -> Option<ObjectKey> {
     let normal = target::normalize(target);
     let is_known = normal != target
-        && target::earlier_spellings(&normal).iter().any(|spelling| spelling == target)
+        && earlier_spellings(&normal).iter().any(|spelling| spelling == target)
         && domain(site, target) == SHARED;
     is_known.then(|| key_for_spelling(secret, SHARED, site, client_authority, target, None))
 }

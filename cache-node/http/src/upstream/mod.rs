@@ -39,6 +39,7 @@ use policy::{DIGEST_RANGE_WAIT, DIGEST_READER_WAIT, RANGE_WAIT, READER_WAIT};
 use targets::decode_leniently;
 
 mod cloud_stores;
+pub(crate) mod earlier_releases;
 mod hub;
 pub mod hub_pins;
 mod kind;
@@ -152,12 +153,6 @@ pub(crate) fn named_digest(site: &Site, target: &str) -> Option<UrlDigest> {
 pub(crate) fn shared_digest(site: &Site, target: &str) -> Option<UrlDigest> {
     let shares = site.digests && site.origin_authorizes();
     shares.then(|| select(site).shared_digest(&target::normalize(target))).flatten()
-}
-
-/// The digest that replaced the URL in the cache keys of release 0.1.
-pub(crate) fn former_key_digest(site: &Site, target: &str) -> Option<UrlDigest> {
-    let path = site.digests.then(|| target::normalize_path(target))?;
-    registry::Registry.digest(&path)
 }
 
 /// The headers of an empty success that answers a client's test of its connection during an outage.

@@ -11,8 +11,10 @@
 //! | `resource` | the kinds of resources that a URL can name |
 //! | `glob` | patterns with `*` |
 //! | `redact` | removes secrets from URLs for logs and traces |
+//! | `earlier_releases` | the spellings that release 0.1 cached separately |
 
 pub mod address;
+pub(crate) mod earlier_releases;
 pub(crate) mod glob;
 pub(crate) mod pattern;
 pub mod raw_target;

@@ -97,29 +97,6 @@ pub fn path_spellings(target: &str) -> Vec<String> {
     spellings
 }
 
-/// Other spellings of a normalised target under which release 0.1 stored requests of common
-/// clients: lower-case encodings, characters that curl sends plainly, and encoded tildes. It used a
-/// separate key for each spelling.
-pub fn earlier_spellings(normal: &str) -> Vec<String> {
-    if !normal.contains(['%', '~']) {
-        return Vec::new();
-    }
-    let mut spellings = vec![with_lower_case_digits(normal), unencoded(normal)];
-    spellings.push(normal.replace('~', "%7E"));
-    spellings.retain(|spelling| spelling != normal);
-    spellings.dedup();
-    spellings
-}
-
-/// Turns `%C3%A9` into `%c3%a9`.
-fn with_lower_case_digits(normal: &str) -> String {
-    let spelled = pieces(normal).map(|piece| match piece {
-        TargetByte::Plain(byte) => char::from(byte).to_string(),
-        TargetByte::Encoded(byte, _) => percent_encode_byte(byte).to_ascii_lowercase(),
-    });
-    spelled.collect()
-}
-
 /// Decodes a normalised target to what curl sends: `%C3%A9` becomes `é`, and `%7B` becomes `{`.
 pub fn unencoded(normal: &str) -> String {
     let mut spelling = Vec::with_capacity(normal.len());
@@ -136,14 +113,14 @@ pub fn unencoded(normal: &str) -> String {
 }
 
 #[derive(Clone, Copy)]
-enum TargetByte {
+pub(super) enum TargetByte {
     /// An unencoded byte.
     Plain(u8),
     /// An encoded byte with its two hexadecimal digits.
     Encoded(u8, [u8; 2]),
 }
 
-fn pieces(target: &str) -> impl Iterator<Item = TargetByte> {
+pub(super) fn pieces(target: &str) -> impl Iterator<Item = TargetByte> {
     let mut rest = target.as_bytes();
     std::iter::from_fn(move || {
         let (&byte, after) = rest.split_first()?;
@@ -195,6 +172,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::uri::earlier_releases::earlier_spellings;
 
     #[test]
     fn equivalent_spellings_normalise_to_the_same_target() {
@@ -246,16 +224,6 @@ mod tests {
             assert!(matches!(normalize(target), Cow::Borrowed(same) if same == target), "{target}");
         }
         assert_eq!(normalize_path("/%7Ea?b=%7E"), "/~a");
-    }
-
-    #[test]
-    fn spellings_of_release_0_1_are_known() {
-        assert_eq!(earlier_spellings("/a/b-c?d=*"), Vec::<String>::new());
-        assert_eq!(earlier_spellings("/~a"), ["/%7Ea"]);
-        assert_eq!(earlier_spellings("/a%20b"), Vec::<String>::new());
-        assert_eq!(earlier_spellings("/@a%2Fb"), ["/@a%2fb"]);
-        assert_eq!(earlier_spellings("/caf%C3%A9%2F"), ["/caf%c3%a9%2f", "/café%2F"]);
-        assert_eq!(earlier_spellings("/caf%E9?%7B"), ["/caf%e9?%7b"]);
     }
 
     proptest! {
