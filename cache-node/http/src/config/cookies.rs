@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
-use super::options::{LIST_MAX, read_list};
+use super::lists::{LIST_MAX, read_list};
 use crate::message::cookies::{
     cookie_name, list_possible_names, may_match_name, retain_cookies, split_cookies,
 };
@@ -62,7 +62,7 @@ impl CookiesConfig {
             if let Some(name) = list.iter().find(|name| is_regular_expression(name)) {
                 return Err((field, (name.clone(), WRITE_GLOB)));
             }
-            read_list(list, (LIST_MAX, "names"), WRITE, read).map_err(|error| (field, error))?;
+            read_list(list, LIST_MAX, "names", WRITE, read).map_err(|error| (field, error))?;
         }
         Ok(())
     }

@@ -7,8 +7,10 @@ use http::header::COOKIE;
 use http::{HeaderMap, HeaderName};
 use shoal_proto::ObjectKey;
 
+use super::cache_options::KeyConfig;
 use super::client_credentials::IdentityRules;
-use super::options::{InvalidSetting, KeyConfig, LIST_MAX, header_name, read_list};
+use super::errors::InvalidSetting;
+use super::lists::{LIST_MAX, header_name, read_list};
 use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
 use crate::message::cookies::{
@@ -152,9 +154,9 @@ pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
     let KeyConfig { query, ignore, sort, headers, cookies, scheme } = config;
     let is_plain = |name: &str| !name.is_empty() && !name.contains(['&', '=', '#', ' ', ';']);
     for list in [query.names(), ignore, headers, cookies] {
-        read_list(list, (LIST_MAX, "names"), WRITE, |name| is_plain(name).then_some(()))?;
+        read_list(list, LIST_MAX, "names", WRITE, |name| is_plain(name).then_some(()))?;
     }
-    let mut headers = read_list(headers, (LIST_MAX, "names"), WRITE, header_name)?;
+    let mut headers = read_list(headers, LIST_MAX, "names", WRITE, header_name)?;
     headers.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
     headers.dedup();
     let normal = |name: &String| target::normalize(name).into_owned();

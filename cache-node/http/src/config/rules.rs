@@ -9,7 +9,9 @@ use http::{HeaderName, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::options::{InvalidSetting, SetCookie, header_name, read_list};
+use super::cache_options::SetCookie;
+use super::errors::InvalidSetting;
+use super::lists::{header_name, read_list};
 
 /// Most targeted fields of a site.
 const TARGETED_MAX: usize = 8;
@@ -126,7 +128,7 @@ pub(crate) fn tags() -> Vec<String> {
 pub(crate) fn read_targeted(names: &[String]) -> Result<Vec<HeaderName>, InvalidSetting> {
     const WRITE: &str = "name at most 8 response fields other than Cache-Control";
     let read = |name: &str| header_name(name).filter(|name| name != http::header::CACHE_CONTROL);
-    read_list(names, (TARGETED_MAX, "names"), WRITE, read)
+    read_list(names, TARGETED_MAX, "names", WRITE, read)
 }
 
 impl CachingRules {
