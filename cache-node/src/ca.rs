@@ -3,28 +3,20 @@
 //!
 //! This module does not rotate or revoke certificates. In Kubernetes, they are issued externally.
 
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType,
-};
+use rcgen::{Issuer, KeyPair};
 
 use crate::clock;
 use crate::files::{self, FileError, PLAIN_MODE, SECRET_MODE};
 use crate::secrets::{SecretError, SecretFile};
-use crate::tls::{MEMBER_NAME, TlsFiles, node_name};
+use crate::tls::TlsFiles;
+use crate::tls::issuing::{AUTHORITY_VALID_S, authority_params, member_params};
 
 /// Bytes of a cluster's secret.
 pub const SECRET_BYTES: usize = 32;
 /// Validity period of a member's certificate.
-const VALID_S: u64 = 365 * 24 * 3600;
-/// The CA outlives the members' certificates, which are reissued at each start.
-const AUTHORITY_VALID_S: u64 = 10 * VALID_S;
-/// Certificates are backdated, so that members with slow clocks accept them.
-const CLOCK_SKEW_S: u64 = 3600;
+const VALID_S: i64 = 365 * 24 * 3600;
 
 /// Why a certificate or secret could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +57,7 @@ impl CertificateAuthority {
     pub fn open(folder: &Path, subject: &str) -> Result<Self, CaError> {
         let failed = |source| CaError::Certificate { subject: subject.to_owned(), source };
         let (cert_path, key_path) = (folder.join("ca.pem"), folder.join("ca.key"));
-        let params = authority_params(subject);
+        let params = authority_params(subject, now_s(), AUTHORITY_VALID_S);
         let existing = (files::read_small(&cert_path)?, files::read_small(&key_path)?);
         if matches!(existing, (Some(_), None)) {
             return Err(CaError::NoKey(cert_path));
@@ -107,7 +99,7 @@ impl CertificateAuthority {
     /// As for [`CertificateAuthority::issue`].
     pub fn write(&self, tls: &TlsFiles, name: &str) -> Result<(), CaError> {
         let failed = |source| CaError::Certificate { subject: name.to_owned(), source };
-        let params = member_params(name).map_err(failed)?;
+        let params = member_params(name, now_s(), VALID_S).map_err(failed)?;
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         files::write_atomically(&tls.key, key.serialize_pem().as_bytes(), SECRET_MODE)?;
@@ -115,38 +107,8 @@ impl CertificateAuthority {
     }
 }
 
-fn authority_params(subject: &str) -> CertificateParams {
-    let mut params = params(subject, AUTHORITY_VALID_S);
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params
-}
-
-fn member_params(name: &str) -> Result<CertificateParams, rcgen::Error> {
-    let mut params = params(name, VALID_S);
-    params.subject_alt_names = vec![
-        SanType::DnsName(node_name(name).try_into()?),
-        SanType::DnsName(MEMBER_NAME.try_into()?),
-        SanType::DnsName("localhost".try_into()?),
-        SanType::IpAddress(IpAddr::V4(Ipv4Addr::LOCALHOST)),
-    ];
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    params.use_authority_key_identifier_extension = true;
-    Ok(params)
-}
-
-/// The parameters that all certificates share: the name and the validity period.
-fn params(common_name: &str, valid_s: u64) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, common_name);
-    let now_s = clock::unix_ms() / 1000;
-    let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    params.not_before = epoch + Duration::from_secs(now_s.saturating_sub(CLOCK_SKEW_S));
-    params.not_after = epoch + Duration::from_secs(now_s + valid_s);
-    params
+fn now_s() -> i64 {
+    (clock::unix_ms() / 1000).cast_signed()
 }
 
 /// Writes a new cluster secret, [`SECRET_BYTES`] in hexadecimal, unless `path` exists.

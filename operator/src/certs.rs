@@ -2,25 +2,10 @@
 //! members verify, and decides when to renew them. The authority itself is valid for ten years;
 //! `plan::authority` decides when to replace it.
 
-use std::net::{IpAddr, Ipv4Addr};
-use std::time::Duration;
-
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType,
-};
-use shoal_base::tls::GROUP_SUFFIX;
+use rcgen::{CertificateParams, Issuer, KeyPair};
+use shoal_base::tls::issuing::{self, AUTHORITY_VALID_S};
 
 use crate::own_ca::OwnCa;
-
-/// The name in the certificates of all members.
-pub const MEMBER_NAME: &str = "member.shoal.internal";
-/// The DNS suffix after a member's name in its certificate.
-const NODE_SUFFIX: &str = "node.shoal.internal";
-/// How long the authority is valid: longer than everything that it issues.
-const AUTHORITY_VALID_S: i64 = 10 * 365 * 24 * 3_600;
-/// Certificates are backdated by this time, to allow for slow clocks.
-pub const CLOCK_SKEW_S: i64 = 3_600;
 
 /// An authority's certificate and key, PEM.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -52,23 +37,13 @@ pub struct CertLifetime {
     pub renew_before_s: i64,
 }
 
-/// The names in the certificate of the member `name`, or of all members `GROUP-*`.
-pub fn names(name: &str) -> Vec<String> {
-    let mut all = match name.strip_suffix("-*") {
-        Some(group) => vec![format!("*.{NODE_SUFFIX}"), format!("{group}{GROUP_SUFFIX}")],
-        None => vec![format!("{name}.{NODE_SUFFIX}")],
-    };
-    all.extend([MEMBER_NAME, "localhost"].map(str::to_owned));
-    all
-}
-
 /// Creates an authority for the cluster `cluster_id`.
 ///
 /// # Errors
 /// When no key or certificate can be created.
 pub fn create_authority(now_s: i64, cluster_id: &str) -> Result<Authority, rcgen::Error> {
     let key = KeyPair::generate()?;
-    let cert = authority_params(now_s, cluster_id).self_signed(&key)?.pem();
+    let cert = authority_params(cluster_id, now_s, AUTHORITY_VALID_S).self_signed(&key)?.pem();
     Ok(Authority { cert, key: key.serialize_pem() })
 }
 
@@ -82,8 +57,8 @@ pub fn create_signed_authority(
     cluster_id: &str,
     by: &OwnCa,
 ) -> Result<Authority, rcgen::Error> {
-    let mut params = authority_params(now_s, cluster_id);
-    set_validity(&mut params, now_s, AUTHORITY_VALID_S.min(by.expires_s - now_s));
+    let valid_s = AUTHORITY_VALID_S.min(by.expires_s - now_s);
+    let mut params = authority_params(cluster_id, now_s, valid_s);
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
     let cert = params.signed_by(&key, &by.issuer)?.pem();
@@ -103,44 +78,16 @@ pub fn issue(
     // The library's own message may quote the key.
     let issuer_key = KeyPair::from_pem(&authority.key);
     let issuer_key = issuer_key.map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
-    let issuer = Issuer::new(authority_params(now_s, cluster_id), issuer_key);
-    let mut params = CertificateParams::default();
-    params.distinguished_name = named(name);
-    for dns in names(name) {
-        params.subject_alt_names.push(SanType::DnsName(dns.try_into()?));
-    }
-    params.subject_alt_names.push(SanType::IpAddress(IpAddr::V4(Ipv4Addr::LOCALHOST)));
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    params.use_authority_key_identifier_extension = true;
-    set_validity(&mut params, now_s, terms.valid_s);
+    let issuer = Issuer::new(authority_params(cluster_id, now_s, AUTHORITY_VALID_S), issuer_key);
+    let params = issuing::member_params(name, now_s, terms.valid_s)?;
     let key = KeyPair::generate()?;
     let cert = params.signed_by(&key, &issuer)?.pem() + &authority.cert;
     let renew_at_s = now_s + (terms.valid_s - terms.renew_before_s).max(0);
     Ok(IssuedCert { cert, key: key.serialize_pem(), renew_at_s })
 }
 
-fn authority_params(now_s: i64, cluster_id: &str) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = named(&format!("Shoal CA of {cluster_id}"));
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_validity(&mut params, now_s, AUTHORITY_VALID_S);
-    params
-}
-
-fn named(common_name: &str) -> DistinguishedName {
-    let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, common_name);
-    name
-}
-
-fn set_validity(params: &mut CertificateParams, now_s: i64, valid_s: i64) {
-    let epoch = rcgen::date_time_ymd(1970, 1, 1);
-    let seconds = |s: i64| Duration::from_secs(u64::try_from(s).unwrap_or_default());
-    params.not_before = epoch + seconds(now_s - CLOCK_SKEW_S);
-    params.not_after = epoch + seconds(now_s + valid_s);
+fn authority_params(cluster_id: &str, now_s: i64, valid_s: i64) -> CertificateParams {
+    issuing::authority_params(&format!("Shoal CA of {cluster_id}"), now_s, valid_s)
 }
 
 #[cfg(test)]

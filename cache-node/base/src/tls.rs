@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `chain` | PURE: joins a private key with its certificate chain |
 //! | `check` | PURE: finds reasons why other members would refuse an identity |
+//! | [`issuing`] | PURE: the contents of the certificates that Shoal issues |
 //! | `origin` | PURE: verifies the certificates of origins |
 //! | `pairing` | PURE: pairs the certificates and keys of a directory |
 //! | `refused` | PURE: explains why one side of a connection refused the other's certificate |
@@ -20,6 +21,7 @@
 
 mod chain;
 mod check;
+pub mod issuing;
 mod origin;
 mod pairing;
 mod refused;

@@ -26,11 +26,10 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use shoal_base::tls::MEMBER_NAME;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
-
-use crate::certs::MEMBER_NAME;
 
 /// The port of members' admin listeners.
 pub const ADMIN_PORT: u16 = 9400;

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
+use shoal_base::tls::issuing::CLOCK_SKEW_S;
 
-use crate::certs::{self, Authority, CLOCK_SKEW_S};
+use crate::certs::{self, Authority};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::control::ControlClient;

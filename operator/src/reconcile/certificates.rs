@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
+use shoal_base::tls::issuing::member_names;
 
 use super::authority;
 use crate::apply::Writable;
@@ -119,7 +120,7 @@ async fn request<K: Writable>(
     let certificate_name = names::certificate(name);
     let spec = json!({
         "secretName": certificate_name,
-        "dnsNames": certs::names(name),
+        "dnsNames": member_names(name),
         "duration": format!("{}h0m0s", tls.valid_hours),
         "renewBefore": format!("{}h0m0s", tls.renew_before_hours),
         "usages": ["digital signature", "server auth", "client auth"],

@@ -2,11 +2,11 @@
 
 use kube::ResourceExt;
 use serde_json::json;
+use shoal_base::tls::MEMBER_NAME;
 
 use super::foreign::PodMonitor;
 use super::manifest::object;
 use super::names;
-use crate::certs;
 use crate::crd::CacheCluster;
 
 /// Tells Prometheus' operator to scrape all members, by HTTPS if they speak it.
@@ -27,7 +27,7 @@ pub fn monitor(cluster: &CacheCluster) -> Option<PodMonitor> {
         });
         labels.insert(0, scheme);
         let ca = json!({ "name": names::authority_secret(&name), "key": "ca.crt" });
-        endpoint["tlsConfig"] = json!({ "ca": { "secret": ca }, "serverName": certs::MEMBER_NAME });
+        endpoint["tlsConfig"] = json!({ "ca": { "secret": ca }, "serverName": MEMBER_NAME });
     }
     endpoint["relabelings"] = labels.into();
     let mut metadata = names::meta(cluster, &name, None, names::monitor(&name));

@@ -12,6 +12,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
+use shoal_base::tls::issuing::member_names;
 use shoal_operator::certs::{self, Authority, CertLifetime};
 use shoal_operator::clock;
 use shoal_operator::crd::{CacheCluster, CachePool};
@@ -176,7 +177,7 @@ async fn every_member_has_a_certificate(fixture: &OperatorFixture) {
         assert_eq!(spec["issuerRef"]["name"], "ca", "{spec}");
         assert_eq!(spec["issuerRef"]["kind"], "StepIssuer", "{spec}");
         assert_eq!(spec["issuerRef"]["group"], "certmanager.step.sm", "{spec}");
-        assert_eq!(spec["dnsNames"], json!(certs::names(&member)), "{spec}");
+        assert_eq!(spec["dnsNames"], json!(member_names(&member)), "{spec}");
         assert_eq!(spec["revisionHistoryLimit"], 1, "the server's default is kept");
         assert!(
             !certificate.owner_references().is_empty(),
