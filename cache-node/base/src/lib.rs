@@ -8,6 +8,7 @@
 //! | [`files`], [`text`] | small files; sizes, durations and tables as text |
 //! | [`input`] | text files that people write, however they were saved |
 //! | [`secrets`], [`tls`], [`rpc`] | files with secrets, mutual TLS, gRPC between members |
+//! | [`exchange`] | one HTTP request to an admin listener |
 //! | [`membership`] | PURE: the members of the cluster |
 //! | [`metrics`], [`telemetry`], [`trace`], [`events`] | metrics, traces and recent log lines |
 //! | [`signals`], [`refusals`], [`current`] | signals, logged refusals, replaceable values |
@@ -41,6 +42,7 @@ pub mod backoff;
 pub mod clock;
 pub mod current;
 pub mod events;
+pub mod exchange;
 pub mod files;
 pub mod input;
 pub mod membership;

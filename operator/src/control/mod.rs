@@ -7,25 +7,20 @@ pub mod documents;
 #[cfg(test)]
 mod tests;
 
-use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{self, select};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use futures::future;
+use http::{HeaderValue, Method, StatusCode};
 use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use shoal_base::exchange::{ControlRequest, ExchangeError, exchange};
 use shoal_base::tls::MEMBER_NAME;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -35,8 +30,6 @@ use tokio_util::either::Either;
 pub const ADMIN_PORT: u16 = 9400;
 /// The paths that need a token begin with this.
 const API_PREFIX: &str = "/v1/";
-/// The maximum size of a response body.
-const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Timeout for calls that only read.
 const READ_DEADLINE: Duration = Duration::from_secs(4);
 /// Timeout for calls that change something. Members' own limit is 120 s.
@@ -142,7 +135,7 @@ impl ControlClient {
         host: AdminListener,
         path: &str,
     ) -> Result<T, CallError> {
-        let bytes = self.call(host, &Method::GET, path, Bytes::new(), READ_DEADLINE).await?;
+        let bytes = self.call(host, &Method::GET, path, &Value::Null, READ_DEADLINE).await?;
         self.parse(host, &bytes)
     }
 
@@ -164,7 +157,7 @@ impl ControlClient {
     /// # Errors
     /// When there is no complete answer in time.
     pub async fn text(&self, host: AdminListener, path: &str) -> Result<String, CallError> {
-        let bytes = self.call(host, &Method::GET, path, Bytes::new(), READ_DEADLINE).await?;
+        let bytes = self.call(host, &Method::GET, path, &Value::Null, READ_DEADLINE).await?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -179,7 +172,6 @@ impl ControlClient {
         path: &str,
         body: &Value,
     ) -> Result<T, CallError> {
-        let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let bytes = self.call(host, method, path, body, WRITE_DEADLINE).await?;
         self.parse(host, if bytes.is_empty() { b"null" } else { &bytes })
     }
@@ -199,7 +191,7 @@ impl ControlClient {
         host: AdminListener,
         method: &Method,
         path: &str,
-        body: Bytes,
+        body: &Value,
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
         let address = self.address(host);
@@ -210,24 +202,23 @@ impl ControlClient {
             return Err(CallError::Unreachable { address, reason });
         }
         let request = |token: Option<&String>| {
-            let mut request = Request::builder().method(method).uri(path).header(HOST, &address);
-            if let Some(token) = token {
-                request = request.header(AUTHORIZATION, format!("Bearer {token}"));
-            }
-            if !body.is_empty() {
-                request = request.header(CONTENT_TYPE, "application/json");
-            }
-            request.body(Full::new(body.clone()))
+            let header = token.map(|token| HeaderValue::from_str(&format!("Bearer {token}")));
+            header.transpose().map(|token| ControlRequest {
+                method: method.clone(),
+                path: path.to_owned(),
+                body: body.clone(),
+                token,
+            })
         };
         let answer = async {
-            let mut answer = self.exchange(host, request(self.token.as_ref())?).await?;
+            let mut answer = self.call_once(host, request(self.token.as_ref())?).await?;
             for former in &self.former {
                 if answer.0 != StatusCode::UNAUTHORIZED {
                     break;
                 }
-                answer = self.exchange(host, request(Some(former))?).await?;
+                answer = self.call_once(host, request(Some(former))?).await?;
             }
-            Ok::<_, Box<dyn Error + Send + Sync>>(answer)
+            Ok::<_, ExchangeError>(answer)
         };
         let answer = tokio::time::timeout(deadline, answer).await;
         let answer =
@@ -239,11 +230,11 @@ impl ControlClient {
         }
     }
 
-    async fn exchange(
+    async fn call_once(
         &self,
         host: AdminListener,
-        request: Request<Full<Bytes>>,
-    ) -> Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>> {
+        request: ControlRequest,
+    ) -> Result<(StatusCode, Bytes), ExchangeError> {
         let stream = TcpStream::connect((host.ip, self.port)).await?;
         let stream = if host.https {
             // No certificate contains a pod's address, but every member's certificate contains this
@@ -254,17 +245,7 @@ impl ControlClient {
         } else {
             Either::Right(stream)
         };
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let answer = async {
-            let response = sender.send_request(request).await?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await?;
-            Ok((status, body.to_bytes()))
-        };
-        match select(pin!(answer), pin!(connection)).await {
-            future::Either::Left((answer, _)) => answer,
-            future::Either::Right((_, answer)) => answer.await,
-        }
+        exchange(stream, &self.address(host), request).await
     }
 }
 
