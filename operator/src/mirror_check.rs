@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
+use shoal_base::text::scraped::find_series;
 use shoal_http::config::ownership::find_owner;
 use shoal_http::site::Sites;
 use shoal_http::upstream;
@@ -69,11 +70,12 @@ fn find_unlisted<'a>(mirror: &'a RegistryMirror, site: &StoredSite) -> Vec<&'a s
 
 /// Whether a node has had a request for `site`, by its metrics; `None` if it lacks the site.
 pub fn has_requests(metrics: &str, site: &str) -> Option<bool> {
-    let start = format!("shoal_site_requests_total{{site=\"{site}");
-    let series = metrics.lines().filter_map(|line| line.strip_prefix(&start));
     // Each of a site's registries is counted as `SITE/REGISTRY`.
-    let own = series.filter(|rest| rest.starts_with(['"', '/']));
-    own.map(|rest| !rest.ends_with(" 0")).reduce(|any, one| any || one)
+    let is_own = |label: &str| label.split('/').next() == Some(site);
+    find_series(metrics, "shoal_site_requests_total")
+        .filter(|series| series.label("site").is_some_and(is_own))
+        .map(|series| series.value > 0.0)
+        .reduce(|any, one| any || one)
 }
 
 /// The images of a Kubernetes node at one moment.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
+use shoal_base::text::scraped::find_series;
 use shoal_base::tls::issuing::CLOCK_SKEW_S;
 
 use crate::certs::{self, Authority};
@@ -39,7 +40,7 @@ const STEP_WRITE_S: i64 = 10;
 /// The maximum number of members that are scraped for their certificates at a time.
 const CONCURRENT_SCRAPES_MAX: usize = 32;
 /// The metric that shows which certificate a member uses.
-const NOT_BEFORE: &str = "shoal_certificate_not_before_timestamp_seconds{certificate=\"member\"}";
+const NOT_BEFORE: &str = "shoal_certificate_not_before_timestamp_seconds";
 const PEM_END: &str = "-----END CERTIFICATE-----";
 
 /// The CA, and another one that is trusted too.
@@ -229,7 +230,9 @@ async fn find_outdated_member(
 
 /// The start of validity of the certificate that a member uses, in Unix seconds: PURE.
 fn not_before_s(metrics: &str) -> Option<i64> {
-    metrics.lines().find_map(|line| line.strip_prefix(NOT_BEFORE)?.trim().parse().ok())
+    find_series(metrics, NOT_BEFORE)
+        .find(|series| series.label("certificate") == Some("member"))
+        .map(|series| series.value as i64)
 }
 
 /// Whether a certificate with this start of validity was issued after `since_s`: PURE.
@@ -304,7 +307,8 @@ mod tests {
     #[test]
     fn a_certificate_from_before_the_step_does_not_count() {
         let issued = |at_s: i64| {
-            let text = format!("x 1\n{NOT_BEFORE} {}\n", at_s - CLOCK_SKEW_S);
+            let text =
+                format!("x 1\n{NOT_BEFORE}{{certificate=\"member\"}} {}\n", at_s - CLOCK_SKEW_S);
             is_current(not_before_s(&text).unwrap(), NOW_S)
         };
         assert!(!issued(NOW_S - 1) && !issued(NOW_S) && issued(NOW_S + 1));

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use futures::future::join_all;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
+use shoal_base::text::scraped::sum;
 
 use super::pool::PoolSnapshot;
 use crate::autoscale::{self, Load, ScaleBound, Targets};
@@ -184,13 +185,6 @@ fn parse_counters(text: &str) -> Result<[f64; 5], String> {
         })?;
     }
     Ok(sums)
-}
-
-/// The sum of a counter over its labels; `None` if it is missing.
-fn sum(text: &str, counter: &str) -> Option<f64> {
-    let series = text.lines().filter_map(|line| line.strip_prefix(counter));
-    let own = series.filter(|rest| rest.starts_with(['{', ' ']));
-    own.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).reduce(|sum, one| sum + one)
 }
 
 /// The load of all nodes between two samples; `None` if one of `nodes` is missing from either

@@ -1,6 +1,7 @@
-//! PURE. Text on a terminal: sizes, durations, tables, suggestions.
+//! PURE. Writes sizes, durations, tables and suggestions; reads `Cache-Status` and scraped metrics.
 
 pub mod cache_status;
+pub mod scraped;
 pub mod suggest;
 pub mod table;
 
