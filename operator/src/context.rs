@@ -11,6 +11,7 @@ use kube::api::ListParams;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::{Api, Client, Resource, ResourceExt};
 use parking_lot::Mutex;
+use shoal_base::backoff::Backoff;
 use shoal_base::clock;
 use tokio::sync::OwnedMutexGuard;
 
@@ -29,10 +30,8 @@ use crate::reconcile::renewals::Renewals;
 use crate::resources::names::{self, MANAGER};
 use crate::resources::platform::Platform;
 
-/// Shortest wait after a failure, in milliseconds.
-const BACKOFF_MS_MIN: u64 = 500;
-/// Longest wait after repeated failures, in milliseconds.
-const BACKOFF_MS_MAX: u64 = 60_000;
+/// The pauses after consecutive failures.
+const FAILURE_BACKOFF: Backoff = Backoff::from_millis(500, 60_000);
 /// The maximum number of objects whose failures and samples are remembered.
 const REMEMBERED_MAX: usize = 16_384;
 /// Longest note of an event, in characters.
@@ -307,8 +306,7 @@ impl Context {
     ) -> Duration {
         let key = key(object, part);
         let count = self.failures.lock().get(&key).map_or(0, |last| last.count);
-        let wait_ms = BACKOFF_MS_MIN.saturating_mul(1 << count.min(16)).min(BACKOFF_MS_MAX);
-        let wait = Duration::from_millis(wait_ms);
+        let wait = FAILURE_BACKOFF.pause_after(count);
         let (retry_at, generation) = (clock::monotonic() + wait, object.meta().generation);
         let last = Failures { count: count.saturating_add(1), retry_at, generation, why };
         remember(&self.failures, key, last);

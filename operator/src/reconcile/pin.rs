@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::Method;
 use kube::runtime::controller::Action;
 use serde_json::{Value, json};
+use shoal_base::backoff::Backoff;
 
 use super::pin_list::pin_id;
 use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login};
@@ -24,9 +25,8 @@ use crate::status::{self, ConditionUpdate, condition_update};
 const WAIT_S_MIN: i64 = 5;
 const IDLE_WAIT_S_MAX: i64 = 30;
 const FAILED_WAIT_S_MAX: i64 = 120;
-/// The delay before a failed request is repeated doubles between these bounds, in seconds.
-const RETRY_S_MIN: i64 = 10;
-const RETRY_S_MAX: i64 = 600;
+/// The pauses before a failed request is repeated.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 
 /// Reconciles a pin.
 ///
@@ -124,7 +124,8 @@ fn request_body(pin: &CachePin) -> Value {
 }
 
 fn retry_at_s(last: &PinAttempt) -> i64 {
-    last.at.saturating_add((RETRY_S_MIN << last.retries.clamp(0, 16)).min(RETRY_S_MAX))
+    let pause = RETRY_BACKOFF.pause_after(u32::try_from(last.retries).unwrap_or(0));
+    last.at.saturating_add_unsigned(pause.as_secs())
 }
 
 /// What decides about a request, of the pin's spec.
