@@ -72,7 +72,8 @@ pub fn create_signed_authority(
 pub fn issue(
     now_s: i64,
     authority: &Authority,
-    (cluster_id, name): (&str, &str),
+    cluster_id: &str,
+    name: &str,
     terms: CertLifetime,
 ) -> Result<IssuedCert, rcgen::Error> {
     // The library's own message may quote the key.
@@ -100,16 +101,16 @@ mod tests {
     #[test]
     fn certificate_is_renewed_before_it_expires() {
         let ca = create_authority(NOW_S, "default.demo").unwrap();
-        let issued = issue(NOW_S, &ca, ("default.demo", "demo-super-x"), TERMS).unwrap();
+        let issued = issue(NOW_S, &ca, "default.demo", "demo-super-x", TERMS).unwrap();
         assert_eq!(issued.renew_at_s, NOW_S + 60 * 86_400);
         assert!(issued.cert.starts_with("-----BEGIN CERTIFICATE-----"));
-        let again = issue(NOW_S, &ca, ("default.demo", "demo-super-x"), TERMS).unwrap();
+        let again = issue(NOW_S, &ca, "default.demo", "demo-super-x", TERMS).unwrap();
         assert_ne!(issued.key, again.key, "every certificate has a key of its own");
     }
 
     #[test]
     fn a_broken_authority_is_an_error() {
         let broken = Authority { cert: String::new(), key: "nonsense".to_owned() };
-        assert!(issue(NOW_S, &broken, ("default.demo", "a"), TERMS).is_err());
+        assert!(issue(NOW_S, &broken, "default.demo", "a", TERMS).is_err());
     }
 }

@@ -344,11 +344,11 @@ impl Context {
 
     /// Drops the metrics and the memory of an object that was deleted.
     pub fn forget(&self, kind: &'static str, namespace: &str, name: &str) {
-        self.metrics.set_waiting(kind, (namespace, name), Vec::new());
+        self.metrics.set_waiting(kind, namespace, name, Vec::new());
         if kind == CachePool::kind(&()) {
             self.pools.lock().remove(&format!("{namespace}/{name}"));
         } else if kind == CacheCluster::kind(&()) {
-            self.metrics.set_unpinned((namespace, name), 0);
+            self.metrics.set_unpinned(namespace, name, 0);
         }
     }
 

@@ -259,9 +259,9 @@ where
         return Ok(Action::requeue(left));
     }
     let (namespace, name) = (names::namespace(object), object.name_any());
-    context.metrics.set_started(kind, (&namespace, &name), Some(unix_s()));
+    context.metrics.set_started(kind, &namespace, &name, Some(unix_s()));
     let done = Box::pin(reconcile(Arc::new(object.clone()), Arc::clone(&context))).await;
-    context.metrics.set_started(kind, (&namespace, &name), None);
+    context.metrics.set_started(kind, &namespace, &name, None);
     match &done {
         Ok(_) => {
             context.metrics.reconciles.with_label_values(&[kind]).inc();

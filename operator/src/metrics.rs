@@ -119,10 +119,8 @@ impl OperatorMetrics {
     }
 
     /// Stores when the running reconciliation of an object started; `None` when it has ended.
-    /// `object` is its namespace and name.
-    pub fn set_started(&self, kind: &'static str, object: (&str, &str), at_s: Option<i64>) {
-        let (mut objects, key) =
-            (self.objects.lock(), (kind, format!("{}/{}", object.0, object.1)));
+    pub fn set_started(&self, kind: &'static str, namespace: &str, name: &str, at_s: Option<i64>) {
+        let (mut objects, key) = (self.objects.lock(), (kind, format!("{namespace}/{name}")));
         match at_s {
             Some(at_s) => objects.started_s.insert(key, at_s),
             None => objects.started_s.remove(&key),
@@ -130,19 +128,18 @@ impl OperatorMetrics {
     }
 
     /// Stores the gates for which the steps of an object wait; none for a deleted object.
-    pub fn set_waiting(&self, kind: &'static str, object: (&str, &str), gates: Vec<String>) {
-        let (mut objects, key) =
-            (self.objects.lock(), (kind, format!("{}/{}", object.0, object.1)));
+    pub fn set_waiting(&self, kind: &'static str, namespace: &str, name: &str, gates: Vec<String>) {
+        let (mut objects, key) = (self.objects.lock(), (kind, format!("{namespace}/{name}")));
         match gates.is_empty() {
             true => objects.gates.remove(&key),
             false => objects.gates.insert(key, gates),
         };
     }
 
-    /// Stores how many images a cluster could not pin. `cluster` is its namespace and name.
-    pub fn set_unpinned(&self, cluster: (&str, &str), images: i32) {
+    /// Stores how many images a cluster could not pin.
+    pub fn set_unpinned(&self, namespace: &str, name: &str, images: i32) {
         let all = &mut self.objects.lock().unpinned;
-        all.insert(format!("{}/{}", cluster.0, cluster.1), images);
+        all.insert(format!("{namespace}/{name}"), images);
         all.retain(|_, images| *images > 0);
         self.unpinned.set(all.values().copied().map(i64::from).sum());
     }
@@ -190,15 +187,15 @@ mod tests {
             shown(&metrics, &line)
         };
         assert!(waits("", 0), "{}", metrics.text());
-        metrics.set_waiting("CachePool", ("a", "one"), gates(&["HandOff", "OneAtATime"]));
-        metrics.set_waiting("CachePool", ("b", "one"), gates(&["HandOff"]));
-        metrics.set_waiting("CacheCluster", ("a", "one"), gates(&["Quorum"]));
+        metrics.set_waiting("CachePool", "a", "one", gates(&["HandOff", "OneAtATime"]));
+        metrics.set_waiting("CachePool", "b", "one", gates(&["HandOff"]));
+        metrics.set_waiting("CacheCluster", "a", "one", gates(&["Quorum"]));
         assert!(waits("HandOff", 2) && waits("OneAtATime", 1), "{}", metrics.text());
-        metrics.set_waiting("CachePool", ("a", "one"), gates(&["Stalled"]));
+        metrics.set_waiting("CachePool", "a", "one", gates(&["Stalled"]));
         assert!(waits("HandOff", 1) && waits("Stalled", 1), "{}", metrics.text());
         assert!(!metrics.text().contains("OneAtATime"), "{}", metrics.text());
-        metrics.set_waiting("CachePool", ("a", "one"), Vec::new());
-        metrics.set_waiting("CachePool", ("b", "one"), Vec::new());
+        metrics.set_waiting("CachePool", "a", "one", Vec::new());
+        metrics.set_waiting("CachePool", "b", "one", Vec::new());
         assert!(waits("", 0) && !metrics.text().contains("HandOff"), "{}", metrics.text());
         assert!(shown(&metrics, r#"shoal_operator_info{version="1.2.3"} 1"#));
         assert!(metrics.text().contains("process_resident_memory_bytes"));
@@ -207,12 +204,12 @@ mod tests {
     #[test]
     fn oldest_running_reconciliation_is_exported() {
         let metrics = OperatorMetrics::new("1.2.3").unwrap();
-        metrics.set_started("CachePool", ("a", "stuck"), Some(100));
-        metrics.set_started("CachePool", ("a", "quick"), Some(160));
-        metrics.set_started("CachePool", ("a", "quick"), None);
+        metrics.set_started("CachePool", "a", "stuck", Some(100));
+        metrics.set_started("CachePool", "a", "quick", Some(160));
+        metrics.set_started("CachePool", "a", "quick", None);
         let line = r#"shoal_operator_reconcile_started_timestamp_seconds{kind="CachePool"} 100"#;
         assert!(shown(&metrics, line), "{}", metrics.text());
-        metrics.set_started("CachePool", ("a", "stuck"), None);
+        metrics.set_started("CachePool", "a", "stuck", None);
         let line = r#"shoal_operator_reconcile_started_timestamp_seconds{kind="CachePool"} 0"#;
         assert!(shown(&metrics, line), "{}", metrics.text());
     }

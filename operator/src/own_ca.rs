@@ -172,7 +172,7 @@ mod tests {
         assert!(below.is_ca() && below.validity().not_after <= own.validity().not_after);
         let authority =
             certs::create_signed_authority(NOW_S, "web.demo", &read(&ca(|_| ())).unwrap()).unwrap();
-        let issued = certs::issue(NOW_S, &authority, ("web.demo", "a"), TERMS).unwrap();
+        let issued = certs::issue(NOW_S, &authority, "web.demo", "a", TERMS).unwrap();
         assert_eq!(
             issued.cert.matches("BEGIN CERTIFICATE").count(),
             2,

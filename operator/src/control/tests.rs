@@ -28,7 +28,7 @@ fn authority() -> Authority {
 
 /// A member's side of TLS, with a certificate of `authority`.
 fn acceptor(authority: &Authority) -> TlsAcceptor {
-    let issued = certs::issue(now_s(), authority, ("web.demo", "demo-super-x"), TERMS);
+    let issued = certs::issue(now_s(), authority, "web.demo", "demo-super-x", TERMS);
     let issued = issued.unwrap();
     let chain = vec![CertificateDer::from_pem_slice(issued.cert.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();

@@ -60,7 +60,7 @@ pub(super) async fn ensure<K: Writable>(
         renew_before_s: i64::from(tls.renew_before_hours) * HOUR_S,
     };
     let id = names::cluster_id(cluster);
-    let (trusted, issued) = (ca.trusted(), certs::issue(now_s, &ca.signer, (&id, name), terms)?);
+    let (trusted, issued) = (ca.trusted(), certs::issue(now_s, &ca.signer, &id, name, terms)?);
     let data = [(CA_KEY, &*trusted), ("tls.crt", &*issued.cert), ("tls.key", &*issued.key)];
     let mut secret = shared::secret(owner, &cluster.name_any(), secret_name, &data);
     let (renew_at, issued_at) = (issued.renew_at_s.to_string(), now_s.to_string());

@@ -100,7 +100,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     // This comes last, because it may wait for nodes that are down.
     pin_list::update_pin_list(context, cluster).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
-    context.metrics.set_waiting("CacheCluster", (&names::namespace(cluster), &name), gates);
+    context.metrics.set_waiting("CacheCluster", &names::namespace(cluster), &name, gates);
     let is_idle = plan.is_done() && tidy && service.is_settled && !parts.failed;
     Ok(Action::requeue(if is_idle { IDLE_WAIT } else { BUSY_WAIT }))
 }

@@ -42,7 +42,7 @@ pub(super) async fn reconcile_image_pins(
         for pin in own.values().take(CHANGES_MAX) {
             release(context, cluster, pin).await?;
         }
-        context.metrics.set_unpinned((&namespace, &name), 0);
+        context.metrics.set_unpinned(&namespace, &name, 0);
         return Ok((own.is_empty(), None));
     };
     let Some(used) = find_used_images(context, settings).await? else { return Ok((false, None)) };
@@ -62,7 +62,7 @@ pub(super) async fn reconcile_image_pins(
             (ImagePinStep::Release, None) => {}
         }
     }
-    context.metrics.set_unpinned((&namespace, &name), count(plan.left_out + plan.failed.len()));
+    context.metrics.set_unpinned(&namespace, &name, count(plan.left_out + plan.failed.len()));
     if plan.left_out > 0 {
         return Err(report(format!(
             "{} images are not pinned, because the limit is {IMAGE_PINS_MAX}; narrow \

@@ -103,7 +103,10 @@ impl MirrorCheck {
                 return;
             }
         };
-        let checks = watched.iter().map(|node| inspect(context, caller, nodes[node], site));
+        let checks = watched.iter().map(|node| {
+            let (listener, machine) = nodes[node];
+            inspect(context, caller, listener, machine, site)
+        });
         for (node, sighting) in watched.iter().zip(join_all(checks).await) {
             self.watch.record(node, sighting, &options.registries);
         }
@@ -117,7 +120,8 @@ impl MirrorCheck {
 async fn inspect(
     context: &Context,
     caller: &ControlClient,
-    (listener, machine): (AdminListener, &str),
+    listener: AdminListener,
+    machine: &str,
     site: &str,
 ) -> MirrorSighting {
     let metrics = caller.text(listener, "/metrics").await.unwrap_or_default();

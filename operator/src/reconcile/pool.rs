@@ -121,7 +121,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     context.write_status(pool, &status).await.during("write the pool's status")?;
     steps.execute_all(plan).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
-    context.metrics.set_waiting("CachePool", (&namespace, &pool.name_any()), gates);
+    context.metrics.set_waiting("CachePool", &namespace, &pool.name_any(), gates);
     let idle = plan.is_done() && decision.is_ready() && pool.spec.autoscaling.is_none();
     Ok(Action::requeue(match (has_backlog, idle) {
         (true, _) => BACKLOG_WAIT,

@@ -47,10 +47,10 @@ pub(super) async fn check_hosts(sites: &SiteList<'_>, site: &CacheSite) -> Resul
     let called = call_nodes(sites.context, sites.cluster, Method::GET, "/v1/sites", Value::Null);
     let (_, StoredSites { sites: stored }) = called.await?;
     let (name, own) = (listed::name_in_cluster(site), ListedSite::new(site, wanted_hosts(site)));
-    let waiting = find_older_waiting(sites, (&name, &own), &stored).await?;
+    let waiting = find_older_waiting(sites, &name, &own, &stored).await?;
     let namespace = names::namespace(site);
     for Overlap { host, owner, pattern } in
-        find_overlaps((&name, &own), &sites.list, &stored, &waiting)
+        find_overlaps(&name, &own, &sites.list, &stored, &waiting)
     {
         let mut message = format!(
             "the host {host} would take clients from the site {owner} of another namespace, which \
@@ -78,7 +78,8 @@ fn shares_hosts(owner: &CacheSite, namespace: &str) -> bool {
 /// a new cluster, a site must not get their hosts by being reconciled first.
 async fn find_older_waiting(
     sites: &SiteList<'_>,
-    (name, own): (&str, &ListedSite),
+    name: &str,
+    own: &ListedSite,
     stored: &[StoredSite],
 ) -> Result<Vec<StoredSite>> {
     let mut waiting = Vec::new();
@@ -107,7 +108,8 @@ async fn find_older_waiting(
 /// PURE. The hosts of `own` that a site of another namespace already covers. Checks the list as
 /// well as the nodes' sites, because a tier that replaces a lost one has no sites yet.
 fn find_overlaps<'a>(
-    (name, own): (&str, &'a ListedSite),
+    name: &str,
+    own: &'a ListedSite,
     list: &'a SitesByName,
     stored: &'a [StoredSite],
     waiting: &'a [StoredSite],
@@ -167,7 +169,7 @@ mod tests {
             ("team_a", "team", "*", None),
         ] {
             let own = listed(namespace, &[host]);
-            let overlaps = find_overlaps((name, &own), &list, &nodes, &waiting);
+            let overlaps = find_overlaps(name, &own, &list, &nodes, &waiting);
             assert_eq!(overlaps.first().map(|it| it.owner), owner, "{name} {host}");
         }
     }

@@ -20,7 +20,7 @@ const SPACE: &str = "admission";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_keep_running_if_their_next_pods_would_be_refused() {
     let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let operator = Operator::start(&plane, SPACE, &operator_env);
     let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
@@ -82,7 +82,7 @@ async fn members_keep_running_if_their_next_pods_would_be_refused() {
 async fn a_daemon_set_rolls_exactly_when_its_next_pods_can_run() {
     const SPACE: &str = "successors";
     let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let verbs = ["get", "list", "watch"];
     let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": verbs });
     grant(&fixture.client, SPACE, read_nodes).await;

@@ -84,7 +84,7 @@ async fn patch_tls(fixture: &OperatorFixture, tls: Value) {
 async fn ca_is_rotated_without_restarting_members() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let operator = Operator::start(&plane, SPACE, &operator_env);
     let image = json!({ "repository": "registry.example.com/shoal", "tag": "1" });
     let cluster = json!({ "image": image, "superNodes": { "replicas": 1 } });

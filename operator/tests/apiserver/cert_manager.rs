@@ -86,7 +86,7 @@ async fn issue(client: &Client, authority: &Authority, again: bool) {
         let member = secret.strip_suffix("-tls").unwrap();
         let terms = CertLifetime { valid_s: 86_400, renew_before_s: 3_600 };
         let id = format!("{SPACE}.demo");
-        let issued = certs::issue(clock::unix_s(), authority, (&id, member), terms).unwrap();
+        let issued = certs::issue(clock::unix_s(), authority, &id, member, terms).unwrap();
         let data = json!({
             "ca.crt": authority.cert, "tls.crt": issued.cert, "tls.key": issued.key,
         });
@@ -113,8 +113,7 @@ async fn issued(client: &Client) -> BTreeMap<String, Vec<u8>> {
 async fn certificates_come_from_cert_manager() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) =
-        OperatorFixture::new(&plane, &tasks, (SPACE, "cert-manager")).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "cert-manager").await;
     let client = fixture.client.clone();
     // What the chart adds with operator.certManager.
     let more = json!({

@@ -20,7 +20,7 @@ const SPACE: &str = "daemons";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_daemon_set_behaves_like_any_other() {
     let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let verbs = ["get", "list", "watch", "patch"];
     grant(

@@ -29,7 +29,7 @@ fn cluster() -> Value {
 async fn objects_can_be_deleted_and_recreated() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, "anew")).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "anew").await;
     let operator = Operator::start(&plane, "anew", &operator_env);
     fixture.create::<CacheCluster>(cluster()).await;
     let pool = with_cluster_ref(json!({ "replicas": 2 }));

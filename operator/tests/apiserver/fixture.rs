@@ -31,7 +31,8 @@ impl OperatorFixture {
     pub(crate) async fn new(
         plane: &ControlPlane,
         tasks: &Tasks,
-        (space, operator): (&'static str, &str),
+        space: &'static str,
+        operator: &str,
     ) -> (Self, OperatorEnv) {
         let client = plane.client().await;
         install_crds(&client).await;

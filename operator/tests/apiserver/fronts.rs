@@ -18,7 +18,7 @@ const SPACE: &str = "fronts";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn routes_and_certificates_follow_the_sites() {
     let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let operator = Operator::start(&plane, SPACE, &operator_env);
     let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();

@@ -48,7 +48,7 @@ pub(crate) async fn acceptor(client: Client, pod: &Pod) -> Option<Option<TlsAcce
 async fn members_change_to_https_and_back_one_by_one() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, "https")).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "https").await;
     let operator = Operator::start(&plane, "https", &operator_env);
     let cluster = json!({
         "image": { "repository": "registry.example.com/shoal", "tag": "1" },

@@ -42,7 +42,7 @@ fn cluster() -> Value {
 async fn operator_manages_a_cluster_from_creation_to_deletion() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, "first")).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "first").await;
     let mut operator = Operator::start(&plane, "first", &operator_env);
 
     fixture

@@ -112,7 +112,7 @@ pub(crate) fn is_ready(status: &PoolStatus) -> bool {
 async fn a_daemon_set_owns_one_node_per_machine() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let read_nodes =
         json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list", "watch"] });
     grant(&fixture.client, SPACE, read_nodes).await;

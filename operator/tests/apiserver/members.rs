@@ -241,7 +241,7 @@ impl FakeTier {
         json!({ "safe": why.is_empty() && !leads, "gates": gates })
     }
 
-    fn answer(&mut self, name: &str, (method, path): (&Method, &str), body: Value) -> (u16, Value) {
+    fn answer(&mut self, name: &str, method: &Method, path: &str, body: Value) -> (u16, Value) {
         let site = path.strip_prefix("/v1/sites/");
         match (path, site) {
             _ if pins::is_by_name(path, &body) => self.content.answer(method, path, body),
@@ -340,7 +340,7 @@ pub(crate) async fn serve(
         tier.unauthorised += 1;
         refusal(401, "no token")
     } else {
-        tier.answer(&name, (&method, &path), body)
+        tier.answer(&name, &method, &path, body)
     };
     let text = answer.as_str().map_or_else(|| answer.to_string(), str::to_owned);
     let mut response = Response::new(Full::new(Bytes::from(text)));

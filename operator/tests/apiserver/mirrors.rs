@@ -24,7 +24,7 @@ const HOSTS_DIR: &str = "/etc/cri/conf.d/hosts";
 async fn a_pool_shares_its_machines_disk_and_is_their_mirror() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get"] });
     grant(&fixture.client, SPACE, read_nodes).await;
     fixture.add_machine("a", 9).await;

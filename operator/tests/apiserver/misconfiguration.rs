@@ -37,7 +37,7 @@ async fn running(fixture: &OperatorFixture) -> Vec<String> {
 async fn mistakes_are_reported_and_serving_members_are_left_alone() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, "bad")).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "bad").await;
     let operator = Operator::start(&plane, "bad", &operator_env);
     let cluster = json!({
         "image": { "repository": "registry.example.com/shoal", "tag": "1" },

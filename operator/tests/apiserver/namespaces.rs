@@ -37,7 +37,7 @@ async fn wait_for_ready_reason(fixture: &OperatorFixture, reason: &str) -> Value
 async fn sites_of_other_namespaces_are_served_if_the_cluster_allows_them() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, fixture_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, fixture_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     namespace(&fixture.client, TEAM).await;
     // This operator manages both namespaces.
     let operator_env = OperatorEnv { kubeconfig: plane.file("kubeconfig"), ..fixture_env };

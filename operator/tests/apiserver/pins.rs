@@ -114,7 +114,7 @@ async fn patch_pin(fixture: &OperatorFixture, patch: Value) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn content_is_pinned_by_name_and_by_use() {
     let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let flag = format!("--pin-namespaces={APPS},{OTHERS}");
     let operator = Operator::start_with(&plane, SPACE, &operator_env, &[&flag]);
     create_cluster(&fixture).await;
@@ -223,7 +223,7 @@ async fn unchanged_pin_costs_no_request(fixture: &OperatorFixture, operator: &Op
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operator_works_without_cache_pins() {
     let (plane, tasks) = (ControlPlane::start(), Tasks::new());
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../ci/compat/0.1-53f7af4/surface/crds");
     let prefetches = format!("{released}/cacheprefetches.yaml");
     kubectl(&plane, &["apply", "--server-side", "--force-conflicts", "-f", &prefetches]).unwrap();

@@ -32,7 +32,7 @@ fn cluster() -> Value {
 async fn refused_writes_are_reported_and_retried_with_backoff() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, "refused")).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "refused").await;
     let operator = Operator::start(&plane, "refused", &operator_env);
     fixture.create::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster())).await;
     let pool = with_cluster_ref(json!({ "replicas": 2 }));

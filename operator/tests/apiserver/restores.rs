@@ -21,7 +21,7 @@ const BUILT_IN: &str = "pvc,secrets,configmaps,serviceaccounts,pods,services,pdb
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_namespace_is_adopted_with_its_volumes() {
     let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
-    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
 
     let operator = Operator::start(&plane, SPACE, &operator_env);
     let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();

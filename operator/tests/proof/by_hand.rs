@@ -68,27 +68,23 @@ fn upgrade_and_roll_back(kube: &Kube) -> StepOutcome {
     for (helm, namespace) in HELMS {
         lines.push(kube.plain_helm(helm, &["version", "--short"])?.trim().to_owned());
         kube.apply(&[objects::namespace(namespace)])?;
-        release(kube, (helm, "install", namespace), old)?;
+        release(kube, helm, "install", namespace, old)?;
     }
     wait_for_releases(kube, old, 1)?;
     for (helm, namespace) in HELMS {
         let scale = ["scale", "cachepool", RELEASE_POOL, "--replicas=2"];
         kube.within(namespace).kubectl(&scale)?;
-        release(kube, (helm, "upgrade", namespace), new)?;
+        release(kube, helm, "upgrade", namespace, new)?;
     }
     wait_for_releases(kube, new, 2)?;
     for (helm, namespace) in HELMS {
-        release(kube, (helm, "upgrade", namespace), old)?;
+        release(kube, helm, "upgrade", namespace, old)?;
     }
     wait_for_releases(kube, old, 2)?;
     Ok(format!("{}: upgraded to {new} and back, with the nodes that were scaled", lines.join(", ")))
 }
 
-fn release(
-    kube: &Kube,
-    (helm, verb, namespace): (&str, &str, &str),
-    tag: &str,
-) -> Result<(), String> {
+fn release(kube: &Kube, helm: &str, verb: &str, namespace: &str, tag: &str) -> Result<(), String> {
     let values = json!({
         "registry": kube.settings.registry,
         "image": { "tag": tag, "pullPolicy": kube.settings.pull_policy },

@@ -183,7 +183,7 @@ pub(crate) fn sum_metric(kube: &Kube, node: &str, series: &str) -> Result<u64, S
 fn run_local_load(kube: &Kube, machine: &str) -> Result<Value, String> {
     let name = format!("local-{machine}");
     let _ = kube.kubectl(&["delete", "pod", &name, "--ignore-not-found", "--wait"]);
-    kube.apply(&[objects::local_load(kube, &name, machine, (LOCAL_RATE, LOCAL_S))])?;
+    kube.apply(&[objects::local_load(kube, &name, machine, LOCAL_RATE, LOCAL_S)])?;
     kube.wait(60.0, "the local load", || {
         let phase = kube.get("pod", &name)["status"]["phase"].clone();
         match phase == "Succeeded" || phase == "Failed" {

@@ -130,7 +130,7 @@ fn no_request_fails() {
         let after = load.totals();
         let origin_bytes = origin_bytes_sent(&kube).saturating_sub(origin_before);
         let failures = load.failures();
-        let row = StepRow::new(step.name, found, (took_s, origin_bytes), (&before, &after));
+        let row = StepRow::new(step.name, found, took_s, origin_bytes, &before, &after);
         let row = match step.name {
             MACHINE_LOSS_STEP | pins::LOSS_STEP => row.allow_losses(LOST_MAX),
             name if name == CONTROL.name => row.control(),

@@ -141,12 +141,7 @@ pub(crate) fn load(kube: &Kube, name: &str) -> Value {
 }
 
 /// A load pod on `machine` that uses the node-local service.
-pub(crate) fn local_load(
-    kube: &Kube,
-    name: &str,
-    machine: &str,
-    (rate, seconds): (u64, u64),
-) -> Value {
+pub(crate) fn local_load(kube: &Kube, name: &str, machine: &str, rate: u64, seconds: u64) -> Value {
     let s = &kube.settings;
     let mut args = vec!["run".to_owned()];
     args.push(format!("--edge=http://{CLUSTER}-local.{NAMESPACE}.svc"));

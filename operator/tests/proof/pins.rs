@@ -81,7 +81,7 @@ fn prefetch_and_purge(kube: &Kube) -> Result<(), String> {
     let names = json!([{ "name": format!("image:{UNPINNED}") }]);
     let expect_fetch = |is_missing: bool| {
         let spec = json!({ "names": names, "to": { "pool": POOL, "count": 1 } });
-        let status = runs::complete(kube, ("cacheprefetch", "CachePrefetch"), spec)?;
+        let status = runs::complete(kube, "cacheprefetch", "CachePrefetch", spec)?;
         let has_image = |key: &str| status[key].as_u64() >= Some(mirror::IMAGE_BYTES);
         match has_image("readyBytes") && has_image("bytes") == is_missing {
             true => Ok(()),
@@ -90,7 +90,7 @@ fn prefetch_and_purge(kube: &Kube) -> Result<(), String> {
     };
     expect_fetch(true)?;
     expect_fetch(false)?;
-    runs::complete(kube, ("cachepurge", "CachePurge"), json!({ "purges": names }))?;
+    runs::complete(kube, "cachepurge", "CachePurge", json!({ "purges": names }))?;
     expect_fetch(true)
 }
 

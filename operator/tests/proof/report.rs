@@ -21,8 +21,10 @@ impl StepRow {
     pub(crate) fn new(
         name: &str,
         found: StepOutcome,
-        (took_s, origin_bytes): (f64, u64),
-        (before, after): (&LoadTotals, &LoadTotals),
+        took_s: f64,
+        origin_bytes: u64,
+        before: &LoadTotals,
+        after: &LoadTotals,
     ) -> Self {
         let (note, done) = match found {
             Ok(note) => (note, true),

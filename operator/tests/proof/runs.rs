@@ -38,12 +38,12 @@ pub(crate) fn purge_and_prefetch(kube: &Kube) -> StepOutcome {
     let urls: Vec<String> = paths.iter().map(|path| format!("http://{HOST}{path}")).collect();
     let (purge, prefetch) = ("cachepurge", "cacheprefetch");
     let purges = json!({ "purges": [{ "site": "files" }] });
-    let purged = complete(kube, (purge, "CachePurge"), purges)?;
+    let purged = complete(kube, purge, "CachePurge", purges)?;
     let acknowledged = purged["nodesAcknowledged"].as_u64();
     if purged["done"] != 1 || purged["failed"] != 0 || acknowledged < Some(nodes) {
         return Err(format!("{nodes} nodes, but the purge's status is {purged}"));
     }
-    let fetched = complete(kube, (prefetch, "CachePrefetch"), json!({ "urls": urls }))?;
+    let fetched = complete(kube, prefetch, "CachePrefetch", json!({ "urls": urls }))?;
     let (total, done) = (fetched["total"].as_u64(), fetched["done"].as_u64());
     if done != total || total < Some(urls.len() as u64 * nodes) || fetched["failed"] != 0 {
         return Err(format!(
@@ -73,7 +73,8 @@ pub(crate) fn purge_and_prefetch(kube: &Kube) -> StepOutcome {
 /// Creates a run, waits until it is complete, and returns its status.
 pub(crate) fn complete(
     kube: &Kube,
-    (resource, kind): (&str, &str),
+    resource: &str,
+    kind: &str,
     mut spec: Value,
 ) -> Result<Value, String> {
     // An object left by an earlier run is immutable.

@@ -178,7 +178,8 @@ mod tests {
 
     /// Asserts the outcome of a handshake in both versions of TLS.
     async fn assert_handshake(
-        [trusted, shown]: [&CertificateDer<'static>; 2],
+        trusted: &CertificateDer<'static>,
+        shown: &CertificateDer<'static>,
         key: &KeyPair,
         expected: &str,
     ) {
@@ -225,7 +226,7 @@ mod tests {
             (for_clients, "not for servers"),
             (for_address, "for another host"),
         ] {
-            assert_handshake([&own, &own], &key, expected).await;
+            assert_handshake(&own, &own, &key, expected).await;
         }
     }
 
@@ -233,15 +234,15 @@ mod tests {
     async fn an_anchor_needs_its_key_and_keeps_its_constraints() {
         let (key, other_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
         let (own, other) = (issue(&key, |_| {}), issue(&other_key, |_| {}));
-        assert_handshake([&own, &own], &other_key, "BadSignature").await;
-        assert_handshake([&own, &other], &other_key, "self-signed and not trusted").await;
+        assert_handshake(&own, &own, &other_key, "BadSignature").await;
+        assert_handshake(&own, &other, &other_key, "self-signed and not trusted").await;
         let constrained = issue(&key, |it| {
             it.name_constraints = Some(rcgen::NameConstraints {
                 permitted_subtrees: vec![GeneralSubtree::DnsName("b.test".to_owned())],
                 excluded_subtrees: Vec::new(),
             });
         });
-        assert_handshake([&constrained, &constrained], &key, "marked as a CA").await;
-        assert_handshake([&constrained, &own], &key, "not trusted").await;
+        assert_handshake(&constrained, &constrained, &key, "marked as a CA").await;
+        assert_handshake(&constrained, &own, &key, "not trusted").await;
     }
 }
