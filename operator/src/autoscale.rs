@@ -117,12 +117,12 @@ pub fn decide_size(
     if for_s >= after_s {
         return ScaleDecision { nodes: wish, limited, ..keep(reason) };
     }
-    let memory = match wish > current {
+    let pending = match wish > current {
         true => PendingScale { more_since_s: Some(since_s), fewer_since_s: None },
         false => PendingScale { more_since_s: None, fewer_since_s: Some(since_s) },
     };
     let reason = format!("{reason}; {wish} wanted for {for_s} s of {after_s} s");
-    ScaleDecision { limited, pending: memory, ..keep(reason) }
+    ScaleDecision { limited, pending, ..keep(reason) }
 }
 
 /// The number of nodes that the metrics call for, before bounds and delays.
@@ -218,12 +218,12 @@ mod tests {
     /// Decides every 15 seconds under a constant load. Returns the final size and the number of
     /// changes.
     fn settle(mut now: usize, load: &Load, targets: &Targets) -> (usize, usize) {
-        let (mut memory, mut changes) = (PendingScale::default(), 0);
+        let (mut pending, mut changes) = (PendingScale::default(), 0);
         for round in 0..400 {
-            let decision = decide_size(round * 15, now, Some(load), targets, &memory);
+            let decision = decide_size(round * 15, now, Some(load), targets, &pending);
             changes += usize::from(decision.nodes != now);
             now = decision.nodes;
-            memory = decision.pending;
+            pending = decision.pending;
         }
         (now, changes)
     }

@@ -106,7 +106,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         Some((name, pods::address(pod)?))
     });
     let stop_consents = caller.get_all(candidates, "/v1/may-stop").await.into_iter();
-    let words = stop_consents.map(|(name, answer)| (name, parse_consent(answer))).collect();
+    let stop_consents = stop_consents.map(|(name, answer)| (name, parse_consent(answer))).collect();
     let versions = versions.map(|member| (member.name, member.version)).collect();
     Ok(ClusterSnapshot {
         now_s,
@@ -117,7 +117,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         nodes,
         down_nodes,
         versions,
-        stop_consents: words,
+        stop_consents,
         caller,
     })
 }

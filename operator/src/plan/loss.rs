@@ -52,15 +52,15 @@ pub fn loss(observed: &ObservedTier, wanted: &DesiredTier) -> Option<MajorityLos
     };
     let gone = |member: &SuperNodeFacts| member.volume_missing_since_s.is_some();
     let (mut lost, mut survivors) = divide(&gone);
-    let for_good = lost.len() * 2 >= all;
-    if !for_good {
+    let permanent = lost.len() * 2 >= all;
+    if !permanent {
         (lost, survivors) = divide(&|member| gone(member) || !member.is_running());
         let for_s = observed.tier_away_since_s.map(|since| observed.now_s.saturating_sub(since));
         if lost.len() * 2 < all || for_s.is_none_or(|for_s| for_s < wanted.replace_after_s) {
             return None;
         }
     }
-    let found = match for_good {
+    let finding = match permanent {
         true if survivors.is_empty() => {
             "no super-node has its volume any more, and the index is gone".to_owned()
         }
@@ -68,12 +68,6 @@ pub fn loss(observed: &ObservedTier, wanted: &DesiredTier) -> Option<MajorityLos
         false => format!("{} of {all} super-nodes do not run ({})", lost.len(), lost.join(", ")),
     };
     let remedy = if survivors.is_empty() { RECREATE_CLUSTER } else { RECOVER_FROM_SURVIVOR };
-    let remedy = if for_good { remedy.to_owned() } else { format!("{RESTORE_FIRST} {remedy}") };
-    Some(MajorityLoss {
-        permanent: for_good,
-        lost: lost.into_iter().next(),
-        survivors,
-        finding: found,
-        remedy,
-    })
+    let remedy = if permanent { remedy.to_owned() } else { format!("{RESTORE_FIRST} {remedy}") };
+    Some(MajorityLoss { permanent, lost: lost.into_iter().next(), survivors, finding, remedy })
 }

@@ -24,8 +24,6 @@ use crate::resources::{daemon_set, names, shared};
 /// A Kubernetes node without a pod leaves the roll after this many seconds. For a moment, every
 /// Kubernetes node in the roll has none.
 const GONE_AFTER_S: i64 = 5;
-/// The label of the pods with which the DaemonSets of release 0.2 marked Kubernetes nodes.
-const PLACEHOLDER_FOR: &str = "shoal.dev/placeholder-for";
 const UNREACHABLE_TAINT: &str = "node.kubernetes.io/unreachable";
 
 /// The Kubernetes nodes of a pool.
@@ -135,15 +133,6 @@ async fn return_pods(
         context.patch_metadata(&***pod, patch).await.during("return a node to the DaemonSet")?;
     }
     Ok(!others.is_empty())
-}
-
-/// Deletes the placeholders of release 0.2, which keep a DaemonSet from creating a pod.
-pub(super) async fn delete_placeholders(context: &Context, pool: &CachePool) -> Result {
-    let found = context.list::<Pod>(pool, &[(PLACEHOLDER_FOR, &pool.name_any())]).await;
-    for pod in found.during("list placeholders")? {
-        context.delete(&pod).await.during("delete a placeholder")?;
-    }
-    Ok(())
 }
 
 /// Reads the pool's Kubernetes nodes, and records in `facts` which nodes and volumes have none.

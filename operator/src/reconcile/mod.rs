@@ -32,6 +32,7 @@
 //! | `image_pins` | carries out the plan for a cluster's `pinImages` |
 //! | `login` | reads the Secret of `loginSecretName` |
 //! | `failures` | reports failures in conditions |
+//! | `earlier_releases` | updates or deletes the objects of earlier releases |
 
 mod admission;
 mod adoption;
@@ -40,6 +41,7 @@ mod certificates;
 mod client_tls;
 pub mod cluster;
 mod departures;
+mod earlier_releases;
 pub mod failures;
 mod front;
 mod image_pins;

@@ -9,9 +9,9 @@ use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use serde_json::{Value, json};
 
-use super::certificates;
 use super::parts::ReconcileParts;
 use super::pool::PoolSnapshot;
+use super::{certificates, earlier_releases};
 use crate::clock::random_suffix;
 use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
 use crate::control::{CallError, ControlClient};
@@ -121,7 +121,7 @@ impl NodeSteps<'_> {
                 context.patch_metadata(pod, patch).await.during("keep a node")
             }
             (Op::DeletePod { .. }, Some(pod)) => {
-                self.record_machine(pod).await?;
+                earlier_releases::record_machine(context, &seen.volumes, pod).await?;
                 context.delete(pod).await.during("delete a node's pod")
             }
             (Op::DeleteNode { node }, pod) => {
@@ -144,15 +144,6 @@ impl NodeSteps<'_> {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Records the pod's Kubernetes node on its volume, if an earlier operator created the volume.
-    async fn record_machine(&self, pod: &Pod) -> Result {
-        let volume = self.seen.volumes.get(&names::volume(&pod.name_any()));
-        let volume = volume.filter(|volume| !volume.annotations().contains_key(names::MACHINE));
-        let Some((volume, machine)) = volume.zip(pods::machine(pod)) else { return Ok(()) };
-        let patch = json!({ "metadata": { "annotations": { names::MACHINE: machine } } });
-        self.context.merge(volume, patch).await.during("record a volume's Kubernetes node")
     }
 
     /// Creates a node's volume, pod and certificate. The pod waits for the certificate, which

@@ -15,8 +15,8 @@ use super::nodes::{NodeSteps, build_pod};
 use super::parts::ReconcileParts;
 use super::scaling::{self, DesiredSize};
 use super::{
-    admission, adoption, client_tls, departures, front, get_cluster, machines, mirror, renewals,
-    starting, zones,
+    admission, adoption, client_tls, departures, earlier_releases, front, get_cluster, machines,
+    mirror, renewals, starting, zones,
 };
 use crate::clock::unix_s;
 use crate::context::{ConditionReason, Context, KubeResultExt, Result};
@@ -204,7 +204,7 @@ async fn ensure_objects(
         let deleted = context.ensure_or_delete(pool, &set, None::<DaemonSet>);
         parts.run("DaemonSet", async { deleted.await.during("delete the pool's DaemonSet") }).await;
     } else if seen.count_unknown_pods() > 0 {
-        parts.run("placeholders", machines::delete_placeholders(context, pool)).await;
+        parts.run("placeholders", earlier_releases::delete_placeholders(context, pool)).await;
     }
     front::ensure(parts, cluster).await;
 }

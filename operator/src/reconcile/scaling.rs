@@ -51,11 +51,11 @@ impl DesiredSize {
 
     /// The last decision, with the limit and the scrape errors from its sample.
     fn decided(size: usize, status: AutoscalingStatus, sample: &PoolSample) -> Self {
-        let blind = (sample.incomplete_count >= INCOMPLETE_SAMPLES_REPORTED).then(|| {
+        let missing_metrics = (sample.incomplete_count >= INCOMPLETE_SAMPLES_REPORTED).then(|| {
             let why = sample.scrape_error.as_deref().unwrap_or("no node is ready for long enough");
             ("NoFigures", format!("{why}; the number of nodes stays as it is meanwhile"))
         });
-        Self { size, status: Some(status), limited: sample.limited, missing_metrics: blind }
+        Self { size, status: Some(status), limited: sample.limited, missing_metrics }
     }
 
     /// The conditions about autoscaling.
@@ -110,9 +110,8 @@ pub(super) async fn desired_size(
     let ready = seen.pods.iter().filter(|(_, pod)| pods::unready_since(pod).is_none());
     let nodes: Vec<(String, AdminListener)> =
         ready.filter_map(|(name, pod)| Some((name.clone(), pods::address(pod)?))).collect();
-    let (counters, silent) = read_counters(&seen.caller, &nodes).await;
-    let mut sample =
-        PoolSample { at_s: now_s, counters, scrape_error: silent, ..PoolSample::default() };
+    let (counters, scrape_error) = read_counters(&seen.caller, &nodes).await;
+    let mut sample = PoolSample { at_s: now_s, counters, scrape_error, ..PoolSample::default() };
     let figures = old.as_ref().and_then(|old| load_between(old, &sample, &nodes));
     let figures = figures.filter(|figures| figures.nodes > 0);
     let old = old.unwrap_or_default();
@@ -164,16 +163,16 @@ async fn read_counters(
         let read = text.map_err(|_| "does not answer at /metrics of its admin listener".to_owned());
         (name, read.and_then(|text| parse_counters(&text)))
     });
-    let (mut counters, mut silent) = (HashMap::new(), None);
+    let (mut counters, mut scrape_error) = (HashMap::new(), None);
     for (name, read) in join_all(requests).await {
         match read {
             Ok(own) => {
                 counters.insert(name.clone(), own);
             }
-            Err(why) => silent = silent.or_else(|| Some(format!("{name} {why}"))),
+            Err(why) => scrape_error = scrape_error.or_else(|| Some(format!("{name} {why}"))),
         }
     }
-    (counters, silent)
+    (counters, scrape_error)
 }
 
 /// The counters of a node, or which one is missing.

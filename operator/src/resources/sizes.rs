@@ -75,8 +75,8 @@ impl MemoryNeed {
         // Members' configuration uses `64MiB` where Kubernetes uses `64Mi`.
         let buffers = option("SHOAL_BUFFER_MEMORY")
             .map_or(BUFFER_BYTES, |size| parse_bytes(size.trim_end_matches('B')));
-        let most_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
-        Self { start_bytes: bodies + START_BYTES, peak_bytes: most_bytes }
+        let peak_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
+        Self { start_bytes: bodies + START_BYTES, peak_bytes }
     }
 }
 

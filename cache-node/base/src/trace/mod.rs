@@ -68,8 +68,8 @@ impl Trace {
 
     fn new(id: HeaderValue, context: SpanContext) -> Self {
         let shown = id.to_str().unwrap_or_default();
-        let lines = tracing::info_span!("request", request_id = shown);
-        Self(Arc::new(TraceInner { id, context, log_span: lines }))
+        let log_span = tracing::info_span!("request", request_id = shown);
+        Self(Arc::new(TraceInner { id, context, log_span }))
     }
 
     /// The request's id.
@@ -84,8 +84,8 @@ impl Trace {
 
     /// Returns the trace of the same request, with `context` as the parent span of further steps.
     fn within_span(&self, context: SpanContext) -> Self {
-        let TraceInner { id, log_span: lines, .. } = &*self.0;
-        Self(Arc::new(TraceInner { id: id.clone(), context, log_span: lines.clone() }))
+        let TraceInner { id, log_span, .. } = &*self.0;
+        Self(Arc::new(TraceInner { id: id.clone(), context, log_span: log_span.clone() }))
     }
 
     /// Writes the id and the context into the headers of an outgoing request, replacing existing
@@ -161,8 +161,9 @@ pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
 }
 
 fn carried_by<F: Future>(trace: Option<Trace>, work: F) -> impl Future<Output = F::Output> {
-    let lines = trace.as_ref().map_or_else(tracing::Span::none, |trace| trace.0.log_span.clone());
-    CURRENT.scope(trace, work.instrument(lines))
+    let log_span =
+        trace.as_ref().map_or_else(tracing::Span::none, |trace| trace.0.log_span.clone());
+    CURRENT.scope(trace, work.instrument(log_span))
 }
 
 #[cfg(test)]
