@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Why an exchange produced no complete response.
-pub type ExchangeError = Box<dyn std::error::Error + Send + Sync>;
+pub type AdminExchangeError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A call to an admin listener; see `docs/api.md`.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     host: &str,
     request: ControlRequest,
-) -> Result<(StatusCode, Bytes), ExchangeError> {
+) -> Result<(StatusCode, Bytes), AdminExchangeError> {
     let ControlRequest { method, path, body, token } = request;
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
     let mut request = Request::builder().method(method).uri(path).header(HOST, host);
@@ -56,7 +56,7 @@ pub async fn exchange(
 async fn send(
     mut sender: http1::SendRequest<Full<Bytes>>,
     request: Request<Full<Bytes>>,
-) -> Result<(StatusCode, Bytes), ExchangeError> {
+) -> Result<(StatusCode, Bytes), AdminExchangeError> {
     let response = sender.send_request(request).await?;
     let status = response.status();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await?;

@@ -20,7 +20,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use shoal_base::exchange::{ControlRequest, ExchangeError, exchange};
+use shoal_base::exchange::{AdminExchangeError, ControlRequest, exchange};
 use shoal_base::tls::MEMBER_NAME;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -218,7 +218,7 @@ impl ControlClient {
                 }
                 answer = self.call_once(host, request(Some(former))?).await?;
             }
-            Ok::<_, ExchangeError>(answer)
+            Ok::<_, AdminExchangeError>(answer)
         };
         let answer = tokio::time::timeout(deadline, answer).await;
         let answer =
@@ -234,7 +234,7 @@ impl ControlClient {
         &self,
         host: AdminListener,
         request: ControlRequest,
-    ) -> Result<(StatusCode, Bytes), ExchangeError> {
+    ) -> Result<(StatusCode, Bytes), AdminExchangeError> {
         let stream = TcpStream::connect((host.ip, self.port)).await?;
         let stream = if host.https {
             // No certificate contains a pod's address, but every member's certificate contains this
