@@ -3,6 +3,9 @@
 //!
 //! Invariant: the operator neither uses nor changes objects that belong to someone else, or to an
 //! earlier owner of the same name. It adopts its own objects that have no owner, as after a restore.
+//!
+//! Methods whose futures hold whole objects return them boxed. An unoptimised build copies each
+//! awaited future into the stack frame of its caller, and a worker's stack has only 2 MiB.
 
 use std::fmt::Debug;
 
@@ -54,64 +57,71 @@ impl Context {
     ///
     /// # Errors
     /// When the API server refuses, or the existing object belongs to somebody else.
-    pub async fn ensure<K: Writable>(&self, wanted: &K) -> kube::Result<()> {
-        let (name, mut body) = (wanted.name_any(), to_json(wanted)?);
-        body["metadata"]["annotations"][names::FIELDS] = field_names_hash(&body).into();
-        if let Some(existing) = self.get_owned(wanted).await? {
-            if existing.owner_references().is_empty() {
-                // Its adoption was refused.
-                body["metadata"]["ownerReferences"] = json!([]);
+    pub fn ensure<K: Writable>(&self, wanted: &K) -> impl Future<Output = kube::Result<()>> {
+        Box::pin(async move {
+            let (name, mut body) = (wanted.name_any(), to_json(wanted)?);
+            body["metadata"]["annotations"][names::FIELDS] = field_names_hash(&body).into();
+            if let Some(existing) = self.get_owned(wanted).await? {
+                if existing.owner_references().is_empty() {
+                    // Its adoption was refused.
+                    body["metadata"]["ownerReferences"] = json!([]);
+                }
+                if covers(&body, &to_json(&existing)?) {
+                    return Ok(());
+                }
             }
-            if covers(&body, &to_json(&existing)?) {
-                return Ok(());
+            self.count_write::<K>("apply", &name);
+            let by = PatchParams::apply(MANAGER).force();
+            let applied = self.api::<K>(wanted).patch(&name, &by, &Patch::Apply(&body)).await;
+            if !has_list_conflict(&body["spec"], &applied)? {
+                return applied.map(drop);
             }
-        }
-        self.count_write::<K>("apply", &name);
-        let by = PatchParams::apply(MANAGER).force();
-        let applied = self.api::<K>(wanted).patch(&name, &by, &Patch::Apply(&body)).await;
-        if !has_list_conflict(&body["spec"], &applied)? {
-            return applied.map(drop);
-        }
-        self.merge(wanted, json!({ "spec": body["spec"] })).await
+            self.merge(wanted, json!({ "spec": body["spec"] })).await
+        })
     }
 
     /// Applies `wanted`, or deletes the object `name` that belongs to `owner` if nothing is wanted.
     ///
     /// # Errors
     /// When the API server refuses, or the existing object belongs to somebody else.
-    pub async fn ensure_or_delete<O: Resource, K: Writable>(
+    pub fn ensure_or_delete<O: Resource, K: Writable>(
         &self,
         owner: &O,
         name: &str,
         wanted: Option<K>,
-    ) -> kube::Result<()> {
-        if let Some(wanted) = wanted {
-            return self.ensure(&wanted).await;
-        }
-        let there = match self.api::<K>(owner).get_opt(name).await {
-            // If the kind does not exist or the operator may not read it, the operator cannot have
-            // created such an object.
-            Err(kube::Error::Api(status)) if status.code == 403 || status.code == 404 => None,
-            read => read?,
-        };
-        match there.filter(|there| is_owned(owner, there)) {
-            Some(there) => self.delete(&there).await,
-            None => Ok(()),
-        }
+    ) -> impl Future<Output = kube::Result<()>> {
+        Box::pin(async move {
+            if let Some(wanted) = wanted {
+                return self.ensure(&wanted).await;
+            }
+            let there = match self.api::<K>(owner).get_opt(name).await {
+                // If the kind does not exist or the operator may not read it, the operator cannot have
+                // created such an object.
+                Err(kube::Error::Api(status)) if status.code == 403 || status.code == 404 => None,
+                read => read?,
+            };
+            match there.filter(|there| is_owned(owner, there)) {
+                Some(there) => self.delete(&there).await,
+                None => Ok(()),
+            }
+        })
     }
 
     /// Reads and adopts the existing object with the name of `wanted`.
     ///
     /// # Errors
     /// When the API server refuses, or the object belongs to somebody else.
-    pub async fn get_owned<K: Writable>(&self, wanted: &K) -> kube::Result<Option<K>> {
-        match self.api::<K>(wanted).get_opt(&wanted.name_any()).await? {
-            Some(existing) if !is_ours(&existing, wanted) => Err(name_taken_error(wanted)),
-            Some(existing) => {
-                Box::pin(self.adopt(existing, wanted.owner_references())).await.map(Some)
+    pub fn get_owned<K: Writable>(
+        &self,
+        wanted: &K,
+    ) -> impl Future<Output = kube::Result<Option<K>>> {
+        Box::pin(async move {
+            match self.api::<K>(wanted).get_opt(&wanted.name_any()).await? {
+                Some(existing) if !is_ours(&existing, wanted) => Err(name_taken_error(wanted)),
+                Some(existing) => self.adopt(existing, wanted.owner_references()).await.map(Some),
+                None => Ok(None),
             }
-            None => Ok(None),
-        }
+        })
     }
 
     /// Gives an object `owners` if it has none. Some API servers allow that only to those who may
@@ -119,37 +129,45 @@ impl Context {
     ///
     /// # Errors
     /// When the API server fails.
-    pub async fn adopt<K: Writable>(
+    pub fn adopt<K: Writable>(
         &self,
         mut object: K,
         owners: &[OwnerReference],
-    ) -> kube::Result<K> {
-        const PART: &str = "adoption";
-        let is_refused = self.last_failure(&object, PART).is_some();
-        if object.owner_references().is_empty() && !owners.is_empty() && !is_refused {
-            match self.merge(&object, json!({ "metadata": { "ownerReferences": owners } })).await {
-                Err(kube::Error::Api(status)) if status.code == 403 => {
-                    self.record_failure(&object, PART, Some(("Forbidden", status.message)));
+    ) -> impl Future<Output = kube::Result<K>> {
+        Box::pin(async move {
+            const PART: &str = "adoption";
+            let is_refused = self.last_failure(&object, PART).is_some();
+            if object.owner_references().is_empty() && !owners.is_empty() && !is_refused {
+                match self
+                    .merge(&object, json!({ "metadata": { "ownerReferences": owners } }))
+                    .await
+                {
+                    Err(kube::Error::Api(status)) if status.code == 403 => {
+                        self.record_failure(&object, PART, Some(("Forbidden", status.message)));
+                    }
+                    merged => *object.owner_references_mut() = merged.map(|()| owners.to_vec())?,
                 }
-                merged => *object.owner_references_mut() = merged.map(|()| owners.to_vec())?,
             }
-        }
-        Ok(object)
+            Ok(object)
+        })
     }
 
     /// Creates `wanted`. An existing object is left as it is.
     ///
     /// # Errors
     /// When the API server refuses, or the existing object belongs to somebody else.
-    pub async fn create<K: Writable>(&self, wanted: &K) -> kube::Result<K> {
-        self.count_write::<K>("create", &wanted.name_any());
-        let by = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
-        match self.api::<K>(wanted).create(&by, wanted).await {
-            Err(kube::Error::Api(status)) if status.is_already_exists() => {
-                Box::pin(self.get_owned(wanted)).await?.ok_or(kube::Error::Api(status))
+    pub fn create<K: Writable>(&self, wanted: &K) -> impl Future<Output = kube::Result<K>> {
+        Box::pin(async move {
+            self.count_write::<K>("create", &wanted.name_any());
+            let by =
+                PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
+            match self.api::<K>(wanted).create(&by, wanted).await {
+                Err(kube::Error::Api(status)) if status.is_already_exists() => {
+                    self.get_owned(wanted).await?.ok_or(kube::Error::Api(status))
+                }
+                created => created.inspect(|created| self.pods.record_write(created)),
             }
-            created => created.inspect(|created| self.pods.record_write(created)),
-        }
+        })
     }
 
     /// Changes some fields of an object.
@@ -180,13 +198,20 @@ impl Context {
     ///
     /// # Errors
     /// When the API server refuses.
-    pub async fn patch<K: Writable>(&self, object: &K, patch: Patch<Value>) -> kube::Result<K> {
-        let name = object.name_any();
-        self.count_write::<K>("merge", &name);
-        let by = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-        let patched = self.api::<K>(object).patch(&name, &by, &patch).await?;
-        self.pods.record_write(&patched);
-        Ok(patched)
+    pub fn patch<K: Writable>(
+        &self,
+        object: &K,
+        patch: Patch<Value>,
+    ) -> impl Future<Output = kube::Result<K>> {
+        Box::pin(async move {
+            let name = object.name_any();
+            self.count_write::<K>("merge", &name);
+            let by =
+                PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+            let patched = self.api::<K>(object).patch(&name, &by, &patch).await?;
+            self.pods.record_write(&patched);
+            Ok(patched)
+        })
     }
 
     /// Deletes exactly this object, never a later one with the same name. It is not an error if the
@@ -194,15 +219,17 @@ impl Context {
     ///
     /// # Errors
     /// When the API server refuses.
-    pub async fn delete<K: Writable>(&self, object: &K) -> kube::Result<()> {
-        let name = object.name_any();
-        let this = Preconditions { resource_version: None, uid: object.uid() };
-        self.count_write::<K>("delete", &name);
-        let params = DeleteParams::background().preconditions(this);
-        match self.api::<K>(object).delete(&name, &params).await {
-            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
-            other => other.map(|it| it.left().iter().for_each(|it| self.pods.record_write(it))),
-        }
+    pub fn delete<K: Writable>(&self, object: &K) -> impl Future<Output = kube::Result<()>> {
+        Box::pin(async move {
+            let name = object.name_any();
+            let this = Preconditions { resource_version: None, uid: object.uid() };
+            self.count_write::<K>("delete", &name);
+            let params = DeleteParams::background().preconditions(this);
+            match self.api::<K>(object).delete(&name, &params).await {
+                Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
+                other => other.map(|it| it.left().iter().for_each(|it| self.pods.record_write(it))),
+            }
+        })
     }
 
     /// Writes the status of an object, if it differs. Fields that are unknown are left out.

@@ -13,9 +13,6 @@ use tracing_subscriber::EnvFilter;
 use crate::run::{self, OperatorOptions, RunError};
 use crate::{crd, hooks};
 
-/// Unoptimised builds copy Kubernetes objects in every frame, and exceed the default of 2 MiB.
-const WORKER_STACK_BYTES: usize = 4 << 20;
-
 /// sysexits.h: the command was used incorrectly.
 const EX_USAGE: u8 = 64;
 /// sysexits.h: an error of the operating system.
@@ -142,11 +139,8 @@ fn execute(command: Command) -> Result<(), Failure> {
                 LogFormat::Human => log.init(),
                 LogFormat::Json => log.json().init(),
             }
-            let runtime = Builder::new_multi_thread()
-                .thread_stack_size(WORKER_STACK_BYTES)
-                .enable_all()
-                .build()
-                .map_err(Failure::start)?;
+            let runtime =
+                Builder::new_multi_thread().enable_all().build().map_err(Failure::start)?;
             runtime.block_on(run::run(*options)).map_err(Failure::ended)?;
         }
         Command::Completion { shell } => {

@@ -230,22 +230,26 @@ impl ControlClient {
         }
     }
 
-    async fn call_once(
+    /// The future is boxed, because it holds the state of TLS and HTTP.
+    fn call_once(
         &self,
         host: AdminListener,
         request: ControlRequest,
-    ) -> Result<(StatusCode, Bytes), AdminExchangeError> {
-        let stream = TcpStream::connect((host.ip, self.port)).await?;
-        let stream = if host.https {
-            // No certificate contains a pod's address, but every member's certificate contains this
-            // name.
-            let name = ServerName::try_from(MEMBER_NAME)?;
-            let secured = self.tls.as_ref().map_err(String::as_str)?.connect(name, stream).await;
-            Either::Left(secured.map_err(|error| format!("TLS handshake failed: {error}"))?)
-        } else {
-            Either::Right(stream)
-        };
-        exchange(stream, &self.address(host), request).await
+    ) -> impl Future<Output = Result<(StatusCode, Bytes), AdminExchangeError>> {
+        Box::pin(async move {
+            let stream = TcpStream::connect((host.ip, self.port)).await?;
+            let stream = if host.https {
+                // No certificate contains a pod's address, but every member's certificate contains this
+                // name.
+                let name = ServerName::try_from(MEMBER_NAME)?;
+                let secured =
+                    self.tls.as_ref().map_err(String::as_str)?.connect(name, stream).await;
+                Either::Left(secured.map_err(|error| format!("TLS handshake failed: {error}"))?)
+            } else {
+                Either::Right(stream)
+            };
+            exchange(stream, &self.address(host), request).await
+        })
     }
 }
 

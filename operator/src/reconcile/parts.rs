@@ -1,5 +1,7 @@
 //! Runs the parts of a reconciliation that may fail independently: if a namespace policy refuses
 //! one object, certificates and pods are still created. Each part is retried with its own backoff.
+//!
+//! Parts are boxed before they are awaited, which keeps the stack frames of reconcilers small.
 
 use futures::{StreamExt, stream};
 use kube::ResourceExt;
@@ -28,23 +30,33 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
     }
 
     /// Runs a part without which the reconciliation cannot continue, unless it is `optional`.
-    pub(super) async fn require(
+    pub(super) fn require(
         &mut self,
         name: &str,
         optional: bool,
         work: impl Future<Output = Result>,
-    ) -> Result {
-        if !optional {
-            return work.await;
-        }
-        self.run(name, work).await;
-        Ok(())
+    ) -> impl Future<Output = Result> {
+        let work = Box::pin(work);
+        Box::pin(async move {
+            if !optional {
+                return work.await;
+            }
+            self.run(name, work).await;
+            Ok(())
+        })
     }
 
     /// Runs the part `name`, unless it is still backing off after a failure.
-    pub(super) async fn run(&mut self, name: &str, work: impl Future<Output = Result>) {
-        let outcome = attempt(self.context, self.object, name.to_owned(), Box::pin(work)).await;
-        self.record(outcome);
+    pub(super) fn run(
+        &mut self,
+        name: &str,
+        work: impl Future<Output = Result>,
+    ) -> impl Future<Output = ()> {
+        let work = Box::pin(work);
+        Box::pin(async move {
+            let outcome = attempt(self.context, self.object, name.to_owned(), work).await;
+            self.record(outcome);
+        })
     }
 
     /// Runs several parts at a time, each with its name.
