@@ -26,6 +26,8 @@ use crate::resources::names::{self, MANAGER};
 
 /// The error reason for an object that has another owner.
 pub const NAME_TAKEN: &str = "NameTaken";
+/// The maximum number of attempts to write the status of an object that keeps changing.
+const STATUS_ATTEMPTS_MAX: u32 = 8;
 
 /// Objects in a namespace that the operator can write.
 pub trait Writable:
@@ -234,6 +236,10 @@ impl Context {
 
     /// Writes the status of an object, if it differs. Fields that are unknown are left out.
     ///
+    /// A later object with the same name never gets this status: a cluster that inherited `founded`
+    /// would never found its tier. The API server ignores the uid in a custom resource's status
+    /// patch, so the write depends on the resource version.
+    ///
     /// # Errors
     /// When the API server refuses.
     pub async fn write_status<K>(&self, object: &K, status: &K::Status) -> kube::Result<()>
@@ -246,16 +252,28 @@ impl Context {
         }
         let (name, mut status) = (object.name_any(), to_json(status)?);
         status.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
-        let body = json!({
+        let mut body = json!({
             "apiVersion": K::api_version(&()), "kind": K::kind(&()),
-            "metadata": { "name": name, "uid": object.uid() }, "status": status,
+            "metadata": { "name": name, "resourceVersion": object.resource_version() },
+            "status": status,
         });
         self.count_write::<K>("status", &name);
         let by = PatchParams::apply(MANAGER).force();
-        match self.api::<K>(object).patch_status(&name, &by, &Patch::Apply(&body)).await {
-            // The object was deleted in the meantime. A successor must not inherit its status.
-            Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
-            other => other.map(drop),
+        let api = self.api::<K>(object);
+        let mut attempts_left = STATUS_ATTEMPTS_MAX;
+        loop {
+            attempts_left -= 1;
+            match api.patch_status(&name, &by, &Patch::Apply(&body)).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
+                Err(kube::Error::Api(status)) if status.code == 409 && attempts_left > 0 => {}
+                other => return other.map(drop),
+            }
+            match api.get_metadata_opt(&name).await? {
+                Some(current) if current.metadata.uid == object.uid() => {
+                    body["metadata"]["resourceVersion"] = json!(current.metadata.resource_version);
+                }
+                _ => return Ok(()),
+            }
         }
     }
 }

@@ -56,6 +56,9 @@ pub async fn report<K: Writable>(
     // The failed reconciliation may have written the status already.
     let api = context.api::<K>(object);
     let Ok(Some(current)) = api.get_opt(&object.name_any()).await else { return };
+    if current.uid() != object.uid() {
+        return;
+    }
     let mut document = json!(current);
     let before = serde_json::from_value(document["status"]["conditions"].take());
     let before: Vec<Condition> = before.unwrap_or_default();

@@ -4,25 +4,29 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Pod};
-use kube::api::{DeleteParams, ListParams};
+use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
+use shoal_operator::context::Context;
+use shoal_operator::crd::cluster::ClusterStatus;
 use shoal_operator::crd::{CacheCluster, CacheMember, CachePool, CacheSite};
+use shoal_operator::metrics::OperatorMetrics;
+use shoal_operator::resources::platform::Platform;
 
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, eventually};
+use crate::plane::{ControlPlane, eventually, install_crds, namespace};
 
 const SPACE: &str = "anew";
 
-fn cluster() -> Value {
+fn cluster(space: &str) -> Value {
     let spec = json!({
         "image": { "repository": "registry.example.com/shoal", "tag": "1" },
         "superNodes": { "replicas": 3 }, "upgrade": { "minReadySeconds": 0 },
     });
-    object(SPACE, "CacheCluster", "demo", spec)
+    object(space, "CacheCluster", "demo", spec)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -31,7 +35,7 @@ async fn objects_can_be_deleted_and_recreated() {
     let tasks = Tasks::new();
     let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "anew").await;
     let operator = Operator::start(&plane, "anew", &operator_env);
-    fixture.create::<CacheCluster>(cluster()).await;
+    fixture.create::<CacheCluster>(cluster(SPACE)).await;
     let pool = with_cluster_ref(json!({ "replicas": 2 }));
     fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
     let site = json!({ "hosts": ["docs.example.com"], "origin": "http://127.0.0.1:81" });
@@ -60,6 +64,32 @@ async fn objects_can_be_deleted_and_recreated() {
     drop(operator);
     deletes_the_namespace_without_an_operator(&fixture).await;
     tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+/// A reconciliation may end after its cluster was deleted and re-created.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_cluster_does_not_inherit_a_status() {
+    let plane = ControlPlane::shared();
+    let (client, space) = (plane.client().await, "successor");
+    install_crds(&client).await;
+    namespace(&client, space).await;
+    let api: Api<CacheCluster> = Api::namespaced(client.clone(), space);
+    let metrics = OperatorMetrics::new("test").unwrap();
+    let context = Context::new(client, metrics, 0, Platform::default(), "test".to_owned());
+    let manifest: CacheCluster = serde_json::from_value(cluster(space)).unwrap();
+    let founded = |voters| ClusterStatus { founded: true, voters, ..ClusterStatus::default() };
+
+    let first = api.create(&PostParams::default(), &manifest).await.unwrap();
+    // At the second write, `first` is an outdated copy of the same object.
+    for voters in [1, 2] {
+        context.write_status(&first, &founded(voters)).await.unwrap();
+        assert_eq!(api.get("demo").await.unwrap().status.unwrap().voters, voters);
+    }
+
+    api.delete("demo", &DeleteParams::default()).await.unwrap();
+    api.create(&PostParams::default(), &manifest).await.unwrap();
+    context.write_status(&first, &founded(3)).await.unwrap();
+    assert!(!api.get("demo").await.unwrap().status.unwrap_or_default().founded);
 }
 
 /// The pod of a deleted CacheMember keeps voting until it is replaced. Then it leaves gracefully,
@@ -106,7 +136,7 @@ async fn recreates_the_cluster(fixture: &OperatorFixture) {
         tier.handoff_exempt = before.iter().cloned().collect();
     }
     fixture.api::<CacheCluster>().delete("demo", &DeleteParams::default()).await.unwrap();
-    fixture.create::<CacheCluster>(cluster()).await;
+    fixture.create::<CacheCluster>(cluster(SPACE)).await;
     fixture.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
     eventually("the nodes of another cluster", || async {
         let pods = [fixture.pods("super").await, fixture.pods("node").await].concat();
