@@ -97,8 +97,8 @@ impl Context {
                 return self.ensure(&wanted).await;
             }
             let there = match self.api::<K>(owner).get_opt(name).await {
-                // If the kind does not exist or the operator may not read it, the operator cannot have
-                // created such an object.
+                // If the kind does not exist or the operator may not read it, the operator cannot
+                // have created such an object.
                 Err(kube::Error::Api(status)) if status.code == 403 || status.code == 404 => None,
                 read => read?,
             };

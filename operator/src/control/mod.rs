@@ -239,8 +239,8 @@ impl ControlClient {
         Box::pin(async move {
             let stream = TcpStream::connect((host.ip, self.port)).await?;
             let stream = if host.https {
-                // No certificate contains a pod's address, but every member's certificate contains this
-                // name.
+                // No certificate contains a pod's address, but every member's certificate contains
+                // this name.
                 let name = ServerName::try_from(MEMBER_NAME)?;
                 let secured =
                     self.tls.as_ref().map_err(String::as_str)?.connect(name, stream).await;
