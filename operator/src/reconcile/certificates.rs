@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
+use shoal_base::tls::issuing::member_names;
 
 use super::authority;
 use crate::apply::Writable;
@@ -59,7 +60,7 @@ pub(super) async fn ensure<K: Writable>(
         renew_before_s: i64::from(tls.renew_before_hours) * HOUR_S,
     };
     let id = names::cluster_id(cluster);
-    let (trusted, issued) = (ca.trusted(), certs::issue(now_s, &ca.signer, (&id, name), terms)?);
+    let (trusted, issued) = (ca.trusted(), certs::issue(now_s, &ca.signer, &id, name, terms)?);
     let data = [(CA_KEY, &*trusted), ("tls.crt", &*issued.cert), ("tls.key", &*issued.key)];
     let mut secret = shared::secret(owner, &cluster.name_any(), secret_name, &data);
     let (renew_at, issued_at) = (issued.renew_at_s.to_string(), now_s.to_string());
@@ -119,7 +120,7 @@ async fn request<K: Writable>(
     let certificate_name = names::certificate(name);
     let spec = json!({
         "secretName": certificate_name,
-        "dnsNames": certs::names(name),
+        "dnsNames": member_names(name),
         "duration": format!("{}h0m0s", tls.valid_hours),
         "renewBefore": format!("{}h0m0s", tls.renew_before_hours),
         "usages": ["digital signature", "server auth", "client auth"],

@@ -12,6 +12,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
+use shoal_base::tls::issuing::member_names;
 use shoal_operator::certs::{self, Authority, CertLifetime};
 use shoal_operator::clock;
 use shoal_operator::crd::{CacheCluster, CachePool};
@@ -85,7 +86,7 @@ async fn issue(client: &Client, authority: &Authority, again: bool) {
         let member = secret.strip_suffix("-tls").unwrap();
         let terms = CertLifetime { valid_s: 86_400, renew_before_s: 3_600 };
         let id = format!("{SPACE}.demo");
-        let issued = certs::issue(clock::unix_s(), authority, (&id, member), terms).unwrap();
+        let issued = certs::issue(clock::unix_s(), authority, &id, member, terms).unwrap();
         let data = json!({
             "ca.crt": authority.cert, "tls.crt": issued.cert, "tls.key": issued.key,
         });
@@ -112,8 +113,7 @@ async fn issued(client: &Client) -> BTreeMap<String, Vec<u8>> {
 async fn certificates_come_from_cert_manager() {
     let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (fixture, operator_env) =
-        OperatorFixture::new(&plane, &tasks, (SPACE, "cert-manager")).await;
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, "cert-manager").await;
     let client = fixture.client.clone();
     // What the chart adds with operator.certManager.
     let more = json!({
@@ -176,7 +176,7 @@ async fn every_member_has_a_certificate(fixture: &OperatorFixture) {
         assert_eq!(spec["issuerRef"]["name"], "ca", "{spec}");
         assert_eq!(spec["issuerRef"]["kind"], "StepIssuer", "{spec}");
         assert_eq!(spec["issuerRef"]["group"], "certmanager.step.sm", "{spec}");
-        assert_eq!(spec["dnsNames"], json!(certs::names(&member)), "{spec}");
+        assert_eq!(spec["dnsNames"], json!(member_names(&member)), "{spec}");
         assert_eq!(spec["revisionHistoryLimit"], 1, "the server's default is kept");
         assert!(
             !certificate.owner_references().is_empty(),
