@@ -76,7 +76,7 @@ pub(crate) fn compose_request(world: &World, visit: &Visit, serial: u128) -> Wir
     let second = world.scenario.resources[visit.resource].host == MockHost::Second
         && !visit.extras.contains(&Extra::RegistryPrefix);
     let host = if second { MockHost::Second } else { MockHost::Origin };
-    world.add_credentials(&mut request, (visit.user, host), &signed);
+    world.add_credentials(&mut request, visit.user, host, &signed);
     request
 }
 
@@ -119,7 +119,7 @@ pub(crate) async fn send_request(
     body: String,
 ) -> WireResponse {
     let (mut response, mut received) = (WireResponse::default(), Vec::new());
-    let exchange = exchange(dial, (request, body), &mut response, &mut received);
+    let exchange = exchange(dial, request, body, &mut response, &mut received);
     let result = tokio::time::timeout(EXCHANGE_DEADLINE, exchange).await;
     let failure = match result {
         Ok(result) => result.err().map(|error| error.to_string()),
@@ -152,7 +152,8 @@ pub(crate) const HUNG: &str = "the response did not end";
 
 async fn exchange(
     dial: &ConnectionParams,
-    (request, body): (&WireRequest, String),
+    request: &WireRequest,
+    body: String,
     response: &mut WireResponse,
     received: &mut Vec<u8>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {

@@ -72,7 +72,7 @@ impl ModelCluster {
                 .push(command.spawn().unwrap_or_else(|error| panic!("{binary}: {error}")));
         }
         for node in 0..2 {
-            cluster.call_until(node, ("GET", "/readyz"), &Value::Null, |_| true).await;
+            cluster.call_until(node, "GET", "/readyz", &Value::Null, |_| true).await;
         }
         fill_store(&cluster, 0).await;
         cluster
@@ -123,7 +123,7 @@ impl ModelCluster {
         write_private(&self.folder.path().join("secrets").join(name), text);
     }
 
-    async fn call(&self, node: usize, (method, path): (&str, &str), body: &Value) -> WireResponse {
+    async fn call(&self, node: usize, method: &str, path: &str, body: &Value) -> WireResponse {
         let to = self.listener(ADMIN_PORT, node);
         let dial = ConnectionParams::new(self.address, to, to.to_string());
         let mut request = WireRequest::new(method, path);
@@ -135,28 +135,28 @@ impl ModelCluster {
 
     /// Creates a pin, and returns whether it becomes ready.
     pub(crate) async fn pin(&self, pin: &Value) -> bool {
-        if self.call(0, ("POST", "/v1/pins"), pin).await.status >= 300 {
+        if self.call(0, "POST", "/v1/pins", pin).await.status >= 300 {
             return false;
         }
         let path = format!("/v1/pins/{}", pin["id"].as_str().unwrap());
         let is_settled = |pin: &Value| pin["state"] == "ready" || pin["state"] == "failed";
-        self.call_until(0, ("GET", &path), &Value::Null, is_settled).await["state"] == "ready"
+        self.call_until(0, "GET", &path, &Value::Null, is_settled).await["state"] == "ready"
     }
 
     /// A pin as the list of all pins shows it.
     pub(crate) async fn find_listed_pin(&self, id: &str) -> Option<Value> {
-        let list = self.call_until(0, ("GET", "/v1/pins"), &Value::Null, |_| true).await;
+        let list = self.call_until(0, "GET", "/v1/pins", &Value::Null, |_| true).await;
         list["pins"].as_array()?.iter().find(|pin| pin["id"] == id).cloned()
     }
 
     /// Runs a prefetch to its end, and returns whether it has fetched everything.
     pub(crate) async fn prefetch(&self, prefetch: &Value) -> bool {
-        let begun = self.call(0, ("POST", "/v1/prefetch"), prefetch).await;
+        let begun = self.call(0, "POST", "/v1/prefetch", prefetch).await;
         let begun: Value = serde_json::from_slice(&begun.body).unwrap_or_default();
         let Some(id) = begun["id"].as_str() else { return false };
         let (path, is_finished) =
             (format!("/v1/prefetch/{id}"), |it: &Value| it["finished"] == true);
-        self.call_until(0, ("GET", &path), &Value::Null, is_finished).await["failed"] == 0
+        self.call_until(0, "GET", &path, &Value::Null, is_finished).await["failed"] == 0
     }
 
     /// Runs `shoal site set` with a file of that name and content, and returns whether it succeeds.
@@ -173,13 +173,14 @@ impl ModelCluster {
     async fn call_until(
         &self,
         node: usize,
-        (method, path): (&str, &str),
+        method: &str,
+        path: &str,
         body: &Value,
         finished: impl Fn(&Value) -> bool,
     ) -> Value {
         let start = Instant::now();
         loop {
-            let WireResponse { status, body, .. } = self.call(node, (method, path), body).await;
+            let WireResponse { status, body, .. } = self.call(node, method, path, body).await;
             let answer = serde_json::from_slice(&body).unwrap_or_default();
             if status == 200 && finished(&answer) {
                 return answer;
@@ -197,8 +198,8 @@ impl ModelCluster {
     /// Sets the sites on both nodes, and returns them with all their keys.
     pub(crate) async fn set_sites(&self, sites: &[Value]) -> Vec<Value> {
         let applied = |answer: &Value| answer["applied_on"] == 2;
-        self.call_until(0, ("PUT", "/v1/sites"), &json!({ "sites": sites }), applied).await;
-        let listed = self.call_until(0, ("GET", "/v1/sites"), &Value::Null, |_| true).await;
+        self.call_until(0, "PUT", "/v1/sites", &json!({ "sites": sites }), applied).await;
+        let listed = self.call_until(0, "GET", "/v1/sites", &Value::Null, |_| true).await;
         let listed = listed["sites"].as_array().unwrap();
         let find = |site: &Value| listed.iter().find(|it| it["hosts"] == site["hosts"]).cloned();
         sites.iter().map(|site| find(site).unwrap()).collect()
@@ -206,7 +207,7 @@ impl ModelCluster {
 
     pub(crate) async fn purge(&self, purge: Value, soft: bool) {
         let body = json!({ "purges": [purge], "soft": soft });
-        self.call_until(0, ("POST", "/v1/purge"), &body, |_| true).await;
+        self.call_until(0, "POST", "/v1/purge", &body, |_| true).await;
     }
 
     fn read_log(&self, name: &str) -> String {

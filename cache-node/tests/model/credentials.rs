@@ -84,7 +84,8 @@ impl World {
     pub(crate) fn add_credentials(
         &self,
         request: &mut WireRequest,
-        (user, host): (User, MockHost),
+        user: User,
+        host: MockHost,
         signed: &WireRequest,
     ) {
         if user == User::Anonymous {

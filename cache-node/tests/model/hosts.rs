@@ -135,7 +135,7 @@ async fn serve_connection(
         }
         let (mut response, edition, trouble) = {
             let mut events = running.events.lock();
-            let answer = world.answer(events.state(), (host, &request), events.hosts.len());
+            let answer = world.answer(events.state(), host, &request, events.hosts.len());
             let response = world.finish(&answer, &request);
             let (status, at) = (response.status, running.start.elapsed());
             let has_body = request.method == "GET" && status < 300 && response.body.len() > 1;

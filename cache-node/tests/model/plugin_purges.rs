@@ -32,7 +32,8 @@ pub(crate) fn add_plugin_purges(scenario: &mut Scenario) {
 pub(crate) async fn purge_as_plugin(
     cluster: &ModelCluster,
     world: &World,
-    (scope, soft): (PurgeScope, bool),
+    scope: PurgeScope,
+    soft: bool,
 ) -> bool {
     let mut request = WireRequest::new(if soft { "PURGE" } else { "BAN" }, "/");
     match scope {

@@ -256,7 +256,7 @@ impl ScenarioRunner<'_> {
             PurgeScope::Site => json!({ "site": self.site["name"] }),
         };
         let sent = start.elapsed();
-        if !purge_as_plugin(self.cluster, world, (scope, soft)).await {
+        if !purge_as_plugin(self.cluster, world, scope, soft).await {
             self.cluster.purge(purge, soft).await;
         }
         events.lock().purges.push(PurgeCall { scope, soft, sent, done: start.elapsed() });

@@ -154,7 +154,8 @@ impl World {
     pub(crate) fn answer(
         &self,
         state: &UpstreamState,
-        (host, request): (MockHost, &WireRequest),
+        host: MockHost,
+        request: &WireRequest,
         serial: usize,
     ) -> HostAnswer {
         let upstream = matches!(host, MockHost::Origin | MockHost::Second);
@@ -168,7 +169,7 @@ impl World {
             return WireResponse::new(status, "in trouble\n").into();
         }
         let Some(index) = self.find_resource(host, request) else {
-            return self.answer_other_path(state, (host, request), serial);
+            return self.answer_other_path(state, host, request, serial);
         };
         let (resource, user) = (&self.scenario.resources[index], self.identify(host, request));
         let mut answer = self.answer_resource(state, index, request, serial);
@@ -247,7 +248,8 @@ impl World {
     fn answer_other_path(
         &self,
         state: &UpstreamState,
-        (host, request): (MockHost, &WireRequest),
+        host: MockHost,
+        request: &WireRequest,
         serial: usize,
     ) -> HostAnswer {
         let path = request.path();

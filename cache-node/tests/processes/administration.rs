@@ -68,7 +68,7 @@ fn site_set_accepts_plain_values_and_checks_origins() {
     let (open, closed) = (format!("origin={}", origin.url()), format!("origin={closed}"));
     let set = |keys: &[&str]| run_ok(&cluster, "node-0", &[&["site", "set"], keys].concat()).errors;
     assert_eq!(set(&["docs", "hosts=a.test", &open]), "");
-    let site = cluster.call("node-0", ("GET", "/v1/sites/docs"), &json!({}));
+    let site = cluster.call("node-0", "GET", "/v1/sites/docs", &json!({}));
     assert_eq!(site["hosts"], json!(["a.test"]));
     assert!(set(&["docs", &closed]).contains(&warning));
     assert_eq!(set(&["docs", &closed, "--no-origin-check"]), "");

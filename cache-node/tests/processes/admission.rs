@@ -40,7 +40,7 @@ fn urls_from_shoal_sign_share_one_object_on_all_nodes() {
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.variable("SHOAL_SECRETS_DIR", secrets.path().to_str().unwrap()).start();
     let site = cluster.add_site_with(origin.url(), json!({ "signed_urls": { "keys": ["key-1"] } }));
-    let sites = cluster.call("node-0", ("GET", "/v1/sites"), &json!(null));
+    let sites = cluster.call("node-0", "GET", "/v1/sites", &json!(null));
     let own = sites["sites"].as_array().unwrap().iter().find(|it| it["signed_urls"].is_object());
     let base = format!("http://{}", own.unwrap()["hosts"][0].as_str().unwrap());
     let sign = |path: &str, flags: &[&str]| {
@@ -69,14 +69,14 @@ fn urls_from_shoal_sign_share_one_object_on_all_nodes() {
     assert_eq!(origin.requests(), 2, "the purge of a signed URL removes its object");
 }
 
-fn get_as(site: &Site, (node, client): (usize, usize), target: &str) -> Reply {
+fn get_as(site: &Site, node: usize, client: usize, target: &str) -> Reply {
     let address = format!("192.0.2.{client}");
     site.edge(node).request("GET", target, &[("x-forwarded-for", &address)]).unwrap()
 }
 
 /// Sends requests until one gets 429, and returns how many were served.
 fn exhaust_misses(site: &Site, client: usize, target: impl Fn(usize) -> String) -> usize {
-    let mut replies = (0..ATTEMPTS_MAX).map(|it| (it, get_as(site, (0, client), &target(it))));
+    let mut replies = (0..ATTEMPTS_MAX).map(|it| (it, get_as(site, 0, client, &target(it))));
     let (served, refused) = replies.find(|(_, reply)| reply.head.status != 200).unwrap();
     assert_eq!((refused.head.status, refused.head.header("retry-after")), (429, "1"));
     served
@@ -91,19 +91,19 @@ fn only_requests_that_need_the_origin_count_as_misses() {
     });
     let site = cluster.add_site_with(origin.url(), settings.clone());
     let served = exhaust_misses(&site, 1, |it| format!("/cold/{it}"));
-    assert_eq!(get_as(&site, (0, 1), "/cold/0").head.status, 200, "a hit is free");
+    assert_eq!(get_as(&site, 0, 1, "/cold/0").head.status, 200, "a hit is free");
     let served = served + exhaust_misses(&site, 2, |_| "/private".to_owned());
     assert_eq!(origin.requests(), served, "a refused request does not reach the origin");
     for number in 10..20 {
         let target = format!("/warm/{number}");
-        assert_eq!(get_as(&site, (0, number), &target).head.status, 200);
+        assert_eq!(get_as(&site, 0, number, &target).head.status, 200);
         for node in [1, 2] {
-            assert_eq!(get_as(&site, (node, 3), &target).head.status, 200, "peers are free");
+            assert_eq!(get_as(&site, node, 3, &target).head.status, 200, "peers are free");
         }
     }
     settings["parts"] = json!("all");
     let site = cluster.add_site_with(origin.url(), settings.clone());
-    assert_eq!(get_as(&site, (0, 1), "/large").body.len(), LARGE_BYTES, "all parts are one miss");
+    assert_eq!(get_as(&site, 0, 1, "/large").body.len(), LARGE_BYTES, "all parts are one miss");
     (settings["access"], settings["rights"]) = (json!("origin"), json!({ "remember_s": 0 }));
     let site = cluster.add_site_with(origin.url(), settings);
     assert!(exhaust_misses(&site, 1, |_| "/probed".to_owned()) > 0, "a probe is a miss");

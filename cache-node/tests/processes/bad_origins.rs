@@ -205,7 +205,8 @@ impl ResumeReply {
 /// Starts a download at node 0 and follows it at node 1. Counts the follower in `halfway` once it
 /// has four chunks. Returns its bytes, and whether its response looked complete.
 fn follow_fill(
-    (cluster, origin): (&Cluster, &ScriptedOrigin),
+    cluster: &Cluster,
+    origin: &ScriptedOrigin,
     target: &str,
     halfway: &AtomicUsize,
 ) -> (Vec<u8>, bool) {
@@ -236,7 +237,7 @@ fn check_takeovers(replies: &'static [ResumeReply], completes: bool) {
     let halfway = AtomicUsize::new(0);
     let check_follower = |number: usize, resume: ResumeReply| {
         let target = format!("/{number}");
-        let (bytes, looked_whole) = follow_fill((&cluster, &origin), &target, &halfway);
+        let (bytes, looked_whole) = follow_fill(&cluster, &origin, &target, &halfway);
         assert!(body(1, LENGTH).starts_with(&bytes), "{resume:?}: wrong bytes");
         assert_eq!(looked_whole, bytes.len() == LENGTH, "{resume:?}: {} bytes", bytes.len());
         let requests = origin.requests_for(&target);

@@ -123,7 +123,7 @@ impl BucketSite {
 
     /// Sends a request that `client` has signed with all of its headers. Repeats it while the
     /// bucket withholds the body.
-    fn get(&self, (node, client): (usize, &str), query: &str, headers: &[(&str, &str)]) -> Reply {
+    fn get(&self, node: usize, client: &str, query: &str, headers: &[(&str, &str)]) -> Reply {
         let names: Vec<_> = headers.iter().map(|(name, _)| *name).collect();
         let range = headers.iter().find(|(name, _)| *name == "range").map_or("", |(_, it)| it);
         let signed = format!(
@@ -141,7 +141,7 @@ impl BucketSite {
     /// Reads a signed range and checks its bytes.
     fn read(&self, node: usize, range: &Range<usize>, more: &[(&str, &str)]) -> Reply {
         let wanted = format!("bytes={}-{}", range.start, range.end - 1);
-        let reply = self.get((node, "ann"), "", &[&[("range", wanted.as_str())], more].concat());
+        let reply = self.get(node, "ann", "", &[&[("range", wanted.as_str())], more].concat());
         let expected = &self.bucket.content[range.start..range.end.min(self.bucket.content.len())];
         assert_eq!(reply.head.status, 206, "node {node}, {range:?}");
         assert!(reply.body == expected, "node {node}, {range:?}");
@@ -178,15 +178,12 @@ fn signed_ranges_at_any_offset_are_fetched_once() {
             assert_eq!(bucket.take_sent(), 0, "{range:?} of {length}");
             let wanted = format!("bytes={}-{}", range.start, range.end - 1);
             let range = ("range", wanted.as_str());
-            assert_eq!(bucket.get((1, "ann"), "?x-id=GetObject", &[range]).head.status, 206);
+            assert_eq!(bucket.get(1, "ann", "?x-id=GetObject", &[range]).head.status, 206);
             assert_eq!(bucket.take_sent(), 0, "the name of the operation is not part of the key");
-            assert_eq!(bucket.get((0, "eve"), "", &[range]).head.status, 403);
-            assert_eq!(
-                bucket.get((0, "ann"), "", &[range, ("if-match", "\"b\"")]).head.status,
-                412
-            );
+            assert_eq!(bucket.get(0, "eve", "", &[range]).head.status, 403);
+            assert_eq!(bucket.get(0, "ann", "", &[range, ("if-match", "\"b\"")]).head.status, 412);
         }
-        assert!(bucket.get((0, "ann"), "", &[]).body == bucket.bucket.content);
+        assert!(bucket.get(0, "ann", "", &[]).body == bucket.bucket.content);
         assert!(bucket.take_sent() <= length, "the whole object completes its parts");
     }
 }
@@ -201,7 +198,7 @@ fn an_interrupted_signed_download_is_resumed() {
         bucket.read_from_peer(1, &range);
     }
     bucket.bucket.breaks.store(true, Relaxed);
-    let reply = bucket.get((0, "ann"), "?partNumber=2", &[]);
+    let reply = bucket.get(0, "ann", "?partNumber=2", &[]);
     assert!(reply.body == bucket.bucket.content[UPLOAD_PART]);
 }
 
@@ -210,12 +207,12 @@ fn upload_parts_and_objects_with_a_signed_condition_are_fetched_once() {
     let bucket = BucketSite::start(SMALL);
     let matching = [("if-match", TAG)];
     for (node, headers) in [(0, &[][..]), (1, &matching), (0, &matching), (1, &[])] {
-        let reply = bucket.get((node, "ann"), "?partNumber=2", headers);
+        let reply = bucket.get(node, "ann", "?partNumber=2", headers);
         let range = format!("bytes 300000-899999/{SMALL}");
         assert_eq!((reply.head.status, reply.head.header("content-range")), (206, &*range));
         assert!(reply.body == bucket.bucket.content[UPLOAD_PART]);
-        assert_eq!(bucket.get((node, "eve"), "?partNumber=2", headers).head.status, 403);
-        let reply = bucket.get((node, "ann"), "", &matching);
+        assert_eq!(bucket.get(node, "eve", "?partNumber=2", headers).head.status, 403);
+        let reply = bucket.get(node, "ann", "", &matching);
         assert!(reply.head.status == 200 && reply.body == bucket.bucket.content);
         // The later rounds must succeed without another body from the bucket.
         bucket.bucket.withholds.store(true, Relaxed);
@@ -228,8 +225,8 @@ fn rewritten_object_is_served_with_its_new_metadata() {
     let bucket = BucketSite::start(LARGE);
     let reads: [&dyn Fn(usize) -> Reply; 3] = [
         &|node| bucket.read(node, &(5..3 * MIB), &[]),
-        &|node| bucket.get((node, "ann"), "?partNumber=1", &[]),
-        &|node| bucket.get((node, "ann"), "", &[]),
+        &|node| bucket.get(node, "ann", "?partNumber=1", &[]),
+        &|node| bucket.get(node, "ann", "", &[]),
     ];
     for read in reads {
         for _ in 0..2 {

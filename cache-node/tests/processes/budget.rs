@@ -184,14 +184,14 @@ fn a_prefetch_waits_for_the_budget_longer_than_one_request_may() {
     lab.set(&["budget={ concurrent_requests = 1, wait_ms = 1100 }", "first_byte_timeout_ms=8000"]);
     let count_waits = || lab.cluster.metric("node-0", "shoal_origin_budget_wait_seconds_count");
     let (waits, url) = (count_waits(), format!("{}/prefetched", lab.cluster.edge_url(0)));
-    let begun = lab.cluster.call("node-0", ("POST", "/v1/prefetch"), &json!({ "urls": [url] }));
+    let begun = lab.cluster.call("node-0", "POST", "/v1/prefetch", &json!({ "urls": [url] }));
     until("the end of its first wait", DEADLINE, || (count_waits() > waits).then_some(()));
     assert!(lab.origin.requests_for("/prefetched").is_empty());
 
     lab.state.is_released.store(true, SeqCst);
     let path = format!("/v1/prefetch/{}", begun["id"].as_str().unwrap());
     let report = until("the prefetch finishes", DEADLINE, || {
-        let report = lab.cluster.call("node-0", ("GET", &path), &Value::Null);
+        let report = lab.cluster.call("node-0", "GET", &path, &Value::Null);
         (report["finished"] == true).then_some(report)
     });
     assert_eq!(report["done"], 1, "{report}");

@@ -53,7 +53,7 @@ fn certificates_are_added_while_running_and_proxied_clients_are_logged() {
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let hosts = ["shop.test", "blog.test"];
     let site = json!({ "hosts": hosts, "origin": origin.url(), "https": { "redirect": true } });
-    cluster.call("node-0", ("PUT", "/v1/sites/web"), &site);
+    cluster.call("node-0", "PUT", "/v1/sites/web", &site);
     let keys = format!(
         "tls = {{ listen = \"127.0.0.1:{port}\", dir = {certificates:?} }}\n\
          proxy_protocol_from = [\"127.0.0.1\"]\naccess_log = {log:?}\n\

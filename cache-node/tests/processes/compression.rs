@@ -53,7 +53,7 @@ fn add_site(cluster: &Cluster, origin: &ScriptedOrigin) -> Site {
 }
 
 /// Requests a page until it arrives compressed. Every response must have that version.
-fn read_compressed(client: &mut Client, (target, version): (&str, usize), coding: &str) -> Reply {
+fn read_compressed(client: &mut Client, target: &str, version: usize, coding: &str) -> Reply {
     until(&format!("{target} in {coding}"), DEADLINE, || {
         let reply = client.request("GET", target, &[("accept-encoding", coding)]).unwrap();
         assert_eq!((reply.head.status, reply.head.header("vary")), (200, "Accept-Encoding"));
@@ -73,11 +73,12 @@ fn cluster_compresses_each_version_once_and_purges_remove_the_copies() {
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let site = add_site(&cluster, &origin);
     let sum = |metric| cluster.metric("node-0", metric) + cluster.metric("node-1", metric);
-    let read_everywhere = |page, coding| {
+    let read_everywhere = |target, version, coding| {
         let [first, second] = std::thread::scope(|scope| {
             let site = &site;
-            let read =
-                |node| scope.spawn(move || read_compressed(&mut site.edge(node), page, coding));
+            let read = |node| {
+                scope.spawn(move || read_compressed(&mut site.edge(node), target, version, coding))
+            };
             [0, 1].map(read).map(|reader| reader.join().unwrap())
         });
         assert_eq!(first.head.header("etag"), second.head.header("etag"));
@@ -85,22 +86,22 @@ fn cluster_compresses_each_version_once_and_purges_remove_the_copies() {
         first
     };
     for coding in CODINGS {
-        read_everywhere(("/page", 1), coding);
+        read_everywhere("/page", 1, coding);
     }
-    read_everywhere(("/large", 1), "gzip");
+    read_everywhere("/large", 1, "gzip");
     assert_eq!((sum("shoal_compressions_total"), origin.requests()), (4.0, 2));
 
     // A revalidation keeps the copy, and renews its headers.
     let purge = |headers| site.edge(0).request("PURGE", "/page", headers).unwrap().head.status;
     assert_eq!(purge(&[("shoal-purge", "soft")]), 200);
-    let renewed = read_everywhere(("/page", 1), "gzip");
+    let renewed = read_everywhere("/page", 1, "gzip");
     assert_ne!(renewed.head.header("x-serial"), "0");
     assert_eq!(sum("shoal_compressions_total"), 4.0);
 
     // A new version replaces the copy, which the soft purge has left in the store.
     version.store(2, Ordering::Relaxed);
     assert_eq!(purge(&[("shoal-purge", "soft")]), 200);
-    let replaced = read_everywhere(("/page", 2), "gzip");
+    let replaced = read_everywhere("/page", 2, "gzip");
     assert_ne!(replaced.head.header("etag"), renewed.head.header("etag"));
     assert_eq!(sum("shoal_compressions_total"), 5.0);
 
@@ -109,7 +110,7 @@ fn cluster_compresses_each_version_once_and_purges_remove_the_copies() {
         (sum("shoal_store_objects") == 4.0).then_some(())
     });
     version.store(3, Ordering::Relaxed);
-    read_everywhere(("/page", 3), "br");
+    read_everywhere("/page", 3, "br");
 }
 
 #[test]
@@ -119,7 +120,7 @@ fn conditions_and_ranges_never_mix_codings() {
     let site = add_site(&cluster, &origin);
     let mut client = site.edge(0);
     for target in ["/page", "/large"] {
-        let (copy, plain) = (read_compressed(&mut client, (target, 1), "gzip"), page(target, 1));
+        let (copy, plain) = (read_compressed(&mut client, target, 1, "gzip"), page(target, 1));
         let (tag, range) = (copy.head.header("etag"), ("range", "bytes=10-19"));
         let outdated = "\"v1-gzip-0000000000000000\"";
         let cases = [

@@ -52,7 +52,7 @@ fn fetch_body(cluster: &Cluster, node: usize) -> Vec<u8> {
 fn await_both_copies(cluster: &Cluster) {
     let url = json!({ "url": format!("{}{TARGET}", cluster.edge_url(0)) });
     until("both nodes hold the object", DEADLINE, || {
-        let explained = cluster.call("node-0", ("POST", "/v1/explain"), &url);
+        let explained = cluster.call("node-0", "POST", "/v1/explain", &url);
         let chunks = explained["here"]["chunks"].as_u64()?;
         (explained["holders"][0]["chunks"] == chunks).then_some(())
     });

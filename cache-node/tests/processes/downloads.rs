@@ -57,7 +57,7 @@ impl QuirkyOrigin {
         let (sent, file) = (Arc::new(AtomicU64::new(0)), generate_file());
         let counted = sent.clone();
         let origin = ScriptedOrigin::start(move |request, out| {
-            self.answer(request, (&file, &counted, &gate), out)
+            self.answer(request, &file, &counted, &gate, out)
         });
         (origin, sent)
     }
@@ -65,7 +65,9 @@ impl QuirkyOrigin {
     fn answer(
         self,
         request: &ScriptedRequest,
-        (file, sent, gate): (&[u8], &AtomicU64, &OriginGate),
+        file: &[u8],
+        sent: &AtomicU64,
+        gate: &OriginGate,
         out: &mut TcpStream,
     ) -> std::io::Result<AfterReply> {
         let fails = self

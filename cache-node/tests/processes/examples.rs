@@ -86,7 +86,7 @@ fn add_upstream_sites(cluster: &Cluster) {
     ] {
         (keys["name"], keys["hosts"], keys["origin"]) = (json!(name), json!([name]), json!(origin));
         keys["follow"] = json!(["cdn.test"]);
-        cluster.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &keys);
+        cluster.call("node-0", "PUT", &format!("/v1/sites/{name}"), &keys);
     }
 }
 

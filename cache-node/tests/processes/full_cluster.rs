@@ -17,7 +17,8 @@ fn start(folder: &TempDir, origin: &Origin, budget: &str) -> Cluster {
 
 /// Reads `count` objects, each through the next of `nodes`. Returns how many the origin had to send.
 fn count_misses(
-    (cluster, origin): (&Cluster, &Origin),
+    cluster: &Cluster,
+    origin: &Origin,
     nodes: &[usize],
     (count, bytes): (usize, usize),
 ) -> u64 {
@@ -31,8 +32,9 @@ fn count_misses(
 }
 
 /// Every node reads all objects. Returns the misses of the last round, once duplicates have left.
-fn read_everywhere(at: (&Cluster, &Origin), objects: (usize, usize)) -> u64 {
-    [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 1, 2]].map(|nodes| count_misses(at, &nodes, objects))[3]
+fn read_everywhere(cluster: &Cluster, origin: &Origin, objects: (usize, usize)) -> u64 {
+    [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 1, 2]]
+        .map(|nodes| count_misses(cluster, origin, &nodes, objects))[3]
 }
 
 #[test]
@@ -40,11 +42,11 @@ fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
     const OBJECTS: (usize, usize) = (360, 100_000);
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "16MiB");
-    let missed = read_everywhere((&cluster, &origin), OBJECTS);
+    let missed = read_everywhere(&cluster, &origin, OBJECTS);
     assert!(missed <= 18, "{missed} misses for content that takes 73 % of the disks");
 
     cluster.kill("node-2");
-    let missed = count_misses((&cluster, &origin), &[0, 1], (120, OBJECTS.1));
+    let missed = count_misses(&cluster, &origin, &[0, 1], (120, OBJECTS.1));
     assert!(missed <= 60, "the loss of a third of the nodes cost {missed} of 120 objects");
 }
 
@@ -52,7 +54,7 @@ fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
 fn large_objects_that_fit_once_stay() {
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "96MiB");
-    let missed = read_everywhere((&cluster, &origin), (120, 1_200_000));
+    let missed = read_everywhere(&cluster, &origin, (120, 1_200_000));
     assert!(missed <= 12, "{missed} misses for content that takes half of the disks");
 }
 
@@ -81,7 +83,7 @@ fn small_objects_enter_a_zone_once() {
     let _moved = [("node-0", 'a'), ("node-1", 'b'), ("node-2", 'b'), ("node-3", 'b')]
         .map(|(node, zone)| cluster.restart_with(node, "node", &format!("zone = \"{zone}\"")));
     let missed =
-        [0, 1, 2, 3, 1, 2, 3].map(|node| count_misses((&cluster, &origin), &[node], OBJECTS));
+        [0, 1, 2, 3, 1, 2, 3].map(|node| count_misses(&cluster, &origin, &[node], OBJECTS));
     assert_eq!(missed, [40, 0, 0, 0, 0, 0, 0]);
     let crossed = sum_metric(
         &cluster,
@@ -97,9 +99,9 @@ fn what_is_popular_in_one_nodes_memory_stays_on_its_owners_disk() {
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "16MiB");
     for round in 0..100 {
-        count_misses((&cluster, &origin), &[1], (3, 300_000 + round));
+        count_misses(&cluster, &origin, &[1], (3, 300_000 + round));
         if round >= 50 {
-            count_misses((&cluster, &origin), &[0], POPULAR);
+            count_misses(&cluster, &origin, &[0], POPULAR);
         }
     }
     let before = origin.requests();
@@ -115,13 +117,13 @@ fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
     const POPULAR: (usize, usize) = (30, 100_000);
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "16MiB");
-    let (at, url) = ((&cluster, &origin), format!("{}/o/70000/0", origin.url()));
-    count_misses(at, &[0, 1, 2], (180, 300_000));
+    let url = format!("{}/o/70000/0", origin.url());
+    count_misses(&cluster, &origin, &[0, 1, 2], (180, 300_000));
     for _ in 0..2 {
-        read_everywhere(at, POPULAR);
+        read_everywhere(&cluster, &origin, POPULAR);
     }
     for node in 0..3 {
-        count_misses(at, &[node], (1, 70_000));
+        count_misses(&cluster, &origin, &[node], (1, 70_000));
     }
     for command in [&["prefetch", &url][..], &["drain"]] {
         let finished = cluster.control("node-0", command);
@@ -133,7 +135,7 @@ fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
             cluster.edge(node).get("/o/70000/0").unwrap().head.header("cache-status").to_owned();
         assert!(status.contains("hit") && !status.contains("peer"), "{status}");
     }
-    assert_eq!(count_misses(at, &[1], POPULAR), 0);
+    assert_eq!(count_misses(&cluster, &origin, &[1], POPULAR), 0);
 }
 
 /// The index would forget such objects, so a client's write might not invalidate them.
@@ -142,10 +144,9 @@ fn popular_objects_return_from_memory_after_the_loss_of_their_only_disk() {
     const POPULAR: (usize, usize) = (36, 2_000);
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "16MiB");
-    let at = (&cluster, &origin);
-    count_misses(at, &[0, 1, 2], (200, 300_000));
+    count_misses(&cluster, &origin, &[0, 1, 2], (200, 300_000));
     for _ in 0..4 {
-        count_misses(at, &[0], POPULAR);
+        count_misses(&cluster, &origin, &[0], POPULAR);
     }
     let count_stored =
         || sum_metric(&cluster, &["node-0", "node-2"], "shoal_store_objects_stored_total");
@@ -156,5 +157,5 @@ fn popular_objects_return_from_memory_after_the_loss_of_their_only_disk() {
         let stored = count_stored();
         (std::mem::replace(&mut last, stored) == stored && stored > before).then_some(())
     });
-    assert_eq!(count_misses(at, &[2], POPULAR), 0);
+    assert_eq!(count_misses(&cluster, &origin, &[2], POPULAR), 0);
 }

@@ -45,7 +45,7 @@ fn every_member_lists_who_changed_what() {
     succeed(&cluster, "super-0", &["members", "transfer", follower]);
     let tags: Vec<_> =
         (0..120).map(|tag| json!({ "site": name, "tag": tag.to_string() })).collect();
-    cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": tags }));
+    cluster.call("node-0", "POST", "/v1/purge", &json!({ "purges": tags }));
     for fields in [
         json!({ "action": "site set", "subject": "default", "caller": "(a file)" }),
         json!({ "action": "pin", "subject": name, "target": url, "result": "ok" }),

@@ -55,28 +55,28 @@ fn weights_are_downloaded_once_for_all_revisions() {
     });
     let settings = json!({ "preset": "huggingface", "follow": ["localhost"] });
     let site = cluster.add_site_with(hub.url(), settings);
-    let get = |node: usize, client: &str, (model, revision): (&str, &str)| {
+    let get = |node: usize, client: &str, model: &str, revision: &str| {
         let (token, target) =
             (format!("Bearer {client}"), format!("/org/{model}/resolve/{revision}/w"));
         site.edge(node).request("GET", &target, &[("authorization", token.as_str())])
     };
     let (first, second, weights) = ("a".repeat(40), "b".repeat(40), generate_bytes(1, LENGTH));
     for (node, revision) in [(0, "main"), (0, first.as_str()), (1, second.as_str()), (1, "main")] {
-        let reply = get(node, "ann", ("model", revision)).unwrap();
+        let reply = get(node, "ann", "model", revision).unwrap();
         assert!(reply.body == weights, "node {node}, {revision}");
         assert_eq!(reply.head.header("x-repo-commit"), revision);
-        assert_eq!(get(node, "eve", ("model", revision)).unwrap().head.status, 403);
+        assert_eq!(get(node, "eve", "model", revision).unwrap().head.status, 403);
     }
     assert_eq!(downloads.load(Relaxed), 1);
 
     let before = hub.requests();
-    assert!(get(0, "ann", ("model", &first)).unwrap().body == weights);
+    assert!(get(0, "ann", "model", &first).unwrap().body == weights);
     assert_eq!(hub.requests(), before, "the permission for a commit is remembered");
     main.store(2, Relaxed);
-    assert!(get(0, "ann", ("model", "main")).unwrap().body == generate_bytes(2, LENGTH));
-    assert!(get(0, "ann", ("other", &first)).unwrap().body == weights);
+    assert!(get(0, "ann", "model", "main").unwrap().body == generate_bytes(2, LENGTH));
+    assert!(get(0, "ann", "other", &first).unwrap().body == weights);
     assert_eq!(downloads.load(Relaxed), 3, "new weights, and another repository");
-    let login = get(0, "stranger", ("model", &first));
+    let login = get(0, "stranger", "model", &first);
     assert!(!login.is_ok_and(|reply| reply.body == weights), "the digest alone grants no access");
 }
 

@@ -39,7 +39,7 @@ fn fetch_site(cluster: &Cluster, name: &str) -> (Value, Value) {
         let status = cluster.status("node-1");
         status["sites"].as_array().unwrap().iter().find(|site| site["name"] == name).cloned()
     });
-    let listing = cluster.call("node-1", ("POST", "/v1/content"), &json!({ "site": name }));
+    let listing = cluster.call("node-1", "POST", "/v1/content", &json!({ "site": name }));
     (reported, listing["sites"][0].clone())
 }
 

@@ -22,11 +22,11 @@ fn add_recording_site(cluster: &Cluster, origin: &str, mut keys: Value) -> (Stri
 }
 
 fn list_content(cluster: &Cluster, site: &str) -> Value {
-    cluster.call("node-1", ("POST", "/v1/content"), &json!({ "site": site }))
+    cluster.call("node-1", "POST", "/v1/content", &json!({ "site": site }))
 }
 
 /// Waits until the site's first name has this size and number of copies, and returns the listing.
-fn await_first_name(cluster: &Cluster, site: &str, (bytes, copies): (u64, u64)) -> Value {
+fn await_first_name(cluster: &Cluster, site: &str, bytes: u64, copies: u64) -> Value {
     until(&format!("{bytes} bytes are listed with {copies} copies"), DEADLINE, || {
         let listing = list_content(cluster, site);
         let first = &listing["names"][0];
@@ -42,7 +42,7 @@ fn urls_are_listed_with_size_copies_hits_and_saved_bytes() {
     let (large, small) = ("/o/600000/large", "/o/100/small");
     first.get(large).unwrap();
     // The second node has only taken a copy, and knows no name for it.
-    await_first_name(&cluster, &site, (600_000, 2));
+    await_first_name(&cluster, &site, 600_000, 2);
     first.get(large).unwrap();
     second.request("GET", large, &[("range", "bytes=0-9")]).unwrap();
     for _ in 0..6 {
@@ -67,11 +67,11 @@ fn urls_are_listed_with_size_copies_hits_and_saved_bytes() {
 
     let purged = cluster.control("node-0", &["purge", &format!("http://{site}.test{large}")]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
-    await_first_name(&cluster, &site, (0, 0));
+    await_first_name(&cluster, &site, 0, 0);
 }
 
 /// Requests a target on a new connection, and returns the response's `Cache-Status`.
-fn fetch_cache_status(cluster: &Cluster, (site, target): (&str, &str), flags: &[&str]) -> String {
+fn fetch_cache_status(cluster: &Cluster, site: &str, target: &str, flags: &[&str]) -> String {
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--show-error", "--fail", "--noproxy", "*", "--output", "/dev/null"]);
     curl.args(["--dump-header", "-", "--header", &format!("Host: {site}.test")]).args(flags);
@@ -104,11 +104,10 @@ fn hits_count_from_disk_and_memory_over_each_protocol() {
     cluster.stop_member("node-0");
     let _node = cluster.revive("node-0");
 
-    let list =
-        |site: &str| cluster.call("node-0", ("POST", "/v1/content"), &json!({ "site": site }));
+    let list = |site: &str| cluster.call("node-0", "POST", "/v1/content", &json!({ "site": site }));
     for site in sites.iter().map(|site| site.name()) {
         for (target, flags) in protocols {
-            let statuses = [(); 3].map(|()| fetch_cache_status(&cluster, (site, target), flags));
+            let statuses = [(); 3].map(|()| fetch_cache_status(&cluster, site, target, flags));
             assert!(
                 statuses[0].ends_with("disk") && statuses[2].ends_with("memory"),
                 "{statuses:?}"
@@ -141,7 +140,7 @@ fn an_image_is_one_name_with_its_tags() {
     let blob = format!("/v2/team/app/blobs/sha256:{digest}?ns=ghcr.io");
     first.get("/v2/team/app/manifests/v1?ns=ghcr.io").unwrap();
     assert_eq!(second.get(&blob).unwrap().body, b"layer");
-    let listing = await_first_name(&cluster, &site, (7, 2));
+    let listing = await_first_name(&cluster, &site, 7, 2);
     let image = &listing["names"][0];
     assert_eq!(image["name"], "image:ghcr.io/team/app");
     assert_eq!((&image["versions"], &listing["total_names"]), (&json!(["v1"]), &json!(1)));
@@ -191,7 +190,7 @@ fn a_pinned_url_is_listed_once_with_the_copies_of_its_pin() {
     let url = format!("http://{site}.test/o/500/a");
     let pinned = cluster.control("node-0", &["pin", &url, "--copies", "3"]);
     assert_eq!(pinned.code, Some(0), "{}", pinned.errors);
-    await_first_name(&cluster, &site, (500, 3));
+    await_first_name(&cluster, &site, 500, 3);
 }
 
 #[test]
@@ -209,7 +208,7 @@ fn parts_and_prefetched_objects_are_listed() {
     let (site, _) = add_recording_site(&cluster, origin.url(), json!({}));
     let fetched = cluster.control("node-0", &["prefetch", &format!("http://{site}.test/o/500/a")]);
     assert_eq!(fetched.code, Some(0), "{}", fetched.errors);
-    assert_eq!(await_first_name(&cluster, &site, (500, 2))["names"][0]["requests"], 0);
+    assert_eq!(await_first_name(&cluster, &site, 500, 2)["names"][0]["requests"], 0);
 }
 
 #[test]
@@ -233,9 +232,9 @@ fn names_need_the_option_and_a_token_and_missing_nodes_are_named() {
 
     let mut admin = Client::new(cluster.admin_url("node-1"));
     for member in ["node-1", "super-0"] {
-        for call in [("POST", "/v1/content"), ("GET", "/v1/pins")] {
-            let reply = Client::new(cluster.admin_url(member)).send(call, &[], "").unwrap();
-            assert_eq!(reply.head.status, 401, "{member} {call:?}");
+        for (method, path) in [("POST", "/v1/content"), ("GET", "/v1/pins")] {
+            let reply = Client::new(cluster.admin_url(member)).send(method, path, &[], "").unwrap();
+            assert_eq!(reply.head.status, 401, "{member} {method} {path}");
         }
     }
     for path in ["/metrics", "/status", "/history", "/cluster", "/cluster/history"] {

@@ -51,8 +51,10 @@ fn start(folder: &tempfile::TempDir, origin: &VersionedOrigin) -> Cluster {
 
 /// Keeps a session as the node `name` until `runtime` ends, and serves `facts` if the version has them.
 fn join(
-    (runtime, cluster): (&Runtime, &Cluster),
-    (name, version): (&str, &str),
+    runtime: &Runtime,
+    cluster: &Cluster,
+    name: &str,
+    version: &str,
     facts: Option<facts::FindUnreadable>,
 ) -> Result<(), RpcError> {
     let _entered = runtime.enter();
@@ -102,12 +104,12 @@ fn no_member_gets_a_setting_that_it_cannot_read() {
         }
     };
     assert_eq!(set("node-0", "http2=true").code, Some(0));
-    let refused = join((&runtime, &cluster), ("old", "0.1.0"), None).unwrap_err();
+    let refused = join(&runtime, &cluster, "old", "0.1.0", None).unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Denied);
     assert!(refused.message.contains("cannot read http2"), "{refused}");
     assert_eq!(set("node-0", "http2=false").code, Some(0));
 
-    join((&runtime, &cluster), ("old", "0.1.0"), None).unwrap();
+    join(&runtime, &cluster, "old", "0.1.0", None).unwrap();
     assert_refused("access=origin", "old");
     assert_refused("ttl.stale_after_ms=500", "old");
 
@@ -115,7 +117,7 @@ fn no_member_gets_a_setting_that_it_cannot_read() {
         let has_it = String::from_utf8_lossy(&site.definition).contains("bypass");
         has_it.then(|| "bypass".to_owned()).into_iter().collect()
     };
-    join((&runtime, &cluster), ("other", "0.2.7"), Some(lacks_bypass)).unwrap();
+    join(&runtime, &cluster, "other", "0.2.7", Some(lacks_bypass)).unwrap();
     assert_refused("bypass=true", "other");
 
     // A real member reports a setting of a later version.
@@ -138,9 +140,9 @@ fn a_listing_names_the_members_that_do_not_know_listings() {
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
     let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
     Client::for_host(cluster.edge_url(0), HOST).get("/a").unwrap();
-    join((&runtime, &cluster), ("old", "0.1.0"), None).unwrap();
+    join(&runtime, &cluster, "old", "0.1.0", None).unwrap();
     let listing = until("the old member is missing from the listing", DEADLINE, || {
-        let listing = cluster.call("node-0", ("POST", "/v1/content"), &json!({ "site": SITE }));
+        let listing = cluster.call("node-0", "POST", "/v1/content", &json!({ "site": SITE }));
         (listing["unanswered"] == json!(["old"])).then_some(listing)
     });
     assert_eq!(listing["sites"][0]["requests"], 1, "{listing}");

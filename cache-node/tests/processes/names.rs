@@ -43,7 +43,8 @@ fn layer_path() -> String {
 }
 
 pub(crate) fn answer(
-    (request, out): (&ScriptedRequest, &mut TcpStream),
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
     status: u16,
     lines: &str,
     body: &[u8],
@@ -61,15 +62,15 @@ fn start_registry(is_private: bool, state: Arc<AtomicU8>) -> ScriptedOrigin {
     let contents = [manifest(), moved.to_string().into_bytes(), CONFIG.to_vec(), LAYER.clone()];
     let contents = contents.map(|body| (digest(&body), body));
     ScriptedOrigin::start(move |request, out| {
-        let (to, head) = ((request, out), &request.head);
+        let head = &request.head;
         if request.target.starts_with("/token") {
             let token = if !is_private || head.contains(&basic) { "reader" } else { "stranger" };
-            return answer(to, 200, "", json!({ "token": token }).to_string().as_bytes());
+            return answer(request, out, 200, "", json!({ "token": token }).to_string().as_bytes());
         }
         if !head.contains("bearer reader") {
             let host = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
             let challenge = format!("www-authenticate: Bearer realm=\"http://{host}/token\"\r\n");
-            return answer(to, 401, &challenge, b"");
+            return answer(request, out, 401, &challenge, b"");
         }
         let is_tag = request.target == "/v2/app/manifests/1" && head.contains("oci.image.index");
         let state = state.load(Ordering::Relaxed);
@@ -78,9 +79,9 @@ fn start_registry(is_private: bool, state: Arc<AtomicU8>) -> ScriptedOrigin {
         match found.filter(|_| state != DELETED) {
             Some((digest, body)) => {
                 let lines = format!("etag: \"{digest}\"\r\ndocker-content-digest: {digest}\r\n");
-                answer(to, 200, &lines, body)
+                answer(request, out, 200, &lines, body)
             }
-            None => answer(to, 404, "", b""),
+            None => answer(request, out, 404, "", b""),
         }
     })
 }
@@ -213,7 +214,7 @@ fn a_password_reaches_only_its_own_registry_and_listed_token_servers() {
     let other = start_registry(true, Arc::default());
     let challenge = format!("www-authenticate: Bearer realm=\"{}/token\"\r\n", other.url());
     let registry =
-        ScriptedOrigin::start(move |request, out| answer((request, out), 401, &challenge, b""));
+        ScriptedOrigin::start(move |request, out| answer(request, out, 401, &challenge, b""));
     let registries = [format!("own.test={}", registry.url()), format!("b.test={}", other.url())];
     let mut keys = json!({ "preset": "registry", "registries": registries, "follow": ["c.test"] });
     let site = cluster.add_site_with(registry.url(), keys.clone());
@@ -246,11 +247,17 @@ fn start_bucket() -> ScriptedOrigin {
     let listings = [entry("small/a", LAYER.len()), large]
         .map(|entries| format!("<ListBucketResult>{entries}</ListBucketResult>"));
     ScriptedOrigin::start(move |request, out| {
-        let (to, target) = ((request, out), request.target.as_str());
+        let target = request.target.as_str();
         match target {
-            _ if !request.head.contains("credential=ann/") => answer(to, 403, "", b""),
-            "/b/small/a" => answer(to, 200, "etag: \"1\"\r\n", &LAYER),
-            _ => answer(to, 200, "", listings[usize::from(target.contains("large"))].as_bytes()),
+            _ if !request.head.contains("credential=ann/") => answer(request, out, 403, "", b""),
+            "/b/small/a" => answer(request, out, 200, "etag: \"1\"\r\n", &LAYER),
+            _ => answer(
+                request,
+                out,
+                200,
+                "",
+                listings[usize::from(target.contains("large"))].as_bytes(),
+            ),
         }
     })
 }
@@ -270,11 +277,11 @@ fn a_prefix_is_fetched_without_its_caller_unless_pins_leave_no_room() {
 
     let name = json!({ "name": "s3://b/small/", "site": format!("http://{}.test", site.name()) });
     let body = json!({ "names": [name], "login": { "user": "ann", "password": "key" } });
-    let begun = cluster.call("super-0", ("POST", "/v1/prefetch"), &body);
+    let begun = cluster.call("super-0", "POST", "/v1/prefetch", &body);
     until("the object is requested", DEADLINE, || bucket.requests_for("/b/small/a").pop());
     let path = format!("/v1/prefetch/{}", begun["id"].as_str().unwrap());
     let report = until("the prefetch finishes", DEADLINE, || {
-        let report = cluster.call("super-0", ("GET", &path), &Value::Null);
+        let report = cluster.call("super-0", "GET", &path, &Value::Null);
         (report["finished"] == true).then_some(report)
     });
     assert_eq!((&report["done"], &report["ready_bytes"]), (&json!(2), &json!(2 * LAYER.len())));
@@ -300,18 +307,24 @@ fn start_hub(state: Arc<AtomicU8>) -> ScriptedOrigin {
          location: /store\r\n"
     );
     ScriptedOrigin::start(move |request, out| {
-        let (to, json) = ((request, out), "content-type: application/json\r\n");
+        let json = "content-type: application/json\r\n";
         match (state.load(Ordering::Relaxed), request.target.as_str()) {
             (HANGS, _) => {
                 thread::sleep(DEADLINE);
                 Ok(AfterReply::Close)
             }
-            (DELETED, _) => answer(to, 404, "", b""),
-            (_, "/store") => answer(to, 200, "etag: \"2\"\r\n", &LAYER),
-            (_, "/api/models/o/m/revision/v1") => answer(to, 200, json, revision.as_bytes()),
-            (_, target) if target.contains("/tree/") => answer(to, 200, json, tree.as_bytes()),
-            (_, target) if target.ends_with("/weights") => answer(to, 302, &redirect, b""),
-            _ => answer(to, 200, &file, CONFIG),
+            (DELETED, _) => answer(request, out, 404, "", b""),
+            (_, "/store") => answer(request, out, 200, "etag: \"2\"\r\n", &LAYER),
+            (_, "/api/models/o/m/revision/v1") => {
+                answer(request, out, 200, json, revision.as_bytes())
+            }
+            (_, target) if target.contains("/tree/") => {
+                answer(request, out, 200, json, tree.as_bytes())
+            }
+            (_, target) if target.ends_with("/weights") => {
+                answer(request, out, 302, &redirect, b"")
+            }
+            _ => answer(request, out, 200, &file, CONFIG),
         }
     })
 }
@@ -387,7 +400,7 @@ fn a_compressed_sitemap_is_prefetched_and_one_that_expands_too_far_is_refused() 
             "/huge.xml.gz" => &huge,
             _ => b"page",
         };
-        answer((request, out), 200, "cache-control: max-age=600\r\n", body)
+        answer(request, out, 200, "cache-control: max-age=600\r\n", body)
     });
     let cluster = share_cluster(2);
     let site = cluster.add_site(origin.url());

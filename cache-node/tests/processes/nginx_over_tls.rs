@@ -54,7 +54,7 @@ fn run_clients(cluster: &Cluster) {
                     assert_eq!((reply.head.status, reply.body.len()), (200, LENGTH), "{target}");
                 }
                 let target = format!("/form/{client}");
-                let reply = edge.send(("POST", &target), &[], "a=b").unwrap();
+                let reply = edge.send("POST", &target, &[], "a=b").unwrap();
                 assert_eq!((reply.head.status, &*reply.body), (200, &b"done"[..]), "{target}");
             });
         }

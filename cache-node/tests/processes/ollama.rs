@@ -20,14 +20,13 @@ fn start_registry(is_down: Arc<AtomicBool>) -> ScriptedOrigin {
     let layer = json!({ "digest": digest(WEIGHTS), "size": WEIGHTS.len() });
     let manifest = json!({ "layers": [layer] }).to_string();
     ScriptedOrigin::start(move |request, out| {
-        let to = (request, out);
         match request.target.replace("/twin/", "/tiny/").as_str() {
-            _ if is_down.load(Ordering::Relaxed) => answer(to, 503, "", b""),
-            TAG => answer(to, 200, "content-type: text/plain\r\n", manifest.as_bytes()),
-            "/store" => answer(to, 200, "etag: \"1\"\r\n", WEIGHTS),
-            target if !target.starts_with(BLOBS) => answer(to, 500, "", b""),
-            _ if request.head.starts_with("head ") => answer(to, 200, "", WEIGHTS),
-            _ => answer(to, 307, "location: /store\r\n", b""),
+            _ if is_down.load(Ordering::Relaxed) => answer(request, out, 503, "", b""),
+            TAG => answer(request, out, 200, "content-type: text/plain\r\n", manifest.as_bytes()),
+            "/store" => answer(request, out, 200, "etag: \"1\"\r\n", WEIGHTS),
+            target if !target.starts_with(BLOBS) => answer(request, out, 500, "", b""),
+            _ if request.head.starts_with("head ") => answer(request, out, 200, "", WEIGHTS),
+            _ => answer(request, out, 307, "location: /store\r\n", b""),
         }
     })
 }

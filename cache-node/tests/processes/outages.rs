@@ -75,7 +75,7 @@ impl<'a> PresetMirror<'a> {
         });
         site.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         until("both nodes serve the site", DEADLINE, || {
-            let answer = cluster.call("node-0", ("PUT", &format!("/v1/sites/{preset}")), &site);
+            let answer = cluster.call("node-0", "PUT", &format!("/v1/sites/{preset}"), &site);
             (answer["applied_on"] == 2).then_some(())
         });
         Self { cluster, name: preset, origin, status }
@@ -476,7 +476,7 @@ fn an_older_site_is_upgraded(cluster: &Cluster, origin: &str) {
         "preset": "apt", "hosts": ["old.test"], "origin": origin, "set_cookie": "pass", "key": {},
         "health": {}, "rights": {}, "targeted": [], "path": [], "ttl": { "stale_if_error_s": 60 },
     });
-    cluster.call("node-0", ("PUT", "/v1/sites/old"), &old);
+    cluster.call("node-0", "PUT", "/v1/sites/old", &old);
     let run = |arguments: &[&str]| {
         let done = cluster.control("node-0", &[&["site"], arguments].concat());
         assert_eq!(done.code, Some(0), "{}", done.errors);

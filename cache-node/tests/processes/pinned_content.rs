@@ -84,15 +84,21 @@ impl PinnedUpstream {
     }
 
     /// Waits for a status. A node may not know the newest pin yet, or take a stall for an outage.
-    fn wait_for(&self, node: usize, request: (&str, &str, &[(&str, &str)]), status: u16) -> Reply {
-        let (method, target, headers) = request;
+    fn wait_for(
+        &self,
+        node: usize,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        status: u16,
+    ) -> Reply {
         until(&format!("node-{node} answers {method} {target} with {status}"), DEADLINE, || {
             Some(self.send(node, method, target, headers)).filter(|it| it.head.status == status)
         })
     }
 
     /// Waits until a node serves `body`.
-    fn expect(&self, node: usize, (target, headers): (&str, &[(&str, &str)]), body: &[u8]) {
+    fn expect(&self, node: usize, target: &str, headers: &[(&str, &str)], body: &[u8]) {
         until(&format!("node-{node} serves {target}"), DEADLINE, || {
             let reply = self.send(node, "GET", target, headers);
             (reply.head.status == 200 && reply.body == body).then_some(())
@@ -111,10 +117,10 @@ impl PinnedUpstream {
 /// Creates a pin with one copy, and returns its status once it is ready or has failed.
 fn build_pin(cluster: &Cluster, mut pin: Value) -> Value {
     pin["copies"] = json!(1);
-    let created = cluster.call("node-0", ("POST", "/v1/pins"), &pin);
+    let created = cluster.call("node-0", "POST", "/v1/pins", &pin);
     let path = format!("/v1/pins/{}", created["id"].as_str().unwrap());
     until("the pin is built", DEADLINE, || {
-        let pin = cluster.call("node-0", ("GET", &path), &Value::Null);
+        let pin = cluster.call("node-0", "GET", &path, &Value::Null);
         (pin["state"] == "ready" || pin["state"] == "failed").then_some(pin)
     })
 }
@@ -214,26 +220,26 @@ fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
 
     // A working registry decides, also with its challenge.
     registry.set(CHANGED);
-    registry.expect(0, (TAG, GUEST), &describe_image(b"newer"));
-    registry.wait_for(0, ("HEAD", TAG, &[]), 401);
+    registry.expect(0, TAG, GUEST, &describe_image(b"newer"));
+    registry.wait_for(0, "HEAD", TAG, &[], 401);
     registry.set(503);
     let _node = cluster.revive("node-1");
     for (state, headers) in [(503, &[][..]), (LACKS_TOKENS, &[]), (LACKS_IMAGES, GUEST)] {
         registry.set(state);
-        registry.expect(1, (TAG, headers), &manifest);
-        let head = registry.wait_for(1, ("HEAD", TAG, headers), 200).head;
+        registry.expect(1, TAG, headers, &manifest);
+        let head = registry.wait_for(1, "HEAD", TAG, headers, 200).head;
         assert_eq!(head.header("docker-content-digest"), digest);
         assert_eq!(head.header("content-length"), manifest.len().to_string());
         assert_eq!((head.header("x-account"), head.header("shoal-pinned")), ("", ""));
-        registry.expect(1, (&format!("/v2/open/app/manifests/{digest}"), headers), &manifest);
-        registry.expect(1, (&blob, headers), &layer);
+        registry.expect(1, &format!("/v2/open/app/manifests/{digest}"), headers, &manifest);
+        registry.expect(1, &blob, headers, &layer);
     }
     assert_eq!(registry.send(1, "GET", &blob.replace("/app/", "/other/"), GUEST).head.status, 404);
     registry.set(HANGS);
-    registry.expect(1, (TAG, &[]), &manifest);
+    registry.expect(1, TAG, &[], &manifest);
     registry.set(503);
-    cluster.call("node-0", ("DELETE", &pin), &Value::Null);
-    registry.wait_for(1, ("GET", TAG, &[]), 503);
+    cluster.call("node-0", "DELETE", &pin, &Value::Null);
+    registry.wait_for(1, "GET", TAG, &[], 503);
 }
 
 #[test]
@@ -244,10 +250,10 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
     registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(b"layer"));
     // Node 0 sees the upstream in a state; then both nodes must answer `expected` in an outage.
-    let show_then_fail = |state: u16, (target, status): (&str, u16), expected: u16| {
+    let show_then_fail = |state: u16, target: &str, status: u16, expected: u16| {
         until(&format!("after state {state}, an outage gives {expected}"), DEADLINE, || {
             registry.set(state);
-            registry.wait_for(0, ("GET", target, GUEST), status);
+            registry.wait_for(0, "GET", target, GUEST, status);
             // A guest's check may follow the response.
             thread::sleep(Duration::from_millis(200));
             registry.set(503);
@@ -257,15 +263,15 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
             (statuses == [expected; 3]).then_some(())
         });
     };
-    show_then_fail(LACKS_IMAGES, ("/v2/open/app/manifests/unknown", 404), 200);
-    show_then_fail(IS_PRIVATE, ("/v2/open/app/manifests/unpinned", 401), 503);
-    show_then_fail(WORKS, (TAG, 200), 200);
+    show_then_fail(LACKS_IMAGES, "/v2/open/app/manifests/unknown", 404, 200);
+    show_then_fail(IS_PRIVATE, "/v2/open/app/manifests/unpinned", 401, 503);
+    show_then_fail(WORKS, TAG, 200, 200);
     for state in [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT] {
-        show_then_fail(state, (TAG, 200), 503);
-        show_then_fail(WORKS, (TAG, 200), 200);
+        show_then_fail(state, TAG, 200, 503);
+        show_then_fail(WORKS, TAG, 200, 200);
     }
     // This registry hides a private repository.
-    show_then_fail(404, (TAG, 404), 503);
+    show_then_fail(404, TAG, 404, 503);
 }
 
 #[test]
@@ -281,17 +287,17 @@ fn a_private_image_stays_closed_unless_its_pin_opens_it() {
     );
     let blob = format!("blobs/sha256:{}", sha256(b"layer"));
     // Members must get their challenge, or they would never see a moved tag.
-    registry.wait_for(0, ("GET", "/v2/team/shown/manifests/1", &[]), 401);
+    registry.wait_for(0, "GET", "/v2/team/shown/manifests/1", &[], 401);
     for (state, node) in [401, 404, 503].into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
         registry.set(state);
-        registry.expect(node, (&format!("/v2/team/shown/{blob}"), GUEST), b"layer");
+        registry.expect(node, &format!("/v2/team/shown/{blob}"), GUEST, b"layer");
         for target in ["manifests/1", &blob] {
             let reply = registry.send(node, "GET", &format!("/v2/team/closed/{target}"), GUEST);
             assert_eq!(reply.head.status, state, "{target}");
         }
     }
     unpinned.set(503);
-    registry.expect(1, ("/v2/", &[]), b"");
+    registry.expect(1, "/v2/", &[], b"");
     assert_eq!(unpinned.send(1, "GET", "/v2/", &[]).head.status, 503);
 }
 
@@ -333,22 +339,22 @@ fn a_pinned_model_is_served_by_branch_and_by_commit() {
     let revision = json!({ "sha": COMMIT }).to_string();
     for (state, model) in [(503, "org/m"), (401, "org/open"), (404, "org/open")] {
         hub.set(state);
-        hub.expect(1, (&format!("/api/models/{model}/revision/main"), &[]), revision.as_bytes());
+        hub.expect(1, &format!("/api/models/{model}/revision/main"), &[], revision.as_bytes());
         for name in [COMMIT, "main"] {
             let file = format!("/{model}/resolve/{name}/config.json");
-            hub.expect(1, (&file, &[]), b"config");
-            let head = hub.wait_for(1, ("HEAD", &file, &[]), 200).head;
+            hub.expect(1, &file, &[], b"config");
+            let head = hub.wait_for(1, "HEAD", &file, &[], 200).head;
             let described = ["x-repo-commit", "etag", "content-length"].map(|it| head.header(it));
             assert_eq!(described, [COMMIT, "\"c\"", "6"]);
         }
     }
     // Hubs hide a private model from other users behind a 404.
-    let by_stranger = ("GET", "/org/m/resolve/main/config.json", GUEST);
+    let file = "/org/m/resolve/main/config.json";
     until("the hidden model stays closed in an outage", DEADLINE, || {
         hub.set(404);
-        hub.wait_for(1, by_stranger, 404);
+        hub.wait_for(1, "GET", file, GUEST, 404);
         hub.set(503);
-        (hub.send(0, "GET", by_stranger.1, &[]).head.status == 503).then_some(())
+        (hub.send(0, "GET", file, &[]).head.status == 503).then_some(())
     });
 }
 
@@ -361,7 +367,7 @@ fn a_model_that_is_pinned_with_a_login_is_public_only_if_guests_get_the_same_byt
         hub.pin(&cluster, json!({ "name": name, "login": { "token": "ann" } }));
     }
     hub.set(503);
-    hub.wait_for(1, ("GET", "/api/models/org/m/revision/main", &[]), 200);
+    hub.wait_for(1, "GET", "/api/models/org/m/revision/main", &[], 200);
     let personal = hub.send(1, "GET", "/api/models/org/personal/revision/main", &[]);
     assert_eq!(personal.head.status, 503);
 }
@@ -378,20 +384,21 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
     let url = format!("http://{}.test/a", web.site.name());
     web.pin(&cluster, json!({ "name": url }));
     web.set(CHANGED);
-    (0..2).for_each(|node| web.expect(node, ("/a", &[]), b"second"));
+    (0..2).for_each(|node| web.expect(node, "/a", &[], b"second"));
     web.set(404);
     cluster.call(
         "node-0",
-        ("POST", "/v1/purge"),
+        "POST",
+        "/v1/purge",
         &json!({ "purges": [{ "url": url }], "soft": true }),
     );
-    (0..2).for_each(|node| web.expect(node, ("/a", &[]), b"first"));
-    assert_eq!(web.wait_for(1, ("GET", "/a", &[("range", "bytes=1-2")]), 206).body, b"ir");
+    (0..2).for_each(|node| web.expect(node, "/a", &[], b"first"));
+    assert_eq!(web.wait_for(1, "GET", "/a", &[("range", "bytes=1-2")], 206).body, b"ir");
     assert_eq!(web.send(1, "GET", "/a", &[("accept-language", "de")]).head.status, 404);
     web.set(403);
     assert_eq!(web.send(1, "GET", "/a", &[]).head.status, 403);
     web.set(404);
-    cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": [{ "url": url }] }));
+    cluster.call("node-0", "POST", "/v1/purge", &json!({ "purges": [{ "url": url }] }));
     for node in [0, 1] {
         assert_eq!(web.send(node, "GET", "/a", &[]).head.status, 404);
     }
@@ -406,7 +413,7 @@ fn every_node_serves_a_pin_without_super_nodes() {
         (200, "ETag: \"1\"\r\nCache-Control: no-cache".to_owned(), b"kept".to_vec())
     });
     web.pin(&cluster, json!({ "name": format!("http://{}.test/a", web.site.name()) }));
-    web.expect(0, ("/unpinned", &[]), b"kept");
+    web.expect(0, "/unpinned", &[], b"kept");
     let wait_for_all = |series: &str| {
         let is_set = |node: &&str| cluster.metric(node, series) == 1.0;
         until(series, DEADLINE, || ["node-0", "node-1"].iter().all(is_set).then_some(()));
@@ -416,7 +423,7 @@ fn every_node_serves_a_pin_without_super_nodes() {
     wait_for_all("shoal_mode{mode=\"pure\"}");
     web.set(503);
     for node in [0, 1] {
-        web.expect(node, ("/a", &[]), b"kept");
+        web.expect(node, "/a", &[], b"kept");
         assert_eq!(web.send(node, "GET", "/unpinned", &[]).head.status, 503);
     }
     web.set(HANGS);
@@ -439,7 +446,7 @@ fn a_cached_error_does_not_hide_a_pin() {
         web.set(WORKS);
         web.pin(&cluster, json!({ "name": format!("http://{}.test{target}", web.site.name()) }));
         web.set(CHANGED);
-        web.expect(1, (target, &[]), b"kept");
+        web.expect(1, target, &[], b"kept");
         // Like the pinned URL's error, this one is soon a hit.
         until("an error is cached", DEADLINE, || {
             assert_eq!(web.send(1, "GET", target, &[]).body, b"kept");

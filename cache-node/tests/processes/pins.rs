@@ -82,7 +82,7 @@ fn wait_for_bodies<'a>(cluster: &Cluster, nodes: &[&'a str], total: usize) -> Ve
 
 fn wait_for_state(cluster: &Cluster, node: &str, id: &str, state: &str) -> Value {
     until(&format!("{node} reports that {id} is {state}"), DEADLINE, || {
-        let pin = cluster.call(node, ("GET", &format!("/v1/pins/{id}")), &json!({}));
+        let pin = cluster.call(node, "GET", &format!("/v1/pins/{id}"), &json!({}));
         let is_counted = cluster.fetch_own_status(node)?["pins"][state] == 1;
         (pin["state"] == state && is_counted).then_some(pin)
     })
@@ -126,11 +126,11 @@ fn a_cordoned_node_hands_over_but_stays_ready_and_a_lost_one_is_replaced_at_once
     read_report(&pin(&cluster, TARGET, &["--id", "a"]));
     drop(origin);
     let keeper = wait_for_bodies(&cluster, &NODES, 2)[0];
-    cluster.call(keeper, ("POST", "/v1/cordon"), &json!({}));
+    cluster.call(keeper, "POST", "/v1/cordon", &json!({}));
     wait_for_bodies(&cluster, &except(keeper), 2);
     wait_for_bodies(&cluster, &[keeper], 0);
     assert_eq!(cluster.readiness(keeper).unwrap().0, 200);
-    cluster.call(keeper, ("DELETE", "/v1/cordon"), &json!({}));
+    cluster.call(keeper, "DELETE", "/v1/cordon", &json!({}));
     wait_for_bodies(&cluster, &except(keeper), 1);
 
     cluster.kill(keeper);
@@ -138,7 +138,7 @@ fn a_cordoned_node_hands_over_but_stays_ready_and_a_lost_one_is_replaced_at_once
         let members = cluster.fetch_own_status("super-0")?["members"].take();
         members.as_array()?.iter().any(|it| it["state"] == "down").then_some(())
     });
-    cluster.call("super-0", ("DELETE", &format!("/v1/nodes/{keeper}")), &json!({}));
+    cluster.call("super-0", "DELETE", &format!("/v1/nodes/{keeper}"), &json!({}));
     // The deadline is half of `repair_after`.
     wait_for_bodies(&cluster, &except(keeper), 2);
     let _returned = cluster.revive(keeper);
@@ -205,7 +205,7 @@ fn refused_and_failed_pins_keep_nothing() {
     let kept = wait_for_state(&cluster, "node-1", "a", "ready");
     assert_eq!((&kept["copies"], &kept["bytes"]), (&json!(3), &json!(BODY_BYTES)), "{kept}");
     assert_eq!(wait_for_bodies(&cluster, &NODES, 3), NODES);
-    assert_eq!(cluster.call("node-1", ("GET", "/v1/pins"), &json!({}))["used_bytes"], 2_100_000);
+    assert_eq!(cluster.call("node-1", "GET", "/v1/pins", &json!({}))["used_bytes"], 2_100_000);
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn pin_that_fits_the_quota_but_not_the_nodes_keeps_nothing() {
     assert_fails(&refused, "only 1 of 3 copies could be placed");
     wait_for_state(&cluster, "node-1", "b", "failed");
     assert_eq!(wait_for_bodies(&cluster, &NODES, 20).len(), 2);
-    assert_eq!(cluster.call("node-1", ("GET", "/v1/pins"), &json!({}))["used_bytes"], 14_000_000);
+    assert_eq!(cluster.call("node-1", "GET", "/v1/pins", &json!({}))["used_bytes"], 14_000_000);
 
     let _small = cluster.restart_with("node-2", "store", "pin_percent = 10");
     let refused = until("node-2 is back", DEADLINE, || {
@@ -237,7 +237,7 @@ fn pin_outgrows_the_store_of_its_builder_and_fails_when_that_node_dies() {
     let origin = start_pages(26, gate.clone());
     let cluster = start(&folder, origin.url());
     let pin = json!({ "name": format!("sitemap:{}/27.xml", origin.url()), "id": "a", "copies": 1 });
-    cluster.call("node-0", ("POST", "/v1/pins"), &pin);
+    cluster.call("node-0", "POST", "/v1/pins", &pin);
     // Each page is a batch of its own, so the deadline is for progress.
     for total in 1..26 {
         until(&format!("the nodes keep at least {total} bodies"), DEADLINE, || {
@@ -251,7 +251,7 @@ fn pin_outgrows_the_store_of_its_builder_and_fails_when_that_node_dies() {
     let failed = wait_for_state(&cluster, "node-1", "a", "failed");
     assert_eq!(failed["error"], "the node that built the pin is down");
     wait_for_bodies(&cluster, &NODES[1..], 0);
-    assert_eq!(cluster.call("node-1", ("GET", "/v1/pins"), &json!({}))["used_bytes"], 0);
+    assert_eq!(cluster.call("node-1", "GET", "/v1/pins", &json!({}))["used_bytes"], 0);
     let _revived = cluster.revive("node-0");
     until("the builder keeps nothing", DEADLINE, || {
         let has_metrics = cluster.metric("node-0", "shoal_pin_quota_bytes") > 0.0;

@@ -125,12 +125,12 @@ fn restart_with_fast_repair(cluster: &Cluster, node: &str, program: &Path) -> Pr
 }
 
 fn create_pin(cluster: &Cluster, id: &str, name: &str) {
-    cluster.call("node-0", ("POST", "/v1/pins"), &json!({ "id": id, "name": name, "copies": 2 }));
+    cluster.call("node-0", "POST", "/v1/pins", &json!({ "id": id, "name": name, "copies": 2 }));
 }
 
 fn wait_for_pin(cluster: &Cluster, id: &str) -> Value {
     until(&format!("{id} is ready"), DEADLINE, || {
-        let pin = cluster.call("node-0", ("GET", &format!("/v1/pins/{id}")), &Value::Null);
+        let pin = cluster.call("node-0", "GET", &format!("/v1/pins/{id}"), &Value::Null);
         assert_ne!(pin["state"], "failed", "{pin}");
         (pin["state"] == "ready").then_some(pin)
     })
@@ -162,7 +162,7 @@ fn measure(pin: impl FnOnce(&Cluster, &Site, &Members)) {
     pin(&cluster, &site, &members);
     let mut list = Value::Null;
     measure_step(&members, "list", || {
-        list = cluster.call("node-1", ("GET", "/v1/pins"), &Value::Null);
+        list = cluster.call("node-1", "GET", "/v1/pins", &Value::Null);
     });
     let rest = REST * scale(100) as u32 / 100;
     measure_step(&members, "at rest", || thread::sleep(rest));
@@ -177,7 +177,7 @@ fn measure(pin: impl FnOnce(&Cluster, &Site, &Members)) {
     measure_step(left, "unpin", || {
         for pin in list["pins"].as_array().unwrap() {
             let path = format!("/v1/pins/{}", pin["id"].as_str().unwrap());
-            cluster.call("node-0", ("DELETE", &path), &Value::Null);
+            cluster.call("node-0", "DELETE", &path, &Value::Null);
         }
         until("the copies are released", DEADLINE, || {
             (sum_pinned_bytes(&cluster, left) == 0.0).then_some(())

@@ -120,7 +120,7 @@ fn a_token_lists_and_cancels_only_the_prefetches_that_it_covers() {
     let call = |token: &str, method: &str, path: &str, body: Value| {
         let bearer = format!("Bearer {}", token.repeat(8));
         let mut admin = Client::new(cluster.admin_url("node-1"));
-        let reply = admin.send((method, path), &[("authorization", &bearer)], &body.to_string());
+        let reply = admin.send(method, path, &[("authorization", &bearer)], &body.to_string());
         let reply = reply.unwrap();
         (reply.head.status, serde_json::from_slice::<Value>(&reply.body).unwrap())
     };
@@ -131,7 +131,7 @@ fn a_token_lists_and_cancels_only_the_prefetches_that_it_covers() {
     };
     let mut command = start_prefetch(&cluster, &[format!("http://{name}.test/a")], "waiting.log");
     until("the download runs", DEADLINE, || (sending.lock().unwrap().len() == 1).then_some(()));
-    cluster.call("node-0", ("POST", "/v1/prefetch"), &json!({ "urls": ["http://a.test/b"] }));
+    cluster.call("node-0", "POST", "/v1/prefetch", &json!({ "urls": ["http://a.test/b"] }));
     let own = json!({ "urls": [format!("http://{name}.test/own/c")] });
     assert_eq!(call("part", "POST", "/v1/prefetch", own).0, 200);
 

@@ -266,7 +266,7 @@ fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_on
     // Two of the four nodes hold the old version.
     let site = PrivateSite::start_nodes(4, &origin, &[PRIVATE]);
     assert!(site.get(0, "/report", "ann").body == vec![0; 1 << 20]);
-    until_published(&site.cluster, "/report", (2, 4));
+    until_published(&site.cluster, "/report", 2, 4);
     overwritten.store(true, Ordering::SeqCst);
     thread::scope(|scope| {
         for mut edge in (0..4).map(|node| site.cluster.edge(node)) {

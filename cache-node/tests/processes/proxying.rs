@@ -109,11 +109,11 @@ fn raw_targets_are_shared_and_purged_and_locations_use_the_client_host() {
         "hosts": ["told.test"], "origin": origin.url(), "rewrite_redirects": false,
         "forwarded": { "send": "x-forwarded" },
     });
-    cluster.call("node-0", ("PUT", "/v1/sites/told"), &site);
+    cluster.call("node-0", "PUT", "/v1/sites/told", &site);
     let (body, place) = fetch_body_and_location(&cluster, 0, "told.test", "/told");
     assert_eq!((body.as_str(), place), ("/told - http told.test", format!("{}/x", origin.url())));
     let mut edge = Client::for_host(cluster.edge_url(1), "told.test");
-    let posted = edge.send(("POST", "/told"), &[("X-Forwarded-For", "192.0.2.1")], "").unwrap();
+    let posted = edge.send("POST", "/told", &[("X-Forwarded-For", "192.0.2.1")], "").unwrap();
     let echoed = String::from_utf8(posted.body).unwrap();
     assert_eq!(echoed, "/told 192.0.2.1, 127.0.0.1 http told.test");
     let early = cluster.control("node-0", &["prefetch", "http://told.test/<early>"]);

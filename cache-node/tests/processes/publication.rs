@@ -11,10 +11,10 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Waits until `copies` of the first `nodes` nodes have stored the target's object, and the index
 /// knows all of these holders. `copies` must be at least 2, because a node reports only the others.
-pub(crate) fn until_published(cluster: &Cluster, target: &str, (copies, nodes): (usize, usize)) {
+pub(crate) fn until_published(cluster: &Cluster, target: &str, copies: usize, nodes: usize) {
     let body = json!({ "url": format!("{}{target}", cluster.edge_url(0)) });
     let finds_the_others = |node: &usize| {
-        let explained = cluster.call(&format!("node-{node}"), ("POST", "/v1/explain"), &body);
+        let explained = cluster.call(&format!("node-{node}"), "POST", "/v1/explain", &body);
         explained["holders"].as_array().is_some_and(|others| others.len() + 1 >= copies)
     };
     until(&format!("the index knows {copies} holders of {target}"), DEADLINE, || {

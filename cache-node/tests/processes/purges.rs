@@ -211,7 +211,7 @@ fn a_soft_purge_costs_the_origin_one_304() {
     for node in 0..NODES {
         cluster.edge(node).get(target).unwrap();
     }
-    until_published(&cluster, target, (2, NODES));
+    until_published(&cluster, target, 2, NODES);
     let url = format!("{}{target}", cluster.edge_url(0));
     purge_idle(&cluster, 1, &[&url, "--soft"]);
     assert_eq!((origin.bodies(), origin.not_modified()), (1, 0));

@@ -71,7 +71,7 @@ impl RangeOrigin {
             }
             let version = now.load(Ordering::Relaxed);
             let whole = &bodies[usize::from(version) - 1];
-            behaviour.answer((request, version), whole, out, &counted)
+            behaviour.answer(request, version, whole, out, &counted)
         });
         Self { scripted, sent, version, withholds_second_part }
     }
@@ -92,7 +92,8 @@ impl RangeOrigin {
 impl RangeBehaviour {
     fn answer(
         self,
-        (request, version): (&ScriptedRequest, u8),
+        request: &ScriptedRequest,
+        version: u8,
         whole: &[u8],
         out: &mut TcpStream,
         sent: &AtomicU64,
@@ -161,14 +162,10 @@ struct RangeFixture {
 
 impl RangeFixture {
     fn start(behaviour: RangeBehaviour, length: usize, nodes: usize) -> Self {
-        Self::start_with((behaviour, length), nodes, &[])
+        Self::start_with(behaviour, length, nodes, &[])
     }
 
-    fn start_with(
-        (behaviour, length): (RangeBehaviour, usize),
-        nodes: usize,
-        flags: &[&str],
-    ) -> Self {
+    fn start_with(behaviour: RangeBehaviour, length: usize, nodes: usize, flags: &[&str]) -> Self {
         let turn = turn();
         let origin = RangeOrigin::start(behaviour, length);
         let folder = tempfile::tempdir().unwrap();
@@ -269,7 +266,7 @@ fn a_small_object_is_filled_whole_after_a_range_request() {
 /// Finds which of the three nodes has no copy of the object. Waits until the index knows both
 /// copies, because until then that node would follow the fill.
 fn find_node_without_copy(cluster: &Cluster) -> (usize, String) {
-    until_published(cluster, "/o", (2, 3));
+    until_published(cluster, "/o", 2, 3);
     let mut nodes = (0..3).map(|node| (node, format!("node-{node}")));
     nodes.find(|(_, name)| cluster.metric(name, "shoal_store_objects") == 0.0).unwrap()
 }
@@ -375,7 +372,7 @@ fn with_parts_all_several_nodes_fill_one_object_together() {
     // Parts are assigned by hash. With this many, some of the later ones fall to each node.
     const LENGTH: usize = 32 * MIB + 777;
     let flags = ["--site", "parts=\"all\""];
-    let scene = RangeFixture::start_with((RangeBehaviour::Correct, LENGTH), 3, &flags);
+    let scene = RangeFixture::start_with(RangeBehaviour::Correct, LENGTH, 3, &flags);
     let RangeFixture { origin, content: right, cluster, .. } = &scene;
     origin.withholds_second_part.store(true, Ordering::Relaxed);
     std::thread::scope(|scope| {
@@ -396,7 +393,7 @@ fn with_parts_all_several_nodes_fill_one_object_together() {
 #[test]
 fn with_parts_off_objects_are_filled_whole() {
     let scene =
-        RangeFixture::start_with((RangeBehaviour::Correct, LARGE), 1, &["--site", "parts=\"off\""]);
+        RangeFixture::start_with(RangeBehaviour::Correct, LARGE, 1, &["--site", "parts=\"off\""]);
     let RangeFixture { origin, cluster, .. } = &scene;
     assert_range(cluster, 0, 5 * MIB..5 * MIB + 7, &body(1, LARGE));
     assert_whole(cluster, 0, &body(1, LARGE));
@@ -450,7 +447,7 @@ fn a_large_object_is_partly_evicted_and_refilled_on_request() {
     let (bodies, counted) = ([large.clone(), small.clone()], sent.clone());
     let origin = ScriptedOrigin::start(move |asked, out| {
         let whole = &bodies[usize::from(asked.target != "/o")];
-        RangeBehaviour::Correct.answer((asked, 1), whole, out, &counted)
+        RangeBehaviour::Correct.answer(asked, 1, whole, out, &counted)
     });
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--store-budget", "80MiB"];

@@ -37,7 +37,7 @@ impl<'a> RecipeSite<'a> {
         site["origin"] = json!(origin.url());
         site["forwarded"]["trust"] = json!(["127.0.0.1"]);
         until(&format!("all nodes serve {name}"), DEADLINE, || {
-            let answer = cluster.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &site);
+            let answer = cluster.call("node-0", "PUT", &format!("/v1/sites/{name}"), &site);
             (answer["applied_on"] == NODES).then_some(())
         });
         Self { cluster, host: site["hosts"][0].as_str().unwrap().to_owned() }
@@ -96,7 +96,8 @@ fn remaining_ttl_s(reply: &Reply) -> i64 {
 fn echo(
     request: &ScriptedRequest,
     out: &mut TcpStream,
-    (status, lines): (u16, &str),
+    status: u16,
+    lines: &str,
 ) -> std::io::Result<AfterReply> {
     let padding = " ".repeat(PADDING_BYTES);
     let body = format!("version {}\n{}{padding}", request.earlier_requests, request.head);
@@ -108,8 +109,8 @@ fn echo(
 fn check_static_site(cluster: &Cluster) {
     let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
         "/www/down.html" => Ok(AfterReply::Reset),
-        "/www/outage.html" if request.earlier_requests > 0 => echo(request, out, (503, "")),
-        _ => echo(request, out, (200, "")),
+        "/www/outage.html" if request.earlier_requests > 0 => echo(request, out, 503, ""),
+        _ => echo(request, out, 200, ""),
     });
     let site = RecipeSite::set(cluster, "www", &origin);
     site.assert_redirects_to_https();
@@ -145,7 +146,7 @@ fn check_next_js(cluster: &Cluster) {
         if request.target == "/news" && request.earlier_requests > 0 {
             gate.wait();
         }
-        echo(request, out, (200, &format!("cache-control: {lifetime}\r\n{VARY}")))
+        echo(request, out, 200, &format!("cache-control: {lifetime}\r\n{VARY}"))
     });
     let site = RecipeSite::set(cluster, "next", &origin);
     site.assert_bypassed("/", "authjs.session-token=1");
@@ -168,8 +169,8 @@ fn check_next_js(cluster: &Cluster) {
 
 fn check_application(cluster: &Cluster) {
     let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
-        "/" => echo(request, out, (200, "cache-control: max-age=600\r\nvary: cookie\r\n")),
-        _ => echo(request, out, (200, "")),
+        "/" => echo(request, out, 200, "cache-control: max-age=600\r\nvary: cookie\r\n"),
+        _ => echo(request, out, 200, ""),
     });
     let site = RecipeSite::set(cluster, "app", &origin);
     site.assert_redirects_to_https();
@@ -186,7 +187,7 @@ fn check_application(cluster: &Cluster) {
 }
 
 fn check_wordpress(cluster: &Cluster) {
-    let origin = ScriptedOrigin::start(|request, out| echo(request, out, (200, "")));
+    let origin = ScriptedOrigin::start(|request, out| echo(request, out, 200, ""));
     let site = RecipeSite::set(cluster, "blog", &origin);
     let page = site.get_hit("/post/?utm_source=a", &[("cookie", "_ga=1")]);
     assert!(!text(&page).contains("_ga") && !text(&page).contains("utm_"), "{}", text(&page));
@@ -225,8 +226,8 @@ fn recipe_for_live_video_works() {
     let (folder, secrets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fs::write(secrets.path().join("video-1"), "MDEyMzQ1Njc4OWFiY2RlZg==\n").unwrap();
     let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
-        "/live/2.ts" if request.earlier_requests == 0 => echo(request, out, (404, "")),
-        _ => echo(request, out, (200, "")),
+        "/live/2.ts" if request.earlier_requests == 0 => echo(request, out, 404, ""),
+        _ => echo(request, out, 200, ""),
     });
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES);
     let cluster = setup.variable("SHOAL_SECRETS_DIR", secrets.path().to_str().unwrap()).start();

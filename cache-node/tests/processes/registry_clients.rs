@@ -41,7 +41,8 @@ fn header<'a>(request: &'a ScriptedRequest, name: &str) -> &'a str {
 
 /// Answers like a file server, which honours `HEAD` and ranges.
 fn answer(
-    (request, out): (&ScriptedRequest, &mut TcpStream),
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
     status: u16,
     lines: &str,
     body: &[u8],
@@ -83,29 +84,37 @@ fn manifest(registry: &str) -> Vec<u8> {
 /// gets a token.
 fn start_registry(name: &'static str, user: Option<&'static str>) -> ScriptedOrigin {
     ScriptedOrigin::start(move |request, out| {
-        let (to, sent) = ((request, out), header(request, "authorization"));
+        let sent = header(request, "authorization");
         let login = user.map(|user| format!("basic {}", BASE64.encode(user.as_bytes())));
         if request.target.starts_with("/token") {
             let is_allowed = login.is_none_or(|login| login.eq_ignore_ascii_case(sent));
             let token = json!({ "token": if is_allowed { name } else { "stranger" } });
-            return answer(to, 200, "", token.to_string().as_bytes());
+            return answer(request, out, 200, "", token.to_string().as_bytes());
         }
         if !sent.starts_with(&format!("bearer {name}")) {
             let realm = format!("realm=\"http://{}/token\"", header(request, "host"));
-            return answer(to, 401, &format!("www-authenticate: Bearer {realm}\r\n"), b"");
+            return answer(
+                request,
+                out,
+                401,
+                &format!("www-authenticate: Bearer {realm}\r\n"),
+                b"",
+            );
         }
         let (body, tag) = (manifest(name), digest(&manifest(name)));
         match request.target.rsplit('/').next().unwrap() {
             "list" => {
                 let link = "link: </v2/app/tags/list?last=1>; rel=\"next\"\r\n";
-                answer(to, 200, link, br#"{"tags":["1"]}"#)
+                answer(request, out, 200, link, br#"{"tags":["1"]}"#)
             }
-            "list?last=1" => answer(to, 200, "", json!({ "tags": [name] }).to_string().as_bytes()),
-            _ if request.target.contains("/blobs/") => answer(to, 200, "", CONFIG),
+            "list?last=1" => {
+                answer(request, out, 200, "", json!({ "tags": [name] }).to_string().as_bytes())
+            }
+            _ if request.target.contains("/blobs/") => answer(request, out, 200, "", CONFIG),
             _ => {
                 let kind = format!("content-type: {MANIFEST_TYPE}\r\n");
                 let lines = format!("{kind}etag: \"{tag}\"\r\ndocker-content-digest: {tag}\r\n");
-                answer(to, 200, &lines, &body)
+                answer(request, out, 200, &lines, &body)
             }
         }
     })
@@ -129,7 +138,7 @@ impl MirrorFixture<'_> {
         set_site(self.cluster, &folder, &site);
     }
 
-    fn get(&self, (node, host): (usize, &str), target: &str, token: &str) -> Reply {
+    fn get(&self, node: usize, host: &str, target: &str, token: &str) -> Reply {
         let bearer = format!("Bearer {token}");
         let headers = [("authorization", bearer.as_str())];
         let mut client = Client::for_host(self.cluster.edge_url(node), host);
@@ -158,26 +167,31 @@ fn a_mirror_works_with_real_registries_and_clients() {
 fn layers_are_downloaded_once_from_each_kind_of_registry(bench: &MirrorFixture<'_>) {
     let layer = |name: &str| name.repeat(50_000).into_bytes();
     let store =
-        ScriptedOrigin::start(move |request, out| answer((request, out), 200, "", &layer("ecr")));
+        ScriptedOrigin::start(move |request, out| answer(request, out, 200, "", &layer("ecr")));
     let signed = format!("location: {}/signed\r\n", store.url().replace("127.0.0.1", "localhost"));
-    let registry = ScriptedOrigin::start(move |asked, out| {
-        let (to, is_head) = ((asked, out), asked.head.starts_with("head "));
-        match asked.target.split('/').nth(2).unwrap() {
+    let registry = ScriptedOrigin::start(move |request, out| {
+        let is_head = request.head.starts_with("head ");
+        match request.target.split('/').nth(2).unwrap() {
             "harbor" => answer(
-                to,
+                request,
+                out,
                 200,
-                &format!("set-cookie: sid={}\r\n", asked.earlier_requests),
+                &format!("set-cookie: sid={}\r\n", request.earlier_requests),
                 &layer("harbor"),
             ),
-            "google" => answer(to, 302, "location: /downloads/file\r\n", b""),
-            "file" => answer(to, 200, "cache-control: private, max-age=0\r\n", &layer("google")),
-            "ecr" if is_head => answer(to, 401, "", b""),
-            "ecr" => answer(to, 307, &signed, b""),
-            _ if is_head || asked.range.is_some() => answer(to, 200, "", &layer("breaks")),
+            "google" => answer(request, out, 302, "location: /downloads/file\r\n", b""),
+            "file" => {
+                answer(request, out, 200, "cache-control: private, max-age=0\r\n", &layer("google"))
+            }
+            "ecr" if is_head => answer(request, out, 401, "", b""),
+            "ecr" => answer(request, out, 307, &signed, b""),
+            _ if is_head || request.range.is_some() => {
+                answer(request, out, 200, "", &layer("breaks"))
+            }
             _ => {
                 let whole = layer("breaks");
-                write!(to.1, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", whole.len())?;
-                to.1.write_all(&whole[..1_000]).map(|()| AfterReply::Close)
+                write!(out, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", whole.len())?;
+                out.write_all(&whole[..1_000]).map(|()| AfterReply::Close)
             }
         }
     });
@@ -191,7 +205,7 @@ fn layers_are_downloaded_once_from_each_kind_of_registry(bench: &MirrorFixture<'
     ] {
         let mut cookies = Vec::new();
         for (node, token) in [(0, "ann"), (0, "bob"), (1, "eve")] {
-            let reply = bench.get((node, "layers"), &format!("{}?ns=own.test", path(name)), token);
+            let reply = bench.get(node, "layers", &format!("{}?ns=own.test", path(name)), token);
             assert!(reply.body == layer(name), "{name}: {:?}", reply.head);
             let cookie = reply.head.header("set-cookie").to_owned();
             assert!(cookie.is_empty() || !cookies.contains(&cookie), "{cookie} is shared");
@@ -208,7 +222,7 @@ fn warm_pulls_cost_no_manifest_get(bench: &MirrorFixture<'_>) {
         let path = format!("/v2/app/manifests/{reference}");
         for (pull, node) in [0, 0, 1, 1].into_iter().enumerate() {
             let reply =
-                bench.get((node, "warm"), &format!("{path}?ns=own.test"), &format!("hub{pull}"));
+                bench.get(node, "warm", &format!("{path}?ns=own.test"), &format!("hub{pull}"));
             assert_eq!(reply.body, manifest("hub"));
         }
         let asked = registry.requests_for(&path);
@@ -247,7 +261,7 @@ fn accounts_are_used_for_their_registries(bench: &MirrorFixture<'_>) {
         ("/v2/other.test/app/manifests/1", 401),
         ("/v2/app/manifests/1?ns=a.any.test", 502),
     ] {
-        assert_eq!(bench.get((0, "accounts"), target, "").head.status, status, "{target}");
+        assert_eq!(bench.get(0, "accounts", target, "").head.status, status, "{target}");
     }
     let asked = own.requests_for("/v2/app/manifests/1");
     let is_counted =
@@ -285,24 +299,24 @@ fn skopeo_pulls_through_a_prefix(bench: &MirrorFixture<'_>) {
         assert!(asked.iter().all(|it| !it.head.contains("bearer default")), "{asked:?}");
         assert!(default.requests_for(target).is_empty(), "{target}");
     }
-    let reply = bench.get((0, "127.0.0.1"), &format!("{blob}?ns=second.test"), "second");
+    let reply = bench.get(0, "127.0.0.1", &format!("{blob}?ns=second.test"), "second");
     assert_eq!((&*reply.body, downloads(&second, &blob)), (CONFIG, 1), "containerd shares it");
 }
 
 fn errors_are_json_and_bypasses_are_reported(bench: &MirrorFixture<'_>) {
-    let store = ScriptedOrigin::start(|asked, out| answer((asked, out), 404, "", b"<Error/>"));
+    let store = ScriptedOrigin::start(|asked, out| answer(asked, out, 404, "", b"<Error/>"));
     let missing = format!("location: {}/x\r\n", store.url().replace("127.0.0.1", "localhost"));
     let registry =
         ScriptedOrigin::start(move |asked, out| match asked.target.split('/').nth(2).unwrap() {
             "unlisted" => {
-                answer((asked, out), 307, "location: https://store.test/x?sig=Sesame\r\n", b"")
+                answer(asked, out, 307, "location: https://store.test/x?sig=Sesame\r\n", b"")
             }
-            "missing" => answer((asked, out), 307, &missing, b""),
+            "missing" => answer(asked, out, 307, &missing, b""),
             _ => Ok(AfterReply::Close),
         });
     bench.add("errors", &registry, &json!({ "follow": ["localhost"] }));
     let get = |name: &str, ns: &str| {
-        bench.get((0, "errors"), &format!("/v2/{name}/blobs/{}?ns={ns}", digest(b"")), "ann")
+        bench.get(0, "errors", &format!("/v2/{name}/blobs/{}?ns={ns}", digest(b"")), "ann")
     };
     for _ in 0..2 {
         assert_eq!(get("unlisted", "own.test").head.status, 307);
@@ -331,7 +345,7 @@ fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &MirrorFixture<'_>) {
     let registry = ScriptedOrigin::start(move |asked, out| {
         if asked.head.starts_with("head ") {
             let lines = format!("docker-content-digest: {}\r\n", digest(&LAYER));
-            return answer((asked, out), 200, &lines, &LAYER);
+            return answer(asked, out, 200, &lines, &LAYER);
         }
         write!(out, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n")?;
         for (number, piece) in LAYER.chunks(20_000).enumerate() {
@@ -358,6 +372,6 @@ fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &MirrorFixture<'_>) {
     is_cancelled.store(true, Ordering::Relaxed);
     // Sleep, because no event shows that the fill has paused.
     thread::sleep(Duration::from_millis(700));
-    assert!(bench.get((1, "cancelled"), &target, "").body == *LAYER);
+    assert!(bench.get(1, "cancelled", &target, "").body == *LAYER);
     assert_eq!(downloads(&registry, &path), 1);
 }

@@ -54,14 +54,14 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
     await_purge(&cluster, &origin);
     take_snapshot(&cluster, "super-0");
     await_purge(&cluster, &origin);
-    let lost = cluster.call("node-0", ("GET", "/v1/history"), &Value::Null)["entries"][0].clone();
+    let lost = cluster.call("node-0", "GET", "/v1/history", &Value::Null)["entries"][0].clone();
     cluster.stop_member("node-0");
     let position = || cluster.metric("super-0", "shoal_index_applied_position");
     let reached = position();
     kill_and_restore(&cluster, "super-0");
     let restored = cluster.revive("super-0");
     until("the log passes its former end", DEADLINE, || {
-        cluster.call("super-0", ("POST", "/v1/verify"), &Value::Null);
+        cluster.call("super-0", "POST", "/v1/verify", &Value::Null);
         (position() > reached).then_some(())
     });
     let anchored = cluster

@@ -145,7 +145,7 @@ impl RightsFixture {
         Self { users, origin, cluster: setup.start(), folder, _turn: turn }
     }
 
-    fn send(&self, node: usize, target: &str, (user, more): (&str, &[(&str, &str)])) -> Reply {
+    fn send(&self, node: usize, target: &str, user: &str, more: &[(&str, &str)]) -> Reply {
         let token = format!("Bearer {user}-secret");
         let mut headers = more.to_vec();
         if !user.is_empty() {
@@ -157,7 +157,7 @@ impl RightsFixture {
     }
 
     fn status(&self, node: usize, target: &str, user: &str) -> u16 {
-        self.send(node, target, (user, &[])).head.status
+        self.send(node, target, user, &[]).head.status
     }
 
     fn sent(&self) -> usize {
@@ -189,7 +189,7 @@ fn content_is_shared_among_authorised_clients() {
     let scene = RightsFixture::start("refuse", &[]);
     let whole = content();
     let target = "/files/app/model.bin";
-    let get = |node, user| scene.send(node, target, (user, &[]));
+    let get = |node, user| scene.send(node, target, user, &[]);
     assert!(get(0, "ann").body == whole);
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX);
     let before = scene.sent();
@@ -197,7 +197,7 @@ fn content_is_shared_among_authorised_clients() {
         assert!(get(node, user).body == whole, "{node} {user}");
     }
     assert!(scene.sent() < before + OVERHEAD_BYTES_MAX, "{}", scene.sent() - before);
-    let head_for = |node, user, more: &[(&str, &str)]| scene.send(node, target, (user, more)).head;
+    let head_for = |node, user, more: &[(&str, &str)]| scene.send(node, target, user, more).head;
     let tagged = [("if-none-match", "\"large\"")];
     let requests: [&[(&str, &str)]; 6] = [
         &[],
@@ -216,7 +216,7 @@ fn content_is_shared_among_authorised_clients() {
         assert_eq!(get(node, user).body, b"who?", "the origin's own answer");
     }
     for node in [0, 1] {
-        let part = scene.send(node, target, ("ann", &[("range", "bytes=5-9")]));
+        let part = scene.send(node, target, "ann", &[("range", "bytes=5-9")]);
         assert_eq!((part.head.status, &part.body[..]), (206, &whole[5..10]));
         assert_eq!(head_for(node, "ann", &tagged).status, 304);
         let head = head_for(node, "ann", &[("method", "HEAD")]);
@@ -247,7 +247,7 @@ fn no_client_gets_another_clients_page() {
             let scene = &scene;
             scope.spawn(move || {
                 for turn in 0..30 {
-                    let page = scene.send(node, "/files/app/me", (user, &[])).body;
+                    let page = scene.send(node, "/files/app/me", user, &[]).body;
                     assert_eq!(page, user.as_bytes(), "{turn} at node {node}");
                 }
             });
@@ -261,7 +261,7 @@ fn a_signature_authorises_only_its_own_request() {
     let whole = content();
     let get = |node, query: &str| {
         let target = format!("/s3/signed/o?versionId=1&{query}&X-Amz-Date=5");
-        scene.send(node, &target, ("", &[]))
+        scene.send(node, &target, "", &[])
     };
     assert!(get(0, "X-Amz-Signature=ann-secret-1").body == whole);
     let before = scene.sent();
@@ -304,11 +304,11 @@ fn a_blob_is_stored_once_and_authorised_per_repository() {
     let blob = |name: &str| format!("/v2/{name}/blobs/sha256:{}", hex(&whole));
     let manifest = |name: &str| format!("/v2/{name}/manifests/latest");
     assert_eq!(scene.status(0, &manifest("app"), "ann"), 200);
-    assert!(scene.send(0, &blob("app"), ("ann", &[])).body == whole);
+    assert!(scene.send(0, &blob("app"), "ann", &[]).body == whole);
     let before = scene.sent();
     for (node, name, user) in [(1, "app", "ann"), (0, "other", "bob"), (1, "other", "bob")] {
         assert_eq!(scene.status(node, &manifest(name), user), 200);
-        assert!(scene.send(node, &blob(name), (user, &[])).body == whole, "{node} {name} {user}");
+        assert!(scene.send(node, &blob(name), user, &[]).body == whole, "{node} {name} {user}");
     }
     assert!(scene.sent() < before + OVERHEAD_BYTES_MAX, "{}", scene.sent() - before);
     for node in [0, 1] {
@@ -334,7 +334,7 @@ fn a_blob_is_stored_once_and_authorised_per_repository() {
 }
 
 /// Requests everything from `first` on, as containerd does, and disconnects after `count` bytes.
-fn read_part(url: &str, target: &str, (first, count): (usize, usize)) -> Vec<u8> {
+fn read_part(url: &str, target: &str, first: usize, count: usize) -> Vec<u8> {
     let mut taken = Vec::with_capacity(count);
     let range = format!("bytes={first}-");
     let headers = [("authorization", "Bearer ann-secret"), ("range", &range)];
@@ -359,13 +359,13 @@ fn ranges_of_a_layer_cost_its_bytes_once() {
             let (blob, whole) = (&blob, &whole);
             scope.spawn(move || {
                 let count = share.min(LENGTH - first);
-                assert!(read_part(edge, blob, (first, count)) == whole[first..first + count]);
+                assert!(read_part(edge, blob, first, count) == whole[first..first + count]);
             });
         }
     });
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
     assert!(
-        read_part(scene.cluster.edge_url(1), &blob, (LENGTH - MIB, MIB)) == whole[LENGTH - MIB..]
+        read_part(scene.cluster.edge_url(1), &blob, LENGTH - MIB, MIB) == whole[LENGTH - MIB..]
     );
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
 }
@@ -377,8 +377,8 @@ fn a_resumed_download_is_not_fetched_again() {
     let blob = format!("/v2/app/blobs/sha256:{}", hex(&whole));
     scene.users.pause_ms.store(200, Ordering::Relaxed);
     let edge = scene.cluster.edge_url(0);
-    assert!(read_part(edge, &blob, (0, 5 * MIB)) == whole[..5 * MIB]);
+    assert!(read_part(edge, &blob, 0, 5 * MIB) == whole[..5 * MIB]);
     thread::sleep(Duration::from_secs(4));
-    assert!(read_part(edge, &blob, (5 * MIB, LENGTH - 5 * MIB)) == whole[5 * MIB..]);
+    assert!(read_part(edge, &blob, 5 * MIB, LENGTH - 5 * MIB) == whole[5 * MIB..]);
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
 }

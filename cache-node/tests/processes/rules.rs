@@ -217,7 +217,7 @@ fn a_prefetch_costs_the_origin_one_request_per_object() {
     assert_eq!((&report["done"], &report["total"]), (&json!(9), &json!(9)), "{report}");
     assert_eq!(origin.requests(), targets.len() as u64, "{report}");
     for target in targets {
-        until_published(&cluster, target, (3, 3));
+        until_published(&cluster, target, 3, 3);
         for node in 0..3 {
             let reply = cluster.edge(node).get(target).unwrap();
             let status = reply.head.header("cache-status").to_owned();
@@ -369,7 +369,7 @@ fn control_calls_use_the_same_cache_key_as_clients() {
 
     let has = |headers: &[(&str, &str)]| {
         let body = json!({ "url": url("http", "/o"), "headers": headers });
-        let swarm = cluster.call("node-0", ("POST", "/v1/swarm"), &body);
+        let swarm = cluster.call("node-0", "POST", "/v1/swarm", &body);
         let members = swarm["members"].as_array().unwrap().clone();
         let has = |member: &&Value| member["has"].as_array().is_some_and(|has| !has.is_empty());
         members.iter().any(|member| has(&member))
@@ -385,7 +385,7 @@ fn control_calls_use_the_same_cache_key_as_clients() {
 
     let is_stored_for_scheme = |scheme: &str| {
         let body = json!({ "url": url(scheme, "/p") });
-        !cluster.call("node-0", ("POST", "/v1/explain"), &body)["here"].is_null()
+        !cluster.call("node-0", "POST", "/v1/explain", &body)["here"].is_null()
     };
     let done = cluster.control("node-0", &["prefetch", &url("https", "/p")]);
     assert_eq!(done.code, Some(0), "{}{}", done.output, done.errors);

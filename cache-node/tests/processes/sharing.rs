@@ -41,7 +41,8 @@ fn text(reply: &Reply) -> &str {
 /// Runs `count` clients concurrently, spread over the nodes, and returns their replies.
 fn run_concurrently(
     site: &Site,
-    (nodes, count): (usize, usize),
+    nodes: usize,
+    count: usize,
     send: impl Fn(usize, &mut Client) -> Reply + Sync,
 ) -> Vec<Reply> {
     std::thread::scope(|scope| {
@@ -103,7 +104,7 @@ fn forty_users_at_once_get_their_own_pages() {
             // The first round finds an empty cache, and the second finds the responses that the
             // first stored.
             for round in 0..2 {
-                let replies = run_concurrently(&site, (2, 40), |user, client| {
+                let replies = run_concurrently(&site, 2, 40, |user, client| {
                     let headers = [(name, format!("user={user}"))];
                     let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
                     client.request("GET", &target, &headers).unwrap()
@@ -178,8 +179,7 @@ fn requests_for_unshareable_responses_do_not_queue() {
         ("/private", 200),
         ("/no-store", 200),
     ] {
-        let replies =
-            run_concurrently(&site, (2, CLIENTS), |_, client| client.get(target).unwrap());
+        let replies = run_concurrently(&site, 2, CLIENTS, |_, client| client.get(target).unwrap());
         let statuses: Vec<_> = replies.iter().map(|reply| reply.head.status).collect();
         assert_eq!(statuses, [status; CLIENTS], "{target}");
         assert_eq!(origin.requests_for(target).len(), CLIENTS, "{target}");
@@ -275,7 +275,7 @@ fn in_an_outage_all_nodes_serve_stale_if_error() {
         let third = site.edge(2).get(target).unwrap();
         assert!(third.head.status >= 502 || text(&third) == "old", "{target}");
         for round in 0..4 {
-            for reply in run_concurrently(&site, (2, 6), |_, client| client.get(target).unwrap()) {
+            for reply in run_concurrently(&site, 2, 6, |_, client| client.get(target).unwrap()) {
                 assert_eq!((reply.head.status, text(&reply)), (200, "old"), "{target}, {round}");
             }
         }

@@ -26,7 +26,7 @@ fn start_server() -> ScriptedOrigin {
             _ => (404, "", String::new()),
         };
         let lines = format!("cache-control: max-age=600\r\n{line}");
-        answer((request, out), status, &lines, body.as_bytes())
+        answer(request, out, status, &lines, body.as_bytes())
     })
 }
 

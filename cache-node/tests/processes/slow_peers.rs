@@ -111,7 +111,7 @@ fn start_with_holder(
     until("the index has all objects", SETTLE_DEADLINE, || {
         let is_known = |target: &&str| {
             let url = serde_json::json!({ "url": format!("{}{target}", cluster.edge_url(1)) });
-            let explained = cluster.call("node-0", ("POST", "/v1/explain"), &url);
+            let explained = cluster.call("node-0", "POST", "/v1/explain", &url);
             !explained["here"].is_null() && cluster.metric("super-0", "shoal_index_leases") == 0.0
         };
         targets.iter().all(is_known).then_some(())

@@ -47,8 +47,12 @@ fn is_hit(cluster: &Cluster, target: &str) -> bool {
 fn until_all_have(cluster: &Cluster, url: &str) {
     until("all nodes have the object", DEADLINE, || {
         let is_stored = |node: usize| {
-            let call = ("POST", "/v1/explain");
-            let explained = cluster.call(&format!("node-{node}"), call, &json!({ "url": url }));
+            let explained = cluster.call(
+                &format!("node-{node}"),
+                "POST",
+                "/v1/explain",
+                &json!({ "url": url }),
+            );
             explained["here"]["fresh"] == true
         };
         (0..NODES).all(is_stored).then_some(())

@@ -41,7 +41,7 @@ fn a_page_with_500_tags_is_purged_only_by_its_own_tags() {
     let cluster = setup.flags(&["--site", TAGS, "--site", PURGE]).start();
     for target in ["/a", "/dir/b"] {
         assert_eq!(read_version(&cluster, 0, target), "0");
-        until_published(&cluster, target, (2, 3));
+        until_published(&cluster, target, 2, 3);
     }
     purge_tag(&cluster, "/a:499");
     // One node has no copy, and must still find the other page in the index.

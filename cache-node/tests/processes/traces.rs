@@ -139,7 +139,7 @@ fn parse_spans(batch: &Value) -> Vec<CollectedSpan> {
 fn find_node_without_copy(cluster: &Cluster) -> usize {
     let url = format!("{}/big;sid=hunter2?secret=1", cluster.edge_url(0));
     until("a copy is taken", DEADLINE, || {
-        let swarm = cluster.call("node-0", ("POST", "/v1/swarm"), &json!({ "url": url }));
+        let swarm = cluster.call("node-0", "POST", "/v1/swarm", &json!({ "url": url }));
         let has = |node: usize| {
             let name = format!("node-{node}");
             let mut members = swarm["members"].as_array().unwrap().iter();
@@ -161,7 +161,9 @@ fn find_node_without_copy(cluster: &Cluster) -> usize {
 fn find_child(
     spans: &[CollectedSpan],
     parent: &str,
-    (member, name, kind): (&str, &str, u64),
+    member: &str,
+    name: &str,
+    kind: u64,
 ) -> Option<CollectedSpan> {
     let fits = |span: &&CollectedSpan| {
         let is_member = member.is_empty() || span.instance == member;
@@ -179,9 +181,9 @@ fn get(cluster: &Cluster, node: usize, headers: &[(&str, &str)]) -> String {
 /// Finds a request's edge span, and the client and server spans of its call to the index, each a
 /// child of the previous one.
 fn find_span_chain(spans: &[CollectedSpan], node: &str) -> Option<[CollectedSpan; 3]> {
-    let edge = find_child(spans, CALLER, (node, "GET", 2))?;
-    let client_span = find_child(spans, &edge.id, (node, "shoal.v1.Index/Acquire", 3))?;
-    let server_span = find_child(spans, &client_span.id, ("super-0", "shoal.v1.Index/Acquire", 2))?;
+    let edge = find_child(spans, CALLER, node, "GET", 2)?;
+    let client_span = find_child(spans, &edge.id, node, "shoal.v1.Index/Acquire", 3)?;
+    let server_span = find_child(spans, &client_span.id, "super-0", "shoal.v1.Index/Acquire", 2)?;
     Some([edge, client_span, server_span])
 }
 
@@ -228,7 +230,7 @@ fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
     let (edge, fetched) = until("the fill's spans", DEADLINE, || {
         let spans = collector.spans();
         let [edge, ..] = find_span_chain(&spans, "node-0")?;
-        Some((edge.clone(), find_child(&spans, &edge.id, ("node-0", "GET", 3))?))
+        Some((edge.clone(), find_child(&spans, &edge.id, "node-0", "GET", 3)?))
     });
     assert_eq!((&edge.trace, &fetched.trace), (&TRACE.to_owned(), &TRACE.to_owned()));
     assert_eq!(edge.attributes["shoal.request_id"], "of-the-client");
@@ -250,8 +252,8 @@ fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
         let spans = collector.spans();
         let [edge, ..] = find_span_chain(&spans, name)?;
         for call in ["shoal.v1.Peer/GetManifest", "shoal.v1.Peer/GetChunks"] {
-            let client_span = find_child(&spans, &edge.id, (name, call, 3))?;
-            let server_span = find_child(&spans, &client_span.id, ("", call, 2))?;
+            let client_span = find_child(&spans, &edge.id, name, call, 3)?;
+            let server_span = find_child(&spans, &client_span.id, "", call, 2)?;
             assert_eq!(server_span.attributes["shoal.request_id"], "of-the-client");
         }
         Some(spans)

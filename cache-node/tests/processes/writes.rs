@@ -143,7 +143,7 @@ fn a_node_may_not_stop_with_an_invalidation_that_the_tier_lacks() {
     assert_eq!(cluster.control("node-0", &["drain"]).code, Some(0));
     let paused = cluster.pause("super-0");
     send(cluster.edge(0), "PUT", "/page");
-    let get = |path| cluster.call("node-0", ("GET", path), &json!({}));
+    let get = |path| cluster.call("node-0", "GET", path, &json!({}));
     until("the node objects", DEADLINE, || {
         let is_named = get("/v1/may-stop")["gates"][1]["name"] == "invalidations";
         (is_named && get("/v1/drain")["state"] == "draining").then_some(())

@@ -25,7 +25,7 @@ impl UpstreamBuilder<'_> {
             self.scenario.carrier = self.rng.pick(&[Carrier::Bearer, Carrier::Cookie]);
         }
         let (length, team) = (self.pick_length(), self.add_private_group());
-        self.add_repository((MockHost::Origin, "team{run}/app", team), length, 0);
+        self.add_repository(MockHost::Origin, "team{run}/app", team, length, 0);
         // A second repository, or the same name in another registry. It usually lacks the first
         // repository's content.
         let readers = self.rng.pick(&[&User::ALL[..], &[Bob, User::Mallory, Site]]);
@@ -36,7 +36,7 @@ impl UpstreamBuilder<'_> {
             (MockHost::Second, "team{run}/app"),
             (MockHost::Second, "team{run}/app"),
         ]);
-        self.add_repository((host, name, group), length, 65);
+        self.add_repository(host, name, group, length, 65);
         if self.scenario.sets("credentials.secret") {
             let target = self.rng.pick(&[
                 "/v2/_catalog?n={run}",
@@ -48,7 +48,9 @@ impl UpstreamBuilder<'_> {
 
     fn add_repository(
         &mut self,
-        (host, name, group): (MockHost, &str, usize),
+        host: MockHost,
+        name: &str,
+        group: usize,
         length: usize,
         absent_percent: usize,
     ) {

@@ -130,8 +130,8 @@ impl RedirectWalk<'_> {
         let (world, site) = (&self.history.world, SiteRules(&self.history.site));
         let mut unconditional = request.clone();
         unconditional.headers.remove(&CONDITIONS);
-        let whole = world.answer(self.state, (host, &unconditional), 0);
-        let exact = world.finish(&world.answer(self.state, (host, request), 0), request);
+        let whole = world.answer(self.state, host, &unconditional, 0);
+        let exact = world.finish(&world.answer(self.state, host, request, 0), request);
         let ending = UpstreamOutcome {
             redirects: redirects.to_vec(),
             whole,

@@ -55,7 +55,7 @@ impl HistoryBuilder {
         let (at, RunHistory { world, events, .. }) =
             (self.now + Duration::from_millis(7), &mut self.history);
         let request = compose_request(world, &Visit::plain(user, 0, 0), 0);
-        let answer = world.answer(events.state(), (host, &request), 0);
+        let answer = world.answer(events.state(), host, &request, 0);
         let (status, transferred) = (answer.response.status, answer.edition);
         events.hosts.push(HostExchange {
             host,

@@ -64,7 +64,7 @@ impl Browser {
     fn send_command(&mut self, method: &str, target: &str, body: &Value) -> Value {
         let headers = [("content-type", "application/json")];
         let text = if method == "POST" { body.to_string() } else { String::new() };
-        let reply = self.client.send((method, target), &headers, &text).unwrap();
+        let reply = self.client.send(method, target, &headers, &text).unwrap();
         let mut answer: Value = serde_json::from_slice(&reply.body).unwrap();
         assert_eq!(reply.head.status, 200, "{target}: {answer}");
         answer["value"].take()
@@ -173,7 +173,7 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // The browser is the driver's child, and exits when its session is deleted.
         let target = self.session.clone();
-        let _ = self.client.send(("DELETE", &target), &[], "");
+        let _ = self.client.send("DELETE", &target, &[], "");
         self.driver.terminate();
     }
 }

@@ -121,7 +121,7 @@ impl Cluster {
         let nodes = self.description["nodes"].as_array().unwrap().len();
         // Setting the site again changes nothing, and reports how many nodes have applied it.
         until(&format!("all nodes serve {name}"), READY_DEADLINE, || {
-            let answer = self.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &site);
+            let answer = self.call("node-0", "PUT", &format!("/v1/sites/{name}"), &site);
             (answer["applied_on"] == nodes).then_some(())
         });
         Site { edges: (0..nodes).map(|i| self.edge_url(i).to_owned()).collect(), host }
@@ -199,12 +199,12 @@ impl Cluster {
     }
 
     /// Sends a control call with the cluster's token to that member, and returns the response.
-    pub(crate) fn call(&self, name: &str, (method, path): (&str, &str), body: &Value) -> Value {
+    pub(crate) fn call(&self, name: &str, method: &str, path: &str, body: &Value) -> Value {
         let token = fs::read_to_string(self.description["token_file"].as_str().unwrap()).unwrap();
         let bearer = format!("Bearer {}", token.trim());
         let headers = [("authorization", bearer.as_str()), ("content-type", "application/json")];
         let mut admin = Client::new(self.admin_url(name));
-        let reply = admin.send((method, path), &headers, &body.to_string()).unwrap();
+        let reply = admin.send(method, path, &headers, &body.to_string()).unwrap();
         let text = String::from_utf8(reply.body).unwrap();
         assert!(reply.head.status < 300, "{method} {path}: {} {text}", reply.head.status);
         serde_json::from_str(&text).unwrap()

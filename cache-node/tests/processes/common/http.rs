@@ -65,18 +65,19 @@ impl Client {
         target: &str,
         headers: &[(&str, &str)],
     ) -> io::Result<Reply> {
-        self.send((method, target), headers, "")
+        self.send(method, target, headers, "")
     }
 
     /// Like [`Self::request`], but with a body.
     pub(crate) fn send(
         &mut self,
-        (method, target): (&str, &str),
+        method: &str,
+        target: &str,
         headers: &[(&str, &str)],
         text: &str,
     ) -> io::Result<Reply> {
         let mut body = Vec::new();
-        let head = self.exchange((method, target), headers, text, &mut |piece| {
+        let head = self.exchange(method, target, headers, text, &mut |piece| {
             body.extend_from_slice(piece);
             Ok(())
         })?;
@@ -91,12 +92,13 @@ impl Client {
         headers: &[(&str, &str)],
         sink: &mut Sink<'_>,
     ) -> io::Result<ReplyHead> {
-        self.exchange((method, target), headers, "", sink)
+        self.exchange(method, target, headers, "", sink)
     }
 
     fn exchange(
         &mut self,
-        (method, target): (&str, &str),
+        method: &str,
+        target: &str,
         headers: &[(&str, &str)],
         sent: &str,
         sink: &mut Sink<'_>,

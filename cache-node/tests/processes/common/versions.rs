@@ -86,7 +86,7 @@ fn serve(stream: TcpStream, counts: &VersionCounters) -> std::io::Result<()> {
                 if_none_match = tag.trim().to_owned();
             }
         }
-        answer(&mut out, counts, (&target, &if_none_match), first.starts_with("HEAD "))?;
+        answer(&mut out, counts, &target, &if_none_match, first.starts_with("HEAD "))?;
     }
     Ok(())
 }
@@ -94,7 +94,8 @@ fn serve(stream: TcpStream, counts: &VersionCounters) -> std::io::Result<()> {
 fn answer(
     out: &mut TcpStream,
     counts: &VersionCounters,
-    (target, client_etag): (&str, &str),
+    target: &str,
+    client_etag: &str,
     is_head: bool,
 ) -> std::io::Result<()> {
     let version = counts.version.load(Ordering::SeqCst);

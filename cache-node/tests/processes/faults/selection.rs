@@ -42,7 +42,7 @@ fn read_voters(cluster: &Cluster, queried: &str) -> Option<ReportedVoters> {
 }
 
 /// Waits until `count` of `all` nodes are voters and the others are standbys.
-fn await_voters(cluster: &Cluster, member: &str, (count, all): (usize, usize)) -> ReportedVoters {
+fn await_voters(cluster: &Cluster, member: &str, count: usize, all: usize) -> ReportedVoters {
     until(&format!("{count} voters of {all}"), SETTLE_DEADLINE, || {
         let seen = read_voters(cluster, member)?;
         (seen.voters.len() == count && seen.standbys.len() == all - count).then_some(seen)
@@ -67,7 +67,7 @@ fn three_of_five_nodes_vote_and_a_lost_voter_is_replaced() {
     let origin = Origin::start(&[]);
     let flags = ["--auto", "5", "--replace-after", REPLACE_AFTER];
     let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&flags).start();
-    let first = await_voters(&cluster, "node-0", (3, 5));
+    let first = await_voters(&cluster, "node-0", 3, 5);
     let (victim, leader) = pick_victim(&first);
     let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
@@ -86,7 +86,7 @@ fn three_of_five_nodes_vote_and_a_lost_voter_is_replaced() {
     assert!(new.len() == 1 && first.standbys.contains(new[0]), "{new:?}");
     load.assert_running();
     let mut revived = vec![cluster.revive(&victim)];
-    let back = await_voters(&cluster, &leader, (3, 5));
+    let back = await_voters(&cluster, &leader, 3, 5);
     assert_eq!(back.voters, then.voters, "the returning node becomes a standby");
     load.assert_passes();
 
@@ -102,7 +102,7 @@ fn three_of_five_nodes_vote_and_a_lost_voter_is_replaced() {
         }
         revived.push(cluster.revive(&name));
     }
-    let after = await_voters(&cluster, "node-0", (3, 5));
+    let after = await_voters(&cluster, "node-0", 3, 5);
     assert_eq!(after.voters, then.voters, "quick restarts do not change the voters");
     assert_eq!(cluster.edge(0).get("/o/1000/after").unwrap().head.status, 200);
 }
@@ -115,7 +115,7 @@ fn a_paused_voter_becomes_a_standby_and_is_selected_again() {
     // The shortest period that is allowed. No member restarts here.
     let flags = ["--auto", "4", "--replace-after", "10s"];
     let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&flags).start();
-    let first = await_voters(&cluster, "node-0", (3, 4));
+    let first = await_voters(&cluster, "node-0", 3, 4);
     let (paused_voter, leader) = pick_victim(&first);
     let paused = cluster.pause(&paused_voter);
     until("another node replaces the voter", REPLACED_DEADLINE, || {
@@ -123,7 +123,7 @@ fn a_paused_voter_becomes_a_standby_and_is_selected_again() {
         (seen.voters.len() == 3 && !seen.voters.contains(&paused_voter)).then_some(())
     });
     drop(paused);
-    let then = await_voters(&cluster, &leader, (3, 4));
+    let then = await_voters(&cluster, &leader, 3, 4);
     assert!(then.standbys.contains(&paused_voter));
 
     let (victim, asked) = pick_victim(&then);
@@ -143,7 +143,7 @@ fn a_node_with_an_unfinished_promotion_rejoins_after_a_stop_of_the_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&["--auto", "2"]).start();
-    assert_eq!(await_voters(&cluster, "node-0", (1, 2)).leader, "node-0");
+    assert_eq!(await_voters(&cluster, "node-0", 1, 2).leader, "node-0");
     cluster.stop_member("node-1");
     cluster.stop_member("node-0");
     let mark = cluster.member_data("node-1").join("selected");
@@ -155,5 +155,5 @@ fn a_node_with_an_unfinished_promotion_rejoins_after_a_stop_of_the_cluster() {
     });
     let _leader = cluster.revive("node-0");
     until("node-1 retires its super-node", SETTLE_DEADLINE, || (!mark.exists()).then_some(()));
-    await_voters(&cluster, "node-1", (1, 2));
+    await_voters(&cluster, "node-1", 1, 2);
 }

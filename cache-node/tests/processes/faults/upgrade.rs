@@ -33,7 +33,7 @@ fn control(cluster: &Cluster, node: usize, arguments: &[&str]) {
 
 /// The version of the page that a node serves; `None` unless the host's site points to the
 /// [`VersionedOrigin`].
-fn fetch_version(cluster: &Cluster, node: usize, (host, path): (&str, &str)) -> Option<u64> {
+fn fetch_version(cluster: &Cluster, node: usize, host: &str, path: &str) -> Option<u64> {
     let mut client = Client::for_host(cluster.edge_url(node), host);
     let token = [("authorization", "Bearer reader")];
     let headers = if host == PRIVATE_HOST { &token[..] } else { &[] };
@@ -44,12 +44,12 @@ fn fetch_version(cluster: &Cluster, node: usize, (host, path): (&str, &str)) -> 
 fn await_site(cluster: &Cluster, host: &str, exists: bool) {
     for node in 0..NODES {
         until(&format!("node-{node} serves {host}: {exists}"), DEADLINE, || {
-            (fetch_version(cluster, node, (host, PAGE)).is_some() == exists).then_some(())
+            (fetch_version(cluster, node, host, PAGE).is_some() == exists).then_some(())
         });
     }
 }
 
-fn add_site(cluster: &Cluster, node: usize, (name, host): (&str, &str), pages: &VersionedOrigin) {
+fn add_site(cluster: &Cluster, node: usize, name: &str, host: &str, pages: &VersionedOrigin) {
     let (hosts, origin) = (format!("hosts=[{host:?}]"), format!("origin={}", pages.url()));
     control(cluster, node, &["site", "set", name, &hosts, &origin]);
     await_site(cluster, host, true);
@@ -72,21 +72,22 @@ fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
             ((PRIVATE_HOST, &private[0]), &[&private_url]),
             ((PRIVATE_HOST, &private[1]), &["--prefix", "http://private.test/prefix/"]),
         ];
-        for (page, purge) in purges {
+        for ((host, path), purge) in purges {
             let served =
-                || Vec::from_iter((0..NODES).map(|node| fetch_version(cluster, node, page)));
+                || Vec::from_iter((0..NODES).map(|node| fetch_version(cluster, node, host, path)));
             // Wait until all nodes have cached the page. Otherwise the new version would be served
             // without any purge.
-            let version = until(&format!("{stage}: all nodes cache {page:?}"), DEADLINE, || {
-                let (before, version) = (served(), pages.change());
-                (served() == before).then_some(version)
-            });
+            let version =
+                until(&format!("{stage}: all nodes cache {host}{path}"), DEADLINE, || {
+                    let (before, version) = (served(), pages.change());
+                    (served() == before).then_some(version)
+                });
             control(cluster, node, &[&["purge", "--yes"], purge].concat());
             assert_eq!(served(), [Some(version); NODES], "{stage}: node-{node} purged {purge:?}");
         }
         let name = format!("{stage}-{node}");
         let host = format!("{name}.test");
-        add_site(cluster, node, (&name, &host), pages);
+        add_site(cluster, node, &name, &host, pages);
         control(cluster, (node + 1) % NODES, &["site", "delete", &name]);
         await_site(cluster, &host, false);
     }
@@ -119,8 +120,8 @@ fn upgrade(order: [&str; 6]) {
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
     let cluster = setup.program(&find_release()).start();
     assert_eq!(list_upgraded(&cluster), BTreeSet::new(), "the release has this tree's version");
-    add_site(&cluster, 0, ("purged", HOST), &pages);
-    add_site(&cluster, 0, ("private", PRIVATE_HOST), &pages);
+    add_site(&cluster, 0, "purged", HOST, &pages);
+    add_site(&cluster, 0, "private", PRIVATE_HOST, &pages);
     control(&cluster, 0, &["site", "set", "private", "access=\"origin\""]);
     let edges: Vec<_> = (0..NODES).map(|node| cluster.edge_url(node)).collect();
     let mut load = RunningLoad::start(FaultLoadPlan {
@@ -183,7 +184,7 @@ fn the_history_begins_anew_after_a_super_node_was_rolled_back() {
     let release = cluster.launch_program("super-2", &find_release());
     cluster.until_ready("super-2");
     await_purge(&cluster, &pages);
-    let report = cluster.call("node-0", ("POST", "/v1/verify"), &serde_json::Value::Null);
+    let report = cluster.call("node-0", "POST", "/v1/verify", &serde_json::Value::Null);
     let digests =
         report["super_nodes"].as_array().unwrap().iter().map(|it| it["running_digest"].as_str());
     assert_eq!(BTreeSet::from_iter(digests).len(), 1, "{report}");
@@ -269,7 +270,7 @@ fn members_of_release_0_1_keep_no_pins() {
     assert_eq!(cluster.edge(0).get("/o/700000/pinned").unwrap().body.len(), 700_000);
     leaving.terminate();
     until("the copy that the release caches does not count", DEADLINE, || {
-        let pin = cluster.call("super-0", ("GET", "/v1/pins/a"), &serde_json::Value::Null);
+        let pin = cluster.call("super-0", "GET", "/v1/pins/a", &serde_json::Value::Null);
         (pin["state"] == "degraded" && pin["copies_present"] == 1).then_some(())
     });
 

@@ -394,7 +394,7 @@ fn signed_requests_reach_an_object_store_as_they_were_signed() {
     let body = body();
     let mut client = Client::for_host(bench.cluster.edge_url(0), "s3.test");
     let mut get = |target: &str, headers: &[(&str, &str)]| {
-        let signed = signature::sign(("GET", target), "s3.test", headers);
+        let signed = signature::sign("GET", target, "s3.test", headers);
         let signed: Vec<_> = signed.iter().map(|(name, value)| (&**name, &**value)).collect();
         client.request("GET", target, &signed).unwrap()
     };
@@ -447,7 +447,7 @@ fn signing_clients_share_ranges_if_the_site_has_credentials() {
     let (body, target) = (body(), "/b/shared%20one");
     let mut client = Client::for_host(bench.cluster.edge_url(0), "both.test");
     let mut get = |range: &str| {
-        let signed = signature::sign(("GET", target), "both.test", &[("range", range)]);
+        let signed = signature::sign("GET", target, "both.test", &[("range", range)]);
         let signed: Vec<_> = signed.iter().map(|(name, value)| (&**name, &**value)).collect();
         client.request("GET", target, &signed).unwrap()
     };

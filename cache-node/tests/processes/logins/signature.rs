@@ -94,7 +94,8 @@ pub(super) fn compute_signature(
 
 /// The headers of a client's request, with a signature that covers them all, as boto3 signs.
 pub(super) fn sign(
-    (method, target): (&str, &str),
+    method: &str,
+    target: &str,
     host: &str,
     headers: &[(&str, &str)],
 ) -> Vec<(String, String)> {

@@ -28,7 +28,7 @@ fn each_signed_range_is_fetched_once_when_the_site_has_a_key() {
     let read = |node: usize, first: usize, end: usize| {
         let range = format!("bytes={first}-{}", end - 1);
         let headers = [("range", range.as_str()), ("if-match", "\"1\"")];
-        let signed = signature::sign(("GET", "/b/a.bin"), "keyed.test", &headers);
+        let signed = signature::sign("GET", "/b/a.bin", "keyed.test", &headers);
         let signed: Vec<_> = signed.iter().map(|(name, value)| (&**name, &**value)).collect();
         let mut client = Client::for_host(bench.cluster.edge_url(node), "keyed.test");
         let reply = client.request("GET", "/b/a.bin", &signed).unwrap();

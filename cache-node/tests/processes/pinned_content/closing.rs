@@ -42,7 +42,7 @@ fn store(upstream: &PinnedUpstream, target: &str, headers: &[(&str, &str)]) {
 
 fn wait_until_closed(upstream: &PinnedUpstream, target: &str, headers: &[(&str, &str)]) {
     upstream.set(503);
-    upstream.wait_for(0, ("GET", target, headers), 503);
+    upstream.wait_for(0, "GET", target, headers, 503);
 }
 
 #[test]
@@ -122,8 +122,8 @@ fn a_pin_of_a_shared_site_closes_also_if_the_refusal_is_slow() {
         let name = json!({ "name": format!("http://{}.test{target}", web.site.name()) });
         let pin = web.pin(&cluster, name.clone());
         let is_closed =
-            || cluster.call("node-0", ("GET", &pin), &Value::Null)["is_closed_to_guests"] == true;
-        web.wait_for(0, ("GET", target, &[("user-agent", "robot")]), 403);
+            || cluster.call("node-0", "GET", &pin, &Value::Null)["is_closed_to_guests"] == true;
+        web.wait_for(0, "GET", target, &[("user-agent", "robot")], 403);
         thread::sleep(EXPIRY);
         assert!(!is_closed(), "only a robot was refused");
         web.set(IS_PRIVATE);

@@ -94,7 +94,7 @@ fn a_refused_guest_closes_every_record_and_pin(cluster: &Cluster) {
         files.set(503);
         for (target, ..) in refused {
             for (node, method) in [(0, "GET"), (1, "GET"), (0, "HEAD"), (1, "HEAD")] {
-                files.wait_for(node, (method, target, &[]), 503);
+                files.wait_for(node, method, target, &[], 503);
             }
         }
         assert_eq!(status_of(&files, 1, "GET", "/untouched"), 200);
@@ -153,15 +153,15 @@ fn a_hidden_repository_closes_with_what_was_added_to_it(cluster: &Cluster) {
     };
     show("closed");
     registry.set(IS_PRIVATE);
-    registry.expect(0, (&blob("closed", b"secret"), PASSWORD), b"secret");
+    registry.expect(0, &blob("closed", b"secret"), PASSWORD, b"secret");
     thread::sleep(DEADLINE / 30);
     registry.set(503);
     assert_eq!(status_of(&registry, 1, "GET", &blob("closed", b"secret")), 503);
     show("hidden");
     registry.set(LACKS_IMAGES);
-    registry.wait_for(1, ("GET", "/v2/hidden/manifests/1", &[]), 404);
+    registry.wait_for(1, "GET", "/v2/hidden/manifests/1", &[], 404);
     registry.set(503);
-    registry.wait_for(1, ("GET", &blob("hidden", LAYER), &[]), 503);
+    registry.wait_for(1, "GET", &blob("hidden", LAYER), &[], 503);
 }
 
 fn a_tag_and_its_digest_name_one_manifest(cluster: &Cluster) {
@@ -205,10 +205,10 @@ fn every_name_of_a_registry_opens_and_closes_together(cluster: &Cluster) {
         (status_of(&registry, 1, "GET", TAG) == 200).then_some(())
     });
     registry.set(IS_PRIVATE);
-    registry.wait_for(1, ("HEAD", TAG, &[]), 401);
+    registry.wait_for(1, "HEAD", TAG, &[], 401);
     registry.set(503);
     for target in [TAG, &named] {
-        registry.wait_for(1, ("GET", target, &[]), 503);
+        registry.wait_for(1, "GET", target, &[], 503);
     }
 }
 
@@ -234,7 +234,7 @@ fn a_client_is_asked_for_its_password(cluster: &Cluster) {
         if asked == 401 {
             assert!(challenge.header("www-authenticate").starts_with("Basic "));
             assert_eq!(status_of(&registry, 0, "GET", "/v2/"), 401);
-            registry.expect(0, (TAG, PASSWORD), LAYER);
+            registry.expect(0, TAG, PASSWORD, LAYER);
         }
     }
 }
@@ -283,13 +283,13 @@ fn a_withdrawn_copy_leaves_every_node_but_not_its_pin(cluster: &Cluster) {
     ["/page", "/kept"].into_iter().for_each(|target| publish(&web, target));
     thread::sleep(DEADLINE / 30);
     web.set(403);
-    web.wait_for(0, ("GET", "/page", &[]), 403);
+    web.wait_for(0, "GET", "/page", &[], 403);
     web.set(404);
-    web.expect(0, ("/kept", &[]), b"page");
+    web.expect(0, "/kept", &[], b"page");
     web.set(503);
-    web.wait_for(1, ("GET", "/page", &[]), 503);
-    (0..2).for_each(|node| web.expect(node, ("/kept", &[]), b"page"));
-    assert_eq!(cluster.call("node-0", ("GET", &pin), &Value::Null)["state"], "ready");
+    web.wait_for(1, "GET", "/page", &[], 503);
+    (0..2).for_each(|node| web.expect(node, "/kept", &[], b"page"));
+    assert_eq!(cluster.call("node-0", "GET", &pin, &Value::Null)["state"], "ready");
 }
 
 fn a_form_does_not_purge_the_pin_to_which_it_redirects(cluster: &Cluster) {
@@ -301,17 +301,17 @@ fn a_form_does_not_purge_the_pin_to_which_it_redirects(cluster: &Cluster) {
     });
     web.pin(cluster, json!({ "name": format!("http://{}.test/home", web.site.name()) }));
     web.set(503);
-    web.expect(0, ("/home", &[("cache-control", "max-age=0")]), b"200");
+    web.expect(0, "/home", &[("cache-control", "max-age=0")], b"200");
     web.set(CHANGED);
     assert_eq!(status_of(&web, 0, "POST", "/contact"), 303);
-    web.expect(0, ("/home", &[]), b"1");
+    web.expect(0, "/home", &[], b"1");
     assert_eq!(status_of(&web, 0, "POST", "/contact"), 303);
     web.set(503);
-    (0..2).for_each(|node| web.expect(node, ("/home", &[]), b"200"));
+    (0..2).for_each(|node| web.expect(node, "/home", &[], b"200"));
     web.set(WORKS);
     assert_eq!(status_of(&web, 0, "POST", "/home"), 303);
     web.set(503);
-    web.wait_for(1, ("GET", "/home", &[]), 503);
+    web.wait_for(1, "GET", "/home", &[], 503);
 }
 
 fn a_slow_origin_does_not_hide_a_users_page_for_good(cluster: &Cluster) {
@@ -323,9 +323,9 @@ fn a_slow_origin_does_not_hide_a_users_page_for_good(cluster: &Cluster) {
         }
         (200, "Cache-Control: public, max-age=1".to_owned(), b"guest".to_vec())
     });
-    web.expect(0, ("/", &[]), b"guest");
+    web.expect(0, "/", &[], b"guest");
     thread::sleep(DEADLINE / 30);
-    web.expect(0, ("/", &[("cookie", "user=ann")]), b"ann");
+    web.expect(0, "/", &[("cookie", "user=ann")], b"ann");
 }
 
 fn an_audit_does_not_delay_an_installation(cluster: &Cluster) {

@@ -37,11 +37,11 @@ fn a_pinned_branch_has_no_file_of_another_commit() {
     hub.pin(&cluster, json!({ "name": "model:org/m", "exclude": ["*.bin"] }));
     hub.set(CHANGED);
     let excluded = "/org/m/resolve/main/c.bin";
-    hub.expect(0, (excluded, &[]), "f".repeat(40).as_bytes());
+    hub.expect(0, excluded, &[], "f".repeat(40).as_bytes());
     hub.set(503);
-    hub.expect(0, ("/org/m/resolve/main/a.json", &[]), COMMIT.as_bytes());
+    hub.expect(0, "/org/m/resolve/main/a.json", &[], COMMIT.as_bytes());
     // The newer file is fresh for 9 s.
-    hub.wait_for(0, ("GET", excluded, &[]), 502);
+    hub.wait_for(0, "GET", excluded, &[], 502);
     assert!(hub.send(1, "GET", excluded, &[]).head.status >= 500);
 }
 
@@ -54,9 +54,9 @@ fn a_purge_by_the_branch_covers_the_pinned_file() {
     hub.set(503);
     for (kind, purged, file) in [("url", "a.json", "a.json"), ("prefix", "", "b.json")] {
         let target = format!("/org/m/resolve/main/{file}");
-        hub.expect(1, (&target, &[]), COMMIT.as_bytes());
+        hub.expect(1, &target, &[], COMMIT.as_bytes());
         let url = format!("http://{}.test/org/m/resolve/main/{purged}", hub.site.name());
-        cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": [{ kind: url }] }));
+        cluster.call("node-0", "POST", "/v1/purge", &json!({ "purges": [{ kind: url }] }));
         assert_eq!([0, 1].map(|node| hub.send(node, "GET", &target, &[]).head.status), [503; 2]);
     }
 }
@@ -68,7 +68,7 @@ fn a_member_gets_its_own_listing_of_a_private_model_until_a_refusal_or_a_purge()
     let hub = start_hub(&cluster, &json!({ "unreachable": "allow" }));
     hub.pin(&cluster, json!({ "name": "model:team/m", "login": { "token": "root" } }));
     let targets = ["/api/models/team/m/revision/main", "/api/models/team/m"];
-    let own = targets.map(|target| hub.wait_for(0, ("GET", target, ANN), 200).body);
+    let own = targets.map(|target| hub.wait_for(0, "GET", target, ANN, 200).body);
     hub.set(503);
     for (target, own) in targets.into_iter().zip(own) {
         assert_eq!(hub.send(0, "GET", target, ANN).body, own);
@@ -77,12 +77,13 @@ fn a_member_gets_its_own_listing_of_a_private_model_until_a_refusal_or_a_purge()
         }
     }
     hub.set(IS_PRIVATE);
-    hub.wait_for(0, ("GET", targets[0], ANN), 401);
+    hub.wait_for(0, "GET", targets[0], ANN, 401);
     hub.set(503);
     assert_eq!(hub.send(0, "GET", targets[0], ANN).head.status, 503);
     cluster.call(
         "node-0",
-        ("POST", "/v1/purge"),
+        "POST",
+        "/v1/purge",
         &json!({ "purges": [{ "site": hub.site.name() }] }),
     );
     assert_eq!(hub.send(0, "GET", targets[1], ANN).head.status, 503);

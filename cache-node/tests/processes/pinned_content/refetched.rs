@@ -39,19 +39,18 @@ fn wait_for_pin(
     what: &str,
     holds: impl Fn(&Value) -> bool,
 ) -> Value {
-    until(what, DEADLINE, || {
-        Some(cluster.call("node-0", ("GET", path), &Value::Null)).filter(&holds)
-    })
+    until(what, DEADLINE, || Some(cluster.call("node-0", "GET", path, &Value::Null)).filter(&holds))
 }
 
 fn expect_image(registry: &PinnedUpstream) {
     registry.set(503);
     for node in [0, 1] {
-        registry.expect(node, (TAG, &[]), &describe_image(LAYER));
+        registry.expect(node, TAG, &[], &describe_image(LAYER));
         for blob in [LAYER, b"{}"] {
             registry.expect(
                 node,
-                (&format!("/v2/open/app/blobs/sha256:{}", sha256(blob)), &[]),
+                &format!("/v2/open/app/blobs/sha256:{}", sha256(blob)),
+                &[],
                 blob,
             );
         }
@@ -68,7 +67,7 @@ fn a_purge_names_the_pins_that_it_damages_and_only_those_of_other_names_are_comp
     });
     registry.set(503);
     let purge = json!({ "name": registry.name_image("other/app:1"), "site": registry.site.name() });
-    let report = cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": [purge] }));
+    let report = cluster.call("node-0", "POST", "/v1/purge", &json!({ "purges": [purge] }));
     let pins = report["purges"][0]["pins"].as_array().unwrap();
     assert!(pins.len() == 2 && pins.iter().any(|pin| pin["id"] == "kept"), "{report}");
     let pin = wait_for_pin(&cluster, &kept, "an attempt has failed", |pin| {
@@ -81,7 +80,7 @@ fn a_purge_names_the_pins_that_it_damages_and_only_those_of_other_names_are_comp
     assert_eq!(pin["resolved"], format!("sha256:{}", sha256(&describe_image(LAYER))));
     // The other pin was damaged at the same time, and would have been completed by now.
     thread::sleep(Duration::from_secs(3));
-    let pin = cluster.call("node-0", ("GET", &purged), &Value::Null);
+    let pin = cluster.call("node-0", "GET", &purged, &Value::Null);
     assert_eq!((&pin["state"], &pin["refetch_error"]), (&json!("purged"), &Value::Null));
     expect_image(&registry);
     assert_eq!(registry.send(0, "GET", "/v2/other/app/manifests/1", &[]).head.status, 503);
@@ -104,10 +103,10 @@ fn a_lost_pin_is_fetched_by_its_digests_after_its_tag_has_moved() {
 
     registry.set(CHANGED);
     wait_for_pin(&cluster, &pin, "the pin is complete", |pin| pin["state"] == "ready");
-    registry.expect(0, (TAG, GUEST), &describe_image(b"newer"));
+    registry.expect(0, TAG, GUEST, &describe_image(b"newer"));
     expect_image(&registry);
     // The answer to the tag was fetched by its digest, but a purge of the tag covers it.
     let url = format!("http://{}.test{TAG}", registry.site.name());
-    cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": [{ "url": url }] }));
+    cluster.call("node-0", "POST", "/v1/purge", &json!({ "purges": [{ "url": url }] }));
     assert_eq!(registry.send(0, "GET", TAG, &[]).head.status, 503);
 }

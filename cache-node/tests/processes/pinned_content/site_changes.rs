@@ -21,7 +21,7 @@ fn a_pin_is_lost_while_its_changed_site_does_not_serve_it() {
         let changed = cluster.control("node-0", &["site", "set", web.site.name(), setting]);
         assert_eq!(changed.code, Some(0), "{}", changed.errors);
         until(&format!("the pin is {state} after {setting}"), DEADLINE, || {
-            Some(cluster.call("node-0", ("GET", &pin), &Value::Null))
+            Some(cluster.call("node-0", "GET", &pin, &Value::Null))
                 .filter(|it| it["state"] == state)
         })
     };
@@ -36,8 +36,8 @@ fn a_pin_is_lost_while_its_changed_site_does_not_serve_it() {
     ] {
         let lost = change(breaking, "lost");
         assert!(lost["error"].as_str().unwrap().contains("pin the name again"), "{lost}");
-        web.wait_for(1, ("GET", "/parts/a.ts", &[]), 503);
+        web.wait_for(1, "GET", "/parts/a.ts", &[], 503);
         assert_eq!(change(mending, "ready")["error"], Value::Null);
-        web.expect(1, ("/parts/a.ts", &[]), b"film");
+        web.expect(1, "/parts/a.ts", &[], b"film");
     }
 }

@@ -114,18 +114,18 @@ fn a_pinned_image_has_its_attestations_signatures_and_referrers() {
     }
     // What a working registry lacks, and its challenges, do not close the pin.
     for end in [&referrers, &image.name_tag(".att")] {
-        registry.wait_for(1, ("GET", &format!("/v2/open/old/{end}"), &[]), 401);
-        registry.wait_for(1, ("GET", &format!("/v2/open/old/{end}"), GUEST), 404);
+        registry.wait_for(1, "GET", &format!("/v2/open/old/{end}"), &[], 401);
+        registry.wait_for(1, "GET", &format!("/v2/open/old/{end}"), GUEST, 404);
     }
     let other_layer = format!("blobs/sha256:{}", sha256(b"other"));
     for state in [503, LACKS_TOKENS] {
         registry.set(state);
         for repository in ["open/new", "open/old"] {
             for (end, body) in image.content.iter().filter(|(end, _)| **end != other_layer) {
-                registry.expect(1, (&format!("/v2/{repository}/{end}"), &[]), body);
+                registry.expect(1, &format!("/v2/{repository}/{end}"), &[], body);
             }
         }
-        let get = |target: String, status| registry.wait_for(1, ("GET", &target, &[]), status);
+        let get = |target: String, status| registry.wait_for(1, "GET", &target, &[], status);
         let filter = format!("?artifactType={}", BUNDLE.replace('+', "%2B"));
         for (query, count, applied) in [("", 2, ""), (&filter, 1, "artifactType")] {
             let reply = get(format!("/v2/open/new/{referrers}{query}"), 200);
@@ -145,7 +145,7 @@ fn a_pinned_image_has_its_attestations_signatures_and_referrers() {
         }
     }
     registry.set(HANGS);
-    registry.wait_for(1, ("HEAD", &format!("/v2/open/new/{}", image.name_tag(".att")), &[]), 404);
+    registry.wait_for(1, "HEAD", &format!("/v2/open/new/{}", image.name_tag(".att")), &[], 404);
     registry.set(503);
     for unknown in [other_layer, format!("referrers/sha256:{}", sha256(b"unknown"))] {
         assert_eq!(
@@ -154,7 +154,7 @@ fn a_pinned_image_has_its_attestations_signatures_and_referrers() {
         );
     }
     let purge = json!({ "name": registry.name_image("open/new:1"), "site": registry.site.name() });
-    cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": [purge] }));
+    cluster.call("node-0", "POST", "/v1/purge", &json!({ "purges": [purge] }));
     assert_eq!(registry.send(1, "GET", &format!("/v2/open/new/{referrers}"), &[]).head.status, 503);
 }
 
@@ -187,7 +187,7 @@ fn referrers_and_missing_tags_have_the_readers_of_their_image() {
     // A refused list of referrers closes the image too.
     until("the image that turned private is closed", DEADLINE, || {
         registry.set(IS_PRIVATE);
-        registry.wait_for(1, ("GET", &format!("/v2/open/app/{}", ends[0]), GUEST), 401);
+        registry.wait_for(1, "GET", &format!("/v2/open/app/{}", ends[0]), GUEST, 401);
         thread::sleep(Duration::from_millis(200));
         registry.set(503);
         (statuses("open/app") == [503; 2]).then_some(())
@@ -245,28 +245,27 @@ fn a_pinned_model_answers_for_its_folders_and_for_what_does_not_exist() {
     };
     let expect_missing = |model: &str, status: u16| {
         for (method, target) in ["main", COMMIT].iter().flat_map(|it| list_missing(model, it)) {
-            let head = hub.wait_for(1, (method, &target, &[]), status).head;
+            let head = hub.wait_for(1, method, &target, &[], status).head;
             let described = ["x-error-code", "x-repo-commit"].map(|name| head.header(name));
             assert_eq!(described == ["EntryNotFound", COMMIT], status == 404, "{target}");
         }
     };
     // What a working hub lacks does not close the pin.
     for (method, target) in list_missing("org/m", "main") {
-        assert_eq!(hub.wait_for(1, (method, &target, &[]), 404).head.header("x-repo-commit"), "");
+        assert_eq!(hub.wait_for(1, method, &target, &[], 404).head.header("x-repo-commit"), "");
     }
     hub.set(503);
     expect_missing("org/m", 404);
     for target in ["/api/models/org/m".to_owned(), format!("/api/models/org/m/revision/{COMMIT}")] {
         let document = json!({ "sha": COMMIT, "target": target }).to_string();
-        hub.expect(1, (&target, &[]), document.as_bytes());
+        hub.expect(1, &target, &[], document.as_bytes());
     }
     for (end, expected) in [
         ("", &["config.json", "onnx"][..]),
         ("?recursive=True&expand=False", &["config.json", "onnx", "onnx/model.onnx"]),
         ("/onnx", &["onnx/model.onnx"]),
     ] {
-        let reply =
-            hub.wait_for(1, ("GET", &format!("/api/models/org/m/tree/main{end}"), &[]), 200);
+        let reply = hub.wait_for(1, "GET", &format!("/api/models/org/m/tree/main{end}"), &[], 200);
         let entries: Vec<Value> = serde_json::from_slice(&reply.body).unwrap();
         let paths: Vec<_> = entries.iter().map(|entry| entry["path"].as_str().unwrap()).collect();
         assert_eq!(paths, expected);
@@ -282,7 +281,7 @@ fn a_pinned_model_answers_for_its_folders_and_for_what_does_not_exist() {
     // A guest who is refused a missing file closes the model too.
     until("the model that turned private is closed", DEADLINE, || {
         hub.set(IS_PRIVATE);
-        hub.wait_for(1, ("HEAD", "/org/m/resolve/main/absent.json", &[]), 401);
+        hub.wait_for(1, "HEAD", "/org/m/resolve/main/absent.json", &[], 401);
         hub.set(503);
         let listing = hub.send(1, "GET", "/api/models/org/m/tree/main", &[]);
         (listing.head.status == 503).then_some(())

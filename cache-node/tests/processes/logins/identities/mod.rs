@@ -46,12 +46,7 @@ fn start_cluster(
     (LoginFixture { cluster: setup.start(), secrets: folder.path().to_owned(), folder }, clouds)
 }
 
-fn set_identity_site(
-    bench: &LoginFixture,
-    name: &str,
-    origin: &str,
-    (identity, scheme): (&str, &str),
-) {
+fn set_identity_site(bench: &LoginFixture, name: &str, origin: &str, identity: &str, scheme: &str) {
     let keys = format!(
         "credentials.identity={identity} credentials.scheme={scheme} credentials.region={REGION} \
          credentials.everyone_may_read=true credentials.token_hosts=[\"127.0.0.1\"]"
@@ -80,7 +75,7 @@ fn each_identity_reads_its_store_and_registry_and_is_renewed_after_a_refusal() {
     let count_issued =
         || ENDPOINTS.map(|name| clouds.statuses(name).iter().filter(|it| **it == 200).count());
     for (site, identity, scheme, _) in CLOUD_SITES {
-        set_identity_site(&bench, site, clouds.url(site), (identity, scheme));
+        set_identity_site(&bench, site, clouds.url(site), identity, scheme);
     }
     assert_eq!(count_issued(), [0; 5], "an endpoint is called only for a request");
     read_from_all_sites(&bench, "first");
@@ -123,7 +118,7 @@ fn an_identity_goes_only_to_hosts_that_the_node_lists() {
         ("acr", "azure", "registry"),
     ] {
         let site = format!("{origin}-{identity}");
-        set_identity_site(&bench, &site, clouds.url(origin), (identity, scheme));
+        set_identity_site(&bench, &site, clouds.url(origin), identity, scheme);
         let before = clouds.statuses(origin);
         assert_eq!(bench.status(&site, "/v2/app/manifests/1"), 502, "{site}");
         assert_eq!(clouds.statuses(origin), before, "{site}");
@@ -134,7 +129,7 @@ fn an_identity_goes_only_to_hosts_that_the_node_lists() {
 
     // The site allows this token server, but the node does not.
     clouds.state().realm = Some(clouds.url("unlisted").to_owned());
-    set_identity_site(&bench, "gar", clouds.url("gar"), ("google", "registry"));
+    set_identity_site(&bench, "gar", clouds.url("gar"), "google", "registry");
     let before = clouds.statuses("unlisted");
     assert_eq!(bench.status("gar", "/v2/app/manifests/1"), 401);
     assert_eq!(clouds.statuses("unlisted"), before);
@@ -144,8 +139,8 @@ fn an_identity_goes_only_to_hosts_that_the_node_lists() {
 fn pod_identity_is_renewed_before_it_expires_and_a_failing_agent_is_reported() {
     let _turn = turn();
     let (bench, clouds) = start_cluster(&["aws"], false, 6);
-    set_identity_site(&bench, "s3", clouds.url("s3"), ("aws", "s3"));
-    set_identity_site(&bench, "ecr", clouds.url("ecr"), ("aws", "registry"));
+    set_identity_site(&bench, "s3", clouds.url("s3"), "aws", "s3");
+    set_identity_site(&bench, "ecr", clouds.url("ecr"), "aws", "registry");
     assert_eq!(bench.status("ecr", "/v2/app/manifests/1"), 200);
     let mut number = 0;
     let mut read_next = || {
