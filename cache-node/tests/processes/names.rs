@@ -1,21 +1,18 @@
 //! Prefetches and purges by name: of images, a model, a bucket's prefix and a sitemap.
 
 use std::fs;
-use std::io::{self, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
-use data_encoding::{BASE64, HEXLOWER};
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use crate::common::{
-    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Site,
-    generate_bytes, share_cluster, turn, until,
+    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRegistry, ScriptedRequest,
+    Site, answer, digest, generate_bytes, share_cluster, turn, until,
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -29,10 +26,6 @@ const LOGIN: &str = "ann:secret-of-ann";
 const CONFIG: &[u8] = br#"{"architecture":"arm64","os":"linux"}"#;
 static LAYER: LazyLock<Vec<u8>> = LazyLock::new(|| generate_bytes(1, 1_500_000));
 
-pub(crate) fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
-}
-
 fn manifest() -> Vec<u8> {
     let describe = |blob: &[u8]| json!({ "digest": digest(blob), "size": blob.len() });
     json!({ "config": describe(CONFIG), "layers": [describe(&LAYER)] }).to_string().into_bytes()
@@ -42,37 +35,19 @@ fn layer_path() -> String {
     format!("/v2/app/blobs/{}", digest(&LAYER))
 }
 
-pub(crate) fn answer(
-    request: &ScriptedRequest,
-    out: &mut TcpStream,
-    status: u16,
-    lines: &str,
-    body: &[u8],
-) -> io::Result<AfterReply> {
-    write!(out, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{lines}\r\n", body.len())?;
-    out.write_all(if request.head.starts_with("head ") { b"" } else { body })?;
-    Ok(AfterReply::Keep)
-}
-
 /// A registry with the image `app:1`, which loses its layer when it has `MOVED`. Every request
 /// needs the token `reader`, which a private registry issues only for [`LOGIN`].
 fn start_registry(is_private: bool, state: Arc<AtomicU8>) -> ScriptedOrigin {
-    let basic = format!("basic {}", BASE64.encode(LOGIN.as_bytes())).to_ascii_lowercase();
+    let registry = ScriptedRegistry::with_token("reader", is_private.then_some(LOGIN));
     let moved = json!({ "config": { "digest": digest(CONFIG), "size": CONFIG.len() } });
     let contents = [manifest(), moved.to_string().into_bytes(), CONFIG.to_vec(), LAYER.clone()];
     let contents = contents.map(|body| (digest(&body), body));
     ScriptedOrigin::start(move |request, out| {
-        let head = &request.head;
-        if request.target.starts_with("/token") {
-            let token = if !is_private || head.contains(&basic) { "reader" } else { "stranger" };
-            return answer(request, out, 200, "", json!({ "token": token }).to_string().as_bytes());
+        if let Some((status, lines, body)) = registry.intercept(request, !is_private) {
+            return answer(request, out, status, &lines, &body);
         }
-        if !head.contains("bearer reader") {
-            let host = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
-            let challenge = format!("www-authenticate: Bearer realm=\"http://{host}/token\"\r\n");
-            return answer(request, out, 401, &challenge, b"");
-        }
-        let is_tag = request.target == "/v2/app/manifests/1" && head.contains("oci.image.index");
+        let is_tag =
+            request.target == "/v2/app/manifests/1" && request.head.contains("oci.image.index");
         let state = state.load(Ordering::Relaxed);
         let mut current = contents.iter().skip(usize::from(state == MOVED));
         let found = current.find(|(digest, _)| is_tag || request.target.ends_with(digest));

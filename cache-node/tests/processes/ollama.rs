@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::common::{ScriptedOrigin, Site, share_cluster, until};
-use crate::names::{answer, digest, run_for};
+use crate::common::{ScriptedOrigin, Site, answer, digest, share_cluster, until};
+use crate::names::run_for;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const NAME: &str = "ollama:tiny:1b";

@@ -1,7 +1,6 @@
 //! Tests presets whose upstream is down, throttles or hangs, and how soon they show changes at the
 //! upstream.
 
-use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -11,7 +10,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn, until,
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRegistry,
+    ScriptedRequest, answer, turn, until,
 };
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -25,20 +25,6 @@ const GZIPPED: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\xab\x56\x2a\x2
     \x4b\xfd\x44\xa5\x5a\x00\x24\xe5\x70\x67\x1e\x00\x00\x00";
 
 type ScriptResult = std::io::Result<AfterReply>;
-
-fn answer(
-    request: &ScriptedRequest,
-    out: &mut TcpStream,
-    status: u16,
-    lines: &str,
-    body: &[u8],
-) -> ScriptResult {
-    write!(out, "HTTP/1.1 {status} X\r\n{lines}\r\nContent-Length: {}\r\n\r\n", body.len())?;
-    if !request.head.starts_with("head ") && status != 304 {
-        out.write_all(body)?;
-    }
-    Ok(AfterReply::Keep)
-}
 
 /// An upstream and its site. Indexes are fresh for 1 s instead of the presets' 9 s.
 struct PresetMirror<'a> {
@@ -185,22 +171,17 @@ fn answer_as_registry(
     request: &ScriptedRequest,
     out: &mut TcpStream,
     is_closed: bool,
+    has_tokens: bool,
 ) -> ScriptResult {
-    if request.target.starts_with("/token") {
-        return answer(request, out, 200, "X-For: guests", br#"{"token":"guest"}"#);
-    }
+    let registry = ScriptedRegistry {
+        member_token: "user",
+        is_token_server_down: !has_tokens,
+        ..ScriptedRegistry::default()
+    };
     let is_open = request.target.starts_with("/v2/open/")
         || (request.target.starts_with("/v2/closing/") && !is_closed);
-    let is_guest = request.head.contains("bearer guest");
-    if !(request.head.contains("bearer user") || (is_guest && is_open)) {
-        let realm = format!("http://{}/token", out.local_addr()?);
-        return answer(
-            request,
-            out,
-            401,
-            &format!("WWW-Authenticate: Bearer realm=\"{realm}\""),
-            b"",
-        );
+    if let Some((status, lines, body)) = registry.intercept(request, is_open) {
+        return answer(request, out, status, &lines, &body);
     }
     match request.target.ends_with("/missing") {
         true => answer(request, out, 404, "X-Why: none", b""),
@@ -230,10 +211,12 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
     let has_tokens = Arc::new(AtomicBool::new(true));
     let (own, own_tokens) = (Arc::clone(&is_closed), Arc::clone(&has_tokens));
     let mirror = PresetMirror::start(cluster, "registry", json!({}), move |asked, out| {
-        if !own_tokens.load(Ordering::Relaxed) && asked.target.starts_with("/token") {
-            return answer(asked, out, 503, "X-Why: load", b"");
-        }
-        answer_as_registry(asked, out, own.load(Ordering::Relaxed))
+        answer_as_registry(
+            asked,
+            out,
+            own.load(Ordering::Relaxed),
+            own_tokens.load(Ordering::Relaxed),
+        )
     });
     let pull =
         |node, name: &str, headers: &[(&str, &str)]| pull_image(&mirror, node, name, headers);

@@ -6,8 +6,6 @@ mod refetched;
 mod site_changes;
 mod whole_names;
 
-use std::io::Write;
-use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -18,8 +16,8 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::common::{
-    AfterReply, Cluster, ClusterSetup, Origin, Reply, ScriptedOrigin, ScriptedRequest, Site,
-    generate_bytes, turn, until,
+    AfterReply, Cluster, ClusterSetup, Origin, Reply, ScriptedOrigin, ScriptedRegistry,
+    ScriptedRequest, Site, answer, generate_bytes, turn, until,
 };
 
 mod fallbacks;
@@ -63,10 +61,11 @@ impl PinnedUpstream {
                     thread::sleep(DEADLINE);
                     Ok(AfterReply::Close)
                 }
-                failure @ 400.. => {
-                    write_answer(request, out, (failure, "X-Why: set".to_owned(), Vec::new()))
+                failure @ 400.. => answer(request, out, failure, "X-Why: set", b""),
+                state => {
+                    let (status, lines, body) = script(request, state);
+                    answer(request, out, status, &lines, &body)
                 }
-                state => write_answer(request, out, script(request, state)),
             });
         Self { site: cluster.add_site_with(origin.url(), site), state, origin }
     }
@@ -125,18 +124,6 @@ fn build_pin(cluster: &Cluster, mut pin: Value) -> Value {
     })
 }
 
-fn write_answer(
-    request: &ScriptedRequest,
-    out: &mut TcpStream,
-    (status, lines, body): UpstreamAnswer,
-) -> std::io::Result<AfterReply> {
-    write!(out, "HTTP/1.1 {status} X\r\n{lines}\r\nContent-Length: {}\r\n\r\n", body.len())?;
-    if !request.head.starts_with("head ") {
-        out.write_all(&body)?;
-    }
-    Ok(AfterReply::Keep)
-}
-
 fn sha256(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
 }
@@ -155,28 +142,20 @@ fn describe_image(layer: &[u8]) -> Vec<u8> {
 
 /// A registry that wants a token for everything. Only a login opens `team/...`.
 fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> UpstreamAnswer {
-    if request.target.starts_with("/token") {
-        let token = if request.head.contains("authorization: basic") { "member" } else { "guest" };
-        let status = if state == LACKS_TOKENS { 503 } else { 200 };
-        return (
-            status,
-            "Content-Type: application/json".to_owned(),
-            json!({ "token": token, "expires_in": 1 }).to_string().into_bytes(),
-        );
-    }
-    if [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT].contains(&state) {
+    if [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT].contains(&state)
+        && !request.target.starts_with("/token")
+    {
         let kind = if state == SHOWS_LOGIN_PAGE { "html\r\nETag: \"login\"" } else { "plain" };
         return (200, format!("Content-Type: text/{kind}"), b"Please log in".to_vec());
     }
     let is_private = state == IS_PRIVATE || request.target.starts_with("/v2/team/");
-    let needed = if is_private { "bearer member" } else { "bearer " };
-    if !request.head.contains(needed) {
-        let host = request.head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
-        return (
-            401,
-            format!("WWW-Authenticate: Bearer realm=\"http://{host}/token\",service=\"r\""),
-            Vec::new(),
-        );
+    let registry = ScriptedRegistry {
+        token_lifetime_s: 1,
+        is_token_server_down: state == LACKS_TOKENS,
+        ..ScriptedRegistry::default()
+    };
+    if let Some(response) = registry.intercept(request, !is_private) {
+        return response;
     }
     if request.target.contains("/tags/list") || state == LACKS_IMAGES {
         let status = if request.target.contains("/tags/list") { 200 } else { 404 };

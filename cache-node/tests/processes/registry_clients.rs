@@ -11,12 +11,11 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
-use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, run, turn,
-    until,
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRegistry,
+    ScriptedRequest, digest, run, turn, until,
 };
 use crate::redirects::set_site;
 
@@ -26,18 +25,6 @@ const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Larger than the remainder that a node finishes filling after its readers have disconnected.
 static LAYER: LazyLock<Vec<u8>> =
     LazyLock::new(|| (0..6_000_000).map(|at| (at / 7) as u8).collect());
-
-fn digest(bytes: &[u8]) -> String {
-    format!(
-        "sha256:{}",
-        HEXLOWER.encode(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
-    )
-}
-
-fn header<'a>(request: &'a ScriptedRequest, name: &str) -> &'a str {
-    let mut lines = request.head.lines().filter_map(|line| line.split_once(": "));
-    lines.find(|(own, _)| *own == name).map_or("", |(_, value)| value)
-}
 
 /// Answers like a file server, which honours `HEAD` and ranges.
 fn answer(
@@ -58,9 +45,7 @@ fn answer(
         }
         None => (status, String::new(), body),
     };
-    write!(out, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{range}{lines}\r\n", body.len())?;
-    out.write_all(if request.head.starts_with("head ") { b"" } else { body })?;
-    Ok(AfterReply::Keep)
+    crate::common::answer(request, out, status, &format!("{range}{lines}"), body)
 }
 
 /// Counts the complete downloads of a target.
@@ -83,23 +68,10 @@ fn manifest(registry: &str) -> Vec<u8> {
 /// Starts a registry that requires its own token for every request. With a `user`, only that user
 /// gets a token.
 fn start_registry(name: &'static str, user: Option<&'static str>) -> ScriptedOrigin {
+    let registry = ScriptedRegistry::with_token(name, user);
     ScriptedOrigin::start(move |request, out| {
-        let sent = header(request, "authorization");
-        let login = user.map(|user| format!("basic {}", BASE64.encode(user.as_bytes())));
-        if request.target.starts_with("/token") {
-            let is_allowed = login.is_none_or(|login| login.eq_ignore_ascii_case(sent));
-            let token = json!({ "token": if is_allowed { name } else { "stranger" } });
-            return answer(request, out, 200, "", token.to_string().as_bytes());
-        }
-        if !sent.starts_with(&format!("bearer {name}")) {
-            let realm = format!("realm=\"http://{}/token\"", header(request, "host"));
-            return answer(
-                request,
-                out,
-                401,
-                &format!("www-authenticate: Bearer {realm}\r\n"),
-                b"",
-            );
+        if let Some((status, lines, body)) = registry.intercept(request, user.is_none()) {
+            return answer(request, out, status, &lines, &body);
         }
         let (body, tag) = (manifest(name), digest(&manifest(name)));
         match request.target.rsplit('/').next().unwrap() {

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::common::{ScriptedOrigin, share_cluster};
-use crate::names::{answer, run_for};
+use crate::common::{ScriptedOrigin, answer, share_cluster};
+use crate::names::run_for;
 
 fn start_server() -> ScriptedOrigin {
     let list = |root: &str, entry: &str, paths: &str| {

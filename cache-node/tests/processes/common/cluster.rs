@@ -68,8 +68,9 @@ impl ClusterSetup {
         }
         let mut up = Process::start(&mut command, &self.folder.join("up.log"));
         let line = up.first_line(READY_DEADLINE);
-        let facts = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
-        Cluster { up, description: facts, folder: self.folder.clone() }
+        let description =
+            serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        Cluster { up, description, folder: self.folder.clone() }
     }
 }
 

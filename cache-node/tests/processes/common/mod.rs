@@ -7,6 +7,7 @@ mod content;
 mod http;
 mod origin;
 mod process;
+mod registry;
 mod scripted;
 mod shared;
 mod turns;
@@ -26,7 +27,10 @@ pub(crate) use content::{contains_bytes, generate_bytes};
 pub(crate) use http::{Client, Reply, ReplyHead};
 pub(crate) use origin::Origin;
 pub(crate) use process::{FinishedCommand, Paused, Process, run, send_sighup, shoal, until};
-pub(crate) use scripted::{AfterReply, OriginGate, ScriptedOrigin, ScriptedRequest, trickle};
+pub(crate) use registry::{ScriptedRegistry, digest};
+pub(crate) use scripted::{
+    AfterReply, OriginGate, ScriptedOrigin, ScriptedRequest, answer, trickle,
+};
 pub(crate) use shared::{SharedCluster, share_cluster};
 pub(crate) use turns::{Turn, turn, whole_turn, wide_turn};
 pub(crate) use versions::{VersionedOrigin, parse_version};

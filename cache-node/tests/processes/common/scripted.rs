@@ -21,6 +21,14 @@ pub(crate) struct ScriptedRequest {
     pub(crate) head: String,
 }
 
+impl ScriptedRequest {
+    /// The first header of that name, in lower case; empty when there is none.
+    pub(crate) fn header(&self, name: &str) -> &str {
+        let mut lines = self.head.lines().skip(1).filter_map(|line| line.split_once(": "));
+        lines.find(|(own, _)| *own == name).map_or("", |(_, value)| value)
+    }
+}
+
 /// What happens to the connection after a response.
 pub(crate) enum AfterReply {
     /// The connection stays open.
@@ -47,8 +55,8 @@ impl ScriptedOrigin {
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let asked: Arc<Mutex<Vec<ScriptedRequest>>> = Arc::default();
-        let (seen, script) = (asked.clone(), Arc::new(script));
+        let received: Arc<Mutex<Vec<ScriptedRequest>>> = Arc::default();
+        let (seen, script) = (received.clone(), Arc::new(script));
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let (seen, script) = (seen.clone(), script.clone());
@@ -56,7 +64,7 @@ impl ScriptedOrigin {
                 thread::spawn(move || drop(serve(stream, &seen, script.as_ref())));
             }
         });
-        Self { url, received: asked }
+        Self { url, received }
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -91,6 +99,24 @@ impl OriginGate {
         let guard = is_open.lock().unwrap();
         drop(opened.wait_timeout_while(guard, GATE_DEADLINE, |is_open| !*is_open).unwrap());
     }
+}
+
+/// Writes a valid response. The last of the header `lines` needs no line end.
+pub(crate) fn answer(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    status: u16,
+    lines: &str,
+    body: &[u8],
+) -> std::io::Result<AfterReply> {
+    let mut head = format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n", body.len());
+    head.extend(lines.lines().flat_map(|line| [line, "\r\n"]));
+    head.push_str("\r\n");
+    out.write_all(head.as_bytes())?;
+    if !request.head.starts_with("head ") && status != 304 {
+        out.write_all(body)?;
+    }
+    Ok(AfterReply::Keep)
 }
 
 /// Writes one byte at a time, with a pause after each.
@@ -130,8 +156,8 @@ fn serve(
         }
         let asked = {
             let mut seen = requests.lock().unwrap();
-            let before = seen.iter().filter(|asked| asked.target == target).count();
-            seen.push(ScriptedRequest { target, range, earlier_requests: before, head });
+            let earlier_requests = seen.iter().filter(|asked| asked.target == target).count();
+            seen.push(ScriptedRequest { target, range, earlier_requests, head });
             seen.last().cloned().unwrap()
         };
         match script(&asked, &mut out)? {

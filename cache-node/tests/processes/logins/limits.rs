@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use super::{LoginFixture, PASSWORD, header, write_response};
+use super::{LoginFixture, PASSWORD, write_response};
 use crate::common::{AfterReply, Client, Reply, ScriptedOrigin, ScriptedRequest, turn};
 
 /// The token is in lower case, because the scripted origin records and echoes request heads in
@@ -49,13 +49,13 @@ fn a_client_cannot_change_what_the_secret_does() {
     headers.extend(foreign.map(|name| (name, "chosen")));
     for target in ["/pub/a", "/api/a"] {
         let received = sent(target, &headers);
-        assert!(header(&received, "authorization").contains(TOKEN), "{}", received.head);
+        assert!(received.header("authorization").contains(TOKEN), "{}", received.head);
         assert!(
             !received.head.contains("chosen") && !received.head.contains("h2c"),
             "{}",
             received.head
         );
-        let kept = ["x-theme", "accept", "x-own"].map(|name| header(&received, name));
+        let kept = ["x-theme", "accept", "x-own"].map(|name| received.header(name));
         assert_eq!(kept, ["dark", "a/b", "site"]);
     }
     for (target, headers) in [
@@ -66,7 +66,7 @@ fn a_client_cannot_change_what_the_secret_does() {
         ("/pub/../private", &[]),
         ("/pub/%2e%2e%2fprivate", &[]),
     ] {
-        assert_eq!(header(&sent(target, headers), "authorization"), "", "{target} {headers:?}");
+        assert_eq!(sent(target, headers).header("authorization"), "", "{target} {headers:?}");
     }
 }
 
@@ -74,7 +74,7 @@ fn a_client_cannot_change_what_the_secret_does() {
 fn echo_request(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
     let head = &request.head;
     let quote =
-        format!("{} {}", header(request, "authorization"), header(request, "x-amz-security-token"));
+        format!("{} {}", request.header("authorization"), request.header("x-amz-security-token"));
     let lines = format!("x-was: {quote}\r\nset-cookie: sid=of-the-site\r\nx-error-code: Gated\r\n");
     match request.target.trim_start_matches("/bucket") {
         "/s3" => {
@@ -160,7 +160,7 @@ fn the_password_reaches_only_servers_that_site_and_owner_list() {
         "www-authenticate: Bearer realm=\"{}/token\",scope=\"repository:all:pull,push\"\r\n",
         tokens.url()
     );
-    let origin = ScriptedOrigin::start(move |asked, out| match header(asked, "authorization") {
+    let origin = ScriptedOrigin::start(move |asked, out| match asked.header("authorization") {
         "bearer issued" => serve_plain(asked, out),
         _ => write_response(out, "401 Unauthorized", &challenge, b""),
     });

@@ -15,7 +15,8 @@ use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn, until,
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRegistry,
+    ScriptedRequest, answer, turn, until,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -23,11 +24,6 @@ const MIB: usize = 1024 * 1024;
 const DEADLINE: Duration = Duration::from_secs(20);
 const PASSWORD: &str = "me:open-Sesame-4711";
 const PASSWORD_BASE64: &str = "bWU6b3Blbi1TZXNhbWUtNDcxMQ==";
-
-fn header<'a>(request: &'a ScriptedRequest, name: &str) -> &'a str {
-    let lines = request.head.lines().skip(1).filter_map(|line| line.split_once(": "));
-    lines.clone().find(|(own, _)| *own == name).map_or("", |(_, value)| value)
-}
 
 fn write_response(
     out: &mut TcpStream,
@@ -116,7 +112,7 @@ fn read_all(folder: &Path, texts: &mut Vec<(PathBuf, Vec<u8>)>) {
 
 /// An origin that requires the password, the token or a valid signature, depending on the path.
 fn serve_guarded(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
-    let authorization = header(request, "authorization");
+    let authorization = request.header("authorization");
     let is_allowed = match request.target.split('/').nth(1) {
         Some("basic") => authorization == format!("basic {PASSWORD_BASE64}").to_ascii_lowercase(),
         Some("bearer") => authorization == "bearer hf_4711token",
@@ -197,12 +193,12 @@ fn serve_registry(
     out: &mut TcpStream,
     issued: &Mutex<Vec<String>>,
 ) -> std::io::Result<AfterReply> {
-    let host = header(request, "host").to_owned();
+    let host = request.header("host").to_owned();
     if let Some((_, scope)) = request.target.split_once("scope=") {
         // Delay the token, so that concurrent requests have to wait for it.
         std::thread::sleep(Duration::from_millis(300));
         let login = format!("basic {PASSWORD_BASE64}").to_ascii_lowercase();
-        if header(request, "authorization") != login {
+        if request.header("authorization") != login {
             return write_response(out, "401 Unauthorized", "", b"");
         }
         let mut issued = issued.lock().unwrap();
@@ -213,7 +209,7 @@ fn serve_registry(
     }
     let name = request.target.split('/').nth(2).unwrap();
     let scope = format!("repository:{name}:pull");
-    let token = header(request, "authorization").strip_prefix("bearer t");
+    let token = request.header("authorization").strip_prefix("bearer t");
     let token_number = token.and_then(|number| number.parse::<usize>().ok());
     let issued = issued.lock().unwrap();
     if token_number.and_then(|number| issued.get(number - 1)) == Some(&scope) {
@@ -298,20 +294,15 @@ fn serve_public_registry(
     if is_down.load(Ordering::Relaxed) {
         return Ok(AfterReply::Close);
     }
-    if request.target.starts_with("/token") {
-        return write_response(out, "200 OK", "", b"{\"token\":\"anybody\",\"expires_in\":300}");
-    }
+    let registry = ScriptedRegistry {
+        guest_token: "anybody",
+        member_token: "ann",
+        token_lifetime_s: 300,
+        ..ScriptedRegistry::default()
+    };
     let is_public = request.target.contains("/open/");
-    match header(request, "authorization") {
-        "bearer anybody" if is_public => {}
-        "bearer ann" => {}
-        _ => {
-            let challenge = format!(
-                "www-authenticate: Bearer realm=\"http://{}/token\",service=\"r\"\r\n",
-                header(request, "host")
-            );
-            return write_response(out, "401 Unauthorized", &challenge, b"");
-        }
+    if let Some((status, lines, body)) = registry.intercept(request, is_public) {
+        return answer(request, out, status, &lines, &body);
     }
     let body: &[u8] = if request.head.starts_with("head ") { b"" } else { b"manifest" };
     write_response(out, "200 OK", "etag: \"1\"\r\n", body)
@@ -365,7 +356,7 @@ fn serve_object_store(
     if !signature::is_valid(request) {
         return write_response(out, "403 Forbidden", "", b"SignatureDoesNotMatch");
     }
-    if header(request, "if-none-match") == "\"1\"" {
+    if request.header("if-none-match") == "\"1\"" {
         out.write_all(b"HTTP/1.1 304 Not Modified\r\netag: \"1\"\r\n\r\n")?;
         return Ok(AfterReply::Keep);
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{LoginFixture, MIB, body, header, serve_object_store, signature};
+use super::{LoginFixture, MIB, body, serve_object_store, signature};
 use crate::common::{Client, ScriptedOrigin, turn};
 
 #[test]
@@ -13,7 +13,7 @@ fn each_signed_range_is_fetched_once_when_the_site_has_a_key() {
     let sent = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&sent);
     let origin = ScriptedOrigin::start(move |request, out| {
-        if header(request, "if-none-match") != "\"1\"" {
+        if request.header("if-none-match") != "\"1\"" {
             let (first, last) = request.range.unwrap_or((0, usize::MAX));
             counted.fetch_add(last.min(10 * MIB - 1) + 1 - first, Ordering::Relaxed);
         }
