@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::common::{
-    AfterReply, Reply, ScriptedOrigin, ScriptedRequest, SharedCluster, Site, generate_bytes,
+    AfterReply, ClusterGuard, Reply, ScriptedOrigin, ScriptedRequest, Site, generate_bytes,
     share_cluster, until,
 };
 
@@ -102,7 +102,7 @@ impl Bucket {
 struct BucketSite {
     bucket: Arc<Bucket>,
     site: Site,
-    _cluster: SharedCluster,
+    _cluster: ClusterGuard,
 }
 
 impl BucketSite {

@@ -10,7 +10,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use shoal_node::clock;
 
-use crate::common::{AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, turn, until};
+use crate::common::{
+    AfterReply, ClusterGuard, Reply, ScriptedOrigin, Site, reserve_cluster, share_cluster, until,
+};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const LARGE_BYTES: usize = 256 * 1024;
@@ -23,12 +25,12 @@ struct OriginState {
     is_released: AtomicBool,
 }
 
-/// A cluster with a budget, and its origin.
+/// A site with a budget, and its origin.
 struct BudgetCluster {
-    cluster: Cluster,
+    cluster: ClusterGuard,
+    site: Site,
     origin: ScriptedOrigin,
     state: Arc<OriginState>,
-    _folder: tempfile::TempDir,
 }
 
 fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::Result<AfterReply> {
@@ -57,31 +59,33 @@ fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::R
 }
 
 impl BudgetCluster {
-    fn start(nodes: usize, settings: &[&str]) -> Self {
-        let (folder, state) = (tempfile::tempdir().unwrap(), Arc::new(OriginState::default()));
+    fn start(cluster: ClusterGuard, settings: &[&str]) -> Self {
+        let state = Arc::new(OriginState::default());
         let shared = Arc::clone(&state);
         let origin =
             ScriptedOrigin::start(move |request, out| respond(&request.target, &shared, out));
-        let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, nodes).start();
-        let lab = Self { cluster, origin, state, _folder: folder };
+        let site = cluster.add_site(origin.url());
+        let lab = Self { cluster, site, origin, state };
         lab.set(settings);
         lab
     }
 
     fn set(&self, settings: &[&str]) {
-        let set = self.cluster.control("node-0", &[&["site", "set", "default"], settings].concat());
+        let set = self
+            .cluster
+            .control("node-0", &[&["site", "set", self.site.name()], settings].concat());
         assert_eq!(set.code, Some(0), "{}{}", set.output, set.errors);
     }
 
     fn get(&self, node: usize, target: &str) -> Reply {
-        self.cluster.edge(node).get(target).unwrap()
+        self.site.edge(node).get(target).unwrap()
     }
 
     /// Sends a request to the first node, and leaves the response unread.
     fn open(&self, target: &str) -> TcpStream {
         let address = self.cluster.edge_url(0).strip_prefix("http://").unwrap();
         let mut stream = TcpStream::connect(address).unwrap();
-        write!(stream, "GET {target} HTTP/1.1\r\nHost: {address}\r\n\r\n").unwrap();
+        write!(stream, "GET {target} HTTP/1.1\r\nHost: {}.test\r\n\r\n", self.site.name()).unwrap();
         stream
     }
 
@@ -97,7 +101,7 @@ impl BudgetCluster {
         let started = clock::monotonic();
         thread::scope(|scope| {
             for number in 0..count {
-                let mut edge = self.cluster.edge(number % nodes);
+                let mut edge = self.site.edge(number % nodes);
                 scope.spawn(move || {
                     let reply = edge.get(&format!("{prefix}/{number}")).unwrap();
                     assert_eq!(reply.head.status, 200, "{}", reply.head.header("cache-status"));
@@ -116,8 +120,7 @@ fn assert_refused(reply: &Reply, detail: &str) {
 
 #[test]
 fn streams_release_their_slots_and_a_refusal_names_the_node_limit() {
-    let _turn = turn();
-    let lab = BudgetCluster::start(1, &["budget={ node_requests = 1 }"]);
+    let lab = BudgetCluster::start(share_cluster(1), &["budget={ node_requests = 1 }"]);
     let _streams = ["/events/1", "/events/2"].map(|target| lab.occupy(target));
     assert_eq!(lab.get(0, "/page").head.status, 200);
     let _held = lab.occupy("/held");
@@ -128,8 +131,10 @@ fn streams_release_their_slots_and_a_refusal_names_the_node_limit() {
 
 #[test]
 fn all_nodes_together_stay_within_the_budget_even_without_super_nodes() {
-    let _turn = turn();
-    let lab = BudgetCluster::start(3, &["budget={ concurrent_requests = 3, wait_ms = 50000 }"]);
+    let lab = BudgetCluster::start(
+        reserve_cluster(3),
+        &["budget={ concurrent_requests = 3, wait_ms = 50000 }"],
+    );
     let _stream = lab.occupy("/events");
     lab.crowd(3, "/slow/leased", 30);
     assert!(lab.state.peak.swap(0, SeqCst) <= 3);
@@ -145,9 +150,8 @@ fn all_nodes_together_stay_within_the_budget_even_without_super_nodes() {
 
 #[test]
 fn requests_and_bytes_per_second_are_limited() {
-    let _turn = turn();
     let budget = r#"budget={ requests_per_s = 10, bytes_per_s = "512KiB", wait_ms = 50000 }"#;
-    let lab = BudgetCluster::start(2, &[budget]);
+    let lab = BudgetCluster::start(share_cluster(2), &[budget]);
     lab.crowd(2, "/first", 2);
     assert!(lab.crowd(2, "/small", 30) > Duration::from_secs(2));
     assert!(lab.crowd(2, "/large", 6) > Duration::from_secs(2));
@@ -155,8 +159,10 @@ fn requests_and_bytes_per_second_are_limited() {
 
 #[test]
 fn a_request_that_cannot_wait_gets_a_stale_copy_or_503_and_an_abandoned_one_is_dropped() {
-    let _turn = turn();
-    let lab = BudgetCluster::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
+    let lab = BudgetCluster::start(
+        reserve_cluster(1),
+        &["budget={ concurrent_requests = 1, wait_ms = 50000 }"],
+    );
     assert_eq!(lab.get(0, "/stale").head.status, 200);
     let _held = lab.occupy("/held");
     let metric = |name| lab.cluster.metric("node-0", name);
@@ -178,12 +184,14 @@ fn a_request_that_cannot_wait_gets_a_stale_copy_or_503_and_an_abandoned_one_is_d
 
 #[test]
 fn a_prefetch_waits_for_the_budget_longer_than_one_request_may() {
-    let _turn = turn();
-    let lab = BudgetCluster::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
+    let lab = BudgetCluster::start(
+        reserve_cluster(1),
+        &["budget={ concurrent_requests = 1, wait_ms = 50000 }"],
+    );
     let _held = lab.occupy("/held");
     lab.set(&["budget={ concurrent_requests = 1, wait_ms = 1100 }", "first_byte_timeout_ms=8000"]);
     let count_waits = || lab.cluster.metric("node-0", "shoal_origin_budget_wait_seconds_count");
-    let (waits, url) = (count_waits(), format!("{}/prefetched", lab.cluster.edge_url(0)));
+    let (waits, url) = (count_waits(), lab.site.url("/prefetched"));
     let begun = lab.cluster.call("node-0", "POST", "/v1/prefetch", &json!({ "urls": [url] }));
     until("the end of its first wait", DEADLINE, || (count_waits() > waits).then_some(()));
     assert!(lab.origin.requests_for("/prefetched").is_empty());
@@ -199,9 +207,9 @@ fn a_prefetch_waits_for_the_budget_longer_than_one_request_may() {
 
 #[test]
 fn retry_after_pauses_all_nodes_unless_it_concerns_one_client() {
-    let _turn = turn();
-    let lab = BudgetCluster::start(2, &["budget={ max_pause_s = 200, wait_ms = 30000 }"]);
-    let with = |header, target| lab.cluster.edge(0).request("GET", target, &[header]).unwrap();
+    let lab =
+        BudgetCluster::start(share_cluster(2), &["budget={ max_pause_s = 200, wait_ms = 30000 }"]);
+    let with = |header, target| lab.site.edge(0).request("GET", target, &[header]).unwrap();
     for header in [("authorization", "Bearer a"), ("cookie", "a=b"), ("x-api-key", "a")] {
         assert_eq!(with(header, "/busy/own").head.status, 429);
     }
@@ -229,9 +237,11 @@ fn retry_after_pauses_all_nodes_unless_it_concerns_one_client() {
 
 #[test]
 fn a_route_and_a_rule_have_budgets_of_their_own() {
-    let _turn = turn();
     let other = ScriptedOrigin::start(|it, out| respond(&it.target, &OriginState::default(), out));
-    let lab = BudgetCluster::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
+    let lab = BudgetCluster::start(
+        share_cluster(1),
+        &["budget={ concurrent_requests = 1, wait_ms = 50000 }"],
+    );
     let route = format!("{{ prefix = '/api/', origin = '{}' }}", other.url());
     lab.set(&[&format!("path=[{route}, {{ prefix = '/login', budget.concurrent_requests = 1 }}]")]);
     let _held = lab.occupy("/held");

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use crate::common::{Cluster, ClusterSetup, turn};
+use crate::common::{Site, share_cluster};
 use crate::nginx::Nginx;
 
 const NODES: usize = 2;
@@ -24,9 +24,9 @@ const KINDS: [(Option<&str>, bool); 10] = [
 ];
 
 /// Fetches a page as that kind of client, and checks its encoding and content.
-fn read(cluster: &Cluster, node: usize, target: &str, (accepted, gzip): (Option<&str>, bool)) {
+fn read(site: &Site, node: usize, target: &str, (accepted, gzip): (Option<&str>, bool)) {
     let headers: Vec<_> = accepted.iter().map(|value| ("accept-encoding", *value)).collect();
-    let reply = cluster.edge(node).request("GET", target, &headers).unwrap();
+    let reply = site.edge(node).request("GET", target, &headers).unwrap();
     let encoding = reply.head.header("content-encoding");
     assert_eq!(reply.head.header("shoal-selected"), "", "internal headers must not reach clients");
     assert_eq!(reply.head.header("vary"), "Accept-Encoding");
@@ -59,7 +59,7 @@ fn gunzip(packed: &[u8]) -> Vec<u8> {
 
 #[test]
 fn nginx_gets_one_request_per_encoding() {
-    let _turn = turn();
+    let cluster = share_cluster(NODES);
     let folder = tempfile::tempdir().unwrap();
     let tree = folder.path().join("tree");
     fs::create_dir(&tree).unwrap();
@@ -74,12 +74,11 @@ fn nginx_gets_one_request_per_encoding() {
     }
     let compresses = "gzip on; gzip_static on; gzip_vary on; gzip_proxied any;";
     let nginx = Nginx::start_with(folder.path(), &tree, compresses);
-    let cluster =
-        ClusterSetup::new(&folder.path().join("cluster"), &nginx.url()).members(1, NODES).start();
+    let site = cluster.add_site(&nginx.url());
     for first in 0..KINDS.len() {
         for at in 0..NODES * KINDS.len() {
             let kind = KINDS[(first + at) % KINDS.len()];
-            read(&cluster, at % NODES, &format!("/{first}.html"), kind);
+            read(&site, at % NODES, &format!("/{first}.html"), kind);
         }
     }
     for (page, times) in nginx.count_log_lines(2 * KINDS.len()) {

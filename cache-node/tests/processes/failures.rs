@@ -11,7 +11,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::common::{
-    AfterReply, OriginGate, Reply, ScriptedOrigin, ScriptedRequest, SharedCluster, share_cluster,
+    AfterReply, ClusterGuard, OriginGate, Reply, ScriptedOrigin, ScriptedRequest, share_cluster,
     until,
 };
 
@@ -37,7 +37,7 @@ fn write_response(
 struct FailingOriginSite {
     origin: ScriptedOrigin,
     site: crate::common::Site,
-    _cluster: SharedCluster,
+    _cluster: ClusterGuard,
 }
 
 impl FailingOriginSite {

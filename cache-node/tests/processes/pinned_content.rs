@@ -6,7 +6,6 @@ mod refetched;
 mod site_changes;
 mod whole_names;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::thread;
@@ -17,7 +16,7 @@ use sha2::{Digest, Sha256};
 
 use crate::common::{
     AfterReply, Cluster, ClusterSetup, Origin, Reply, ScriptedOrigin, ScriptedRegistry,
-    ScriptedRequest, Site, answer, generate_bytes, turn, until,
+    ScriptedRequest, Site, answer, generate_bytes, reserve_cluster, share_cluster, turn, until,
 };
 
 mod fallbacks;
@@ -128,11 +127,6 @@ fn sha256(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
 }
 
-fn start_cluster(folder: &Path) -> Cluster {
-    let unused = ScriptedOrigin::start(|_, _| Ok(AfterReply::Close));
-    ClusterSetup::new(folder, unused.url()).members(1, 2).flags(&["--host", "a.test"]).start()
-}
-
 fn describe_image(layer: &[u8]) -> Vec<u8> {
     let blob = |bytes: &[u8]| json!({ "digest": format!("sha256:{}", sha256(bytes)), "size": bytes.len() });
     let kind = "application/vnd.oci.image.manifest.v1+json";
@@ -188,8 +182,7 @@ fn start_registry(cluster: &Cluster, layer: &[u8]) -> PinnedUpstream {
 
 #[test]
 fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = reserve_cluster(2);
     let layer = generate_bytes(1, 700_000);
     let (registry, manifest) = (start_registry(&cluster, &layer), describe_image(&layer));
     cluster.stop_member("node-1");
@@ -223,8 +216,7 @@ fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
 
 #[test]
 fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let registry = start_registry(&cluster, b"layer");
     registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(b"layer"));
@@ -255,8 +247,7 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
 
 #[test]
 fn a_private_image_stays_closed_unless_its_pin_opens_it() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let (registry, unpinned) = (start_registry(&cluster, b"layer"), start_registry(&cluster, b""));
     let login = json!({ "user": "ann", "password": "secret" });
     registry.pin(&cluster, json!({ "name": registry.name_image("team/closed:1"), "login": login }));
@@ -308,8 +299,7 @@ fn start_hub(cluster: &Cluster) -> PinnedUpstream {
 
 #[test]
 fn a_pinned_model_is_served_by_branch_and_by_commit() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster);
     hub.pin(&cluster, json!({ "name": "model:org/m" }));
     hub.pin(&cluster, json!({ "name": "model:org/open", "outage_readers": "anyone" }));
@@ -339,8 +329,7 @@ fn a_pinned_model_is_served_by_branch_and_by_commit() {
 
 #[test]
 fn a_model_that_is_pinned_with_a_login_is_public_only_if_guests_get_the_same_bytes() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster);
     for name in ["model:org/personal", "model:org/m"] {
         hub.pin(&cluster, json!({ "name": name, "login": { "token": "ann" } }));
@@ -353,8 +342,7 @@ fn a_model_that_is_pinned_with_a_login_is_public_only_if_guests_get_the_same_byt
 
 #[test]
 fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let web = PinnedUpstream::start(&cluster, json!({}), |_, state| {
         let lines =
             format!("ETag: \"{state}\"\r\nCache-Control: no-cache\r\nVary: Accept-Language");
@@ -385,8 +373,7 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
 
 #[test]
 fn every_node_serves_a_pin_without_super_nodes() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = reserve_cluster(2);
     let site = json!({ "ttl": { "stale_after_ms": 2_000 }, "first_byte_timeout_ms": 120_000 });
     let web = PinnedUpstream::start(&cluster, site, |_, _| {
         (200, "ETag: \"1\"\r\nCache-Control: no-cache".to_owned(), b"kept".to_vec())
@@ -411,8 +398,7 @@ fn every_node_serves_a_pin_without_super_nodes() {
 
 #[test]
 fn a_cached_error_does_not_hide_a_pin() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     // Its errors are cached; the second is too long for the catalog, and so gets a file.
     let web = PinnedUpstream::start(&cluster, json!({}), |request, state| {
         let error_bytes = if request.target == "/long" { 200_000 } else { 10 };

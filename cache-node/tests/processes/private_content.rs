@@ -14,8 +14,8 @@ use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest,
-    SharedCluster, Site, Turn, share_cluster, turn, until,
+    AfterReply, Client, Cluster, ClusterGuard, ClusterSetup, Reply, ScriptedOrigin,
+    ScriptedRequest, Site, Turn, share_cluster, turn, until,
 };
 use crate::publication::until_published;
 
@@ -95,7 +95,7 @@ impl PrivateSite {
 /// A site with `access = "origin"` on the shared cluster of two nodes.
 struct SharedPrivateSite {
     site: Site,
-    _cluster: SharedCluster,
+    _cluster: ClusterGuard,
 }
 
 impl SharedPrivateSite {
@@ -266,7 +266,7 @@ fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_on
     // Two of the four nodes hold the old version.
     let site = PrivateSite::start_nodes(4, &origin, &[PRIVATE]);
     assert!(site.get(0, "/report", "ann").body == vec![0; 1 << 20]);
-    until_published(&site.cluster, "/report", 2, 4);
+    until_published(&site.cluster, &format!("{}/report", site.cluster.edge_url(0)), 2, 4);
     overwritten.store(true, Ordering::SeqCst);
     thread::scope(|scope| {
         for mut edge in (0..4).map(|node| site.cluster.edge(node)) {

@@ -9,15 +9,15 @@ use crate::common::{Cluster, until};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Waits until `copies` of the first `nodes` nodes have stored the target's object, and the index
+/// Waits until `copies` of the first `nodes` nodes have stored the URL's object, and the index
 /// knows all of these holders. `copies` must be at least 2, because a node reports only the others.
-pub(crate) fn until_published(cluster: &Cluster, target: &str, copies: usize, nodes: usize) {
-    let body = json!({ "url": format!("{}{target}", cluster.edge_url(0)) });
+pub(crate) fn until_published(cluster: &Cluster, url: &str, copies: usize, nodes: usize) {
+    let body = json!({ "url": url });
     let finds_the_others = |node: &usize| {
         let explained = cluster.call(&format!("node-{node}"), "POST", "/v1/explain", &body);
         explained["holders"].as_array().is_some_and(|others| others.len() + 1 >= copies)
     };
-    until(&format!("the index knows {copies} holders of {target}"), DEADLINE, || {
+    until(&format!("the index knows {copies} holders of {url}"), DEADLINE, || {
         ((0..nodes).filter(finds_the_others).count() >= copies).then_some(())
     });
 }

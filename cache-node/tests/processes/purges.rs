@@ -10,7 +10,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Cluster, ClusterSetup, FinishedCommand, VersionedOrigin, parse_version, run, shoal, turn, until,
+    Cluster, ClusterSetup, FinishedCommand, VersionedOrigin, parse_version, run, share_cluster,
+    shoal, turn, until,
 };
 use crate::publication::until_published;
 
@@ -203,23 +204,22 @@ fn a_purge_affects_only_matching_objects() {
 
 #[test]
 fn a_soft_purge_costs_the_origin_one_304() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
     let origin = VersionedOrigin::start();
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES).start();
+    let cluster = share_cluster(NODES);
+    let site = cluster.add_site(origin.url());
     let target = "/a/one";
     for node in 0..NODES {
-        cluster.edge(node).get(target).unwrap();
+        site.edge(node).get(target).unwrap();
     }
-    until_published(&cluster, target, 2, NODES);
-    let url = format!("{}{target}", cluster.edge_url(0));
+    until_published(&cluster, &site.url(target), 2, NODES);
+    let url = site.url(target);
     purge_idle(&cluster, 1, &[&url, "--soft"]);
     assert_eq!((origin.bodies(), origin.not_modified()), (1, 0));
-    let validated = cluster.edge(0).get(target).unwrap();
+    let validated = site.edge(0).get(target).unwrap();
     let status = validated.head.header("cache-status");
     assert!(status.contains("fwd=stale") && status.contains("fwd-status=304"), "{status}");
     for node in 0..NODES {
-        let reply = cluster.edge(node).get(target).unwrap();
+        let reply = site.edge(node).get(target).unwrap();
         assert_eq!(parse_version(&reply.body), 0);
     }
     assert_eq!(
@@ -227,7 +227,7 @@ fn a_soft_purge_costs_the_origin_one_304() {
         (1, 1),
         "one validation refreshes all nodes"
     );
-    let fresh = cluster.edge(0).get(target).unwrap();
+    let fresh = site.edge(0).get(target).unwrap();
     assert!(fresh.head.header("cache-status").contains("; hit"), "no further validation is needed");
 }
 

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tempfile::TempDir;
+use serde_json::{Value, json};
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Turn,
-    generate_bytes, share_cluster, turn, until,
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Site,
+    generate_bytes, reserve_cluster, share_cluster, turn, until,
 };
 use crate::publication::until_published;
 
@@ -150,74 +150,52 @@ fn get_range(client: &mut Client, range: &str) -> std::io::Result<Reply> {
     client.request("GET", "/o", &[("range", range)])
 }
 
-/// A cluster in front of an origin. It holds a `Turn`, which limits how many clusters run at once.
-struct RangeFixture {
-    origin: RangeOrigin,
-    /// The origin's initial content.
-    content: Vec<u8>,
-    cluster: Cluster,
-    _folder: TempDir,
-    _turn: Turn,
-}
-
-impl RangeFixture {
-    fn start(behaviour: RangeBehaviour, length: usize, nodes: usize) -> Self {
-        Self::start_with(behaviour, length, nodes, &[])
-    }
-
-    fn start_with(behaviour: RangeBehaviour, length: usize, nodes: usize, flags: &[&str]) -> Self {
-        let turn = turn();
-        let origin = RangeOrigin::start(behaviour, length);
-        let folder = tempfile::tempdir().unwrap();
-        let setup = ClusterSetup::new(folder.path(), origin.scripted.url()).members(1, nodes);
-        let cluster = setup.flags(flags).start();
-        Self { origin, content: body(1, length), cluster, _folder: folder, _turn: turn }
-    }
+/// Starts a correct origin and adds its site. Also returns the origin's initial content.
+fn add_origin(cluster: &Cluster, length: usize, keys: Value) -> (RangeOrigin, Site, Vec<u8>) {
+    let origin = RangeOrigin::start(RangeBehaviour::Correct, length);
+    let site = cluster.add_site_with(origin.scripted.url(), keys);
+    (origin, site, body(1, length))
 }
 
 /// Requests a range from a node, and asserts the status, `Content-Range` and bytes.
-fn assert_range(cluster: &Cluster, node: usize, range: std::ops::Range<usize>, content: &[u8]) {
+fn assert_range(site: &Site, node: usize, range: std::ops::Range<usize>, content: &[u8]) {
     let text = format!("bytes={}-{}", range.start, range.end - 1);
-    let reply = get_range(&mut cluster.edge(node), &text).unwrap();
+    let reply = get_range(&mut site.edge(node), &text).unwrap();
     assert_eq!(reply.head.status, 206, "{text}");
     let content_range = format!("bytes {}-{}/{}", range.start, range.end - 1, content.len());
     assert_eq!(reply.head.header("content-range"), content_range);
     assert!(reply.body == content[range], "{text}: wrong bytes");
 }
 
-fn assert_whole(cluster: &Cluster, node: usize, content: &[u8]) {
-    assert_whole_from(cluster.edge(node), content);
-}
-
-fn assert_whole_from(mut edge: Client, content: &[u8]) {
-    let reply = edge.get("/o").unwrap();
+fn assert_whole(site: &Site, node: usize, content: &[u8]) {
+    let reply = site.edge(node).get("/o").unwrap();
     assert_eq!(reply.head.status, 200);
     assert!(reply.body == content, "{} of {} bytes", reply.body.len(), content.len());
 }
 
 #[test]
 fn a_range_of_an_uncached_large_object_fetches_only_its_parts() {
-    let scene = RangeFixture::start(RangeBehaviour::Correct, LARGE, 2);
-    let RangeFixture { origin, content: right, cluster, .. } = &scene;
+    let cluster = share_cluster(2);
+    let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));
 
-    assert_range(cluster, 0, 5 * MIB + 9..5 * MIB + 109, right);
+    assert_range(site, 0, 5 * MIB + 9..5 * MIB + 109, right);
     assert_eq!(origin.sent(), 100, "the client's own range");
-    assert_range(cluster, 0, 5 * MIB + 50..5 * MIB + 90, right);
+    assert_range(site, 0, 5 * MIB + 50..5 * MIB + 90, right);
     origin.until_sent(100 + MIB, "the part that covers it");
-    assert_range(cluster, 1, 5 * MIB..6 * MIB, right);
+    assert_range(site, 1, 5 * MIB..6 * MIB, right);
     assert_eq!(origin.sent(), 100 + MIB, "another node has it");
-    assert_range(cluster, 1, 6 * MIB - 5..7 * MIB + 5, right);
+    assert_range(site, 1, 6 * MIB - 5..7 * MIB + 5, right);
     origin.until_sent(100 + 3 * MIB, "the two uncached parts");
-    assert_range(cluster, 0, LARGE - 10..LARGE, right);
+    assert_range(site, 0, LARGE - 10..LARGE, right);
     assert_eq!(origin.sent(), 100 + 3 * MIB + 777, "the last part is short");
 
-    let head = cluster.edge(0).request("HEAD", "/o", &[]).unwrap().head;
+    let head = site.edge(0).request("HEAD", "/o", &[]).unwrap().head;
     assert_eq!(head.header("content-length"), LARGE.to_string());
-    let reply = get_range(&mut cluster.edge(0), &format!("bytes={LARGE}-")).unwrap();
+    let reply = get_range(&mut site.edge(0), &format!("bytes={LARGE}-")).unwrap();
     assert_eq!((reply.head.status, reply.body.len()), (416, 0));
-    let reply = get_range(&mut cluster.edge(1), "bytes=-20").unwrap();
+    let reply = get_range(&mut site.edge(1), "bytes=-20").unwrap();
     assert!(reply.head.status == 206 && reply.body == right[LARGE - 20..]);
-    let reply = get_range(&mut cluster.edge(1), "bytes=0-3,2000000-2000003").unwrap();
+    let reply = get_range(&mut site.edge(1), "bytes=0-3,2000000-2000003").unwrap();
     assert_eq!(reply.head.status, 206);
     assert!(reply.head.header("content-type").starts_with("multipart/byteranges"));
     let has = |wanted: &[u8]| reply.body.windows(wanted.len()).any(|seen| seen == wanted);
@@ -227,25 +205,23 @@ fn a_range_of_an_uncached_large_object_fetches_only_its_parts() {
     // A request for the whole object fetches only the missing parts from the origin.
     std::thread::scope(|scope| {
         for node in [0, 1, 0, 1] {
-            let (cluster, right) = (&cluster, &right);
-            scope.spawn(move || assert_whole(cluster, node, right));
+            scope.spawn(move || assert_whole(site, node, right));
         }
     });
     assert_eq!(origin.sent(), 100 + LARGE);
-    assert_whole(cluster, 0, right);
-    assert_range(cluster, 1, 0..LARGE, right);
+    assert_whole(site, 0, right);
+    assert_range(site, 1, 0..LARGE, right);
     assert_eq!(origin.sent(), 100 + LARGE);
 }
 
 #[test]
 fn concurrent_range_requests_share_their_parts() {
-    let scene = RangeFixture::start(RangeBehaviour::Correct, LARGE, 3);
-    let RangeFixture { origin, content: right, cluster, .. } = &scene;
+    let cluster = share_cluster(3);
+    let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));
     std::thread::scope(|scope| {
         for client in 0..12 {
-            let (cluster, right) = (&cluster, &right);
             let from = 4 * MIB + client * 1000;
-            scope.spawn(move || assert_range(cluster, client % 3, from..from + 2 * MIB, right));
+            scope.spawn(move || assert_range(site, client % 3, from..from + 2 * MIB, right));
         }
     });
     let sent = origin.sent();
@@ -254,59 +230,59 @@ fn concurrent_range_requests_share_their_parts() {
 
 #[test]
 fn a_small_object_is_filled_whole_after_a_range_request() {
-    let scene = RangeFixture::start(RangeBehaviour::Correct, SMALL, 2);
-    let RangeFixture { origin, content: right, cluster, .. } = &scene;
-    assert_range(cluster, 0, MIB + 5..MIB + 100, right);
-    assert_whole(cluster, 0, right);
-    assert_whole(cluster, 1, right);
-    assert_range(cluster, 1, SMALL - 3..SMALL, right);
+    let cluster = share_cluster(2);
+    let (origin, site, right) = &add_origin(&cluster, SMALL, json!({}));
+    assert_range(site, 0, MIB + 5..MIB + 100, right);
+    assert_whole(site, 0, right);
+    assert_whole(site, 1, right);
+    assert_range(site, 1, SMALL - 3..SMALL, right);
     assert_eq!(origin.sent(), 95 + SMALL, "the first client's range, then each byte once");
 }
 
 /// Finds which of the three nodes has no copy of the object. Waits until the index knows both
 /// copies, because until then that node would follow the fill.
-fn find_node_without_copy(cluster: &Cluster) -> (usize, String) {
-    until_published(cluster, "/o", 2, 3);
+fn find_node_without_copy(cluster: &Cluster, site: &Site) -> (usize, String) {
+    until_published(cluster, &site.url("/o"), 2, 3);
     let mut nodes = (0..3).map(|node| (node, format!("node-{node}")));
     nodes.find(|(_, name)| cluster.metric(name, "shoal_store_objects") == 0.0).unwrap()
 }
 
 #[test]
 fn chunks_come_from_a_peer_with_the_whole_object() {
-    let scene = RangeFixture::start(RangeBehaviour::Correct, LARGE, 3);
-    let RangeFixture { origin, content: right, cluster, .. } = &scene;
-    assert_whole(cluster, 0, right);
-    let (other, name) = find_node_without_copy(cluster);
-    assert_range(cluster, other, 5 * MIB + 9..5 * MIB + 109, right);
+    let cluster = reserve_cluster(3);
+    let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));
+    assert_whole(site, 0, right);
+    let (other, name) = find_node_without_copy(&cluster, site);
+    assert_range(site, other, 5 * MIB + 9..5 * MIB + 109, right);
     assert_eq!(origin.sent(), LARGE);
     let stored = cluster.metric(&name, "shoal_store_bytes");
     assert!((1.0..2e6).contains(&stored), "{stored} bytes for a range");
     std::thread::scope(|scope| {
         for _ in 0..3 {
-            scope.spawn(|| assert_whole(cluster, other, right));
+            scope.spawn(|| assert_whole(site, other, right));
         }
     });
     assert_eq!(origin.sent(), LARGE);
     assert!(cluster.metric(&name, "shoal_store_bytes") >= LARGE as f64);
     // The node now has the whole object, and needs no peer.
     (0..3).filter(|node| *node != other).for_each(|node| cluster.kill(&format!("node-{node}")));
-    assert_range(cluster, other, 0..LARGE, right);
+    assert_range(site, other, 0..LARGE, right);
     assert_eq!(origin.sent(), LARGE);
 }
 
 #[test]
 fn chunks_of_lost_holders_come_from_the_origin() {
-    let scene = RangeFixture::start(RangeBehaviour::Correct, LARGE, 3);
-    let RangeFixture { origin, content: right, cluster, .. } = &scene;
-    assert_whole(cluster, 0, right);
-    let (other, _) = find_node_without_copy(cluster);
-    assert_range(cluster, other, 2 * MIB..2 * MIB + 10, right);
+    let cluster = reserve_cluster(3);
+    let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));
+    assert_whole(site, 0, right);
+    let (other, _) = find_node_without_copy(&cluster, site);
+    assert_range(site, other, 2 * MIB..2 * MIB + 10, right);
     (0..3).filter(|node| *node != other).for_each(|node| cluster.kill(&format!("node-{node}")));
     let before = origin.sent();
-    assert_whole(cluster, other, right);
+    assert_whole(site, other, right);
     let again = origin.sent() - before;
     assert!((1..LARGE).contains(&again), "{again} of {LARGE} bytes were fetched again");
-    assert_whole(cluster, other, right);
+    assert_whole(site, other, right);
     assert_eq!(origin.sent(), before + again);
 }
 
@@ -360,7 +336,7 @@ fn faulty_range_responses_corrupt_nothing() {
             }
         }
         if behaviour != RangeBehaviour::Short {
-            assert_whole_from(site.edge(1), &right);
+            assert_whole(&site, 1, &right);
         }
     }
 }
@@ -371,14 +347,12 @@ fn faulty_range_responses_corrupt_nothing() {
 fn with_parts_all_several_nodes_fill_one_object_together() {
     // Parts are assigned by hash. With this many, some of the later ones fall to each node.
     const LENGTH: usize = 32 * MIB + 777;
-    let flags = ["--site", "parts=\"all\""];
-    let scene = RangeFixture::start_with(RangeBehaviour::Correct, LENGTH, 3, &flags);
-    let RangeFixture { origin, content: right, cluster, .. } = &scene;
+    let cluster = reserve_cluster(3);
+    let (origin, site, right) = &add_origin(&cluster, LENGTH, json!({ "parts": "all" }));
     origin.withholds_second_part.store(true, Ordering::Relaxed);
     std::thread::scope(|scope| {
         for node in 0..3 {
-            let (cluster, right) = (&cluster, &right);
-            scope.spawn(move || assert_whole(cluster, node, right));
+            scope.spawn(move || assert_whole(site, node, right));
         }
         for node in ["node-0", "node-1", "node-2"] {
             until(&format!("{node} fetches a part"), DEADLINE, || {
@@ -392,11 +366,10 @@ fn with_parts_all_several_nodes_fill_one_object_together() {
 
 #[test]
 fn with_parts_off_objects_are_filled_whole() {
-    let scene =
-        RangeFixture::start_with(RangeBehaviour::Correct, LARGE, 1, &["--site", "parts=\"off\""]);
-    let RangeFixture { origin, cluster, .. } = &scene;
-    assert_range(cluster, 0, 5 * MIB..5 * MIB + 7, &body(1, LARGE));
-    assert_whole(cluster, 0, &body(1, LARGE));
+    let cluster = share_cluster(1);
+    let (origin, site, _) = &add_origin(&cluster, LARGE, json!({ "parts": "off" }));
+    assert_range(site, 0, 5 * MIB..5 * MIB + 7, &body(1, LARGE));
+    assert_whole(site, 0, &body(1, LARGE));
     let requests = origin.scripted.requests_for("/o");
     assert_eq!(requests.len(), 2, "the client's own range, then all of it: {requests:?}");
     assert!(requests[1].range.is_none(), "{requests:?}");
@@ -404,38 +377,38 @@ fn with_parts_off_objects_are_filled_whole() {
 
 #[test]
 fn parts_of_two_versions_are_never_mixed() {
-    let scene = RangeFixture::start(RangeBehaviour::Correct, LARGE, 2);
-    let RangeFixture { origin, cluster, .. } = &scene;
+    let cluster = share_cluster(2);
+    let (origin, site, _) = &add_origin(&cluster, LARGE, json!({}));
     let (old, new) = (body(1, LARGE), body(2, LARGE));
-    assert_range(cluster, 0, 5 * MIB..6 * MIB, &old);
-    assert_range(cluster, 1, 6 * MIB..7 * MIB, &old);
+    assert_range(site, 0, 5 * MIB..6 * MIB, &old);
+    assert_range(site, 1, 6 * MIB..7 * MIB, &old);
     origin.version.store(2, Ordering::Relaxed);
-    assert_range(cluster, 0, 5 * MIB..6 * MIB, &old);
+    assert_range(site, 0, 5 * MIB..6 * MIB, &old);
     // The first missing part comes from the new version, so the whole response does.
-    assert_range(cluster, 0, 8 * MIB..10 * MIB, &new);
-    assert_range(cluster, 0, 5 * MIB..6 * MIB, &new);
+    assert_range(site, 0, 8 * MIB..10 * MIB, &new);
+    assert_range(site, 0, 5 * MIB..6 * MIB, &new);
     // On this node the response may begin with the old version, and is then aborted.
-    match get_range(&mut cluster.edge(1), &format!("bytes={}-{}", 6 * MIB, 9 * MIB)) {
+    match get_range(&mut site.edge(1), &format!("bytes={}-{}", 6 * MIB, 9 * MIB)) {
         Ok(reply) => assert!(reply.body == new[6 * MIB..=9 * MIB], "{:?}", reply.head),
         Err(error) => println!("aborted: {error}"),
     }
-    assert_whole(cluster, 0, &new);
-    assert_range(cluster, 0, 0..LARGE, &new);
+    assert_whole(site, 0, &new);
+    assert_range(site, 0, 0..LARGE, &new);
 }
 
 #[test]
 fn a_purge_reaches_every_part() {
-    let scene = RangeFixture::start(RangeBehaviour::Correct, LARGE, 2);
-    let RangeFixture { origin, content: right, cluster, .. } = &scene;
+    let cluster = share_cluster(2);
+    let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));
     for node in [0, 1] {
-        assert_range(cluster, node, 5 * MIB..7 * MIB, right);
+        assert_range(site, node, 5 * MIB..7 * MIB, right);
     }
     assert_eq!(origin.sent(), 2 * MIB);
     // A successful unsafe request invalidates the object.
-    let reply = cluster.edge(0).request("DELETE", "/o", &[("content-length", "0")]).unwrap();
+    let reply = site.edge(0).request("DELETE", "/o", &[("content-length", "0")]).unwrap();
     assert_eq!(reply.head.status, 200);
     let before = origin.sent();
-    assert_range(cluster, 1, 5 * MIB..7 * MIB, right);
+    assert_range(site, 1, 5 * MIB..7 * MIB, right);
     assert_eq!(origin.sent() - before, 2 * MIB, "both parts are fetched again");
 }
 
@@ -453,10 +426,11 @@ fn a_large_object_is_partly_evicted_and_refilled_on_request() {
     let flags = ["--store-budget", "80MiB"];
     let cluster =
         ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
-    assert_whole(&cluster, 0, &large);
+    let site = cluster.add_site(origin.url());
+    assert_whole(&site, 0, &large);
     let kept = || cluster.metric("node-0", "shoal_store_bytes");
     for number in 0..6 {
-        let reply = cluster.edge(0).get(&format!("/small/{number}")).unwrap();
+        let reply = site.edge(0).get(&format!("/small/{number}")).unwrap();
         assert!(reply.body == small, "{number}: wrong bytes");
         assert!(kept() <= 80.0 * MIB as f64);
     }
@@ -464,9 +438,9 @@ fn a_large_object_is_partly_evicted_and_refilled_on_request() {
         (cluster.metric("node-0", "shoal_store_parts_evicted_total") > 0.0).then_some(())
     });
     let before = sent.load(Ordering::Relaxed);
-    assert_range(&cluster, 0, 0..MIB, &large);
+    assert_range(&site, 0, 0..MIB, &large);
     assert_eq!(sent.load(Ordering::Relaxed), before, "its first part is still stored");
-    assert_whole(&cluster, 0, &large);
+    assert_whole(&site, 0, &large);
     let again = sent.load(Ordering::Relaxed) - before;
     assert!((1..70 * MIB as u64).contains(&again), "{again} bytes were fetched again");
     assert!(kept() <= 80.0 * MIB as f64);

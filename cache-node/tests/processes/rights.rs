@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use tempfile::TempDir;
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Turn, turn,
-    until,
+    AfterReply, Client, ClusterGuard, Reply, ScriptedOrigin, ScriptedRequest, Site,
+    reserve_cluster, share_cluster, until,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -125,24 +125,20 @@ impl AuthenticatingOrigin {
 struct RightsFixture {
     users: Arc<AuthenticatingOrigin>,
     origin: ScriptedOrigin,
-    cluster: Cluster,
-    folder: TempDir,
-    _turn: Turn,
+    site: Site,
+    cluster: ClusterGuard,
 }
 
 impl RightsFixture {
-    fn start(unreachable: &str, settings: &[&str]) -> Self {
-        let (turn, users, whole) = (turn(), Arc::new(AuthenticatingOrigin::default()), content());
+    fn start(cluster: ClusterGuard, unreachable: &str, mut keys: Value) -> Self {
+        let (users, whole) = (Arc::new(AuthenticatingOrigin::default()), content());
         let shared_users = Arc::clone(&users);
         let origin =
             ScriptedOrigin::start(move |asked, out| shared_users.answer(&whole, asked, out));
-        let folder = tempfile::tempdir().unwrap();
-        let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
-        let remember = REMEMBER.as_secs();
-        let rights = format!("rights={{ remember_s = {remember}, unreachable = {unreachable:?} }}");
-        let flags = ["access=\"origin\"", &rights].into_iter().chain(settings.iter().copied());
-        let setup = flags.fold(setup, |setup, setting| setup.flags(&["--site", setting]));
-        Self { users, origin, cluster: setup.start(), folder, _turn: turn }
+        keys["access"] = json!("origin");
+        keys["rights"] = json!({ "remember_s": REMEMBER.as_secs(), "unreachable": unreachable });
+        let site = cluster.add_site_with(origin.url(), keys);
+        Self { users, origin, site, cluster }
     }
 
     fn send(&self, node: usize, target: &str, user: &str, more: &[(&str, &str)]) -> Reply {
@@ -153,7 +149,7 @@ impl RightsFixture {
         }
         let method = more.iter().find(|(name, _)| *name == "method").map_or("GET", |(_, m)| m);
         headers.retain(|(name, _)| *name != "method");
-        self.cluster.edge(node).request(method, target, &headers).unwrap()
+        self.site.edge(node).request(method, target, &headers).unwrap()
     }
 
     fn status(&self, node: usize, target: &str, user: &str) -> u16 {
@@ -186,7 +182,7 @@ fn contains(folder: &Path, texts: &[&str]) -> bool {
 
 #[test]
 fn content_is_shared_among_authorised_clients() {
-    let scene = RightsFixture::start("refuse", &[]);
+    let scene = RightsFixture::start(reserve_cluster(2), "refuse", json!({}));
     let whole = content();
     let target = "/files/app/model.bin";
     let get = |node, user| scene.send(node, target, user, &[]);
@@ -234,13 +230,13 @@ fn content_is_shared_among_authorised_clients() {
     for (node, user) in [(0, "ann"), (1, "ann"), (0, "bob"), (0, "")] {
         assert_eq!(get(node, user).head.status, 502, "{node} {user}");
     }
-    assert!(!contains(scene.folder.path(), &["ann-secret", "bob-secret"]), "a token is on disk");
+    assert!(!contains(scene.cluster.folder(), &["ann-secret", "bob-secret"]), "a token is on disk");
 }
 
 /// The origin makes a page for each client, and sends neither `private` nor `Vary`.
 #[test]
 fn no_client_gets_another_clients_page() {
-    let scene = RightsFixture::start("allow", &[]);
+    let scene = RightsFixture::start(share_cluster(2), "allow", json!({}));
     thread::scope(|scope| {
         for (node, user) in [(0, "ann"), (0, "bob"), (1, "dan"), (1, "ann"), (0, "dan"), (1, "bob")]
         {
@@ -257,7 +253,7 @@ fn no_client_gets_another_clients_page() {
 
 #[test]
 fn a_signature_authorises_only_its_own_request() {
-    let scene = RightsFixture::start("allow", &[]);
+    let scene = RightsFixture::start(reserve_cluster(2), "allow", json!({}));
     let whole = content();
     let get = |node, query: &str| {
         let target = format!("/s3/signed/o?versionId=1&{query}&X-Amz-Date=5");
@@ -294,14 +290,15 @@ fn a_signature_authorises_only_its_own_request() {
     thread::sleep(REMEMBER);
     assert!(get(1, signed_query).body == whole, "it was allowed before");
     assert_eq!(get(1, "X-Amz-Signature=ann-secret-6").head.status, 502, "it was never allowed");
-    assert!(!contains(scene.folder.path(), &["ann-secret"]), "a signature is on disk");
+    assert!(!contains(scene.cluster.folder(), &["ann-secret"]), "a signature is on disk");
 }
 
 #[test]
 fn a_blob_is_stored_once_and_authorised_per_repository() {
-    let scene = RightsFixture::start("refuse", &["digests=true"]);
+    let scene = RightsFixture::start(reserve_cluster(2), "refuse", json!({ "digests": true }));
     let whole = content();
-    let blob = |name: &str| format!("/v2/{name}/blobs/sha256:{}", hex(&whole));
+    let digest = hex(&whole);
+    let blob = |name: &str| format!("/v2/{name}/blobs/sha256:{digest}");
     let manifest = |name: &str| format!("/v2/{name}/manifests/latest");
     assert_eq!(scene.status(0, &manifest("app"), "ann"), 200);
     assert!(scene.send(0, &blob("app"), "ann", &[]).body == whole);
@@ -320,7 +317,7 @@ fn a_blob_is_stored_once_and_authorised_per_repository() {
     }
     let wrong = format!("/v2/app/blobs/sha256:{}", hex(b"something else"));
     for node in [0, 1, 0] {
-        let mut edge = scene.cluster.edge(node);
+        let mut edge = scene.site.edge(node);
         let cut = edge.request("GET", &wrong, &[("authorization", "Bearer ann-secret")]);
         // If the mismatch is found before the first byte is sent, the response is an error instead.
         let whole = cut.ok().map(|reply| reply.head).filter(|head| head.status < 500);
@@ -334,11 +331,11 @@ fn a_blob_is_stored_once_and_authorised_per_repository() {
 }
 
 /// Requests everything from `first` on, as containerd does, and disconnects after `count` bytes.
-fn read_part(url: &str, target: &str, first: usize, count: usize) -> Vec<u8> {
+fn read_part(mut edge: Client, target: &str, first: usize, count: usize) -> Vec<u8> {
     let mut taken = Vec::with_capacity(count);
     let range = format!("bytes={first}-");
     let headers = [("authorization", "Bearer ann-secret"), ("range", &range)];
-    let read = Client::new(url).stream("GET", target, &headers, &mut |piece| {
+    let read = edge.stream("GET", target, &headers, &mut |piece| {
         taken.extend_from_slice(&piece[..piece.len().min(count - taken.len())]);
         if taken.len() < count { Ok(()) } else { Err(std::io::ErrorKind::Interrupted.into()) }
     });
@@ -348,37 +345,35 @@ fn read_part(url: &str, target: &str, first: usize, count: usize) -> Vec<u8> {
 
 #[test]
 fn ranges_of_a_layer_cost_its_bytes_once() {
-    let scene = RightsFixture::start("refuse", &["digests=true"]);
+    let scene = RightsFixture::start(share_cluster(2), "refuse", json!({ "digests": true }));
     let whole = content();
     let blob = format!("/v2/app/blobs/sha256:{}", hex(&whole));
     scene.users.pause_ms.store(200, Ordering::Relaxed);
-    let edge = scene.cluster.edge_url(0);
+    let site = &scene.site;
     let share = 3 * MIB;
     thread::scope(|scope| {
         for first in (0..LENGTH).step_by(share) {
             let (blob, whole) = (&blob, &whole);
             scope.spawn(move || {
                 let count = share.min(LENGTH - first);
-                assert!(read_part(edge, blob, first, count) == whole[first..first + count]);
+                assert!(read_part(site.edge(0), blob, first, count) == whole[first..first + count]);
             });
         }
     });
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
-    assert!(
-        read_part(scene.cluster.edge_url(1), &blob, LENGTH - MIB, MIB) == whole[LENGTH - MIB..]
-    );
+    assert!(read_part(site.edge(1), &blob, LENGTH - MIB, MIB) == whole[LENGTH - MIB..]);
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
 }
 
 #[test]
 fn a_resumed_download_is_not_fetched_again() {
-    let scene = RightsFixture::start("refuse", &["digests=true"]);
+    let scene = RightsFixture::start(share_cluster(2), "refuse", json!({ "digests": true }));
     let whole = content();
     let blob = format!("/v2/app/blobs/sha256:{}", hex(&whole));
     scene.users.pause_ms.store(200, Ordering::Relaxed);
-    let edge = scene.cluster.edge_url(0);
-    assert!(read_part(edge, &blob, 0, 5 * MIB) == whole[..5 * MIB]);
+    let site = &scene.site;
+    assert!(read_part(site.edge(0), &blob, 0, 5 * MIB) == whole[..5 * MIB]);
     thread::sleep(Duration::from_secs(4));
-    assert!(read_part(edge, &blob, 5 * MIB, LENGTH - 5 * MIB) == whole[5 * MIB..]);
+    assert!(read_part(site.edge(0), &blob, 5 * MIB, LENGTH - 5 * MIB) == whole[5 * MIB..]);
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
 }

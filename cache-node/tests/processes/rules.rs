@@ -217,7 +217,7 @@ fn a_prefetch_costs_the_origin_one_request_per_object() {
     assert_eq!((&report["done"], &report["total"]), (&json!(9), &json!(9)), "{report}");
     assert_eq!(origin.requests(), targets.len() as u64, "{report}");
     for target in targets {
-        until_published(&cluster, target, 3, 3);
+        until_published(&cluster, &format!("{}{target}", cluster.edge_url(0)), 3, 3);
         for node in 0..3 {
             let reply = cluster.edge(node).get(target).unwrap();
             let status = reply.head.header("cache-status").to_owned();

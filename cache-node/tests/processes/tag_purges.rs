@@ -4,7 +4,9 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use crate::common::{AfterReply, Cluster, ClusterSetup, ScriptedOrigin, turn};
+use serde_json::json;
+
+use crate::common::{AfterReply, Client, ClusterSetup, ScriptedOrigin, share_cluster, turn};
 use crate::publication::until_published;
 
 const TAGS: &str = "tags=[\"x-magento-tags\"]";
@@ -23,36 +25,35 @@ fn start_origin() -> ScriptedOrigin {
     })
 }
 
-fn read_version(cluster: &Cluster, node: usize, target: &str) -> String {
-    String::from_utf8(cluster.edge(node).get(target).unwrap().body).unwrap()
+fn read_version(mut edge: Client, target: &str) -> String {
+    String::from_utf8(edge.get(target).unwrap().body).unwrap()
 }
 
-fn purge_tag(cluster: &Cluster, tag: &str) {
+fn purge_tag(mut edge: Client, tag: &str) {
     let pattern = format!("((^|,)unused(,|$))|((^|,){tag}(,|$))");
-    let reply = cluster.edge(0).request("PURGE", "/", &[("x-magento-tags-pattern", &pattern)]);
+    let reply = edge.request("PURGE", "/", &[("x-magento-tags-pattern", &pattern)]);
     assert_eq!(reply.unwrap().head.status, 200);
 }
 
 #[test]
 fn a_page_with_500_tags_is_purged_only_by_its_own_tags() {
-    let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin());
-    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
-    let cluster = setup.flags(&["--site", TAGS, "--site", PURGE]).start();
+    let (cluster, origin) = (share_cluster(3), start_origin());
+    let keys = json!({ "tags": ["x-magento-tags"], "purge": { "from": ["127.0.0.0/8"] } });
+    let site = cluster.add_site_with(origin.url(), keys);
     for target in ["/a", "/dir/b"] {
-        assert_eq!(read_version(&cluster, 0, target), "0");
-        until_published(&cluster, target, 2, 3);
+        assert_eq!(read_version(site.edge(0), target), "0");
+        until_published(&cluster, &site.url(target), 2, 3);
     }
-    purge_tag(&cluster, "/a:499");
+    purge_tag(site.edge(0), "/a:499");
     // One node has no copy, and must still find the other page in the index.
     for node in 0..3 {
-        assert_ne!(read_version(&cluster, node, "/a"), "0", "node {node}");
-        assert_eq!(read_version(&cluster, node, "/dir/b"), "0", "node {node}");
+        assert_ne!(read_version(site.edge(node), "/a"), "0", "node {node}");
+        assert_eq!(read_version(site.edge(node), "/dir/b"), "0", "node {node}");
     }
-    let reply = cluster.edge(1).request("PURGE", "/dir/.*", &[("x-purge-method", "regex")]);
+    let reply = site.edge(1).request("PURGE", "/dir/.*", &[("x-purge-method", "regex")]);
     assert_eq!(reply.unwrap().head.status, 200);
     for node in 0..3 {
-        assert_ne!(read_version(&cluster, node, "/dir/b"), "0", "node {node}");
+        assert_ne!(read_version(site.edge(node), "/dir/b"), "0", "node {node}");
     }
 }
 
@@ -68,7 +69,7 @@ fn chained_clusters_pass_tags_and_detect_a_loop() {
     let parent = start(0, origin.url(), passes);
     let child = start(1, parent.edge_url(0), PURGE);
 
-    assert_eq!(read_version(&parent, 0, "/a"), "0");
+    assert_eq!(read_version(parent.edge(0), "/a"), "0");
     let head = child.edge(0).get("/a").unwrap().head;
     assert_eq!((head.header("x-magento-tags"), head.header("shoal-tags")), ("", ""));
     let members = head.header("cache-status").split(", ");
@@ -77,11 +78,11 @@ fn chained_clusters_pass_tags_and_detect_a_loop() {
     let expected = format!("cdn-loop: {}; route=", names[0]);
     assert!(origin.requests_for("/a")[0].head.contains(&expected), "{expected}");
 
-    purge_tag(&parent, "/a:250");
-    purge_tag(&child, "/b:250");
-    assert_eq!(read_version(&child, 0, "/a"), "0");
-    purge_tag(&child, "/a:250");
-    assert_eq!(read_version(&child, 0, "/a"), "1");
+    purge_tag(parent.edge(0), "/a:250");
+    purge_tag(child.edge(0), "/b:250");
+    assert_eq!(read_version(child.edge(0), "/a"), "0");
+    purge_tag(child.edge(0), "/a:250");
+    assert_eq!(read_version(child.edge(0), "/a"), "1");
 
     let closes_loop = format!("origin={}", child.edge_url(0));
     let changed = parent.control("node-0", &["site", "set", "default", &closes_loop]);

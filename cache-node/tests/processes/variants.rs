@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::common::{Cluster, ClusterSetup, run, shoal, turn, until};
+use crate::common::{Site, reserve_cluster, run, share_cluster, shoal, until};
 
 const NODES: usize = 2;
 
@@ -77,9 +77,9 @@ impl LanguageOrigin {
     }
 }
 
-fn read(cluster: &Cluster, node: usize, target: &str, language: &str) -> (String, String) {
+fn read(site: &Site, node: usize, target: &str, language: &str) -> (String, String) {
     let headers = [("accept-language", language)];
-    let reply = cluster.edge(node).request("GET", target, &headers).unwrap();
+    let reply = site.edge(node).request("GET", target, &headers).unwrap();
     assert_eq!(reply.head.status, 200);
     assert_eq!(reply.head.header("shoal-selected"), "", "internal headers must not reach clients");
     let body = String::from_utf8(reply.body).unwrap();
@@ -87,10 +87,10 @@ fn read(cluster: &Cluster, node: usize, target: &str, language: &str) -> (String
 }
 
 /// Asserts that every node serves that version in every language.
-fn assert_all_serve(cluster: &Cluster, version: u64) {
+fn assert_all_serve(site: &Site, version: u64) {
     for language in ["en", "de", "fr"] {
         for node in 0..NODES {
-            let (body, status) = read(cluster, node, "/page", language);
+            let (body, status) = read(site, node, "/page", language);
             assert_eq!(body, format!("{language} {version}"), "node {node}: {status}");
         }
     }
@@ -98,71 +98,68 @@ fn assert_all_serve(cluster: &Cluster, version: u64) {
 
 #[test]
 fn every_client_gets_its_variant_and_purges_reach_them_all() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
     let origin = LanguageOrigin::start();
-    let cluster = ClusterSetup::new(folder.path(), &origin.url).members(1, NODES).start();
-    assert_all_serve(&cluster, 0);
+    let cluster = share_cluster(NODES);
+    let site = cluster.add_site(&origin.url);
+    assert_all_serve(&site, 0);
     // Clients have the last byte before the object is stored.
     until("the other node has stored it", Duration::from_secs(20), || {
-        read(&cluster, 1, "/page", "de").1.contains("; hit;").then_some(())
+        read(&site, 1, "/page", "de").1.contains("; hit;").then_some(())
     });
     assert_eq!(origin.requests.load(Ordering::SeqCst), 3, "each variant once, for all nodes");
 
     let version = origin.change();
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
     let admin = cluster.admin_url("node-1").to_owned();
-    let page = format!("{}/page", cluster.edge_url(0));
+    let page = site.url("/page");
     let mut purge = shoal(&["purge", "--admin", &admin, "--yes", &page]);
     let purged = run(purge.env("SHOAL_TOKEN", token));
     assert_eq!(purged.code, Some(0), "{}{}", purged.output, purged.errors);
-    assert_all_serve(&cluster, version);
+    assert_all_serve(&site, version);
 
     let version = origin.change();
-    let posted = cluster.edge(0).request("POST", "/page", &[("content-length", "0")]).unwrap();
+    let posted = site.edge(0).request("POST", "/page", &[("content-length", "0")]).unwrap();
     assert_eq!(posted.head.status, 204);
-    assert_all_serve(&cluster, version);
+    assert_all_serve(&site, version);
 }
 
 #[test]
 fn a_stale_response_is_served_during_revalidation() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
     let origin = LanguageOrigin::start();
-    let cluster = ClusterSetup::new(folder.path(), &origin.url).members(1, 1).start();
-    assert_eq!(read(&cluster, 0, "/swr", "en").0, "en 0");
+    let cluster = share_cluster(1);
+    let site = cluster.add_site(&origin.url);
+    assert_eq!(read(&site, 0, "/swr", "en").0, "en 0");
     thread::sleep(Duration::from_millis(1_200));
     let version = origin.change();
-    let (body, status) = read(&cluster, 0, "/swr", "en");
+    let (body, status) = read(&site, 0, "/swr", "en");
     assert_eq!(body, "en 0", "{status}");
     assert!(status.starts_with("shoal; hit; ttl="), "{status}");
     let new = format!("en {version}");
     until("the new version", Duration::from_secs(10), || {
-        (read(&cluster, 0, "/swr", "en").0 == new).then_some(())
+        (read(&site, 0, "/swr", "en").0 == new).then_some(())
     });
     let headers = [("cache-control", "only-if-cached")];
-    let reply = cluster.edge(0).request("GET", "/never-asked", &headers).unwrap();
+    let reply = site.edge(0).request("GET", "/never-asked", &headers).unwrap();
     assert_eq!(reply.head.status, 504);
 }
 
 #[test]
 fn without_the_tier_variants_stay_apart() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
     let origin = LanguageOrigin::start();
-    let cluster = ClusterSetup::new(folder.path(), &origin.url).members(1, NODES).start();
+    let cluster = reserve_cluster(NODES);
+    let site = cluster.add_site(&origin.url);
     for language in ["en", "de"] {
-        assert_eq!(read(&cluster, 0, "/page", language).0, format!("{language} 0"));
+        assert_eq!(read(&site, 0, "/page", language).0, format!("{language} 0"));
     }
     cluster.kill("super-0");
     let version = origin.change();
     // Once their sessions have expired, nodes serve nothing without validating it at the origin.
     for node in 0..NODES {
         until("the origin's new version", Duration::from_secs(45), || {
-            (read(&cluster, node, "/page", "en").0 == format!("en {version}")).then_some(())
+            (read(&site, node, "/page", "en").0 == format!("en {version}")).then_some(())
         });
     }
     for _ in 0..2 {
-        assert_all_serve(&cluster, version);
+        assert_all_serve(&site, version);
     }
 }

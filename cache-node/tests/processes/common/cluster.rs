@@ -235,6 +235,11 @@ impl Cluster {
         self.data_dir().join(name).join("config.toml")
     }
 
+    /// The folder with all data and logs.
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     pub(crate) fn data_dir(&self) -> &Path {
         Path::new(self.description["data_dir"].as_str().unwrap())
     }
@@ -288,6 +293,10 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn name(&self) -> &str {
         self.host.trim_end_matches(".test")
+    }
+
+    pub(crate) fn url(&self, target: &str) -> String {
+        format!("http://{}{target}", self.host)
     }
 
     /// A client of this site at node `i`'s edge.

@@ -31,7 +31,7 @@ pub(crate) use registry::{ScriptedRegistry, digest};
 pub(crate) use scripted::{
     AfterReply, OriginGate, ScriptedOrigin, ScriptedRequest, answer, trickle,
 };
-pub(crate) use shared::{SharedCluster, share_cluster};
+pub(crate) use shared::{ClusterGuard, reserve_cluster, share_cluster};
 pub(crate) use turns::{Turn, turn, whole_turn, wide_turn};
 pub(crate) use versions::{VersionedOrigin, parse_version};
 

@@ -18,29 +18,38 @@ type LazyCluster = OnceLock<(Cluster, TempDir)>;
 /// The shared clusters, by number of nodes. A cluster stops once no test uses it or waits for it.
 static CLUSTERS: Mutex<BTreeMap<usize, Weak<LazyCluster>>> = Mutex::new(BTreeMap::new());
 
-/// A test's turn on a cluster that other tests use at the same time.
-pub(crate) struct SharedCluster {
+/// A test's turn on a cluster with default settings.
+pub(crate) struct ClusterGuard {
     cluster: Arc<LazyCluster>,
     _turn: Turn,
 }
 
 /// Waits for a turn, and joins or starts the shared cluster with one super-node and `nodes` nodes.
-pub(crate) fn share_cluster(nodes: usize) -> SharedCluster {
+pub(crate) fn share_cluster(nodes: usize) -> ClusterGuard {
     let cluster = {
         let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
         let cluster = clusters.get(&nodes).and_then(Weak::upgrade).unwrap_or_default();
         clusters.insert(nodes, Arc::downgrade(&cluster));
         cluster
     };
-    let shared = SharedCluster { cluster, _turn: turn() };
-    shared.cluster.get_or_init(|| {
+    join_cluster(cluster, nodes)
+}
+
+/// Like [`share_cluster`], but no other test joins the cluster.
+pub(crate) fn reserve_cluster(nodes: usize) -> ClusterGuard {
+    join_cluster(Arc::default(), nodes)
+}
+
+fn join_cluster(cluster: Arc<LazyCluster>, nodes: usize) -> ClusterGuard {
+    let guard = ClusterGuard { cluster, _turn: turn() };
+    guard.cluster.get_or_init(|| {
         let folder = tempfile::tempdir().unwrap();
         (ClusterSetup::new(folder.path(), NO_ORIGIN).members(1, nodes).start(), folder)
     });
-    shared
+    guard
 }
 
-impl Deref for SharedCluster {
+impl Deref for ClusterGuard {
     type Target = Cluster;
 
     fn deref(&self) -> &Cluster {

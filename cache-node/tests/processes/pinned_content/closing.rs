@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{DEADLINE, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, WORKS, start_cluster};
-use crate::common::{Cluster, share_cluster, turn, until};
+use super::{DEADLINE, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, WORKS};
+use crate::common::{Cluster, share_cluster, until};
 
 const GERMAN: &[(&str, &str)] = &[("accept-language", "de")];
 const EXPIRY: Duration = Duration::from_millis(1_100);
@@ -114,8 +114,7 @@ fn a_refused_signature_or_a_members_login_page_starts_a_probe() {
 
 #[test]
 fn a_pin_of_a_shared_site_closes_also_if_the_refusal_is_slow() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let web = start_pages(&cluster, json!({ "ttl": { "stale_after_ms": 200 } }));
     for target in ["/page", "/slow"] {
         web.set(WORKS);

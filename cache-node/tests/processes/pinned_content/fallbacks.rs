@@ -6,17 +6,16 @@ use serde_json::{Value, json};
 
 use super::{
     CHANGED, DEADLINE, GUEST, HANGS, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, SHOWS_LOGIN_TEXT,
-    TAG, WORKS, answer_as_registry, describe_image, sha256, start_cluster,
+    TAG, WORKS, answer_as_registry, describe_image, sha256,
 };
-use crate::common::{Cluster, turn, until};
+use crate::common::{Cluster, reserve_cluster, until};
 
 const PASSWORD: &[(&str, &str)] = &[("authorization", "Basic YW5uOnB3")];
 const LAYER: &[u8] = b"a layer";
 
 #[test]
 fn fallbacks_serve_real_clients_and_close_at_a_refusal() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = reserve_cluster(2);
     let cases = [
         a_refused_guest_closes_every_record_and_pin,
         a_refusal_that_a_header_provoked_closes_nothing,

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{CHANGED, COMMIT, IS_PRIVATE, PinnedUpstream, start_cluster};
-use crate::common::{Cluster, turn};
+use super::{CHANGED, COMMIT, IS_PRIVATE, PinnedUpstream};
+use crate::common::{Cluster, share_cluster};
 
 const ANN: &[(&str, &str)] = &[("authorization", "Bearer ann")];
 
@@ -31,8 +31,7 @@ fn start_hub(cluster: &Cluster, rights: &Value) -> PinnedUpstream {
 
 #[test]
 fn a_pinned_branch_has_no_file_of_another_commit() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster, &json!({}));
     hub.pin(&cluster, json!({ "name": "model:org/m", "exclude": ["*.bin"] }));
     hub.set(CHANGED);
@@ -47,8 +46,7 @@ fn a_pinned_branch_has_no_file_of_another_commit() {
 
 #[test]
 fn a_purge_by_the_branch_covers_the_pinned_file() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster, &json!({}));
     hub.pin(&cluster, json!({ "name": "model:org/m" }));
     hub.set(503);
@@ -63,8 +61,7 @@ fn a_purge_by_the_branch_covers_the_pinned_file() {
 
 #[test]
 fn a_member_gets_its_own_listing_of_a_private_model_until_a_refusal_or_a_purge() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster, &json!({ "unreachable": "allow" }));
     hub.pin(&cluster, json!({ "name": "model:team/m", "login": { "token": "root" } }));
     let targets = ["/api/models/team/m/revision/main", "/api/models/team/m"];

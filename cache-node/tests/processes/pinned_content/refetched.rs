@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::{
     CHANGED, DEADLINE, GUEST, PinnedUpstream, TAG, WORKS, answer_as_registry, describe_image,
-    sha256, start_cluster,
+    sha256,
 };
-use crate::common::{Cluster, turn, until};
+use crate::common::{Cluster, reserve_cluster, share_cluster, until};
 
 const LAYER: &[u8] = b"layer";
 
@@ -59,8 +59,7 @@ fn expect_image(registry: &PinnedUpstream) {
 
 #[test]
 fn a_purge_names_the_pins_that_it_damages_and_only_those_of_other_names_are_completed() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let registry = start_registry(&cluster);
     let [kept, purged] = [("kept", "open/app:1"), ("purged", "other/app:1")].map(|(id, name)| {
         registry.pin(&cluster, json!({ "name": registry.name_image(name), "id": id }))
@@ -88,8 +87,7 @@ fn a_purge_names_the_pins_that_it_damages_and_only_those_of_other_names_are_comp
 
 #[test]
 fn a_lost_pin_is_fetched_by_its_digests_after_its_tag_has_moved() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = reserve_cluster(2);
     let registry = start_registry(&cluster);
     let pin = registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     registry.set(503);

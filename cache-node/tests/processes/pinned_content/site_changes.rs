@@ -2,13 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::{DEADLINE, PinnedUpstream, start_cluster};
-use crate::common::{turn, until};
+use super::{DEADLINE, PinnedUpstream};
+use crate::common::{share_cluster, until};
 
 #[test]
 fn a_pin_is_lost_while_its_changed_site_does_not_serve_it() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let web = PinnedUpstream::start(&cluster, json!({ "set_cookie": "strip" }), |request, _| {
         let list = "#EXTM3U\n#EXTINF:1,\nparts/a.ts\n#EXT-X-ENDLIST\n";
         let body = if request.target == "/list.m3u8" { list } else { "film" };

@@ -8,10 +8,9 @@ use serde_json::{Value, json};
 
 use super::{
     CHANGED, COMMIT, DEADLINE, GUEST, HANGS, IS_PRIVATE, LACKS_TOKENS, PinnedUpstream,
-    UpstreamAnswer, WORKS, answer_as_registry, describe_image, sha256, start_cluster,
-    start_registry,
+    UpstreamAnswer, WORKS, answer_as_registry, describe_image, sha256, start_registry,
 };
-use crate::common::{Cluster, ScriptedRequest, turn, until};
+use crate::common::{Cluster, ScriptedRequest, reserve_cluster, share_cluster, until};
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const BUNDLE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
@@ -105,8 +104,8 @@ fn pin_image(cluster: &Cluster, registry: &PinnedUpstream, repository: &str, mut
 
 #[test]
 fn a_pinned_image_has_its_attestations_signatures_and_referrers() {
-    let (_turn, folder, image) = (turn(), tempfile::tempdir().unwrap(), SignedImage::new());
-    let cluster = start_cluster(folder.path());
+    let image = SignedImage::new();
+    let cluster = share_cluster(2);
     let registry = image.start_registry(&cluster);
     let referrers = format!("referrers/{}", image.digest);
     for repository in ["open/new", "open/old"] {
@@ -160,8 +159,8 @@ fn a_pinned_image_has_its_attestations_signatures_and_referrers() {
 
 #[test]
 fn referrers_and_missing_tags_have_the_readers_of_their_image() {
-    let (_turn, folder, image) = (turn(), tempfile::tempdir().unwrap(), SignedImage::new());
-    let cluster = start_cluster(folder.path());
+    let image = SignedImage::new();
+    let cluster = share_cluster(2);
     let registry = image.start_registry(&cluster);
     let login = json!({ "user": "ann", "password": "secret" });
     pin_image(&cluster, &registry, "team/closed", json!({ "login": login }));
@@ -231,8 +230,7 @@ fn start_hub(cluster: &Cluster) -> PinnedUpstream {
 
 #[test]
 fn a_pinned_model_answers_for_its_folders_and_for_what_does_not_exist() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster);
     let login = json!({ "token": "ann" });
     hub.pin(&cluster, json!({ "name": "model:team/closed", "login": login }));
@@ -291,8 +289,7 @@ fn a_pinned_model_answers_for_its_folders_and_for_what_does_not_exist() {
 
 #[test]
 fn the_list_of_pins_shows_names_that_have_moved_or_could_not_be_compared() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = reserve_cluster(2);
     let (registry, hub) = (start_registry(&cluster, b"layer"), start_hub(&cluster));
     let [pinned, newer] = [b"layer", b"newer"].map(|it| sha256(&describe_image(it)));
     let by_digest = registry.name_image(&format!("open/app@sha256:{pinned}"));
