@@ -4,6 +4,7 @@
 use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use crate::common::{Site, share_cluster};
 use crate::nginx::Nginx;
@@ -35,15 +36,14 @@ fn read(site: &Site, node: usize, target: &str, (accepted, gzip): (Option<&str>,
         "gzip" if gzip => gunzip(&reply.body),
         _ => panic!("{accepted:?} gets {encoding:?}"),
     };
-    assert!(body == text().as_bytes(), "{accepted:?} reads {} other bytes", body.len());
+    assert!(body == TEXT.as_bytes(), "{accepted:?} reads {} other bytes", body.len());
     if accepted.is_some_and(|accepted| accepted.starts_with("identity;q=0")) {
         assert_eq!(encoding, "gzip", "it refuses plain bodies");
     }
 }
 
-fn text() -> String {
-    (0..5_000).map(|n| format!("line {n}\n")).collect()
-}
+static TEXT: LazyLock<String> =
+    LazyLock::new(|| (0..5_000).map(|n| format!("line {n}\n")).collect());
 
 fn gunzip(packed: &[u8]) -> Vec<u8> {
     let mut gzip = Command::new("gzip");
@@ -67,7 +67,7 @@ fn nginx_gets_one_request_per_encoding() {
     // precompressed.
     for first in 0..KINDS.len() {
         let page = tree.join(format!("{first}.html"));
-        fs::write(&page, text()).unwrap();
+        fs::write(&page, TEXT.as_bytes()).unwrap();
         if first % 2 == 0 {
             assert!(Command::new("gzip").arg("-k").arg(&page).status().unwrap().success());
         }

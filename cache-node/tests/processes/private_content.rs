@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::common::{
     AfterReply, Client, Cluster, ClusterGuard, ClusterSetup, Reply, ScriptedOrigin,
-    ScriptedRequest, Site, Turn, share_cluster, turn, until,
+    ScriptedRequest, Site, Turn, generate_bytes, share_cluster, turn, until,
 };
 use crate::publication::until_published;
 
@@ -295,10 +295,10 @@ fn a_digest_in_a_user_writable_url_grants_no_access() {
 
 #[test]
 fn content_with_a_digest_is_verified_although_a_range_came_first() {
-    let good: Vec<u8> = (0..9 << 20).map(|at: usize| (at / 5) as u8).collect();
+    let good = generate_bytes(0, 9 << 20);
     let lines =
         format!("Cache-Control: max-age=600\r\nETag: \"1\"\r\nX-Linked-Etag: \"{}\"", hex(&good));
-    let (right, wrong) = (good.clone(), [&[9], &good[1..]].concat());
+    let (right, wrong) = (good.clone(), [&[!good[0]], &good[1..]].concat());
     let origin = ScriptedOrigin::start(move |asked, out| match asked.target.as_str() {
         "/right" => file(asked, out, &lines, &right),
         "/wrong" => file(asked, out, &lines, &wrong),

@@ -20,7 +20,9 @@ const LENGTH: usize = 600_000;
 const LOG_DEADLINE: Duration = Duration::from_secs(20);
 
 fn content(name: &str) -> Vec<u8> {
-    name.bytes().cycle().zip(0..LENGTH).map(|(byte, at)| byte ^ (at / 251) as u8).collect()
+    let mut bytes = vec![0; LENGTH];
+    blake3::Hasher::new().update(name.as_bytes()).finalize_xof().fill(&mut bytes);
+    bytes
 }
 
 /// Starts a store that accepts only signed requests; the path selects when a signature expires.

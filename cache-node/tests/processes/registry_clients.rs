@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::common::{
     AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRegistry,
-    ScriptedRequest, digest, run, turn, until,
+    ScriptedRequest, digest, generate_bytes, run, turn, until,
 };
 use crate::redirects::set_site;
 
@@ -23,8 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 const CONFIG: &[u8] = br#"{"architecture":"amd64","os":"linux","rootfs":{"type":"layers"}}"#;
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Larger than the remainder that a node finishes filling after its readers have disconnected.
-static LAYER: LazyLock<Vec<u8>> =
-    LazyLock::new(|| (0..6_000_000).map(|at| (at / 7) as u8).collect());
+static LAYER: LazyLock<Vec<u8>> = LazyLock::new(|| generate_bytes(0, 6_000_000));
 
 /// Answers like a file server, which honours `HEAD` and ranges.
 fn answer(
