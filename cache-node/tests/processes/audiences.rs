@@ -305,6 +305,16 @@ fn a_304_with_a_lifetime_makes_the_copy_fresh() {
     let (cluster, origin) = (share_cluster(2), start_origin());
     let site = cluster.add_site_with(origin.url(), json!({}));
     assert_eq!(until_hit(&site, 0, "/dated", &[]), "guest");
+    // The node publishes the renewed copy after its response, and no call shows when the index has
+    // it. The publication of a later object is visible.
+    for node in [0, 1] {
+        until_hit(&site, node, "/public/later", &[]);
+    }
+    let later = json!({ "url": site.url("/public/later") });
+    until("the index has node 0's later publication", DEADLINE, || {
+        let explained = cluster.call("node-1", "POST", "/v1/explain", &later);
+        (explained["holders"][0]["node"] == "node-0").then_some(())
+    });
     let before = origin.requests();
     assert_eq!(until_hit(&site, 1, "/dated", &[]), "guest");
     assert_eq!(origin.requests(), before, "the other node pulls the fresh copy");
