@@ -4,8 +4,9 @@
 use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
-use crate::common::{Cluster, ClusterSetup, turn};
+use crate::common::{Site, share_cluster};
 use crate::nginx::Nginx;
 
 const NODES: usize = 2;
@@ -24,9 +25,9 @@ const KINDS: [(Option<&str>, bool); 10] = [
 ];
 
 /// Fetches a page as that kind of client, and checks its encoding and content.
-fn read(cluster: &Cluster, node: usize, target: &str, (accepted, gzip): (Option<&str>, bool)) {
+fn read(site: &Site, node: usize, target: &str, (accepted, gzip): (Option<&str>, bool)) {
     let headers: Vec<_> = accepted.iter().map(|value| ("accept-encoding", *value)).collect();
-    let reply = cluster.edge(node).request("GET", target, &headers).unwrap();
+    let reply = site.edge(node).request("GET", target, &headers).unwrap();
     let encoding = reply.head.header("content-encoding");
     assert_eq!(reply.head.header("shoal-selected"), "", "internal headers must not reach clients");
     assert_eq!(reply.head.header("vary"), "Accept-Encoding");
@@ -35,15 +36,14 @@ fn read(cluster: &Cluster, node: usize, target: &str, (accepted, gzip): (Option<
         "gzip" if gzip => gunzip(&reply.body),
         _ => panic!("{accepted:?} gets {encoding:?}"),
     };
-    assert!(body == text().as_bytes(), "{accepted:?} reads {} other bytes", body.len());
+    assert!(body == TEXT.as_bytes(), "{accepted:?} reads {} other bytes", body.len());
     if accepted.is_some_and(|accepted| accepted.starts_with("identity;q=0")) {
         assert_eq!(encoding, "gzip", "it refuses plain bodies");
     }
 }
 
-fn text() -> String {
-    (0..5_000).map(|n| format!("line {n}\n")).collect()
-}
+static TEXT: LazyLock<String> =
+    LazyLock::new(|| (0..5_000).map(|n| format!("line {n}\n")).collect());
 
 fn gunzip(packed: &[u8]) -> Vec<u8> {
     let mut gzip = Command::new("gzip");
@@ -59,7 +59,7 @@ fn gunzip(packed: &[u8]) -> Vec<u8> {
 
 #[test]
 fn nginx_gets_one_request_per_encoding() {
-    let _turn = turn();
+    let cluster = share_cluster(NODES);
     let folder = tempfile::tempdir().unwrap();
     let tree = folder.path().join("tree");
     fs::create_dir(&tree).unwrap();
@@ -67,19 +67,18 @@ fn nginx_gets_one_request_per_encoding() {
     // precompressed.
     for first in 0..KINDS.len() {
         let page = tree.join(format!("{first}.html"));
-        fs::write(&page, text()).unwrap();
+        fs::write(&page, TEXT.as_bytes()).unwrap();
         if first % 2 == 0 {
             assert!(Command::new("gzip").arg("-k").arg(&page).status().unwrap().success());
         }
     }
     let compresses = "gzip on; gzip_static on; gzip_vary on; gzip_proxied any;";
     let nginx = Nginx::start_with(folder.path(), &tree, compresses);
-    let cluster =
-        ClusterSetup::new(&folder.path().join("cluster"), &nginx.url()).members(1, NODES).start();
+    let site = cluster.add_site(&nginx.url());
     for first in 0..KINDS.len() {
         for at in 0..NODES * KINDS.len() {
             let kind = KINDS[(first + at) % KINDS.len()];
-            read(&cluster, at % NODES, &format!("/{first}.html"), kind);
+            read(&site, at % NODES, &format!("/{first}.html"), kind);
         }
     }
     for (page, times) in nginx.count_log_lines(2 * KINDS.len()) {

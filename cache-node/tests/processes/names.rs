@@ -1,21 +1,18 @@
 //! Prefetches and purges by name: of images, a model, a bucket's prefix and a sitemap.
 
 use std::fs;
-use std::io::{self, Write};
-use std::net::TcpStream;
+use std::io::Write;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
-use data_encoding::{BASE64, HEXLOWER};
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use crate::common::{
-    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Site,
-    generate_bytes, share_cluster, turn, until,
+    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRegistry, ScriptedRequest,
+    Site, answer, digest, generate_bytes, share_cluster, turn, until,
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -29,10 +26,6 @@ const LOGIN: &str = "ann:secret-of-ann";
 const CONFIG: &[u8] = br#"{"architecture":"arm64","os":"linux"}"#;
 static LAYER: LazyLock<Vec<u8>> = LazyLock::new(|| generate_bytes(1, 1_500_000));
 
-pub(crate) fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
-}
-
 fn manifest() -> Vec<u8> {
     let describe = |blob: &[u8]| json!({ "digest": digest(blob), "size": blob.len() });
     json!({ "config": describe(CONFIG), "layers": [describe(&LAYER)] }).to_string().into_bytes()
@@ -42,45 +35,28 @@ fn layer_path() -> String {
     format!("/v2/app/blobs/{}", digest(&LAYER))
 }
 
-pub(crate) fn answer(
-    (request, out): (&ScriptedRequest, &mut TcpStream),
-    status: u16,
-    lines: &str,
-    body: &[u8],
-) -> io::Result<AfterReply> {
-    write!(out, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{lines}\r\n", body.len())?;
-    out.write_all(if request.head.starts_with("head ") { b"" } else { body })?;
-    Ok(AfterReply::Keep)
-}
-
 /// A registry with the image `app:1`, which loses its layer when it has `MOVED`. Every request
 /// needs the token `reader`, which a private registry issues only for [`LOGIN`].
 fn start_registry(is_private: bool, state: Arc<AtomicU8>) -> ScriptedOrigin {
-    let basic = format!("basic {}", BASE64.encode(LOGIN.as_bytes())).to_ascii_lowercase();
+    let registry = ScriptedRegistry::with_token("reader", is_private.then_some(LOGIN));
     let moved = json!({ "config": { "digest": digest(CONFIG), "size": CONFIG.len() } });
     let contents = [manifest(), moved.to_string().into_bytes(), CONFIG.to_vec(), LAYER.clone()];
     let contents = contents.map(|body| (digest(&body), body));
     ScriptedOrigin::start(move |request, out| {
-        let (to, head) = ((request, out), &request.head);
-        if request.target.starts_with("/token") {
-            let token = if !is_private || head.contains(&basic) { "reader" } else { "stranger" };
-            return answer(to, 200, "", json!({ "token": token }).to_string().as_bytes());
+        if let Some((status, lines, body)) = registry.intercept(request, !is_private) {
+            return answer(request, out, status, &lines, &body);
         }
-        if !head.contains("bearer reader") {
-            let host = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
-            let challenge = format!("www-authenticate: Bearer realm=\"http://{host}/token\"\r\n");
-            return answer(to, 401, &challenge, b"");
-        }
-        let is_tag = request.target == "/v2/app/manifests/1" && head.contains("oci.image.index");
+        let is_tag =
+            request.target == "/v2/app/manifests/1" && request.head.contains("oci.image.index");
         let state = state.load(Ordering::Relaxed);
         let mut current = contents.iter().skip(usize::from(state == MOVED));
         let found = current.find(|(digest, _)| is_tag || request.target.ends_with(digest));
         match found.filter(|_| state != DELETED) {
             Some((digest, body)) => {
                 let lines = format!("etag: \"{digest}\"\r\ndocker-content-digest: {digest}\r\n");
-                answer(to, 200, &lines, body)
+                answer(request, out, 200, &lines, body)
             }
-            None => answer(to, 404, "", b""),
+            None => answer(request, out, 404, "", b""),
         }
     })
 }
@@ -213,7 +189,7 @@ fn a_password_reaches_only_its_own_registry_and_listed_token_servers() {
     let other = start_registry(true, Arc::default());
     let challenge = format!("www-authenticate: Bearer realm=\"{}/token\"\r\n", other.url());
     let registry =
-        ScriptedOrigin::start(move |request, out| answer((request, out), 401, &challenge, b""));
+        ScriptedOrigin::start(move |request, out| answer(request, out, 401, &challenge, b""));
     let registries = [format!("own.test={}", registry.url()), format!("b.test={}", other.url())];
     let mut keys = json!({ "preset": "registry", "registries": registries, "follow": ["c.test"] });
     let site = cluster.add_site_with(registry.url(), keys.clone());
@@ -246,11 +222,17 @@ fn start_bucket() -> ScriptedOrigin {
     let listings = [entry("small/a", LAYER.len()), large]
         .map(|entries| format!("<ListBucketResult>{entries}</ListBucketResult>"));
     ScriptedOrigin::start(move |request, out| {
-        let (to, target) = ((request, out), request.target.as_str());
+        let target = request.target.as_str();
         match target {
-            _ if !request.head.contains("credential=ann/") => answer(to, 403, "", b""),
-            "/b/small/a" => answer(to, 200, "etag: \"1\"\r\n", &LAYER),
-            _ => answer(to, 200, "", listings[usize::from(target.contains("large"))].as_bytes()),
+            _ if !request.head.contains("credential=ann/") => answer(request, out, 403, "", b""),
+            "/b/small/a" => answer(request, out, 200, "etag: \"1\"\r\n", &LAYER),
+            _ => answer(
+                request,
+                out,
+                200,
+                "",
+                listings[usize::from(target.contains("large"))].as_bytes(),
+            ),
         }
     })
 }
@@ -270,11 +252,11 @@ fn a_prefix_is_fetched_without_its_caller_unless_pins_leave_no_room() {
 
     let name = json!({ "name": "s3://b/small/", "site": format!("http://{}.test", site.name()) });
     let body = json!({ "names": [name], "login": { "user": "ann", "password": "key" } });
-    let begun = cluster.call("super-0", ("POST", "/v1/prefetch"), &body);
+    let begun = cluster.call("super-0", "POST", "/v1/prefetch", &body);
     until("the object is requested", DEADLINE, || bucket.requests_for("/b/small/a").pop());
     let path = format!("/v1/prefetch/{}", begun["id"].as_str().unwrap());
     let report = until("the prefetch finishes", DEADLINE, || {
-        let report = cluster.call("super-0", ("GET", &path), &Value::Null);
+        let report = cluster.call("super-0", "GET", &path, &Value::Null);
         (report["finished"] == true).then_some(report)
     });
     assert_eq!((&report["done"], &report["ready_bytes"]), (&json!(2), &json!(2 * LAYER.len())));
@@ -300,18 +282,24 @@ fn start_hub(state: Arc<AtomicU8>) -> ScriptedOrigin {
          location: /store\r\n"
     );
     ScriptedOrigin::start(move |request, out| {
-        let (to, json) = ((request, out), "content-type: application/json\r\n");
+        let json = "content-type: application/json\r\n";
         match (state.load(Ordering::Relaxed), request.target.as_str()) {
             (HANGS, _) => {
                 thread::sleep(DEADLINE);
                 Ok(AfterReply::Close)
             }
-            (DELETED, _) => answer(to, 404, "", b""),
-            (_, "/store") => answer(to, 200, "etag: \"2\"\r\n", &LAYER),
-            (_, "/api/models/o/m/revision/v1") => answer(to, 200, json, revision.as_bytes()),
-            (_, target) if target.contains("/tree/") => answer(to, 200, json, tree.as_bytes()),
-            (_, target) if target.ends_with("/weights") => answer(to, 302, &redirect, b""),
-            _ => answer(to, 200, &file, CONFIG),
+            (DELETED, _) => answer(request, out, 404, "", b""),
+            (_, "/store") => answer(request, out, 200, "etag: \"2\"\r\n", &LAYER),
+            (_, "/api/models/o/m/revision/v1") => {
+                answer(request, out, 200, json, revision.as_bytes())
+            }
+            (_, target) if target.contains("/tree/") => {
+                answer(request, out, 200, json, tree.as_bytes())
+            }
+            (_, target) if target.ends_with("/weights") => {
+                answer(request, out, 302, &redirect, b"")
+            }
+            _ => answer(request, out, 200, &file, CONFIG),
         }
     })
 }
@@ -387,7 +375,7 @@ fn a_compressed_sitemap_is_prefetched_and_one_that_expands_too_far_is_refused() 
             "/huge.xml.gz" => &huge,
             _ => b"page",
         };
-        answer((request, out), 200, "cache-control: max-age=600\r\n", body)
+        answer(request, out, 200, "cache-control: max-age=600\r\n", body)
     });
     let cluster = share_cluster(2);
     let site = cluster.add_site(origin.url());

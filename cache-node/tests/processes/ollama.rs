@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::common::{ScriptedOrigin, Site, share_cluster, until};
-use crate::names::{answer, digest, run_for};
+use crate::common::{ScriptedOrigin, Site, answer, digest, share_cluster, until};
+use crate::names::run_for;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const NAME: &str = "ollama:tiny:1b";
@@ -20,14 +20,13 @@ fn start_registry(is_down: Arc<AtomicBool>) -> ScriptedOrigin {
     let layer = json!({ "digest": digest(WEIGHTS), "size": WEIGHTS.len() });
     let manifest = json!({ "layers": [layer] }).to_string();
     ScriptedOrigin::start(move |request, out| {
-        let to = (request, out);
         match request.target.replace("/twin/", "/tiny/").as_str() {
-            _ if is_down.load(Ordering::Relaxed) => answer(to, 503, "", b""),
-            TAG => answer(to, 200, "content-type: text/plain\r\n", manifest.as_bytes()),
-            "/store" => answer(to, 200, "etag: \"1\"\r\n", WEIGHTS),
-            target if !target.starts_with(BLOBS) => answer(to, 500, "", b""),
-            _ if request.head.starts_with("head ") => answer(to, 200, "", WEIGHTS),
-            _ => answer(to, 307, "location: /store\r\n", b""),
+            _ if is_down.load(Ordering::Relaxed) => answer(request, out, 503, "", b""),
+            TAG => answer(request, out, 200, "content-type: text/plain\r\n", manifest.as_bytes()),
+            "/store" => answer(request, out, 200, "etag: \"1\"\r\n", WEIGHTS),
+            target if !target.starts_with(BLOBS) => answer(request, out, 500, "", b""),
+            _ if request.head.starts_with("head ") => answer(request, out, 200, "", WEIGHTS),
+            _ => answer(request, out, 307, "location: /store\r\n", b""),
         }
     })
 }

@@ -6,9 +6,6 @@ mod refetched;
 mod site_changes;
 mod whole_names;
 
-use std::io::Write;
-use std::net::TcpStream;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::thread;
@@ -18,8 +15,8 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::common::{
-    AfterReply, Cluster, ClusterSetup, Origin, Reply, ScriptedOrigin, ScriptedRequest, Site,
-    generate_bytes, turn, until,
+    AfterReply, Cluster, ClusterSetup, Origin, Reply, ScriptedOrigin, ScriptedRegistry,
+    ScriptedRequest, Site, answer, generate_bytes, reserve_cluster, share_cluster, turn, until,
 };
 
 mod fallbacks;
@@ -63,10 +60,11 @@ impl PinnedUpstream {
                     thread::sleep(DEADLINE);
                     Ok(AfterReply::Close)
                 }
-                failure @ 400.. => {
-                    write_answer(request, out, (failure, "X-Why: set".to_owned(), Vec::new()))
+                failure @ 400.. => answer(request, out, failure, "X-Why: set", b""),
+                state => {
+                    let (status, lines, body) = script(request, state);
+                    answer(request, out, status, &lines, &body)
                 }
-                state => write_answer(request, out, script(request, state)),
             });
         Self { site: cluster.add_site_with(origin.url(), site), state, origin }
     }
@@ -84,15 +82,21 @@ impl PinnedUpstream {
     }
 
     /// Waits for a status. A node may not know the newest pin yet, or take a stall for an outage.
-    fn wait_for(&self, node: usize, request: (&str, &str, &[(&str, &str)]), status: u16) -> Reply {
-        let (method, target, headers) = request;
+    fn wait_for(
+        &self,
+        node: usize,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        status: u16,
+    ) -> Reply {
         until(&format!("node-{node} answers {method} {target} with {status}"), DEADLINE, || {
             Some(self.send(node, method, target, headers)).filter(|it| it.head.status == status)
         })
     }
 
     /// Waits until a node serves `body`.
-    fn expect(&self, node: usize, (target, headers): (&str, &[(&str, &str)]), body: &[u8]) {
+    fn expect(&self, node: usize, target: &str, headers: &[(&str, &str)], body: &[u8]) {
         until(&format!("node-{node} serves {target}"), DEADLINE, || {
             let reply = self.send(node, "GET", target, headers);
             (reply.head.status == 200 && reply.body == body).then_some(())
@@ -111,33 +115,16 @@ impl PinnedUpstream {
 /// Creates a pin with one copy, and returns its status once it is ready or has failed.
 fn build_pin(cluster: &Cluster, mut pin: Value) -> Value {
     pin["copies"] = json!(1);
-    let created = cluster.call("node-0", ("POST", "/v1/pins"), &pin);
+    let created = cluster.call("node-0", "POST", "/v1/pins", &pin);
     let path = format!("/v1/pins/{}", created["id"].as_str().unwrap());
     until("the pin is built", DEADLINE, || {
-        let pin = cluster.call("node-0", ("GET", &path), &Value::Null);
+        let pin = cluster.call("node-0", "GET", &path, &Value::Null);
         (pin["state"] == "ready" || pin["state"] == "failed").then_some(pin)
     })
 }
 
-fn write_answer(
-    request: &ScriptedRequest,
-    out: &mut TcpStream,
-    (status, lines, body): UpstreamAnswer,
-) -> std::io::Result<AfterReply> {
-    write!(out, "HTTP/1.1 {status} X\r\n{lines}\r\nContent-Length: {}\r\n\r\n", body.len())?;
-    if !request.head.starts_with("head ") {
-        out.write_all(&body)?;
-    }
-    Ok(AfterReply::Keep)
-}
-
 fn sha256(bytes: &[u8]) -> String {
     format!("{:x}", Sha256::digest(bytes))
-}
-
-fn start_cluster(folder: &Path) -> Cluster {
-    let unused = ScriptedOrigin::start(|_, _| Ok(AfterReply::Close));
-    ClusterSetup::new(folder, unused.url()).members(1, 2).flags(&["--host", "a.test"]).start()
 }
 
 fn describe_image(layer: &[u8]) -> Vec<u8> {
@@ -149,28 +136,20 @@ fn describe_image(layer: &[u8]) -> Vec<u8> {
 
 /// A registry that wants a token for everything. Only a login opens `team/...`.
 fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> UpstreamAnswer {
-    if request.target.starts_with("/token") {
-        let token = if request.head.contains("authorization: basic") { "member" } else { "guest" };
-        let status = if state == LACKS_TOKENS { 503 } else { 200 };
-        return (
-            status,
-            "Content-Type: application/json".to_owned(),
-            json!({ "token": token, "expires_in": 1 }).to_string().into_bytes(),
-        );
-    }
-    if [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT].contains(&state) {
+    if [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT].contains(&state)
+        && !request.target.starts_with("/token")
+    {
         let kind = if state == SHOWS_LOGIN_PAGE { "html\r\nETag: \"login\"" } else { "plain" };
         return (200, format!("Content-Type: text/{kind}"), b"Please log in".to_vec());
     }
     let is_private = state == IS_PRIVATE || request.target.starts_with("/v2/team/");
-    let needed = if is_private { "bearer member" } else { "bearer " };
-    if !request.head.contains(needed) {
-        let host = request.head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
-        return (
-            401,
-            format!("WWW-Authenticate: Bearer realm=\"http://{host}/token\",service=\"r\""),
-            Vec::new(),
-        );
+    let registry = ScriptedRegistry {
+        token_lifetime_s: 1,
+        is_token_server_down: state == LACKS_TOKENS,
+        ..ScriptedRegistry::default()
+    };
+    if let Some(response) = registry.intercept(request, !is_private) {
+        return response;
     }
     if request.target.contains("/tags/list") || state == LACKS_IMAGES {
         let status = if request.target.contains("/tags/list") { 200 } else { 404 };
@@ -203,8 +182,7 @@ fn start_registry(cluster: &Cluster, layer: &[u8]) -> PinnedUpstream {
 
 #[test]
 fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = reserve_cluster(2);
     let layer = generate_bytes(1, 700_000);
     let (registry, manifest) = (start_registry(&cluster, &layer), describe_image(&layer));
     cluster.stop_member("node-1");
@@ -214,40 +192,39 @@ fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
 
     // A working registry decides, also with its challenge.
     registry.set(CHANGED);
-    registry.expect(0, (TAG, GUEST), &describe_image(b"newer"));
-    registry.wait_for(0, ("HEAD", TAG, &[]), 401);
+    registry.expect(0, TAG, GUEST, &describe_image(b"newer"));
+    registry.wait_for(0, "HEAD", TAG, &[], 401);
     registry.set(503);
     let _node = cluster.revive("node-1");
     for (state, headers) in [(503, &[][..]), (LACKS_TOKENS, &[]), (LACKS_IMAGES, GUEST)] {
         registry.set(state);
-        registry.expect(1, (TAG, headers), &manifest);
-        let head = registry.wait_for(1, ("HEAD", TAG, headers), 200).head;
+        registry.expect(1, TAG, headers, &manifest);
+        let head = registry.wait_for(1, "HEAD", TAG, headers, 200).head;
         assert_eq!(head.header("docker-content-digest"), digest);
         assert_eq!(head.header("content-length"), manifest.len().to_string());
         assert_eq!((head.header("x-account"), head.header("shoal-pinned")), ("", ""));
-        registry.expect(1, (&format!("/v2/open/app/manifests/{digest}"), headers), &manifest);
-        registry.expect(1, (&blob, headers), &layer);
+        registry.expect(1, &format!("/v2/open/app/manifests/{digest}"), headers, &manifest);
+        registry.expect(1, &blob, headers, &layer);
     }
     assert_eq!(registry.send(1, "GET", &blob.replace("/app/", "/other/"), GUEST).head.status, 404);
     registry.set(HANGS);
-    registry.expect(1, (TAG, &[]), &manifest);
+    registry.expect(1, TAG, &[], &manifest);
     registry.set(503);
-    cluster.call("node-0", ("DELETE", &pin), &Value::Null);
-    registry.wait_for(1, ("GET", TAG, &[]), 503);
+    cluster.call("node-0", "DELETE", &pin, &Value::Null);
+    registry.wait_for(1, "GET", TAG, &[], 503);
 }
 
 #[test]
 fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let registry = start_registry(&cluster, b"layer");
     registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(b"layer"));
     // Node 0 sees the upstream in a state; then both nodes must answer `expected` in an outage.
-    let show_then_fail = |state: u16, (target, status): (&str, u16), expected: u16| {
+    let show_then_fail = |state: u16, target: &str, status: u16, expected: u16| {
         until(&format!("after state {state}, an outage gives {expected}"), DEADLINE, || {
             registry.set(state);
-            registry.wait_for(0, ("GET", target, GUEST), status);
+            registry.wait_for(0, "GET", target, GUEST, status);
             // A guest's check may follow the response.
             thread::sleep(Duration::from_millis(200));
             registry.set(503);
@@ -257,21 +234,20 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
             (statuses == [expected; 3]).then_some(())
         });
     };
-    show_then_fail(LACKS_IMAGES, ("/v2/open/app/manifests/unknown", 404), 200);
-    show_then_fail(IS_PRIVATE, ("/v2/open/app/manifests/unpinned", 401), 503);
-    show_then_fail(WORKS, (TAG, 200), 200);
+    show_then_fail(LACKS_IMAGES, "/v2/open/app/manifests/unknown", 404, 200);
+    show_then_fail(IS_PRIVATE, "/v2/open/app/manifests/unpinned", 401, 503);
+    show_then_fail(WORKS, TAG, 200, 200);
     for state in [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT] {
-        show_then_fail(state, (TAG, 200), 503);
-        show_then_fail(WORKS, (TAG, 200), 200);
+        show_then_fail(state, TAG, 200, 503);
+        show_then_fail(WORKS, TAG, 200, 200);
     }
     // This registry hides a private repository.
-    show_then_fail(404, (TAG, 404), 503);
+    show_then_fail(404, TAG, 404, 503);
 }
 
 #[test]
 fn a_private_image_stays_closed_unless_its_pin_opens_it() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let (registry, unpinned) = (start_registry(&cluster, b"layer"), start_registry(&cluster, b""));
     let login = json!({ "user": "ann", "password": "secret" });
     registry.pin(&cluster, json!({ "name": registry.name_image("team/closed:1"), "login": login }));
@@ -281,17 +257,17 @@ fn a_private_image_stays_closed_unless_its_pin_opens_it() {
     );
     let blob = format!("blobs/sha256:{}", sha256(b"layer"));
     // Members must get their challenge, or they would never see a moved tag.
-    registry.wait_for(0, ("GET", "/v2/team/shown/manifests/1", &[]), 401);
+    registry.wait_for(0, "GET", "/v2/team/shown/manifests/1", &[], 401);
     for (state, node) in [401, 404, 503].into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
         registry.set(state);
-        registry.expect(node, (&format!("/v2/team/shown/{blob}"), GUEST), b"layer");
+        registry.expect(node, &format!("/v2/team/shown/{blob}"), GUEST, b"layer");
         for target in ["manifests/1", &blob] {
             let reply = registry.send(node, "GET", &format!("/v2/team/closed/{target}"), GUEST);
             assert_eq!(reply.head.status, state, "{target}");
         }
     }
     unpinned.set(503);
-    registry.expect(1, ("/v2/", &[]), b"");
+    registry.expect(1, "/v2/", &[], b"");
     assert_eq!(unpinned.send(1, "GET", "/v2/", &[]).head.status, 503);
 }
 
@@ -323,8 +299,7 @@ fn start_hub(cluster: &Cluster) -> PinnedUpstream {
 
 #[test]
 fn a_pinned_model_is_served_by_branch_and_by_commit() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster);
     hub.pin(&cluster, json!({ "name": "model:org/m" }));
     hub.pin(&cluster, json!({ "name": "model:org/open", "outage_readers": "anyone" }));
@@ -333,43 +308,41 @@ fn a_pinned_model_is_served_by_branch_and_by_commit() {
     let revision = json!({ "sha": COMMIT }).to_string();
     for (state, model) in [(503, "org/m"), (401, "org/open"), (404, "org/open")] {
         hub.set(state);
-        hub.expect(1, (&format!("/api/models/{model}/revision/main"), &[]), revision.as_bytes());
+        hub.expect(1, &format!("/api/models/{model}/revision/main"), &[], revision.as_bytes());
         for name in [COMMIT, "main"] {
             let file = format!("/{model}/resolve/{name}/config.json");
-            hub.expect(1, (&file, &[]), b"config");
-            let head = hub.wait_for(1, ("HEAD", &file, &[]), 200).head;
+            hub.expect(1, &file, &[], b"config");
+            let head = hub.wait_for(1, "HEAD", &file, &[], 200).head;
             let described = ["x-repo-commit", "etag", "content-length"].map(|it| head.header(it));
             assert_eq!(described, [COMMIT, "\"c\"", "6"]);
         }
     }
     // Hubs hide a private model from other users behind a 404.
-    let by_stranger = ("GET", "/org/m/resolve/main/config.json", GUEST);
+    let file = "/org/m/resolve/main/config.json";
     until("the hidden model stays closed in an outage", DEADLINE, || {
         hub.set(404);
-        hub.wait_for(1, by_stranger, 404);
+        hub.wait_for(1, "GET", file, GUEST, 404);
         hub.set(503);
-        (hub.send(0, "GET", by_stranger.1, &[]).head.status == 503).then_some(())
+        (hub.send(0, "GET", file, &[]).head.status == 503).then_some(())
     });
 }
 
 #[test]
 fn a_model_that_is_pinned_with_a_login_is_public_only_if_guests_get_the_same_bytes() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let hub = start_hub(&cluster);
     for name in ["model:org/personal", "model:org/m"] {
         hub.pin(&cluster, json!({ "name": name, "login": { "token": "ann" } }));
     }
     hub.set(503);
-    hub.wait_for(1, ("GET", "/api/models/org/m/revision/main", &[]), 200);
+    hub.wait_for(1, "GET", "/api/models/org/m/revision/main", &[], 200);
     let personal = hub.send(1, "GET", "/api/models/org/personal/revision/main", &[]);
     assert_eq!(personal.head.status, 503);
 }
 
 #[test]
 fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     let web = PinnedUpstream::start(&cluster, json!({}), |_, state| {
         let lines =
             format!("ETag: \"{state}\"\r\nCache-Control: no-cache\r\nVary: Accept-Language");
@@ -378,20 +351,21 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
     let url = format!("http://{}.test/a", web.site.name());
     web.pin(&cluster, json!({ "name": url }));
     web.set(CHANGED);
-    (0..2).for_each(|node| web.expect(node, ("/a", &[]), b"second"));
+    (0..2).for_each(|node| web.expect(node, "/a", &[], b"second"));
     web.set(404);
     cluster.call(
         "node-0",
-        ("POST", "/v1/purge"),
+        "POST",
+        "/v1/purge",
         &json!({ "purges": [{ "url": url }], "soft": true }),
     );
-    (0..2).for_each(|node| web.expect(node, ("/a", &[]), b"first"));
-    assert_eq!(web.wait_for(1, ("GET", "/a", &[("range", "bytes=1-2")]), 206).body, b"ir");
+    (0..2).for_each(|node| web.expect(node, "/a", &[], b"first"));
+    assert_eq!(web.wait_for(1, "GET", "/a", &[("range", "bytes=1-2")], 206).body, b"ir");
     assert_eq!(web.send(1, "GET", "/a", &[("accept-language", "de")]).head.status, 404);
     web.set(403);
     assert_eq!(web.send(1, "GET", "/a", &[]).head.status, 403);
     web.set(404);
-    cluster.call("node-0", ("POST", "/v1/purge"), &json!({ "purges": [{ "url": url }] }));
+    cluster.call("node-0", "POST", "/v1/purge", &json!({ "purges": [{ "url": url }] }));
     for node in [0, 1] {
         assert_eq!(web.send(node, "GET", "/a", &[]).head.status, 404);
     }
@@ -399,14 +373,13 @@ fn a_pinned_url_outlasts_a_newer_version_but_not_a_purge() {
 
 #[test]
 fn every_node_serves_a_pin_without_super_nodes() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = reserve_cluster(2);
     let site = json!({ "ttl": { "stale_after_ms": 2_000 }, "first_byte_timeout_ms": 120_000 });
     let web = PinnedUpstream::start(&cluster, site, |_, _| {
         (200, "ETag: \"1\"\r\nCache-Control: no-cache".to_owned(), b"kept".to_vec())
     });
     web.pin(&cluster, json!({ "name": format!("http://{}.test/a", web.site.name()) }));
-    web.expect(0, ("/unpinned", &[]), b"kept");
+    web.expect(0, "/unpinned", &[], b"kept");
     let wait_for_all = |series: &str| {
         let is_set = |node: &&str| cluster.metric(node, series) == 1.0;
         until(series, DEADLINE, || ["node-0", "node-1"].iter().all(is_set).then_some(()));
@@ -416,7 +389,7 @@ fn every_node_serves_a_pin_without_super_nodes() {
     wait_for_all("shoal_mode{mode=\"pure\"}");
     web.set(503);
     for node in [0, 1] {
-        web.expect(node, ("/a", &[]), b"kept");
+        web.expect(node, "/a", &[], b"kept");
         assert_eq!(web.send(node, "GET", "/unpinned", &[]).head.status, 503);
     }
     web.set(HANGS);
@@ -425,8 +398,7 @@ fn every_node_serves_a_pin_without_super_nodes() {
 
 #[test]
 fn a_cached_error_does_not_hide_a_pin() {
-    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let cluster = start_cluster(folder.path());
+    let cluster = share_cluster(2);
     // Its errors are cached; the second is too long for the catalog, and so gets a file.
     let web = PinnedUpstream::start(&cluster, json!({}), |request, state| {
         let error_bytes = if request.target == "/long" { 200_000 } else { 10 };
@@ -439,7 +411,7 @@ fn a_cached_error_does_not_hide_a_pin() {
         web.set(WORKS);
         web.pin(&cluster, json!({ "name": format!("http://{}.test{target}", web.site.name()) }));
         web.set(CHANGED);
-        web.expect(1, (target, &[]), b"kept");
+        web.expect(1, target, &[], b"kept");
         // Like the pinned URL's error, this one is soon a hit.
         until("an error is cached", DEADLINE, || {
             assert_eq!(web.send(1, "GET", target, &[]).body, b"kept");

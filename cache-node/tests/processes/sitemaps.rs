@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::common::{ScriptedOrigin, share_cluster};
-use crate::names::{answer, run_for};
+use crate::common::{ScriptedOrigin, answer, share_cluster};
+use crate::names::run_for;
 
 fn start_server() -> ScriptedOrigin {
     let list = |root: &str, entry: &str, paths: &str| {
@@ -26,7 +26,7 @@ fn start_server() -> ScriptedOrigin {
             _ => (404, "", String::new()),
         };
         let lines = format!("cache-control: max-age=600\r\n{line}");
-        answer((request, out), status, &lines, body.as_bytes())
+        answer(request, out, status, &lines, body.as_bytes())
     })
 }
 
