@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::runner::{data_folder, log_progress};
 use crate::tier::LocalTier;
 use crate::tier::fleet::{FleetNode, FleetSessionStats, NodeFleet};
-use crate::tier::wire::{self, AcquireAnswer, BenchObject};
+use crate::tier::wire::{self, AcquireAnswer, BenchLease, BenchObject};
 pub use report::{ClusterPhase, ClusterScenario};
 pub use results::{ClusterResults, Rollout, Slope, Stage};
 use results::{IDLE, RESTARTS};
@@ -185,8 +185,7 @@ impl ClusterBench<'_> {
             meter.servers.iter().zip(&servers).map(|(before, after)| pct(before, after)).collect();
         let count = cpu_pcts.len().max(1) as f64;
         let bytes = usage::loopback_bytes().saturating_sub(meter.loopback_bytes) as f64;
-        let FleetSessionStats { open_latency: begun, broken, reason, lapses } =
-            self.fleet.take_stats();
+        let FleetSessionStats { open_latency, broken, reason, lapses } = self.fleet.take_stats();
         let stage = Stage {
             nodes: u32::try_from(self.fleet.nodes.len()).unwrap_or(u32::MAX),
             stage: stage.to_owned(),
@@ -198,7 +197,7 @@ impl ClusterBench<'_> {
             client_cpu_pct: pct(&meter.client, &client),
             node_cpu_pct: pct(&meter.node, &node),
             node_rss_bytes: node.rss_bytes,
-            times: Times::from(times.unwrap_or(&begun)),
+            times: Times::from(times.unwrap_or(&open_latency)),
             broken,
             lapses,
             failure: result.err().map(|error| format!("{error:#}")),
@@ -248,9 +247,9 @@ impl ClusterBench<'_> {
         {
             times.record(time);
             match answer {
-                Ok(AcquireAnswer::Fill(lease, position)) => {
+                Ok(AcquireAnswer::Fill(lease)) => {
                     rollout.fills += 1;
-                    fill = Some((at, (lease, position)));
+                    fill = Some((at, lease));
                 }
                 Ok(AcquireAnswer::Follow) => rollout.follows += 1,
                 _ => rollout.failures += 1,
@@ -321,7 +320,7 @@ impl ClusterBench<'_> {
     async fn publish_and_announce(
         &self,
         object: BenchObject,
-        fill: Option<(usize, (u64, u64))>,
+        fill: Option<(usize, BenchLease)>,
     ) -> Result<()> {
         let (filler, lease) = fill.ok_or_else(|| anyhow!("no node got the fill lease"))?;
         let filler = &self.fleet.nodes[filler];

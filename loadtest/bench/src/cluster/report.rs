@@ -115,8 +115,8 @@ impl Benchmark for ClusterScenario {
         let results = super::bench(self, stop).await?;
         let failed = results.stages.iter().any(|stage| stage.failure.is_some());
         let targets = results.evaluate_targets();
-        let found = Results { results };
-        Ok(BenchOutcome { results: found, targets, interrupted: stop.is_cancelled(), failed })
+        let results = Results { results };
+        Ok(BenchOutcome { results, targets, interrupted: stop.is_cancelled(), failed })
     }
 
     fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {

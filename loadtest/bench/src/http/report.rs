@@ -194,8 +194,8 @@ impl Benchmark for HttpScenario {
         if self.only == Some(HttpPart::Offload) {
             targets.extend(offload::results::evaluate(&results.offload_ratios));
         }
-        let found = HttpComparison { ratios: ratios(&results), results };
-        Ok(BenchOutcome { results: found, targets, interrupted, failed: false })
+        let results = HttpComparison { ratios: ratios(&results), results };
+        Ok(BenchOutcome { results, targets, interrupted, failed: false })
     }
 
     fn sheet(report: &BenchReport<Self, HttpComparison>) -> Sheet<'_> {

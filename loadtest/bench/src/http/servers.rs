@@ -246,7 +246,8 @@ impl<'a> HttpTestbed<'a> {
         let start = |name: &str| {
             start_pinned(name, others, &up.program, &up.member_args(name), node_folder)
         };
-        let _beside = other_members.map(|member| start(&member.name)).collect::<Result<_>>()?;
+        let _other_members =
+            other_members.map(|member| start(&member.name)).collect::<Result<_>>()?;
         let second_admin = facts.nodes.get(1).map(|second| second.admin.clone());
         if let Some(admin) = &second_admin {
             let address = admin.trim_start_matches("http://").parse()?;
@@ -258,13 +259,7 @@ impl<'a> HttpTestbed<'a> {
         }
         let args = [up.member_args("node-0"), self.edge_args(&addresses)].concat();
         let process = start_pinned("shoal", servers, &up.program, &args, node_folder)?;
-        Ok(ServerProcess {
-            name: Server::Shoal,
-            addresses,
-            process,
-            second_admin,
-            _other_members: _beside,
-        })
+        Ok(ServerProcess { name: Server::Shoal, addresses, process, second_admin, _other_members })
     }
 }
 

@@ -190,9 +190,9 @@ impl Benchmark for IndexScenario {
         &self,
         stop: &CancellationToken,
     ) -> anyhow::Result<BenchOutcome<IndexResults>> {
-        let found = super::bench(self, stop).await?;
-        let (targets, failed) = (super::targets::evaluate(&found), !found.failures.is_empty());
-        Ok(BenchOutcome { results: found, targets, interrupted: stop.is_cancelled(), failed })
+        let results = super::bench(self, stop).await?;
+        let (targets, failed) = (super::targets::evaluate(&results), !results.failures.is_empty());
+        Ok(BenchOutcome { results, targets, interrupted: stop.is_cancelled(), failed })
     }
 
     fn sheet(report: &BenchReport<Self, IndexResults>) -> Sheet<'_> {

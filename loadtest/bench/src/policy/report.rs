@@ -98,11 +98,11 @@ impl Benchmark for PolicyScenario {
     ) -> anyhow::Result<BenchOutcome<PolicyResults>> {
         let args = self.clone();
         // Run on a separate thread, so that a signal can interrupt the wait.
-        let found = tokio::select! {
-            found = run_blocking("replay", move || super::run(&args)) => found??,
+        let results = tokio::select! {
+            results = run_blocking("replay", move || super::run(&args)) => results??,
             () = stop.cancelled() => anyhow::bail!("ended early"),
         };
-        Ok(BenchOutcome { results: found, targets: Vec::new(), interrupted: false, failed: false })
+        Ok(BenchOutcome { results, targets: Vec::new(), interrupted: false, failed: false })
     }
 
     fn sheet(report: &BenchReport<Self, PolicyResults>) -> Sheet<'_> {

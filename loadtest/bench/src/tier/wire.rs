@@ -1,5 +1,5 @@
 //! The calls that benchmarks make to super-nodes. Only this file changes with the protocol's
-//! messages, apart from sessions, which are in `member`.
+//! messages, apart from sessions, which are in `fleet`.
 
 use std::time::Duration;
 
@@ -83,6 +83,13 @@ pub async fn locate(channel: &Channel, objects: &[BenchObject]) -> Result<Vec<us
     })
 }
 
+/// The parts of a fill lease that [`publish`] needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BenchLease {
+    lease_id: u64,
+    fence_position: u64,
+}
+
 /// A home's answer to a node that needs an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcquireAnswer {
@@ -90,8 +97,8 @@ pub enum AcquireAnswer {
     Have(usize),
     /// Another node is filling the object.
     Follow,
-    /// The node must fill the object, with this lease ID and fence position.
-    Fill(u64, u64),
+    /// The node must fill the object.
+    Fill(BenchLease),
     /// The node must go to the origin without waiting for other nodes.
     Pass,
 }
@@ -111,7 +118,9 @@ pub async fn acquire(
     Ok(match reply.answer {
         Some(Answer::Have(have)) => AcquireAnswer::Have(have.holders.len()),
         Some(Answer::Follow(_)) => AcquireAnswer::Follow,
-        Some(Answer::Fill(lease)) => AcquireAnswer::Fill(lease.lease_id, lease.fence_position),
+        Some(Answer::Fill(v1::FillLease { lease_id, fence_position, .. })) => {
+            AcquireAnswer::Fill(BenchLease { lease_id, fence_position })
+        }
         Some(Answer::Pass(_)) | None => AcquireAnswer::Pass,
     })
 }
@@ -124,8 +133,9 @@ pub async fn publish(
     channel: &Channel,
     node_id: u64,
     object: &BenchObject,
-    (lease_id, fence_position): (u64, u64),
+    lease: BenchLease,
 ) -> Result<(), RpcError> {
+    let BenchLease { lease_id, fence_position } = lease;
     let head = v1::IndexHead {
         key: Bytes::copy_from_slice(&object.key),
         object_id: Bytes::copy_from_slice(&object.id),

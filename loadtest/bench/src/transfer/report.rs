@@ -77,8 +77,8 @@ impl Benchmark for TransferScenario {
     ) -> anyhow::Result<BenchOutcome<Self::Measurements>> {
         let results = super::bench(self, stop).await?;
         let interrupted = results.interrupted;
-        let found = Results { results };
-        Ok(BenchOutcome { results: found, targets: Vec::new(), interrupted, failed: false })
+        let results = Results { results };
+        Ok(BenchOutcome { results, targets: Vec::new(), interrupted, failed: false })
     }
 
     fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {

@@ -108,8 +108,7 @@ pub async fn prepare_cluster(options: &UpOptions) -> Result<UpOutput> {
 /// # Errors
 /// When the cluster does not start.
 pub async fn start_cluster(options: &UpOptions) -> Result<(ManagedProcess, UpOutput)> {
-    let UpOptions { program, folder, super_nodes, nodes, origin, insecure, extra_args: more } =
-        options;
+    let UpOptions { program, folder, super_nodes, nodes, origin, insecure, extra_args } = options;
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     let (base_port, reservation) = reserve_ports()?;
     let mut args = vec![
@@ -124,7 +123,7 @@ pub async fn start_cluster(options: &UpOptions) -> Result<(ManagedProcess, UpOut
         _ => args.extend([format!("--nodes={nodes}"), format!("--super-nodes={super_nodes}")]),
     }
     args.extend(insecure.then(|| "--insecure".to_owned()));
-    args.extend_from_slice(more);
+    args.extend_from_slice(extra_args);
     let mut up = ManagedProcess::start("shoal up", program, &args, &folder.join("up.log"), true)?;
     match up.read_json_line(UP_DEADLINE).await {
         Ok(facts) => Ok((up, UpOutput { _reservation: Some(reservation), ..facts })),

@@ -75,7 +75,7 @@ impl EdgeClients {
     }
 
     /// The client that sends request number `number` to an edge.
-    pub(super) fn client_for(&self, (edge, url): (usize, &EdgeUrl), number: u64) -> HttpClient {
+    pub(super) fn client_for(&self, edge: usize, url: &EdgeUrl, number: u64) -> HttpClient {
         let http2 = self.protocol.http2;
         let connections = if http2 { self.protocol.connections.max(1) as u64 } else { 1 };
         let mut made = self.clients.lock();

@@ -128,19 +128,20 @@ impl Expectation<'_> {
     }
 
     fn check_not_modified(&self, head: ReceivedHead<'_>) -> Result<ExpectedBody, RequestFailure> {
-        let asked = self.conditional_version();
-        let tag = self.tag(asked);
+        let requested = self.conditional_version();
+        let tag = self.tag(requested);
         match (self.spec, head.etag) {
-            (RequestSpec::IfOther, _) if asked == IMPOSSIBLE_VERSION => Err(wrong_failure(
+            (RequestSpec::IfOther, _) if requested == IMPOSSIBLE_VERSION => Err(wrong_failure(
                 format!("304 to If-None-Match: {tag}, a tag that the object never had"),
             )),
-            (RequestSpec::IfOther, _) => Err(stale_failure(asked, self.floor())),
+            (RequestSpec::IfOther, _) => Err(stale_failure(requested, self.floor())),
             (_, Some(etag)) if strip_weak_prefix(etag) != tag => {
                 Err(wrong_failure(format!("304 with ETag {etag} to If-None-Match: {tag}")))
             }
-            _ => {
-                Ok(ExpectedBody { body: self.content.open(self.name, 0).up_to(0), version: asked })
-            }
+            _ => Ok(ExpectedBody {
+                body: self.content.open(self.name, 0).up_to(0),
+                version: requested,
+            }),
         }
     }
 
@@ -194,19 +195,20 @@ mod tests {
         status: u16,
         version: Option<u32>,
     ) -> Result<(u32, u64), FailureKind> {
-        check_with_range(spec, window, (status, version), Some("bytes 10-19/100"))
+        check_with_range(spec, window, status, version, Some("bytes 10-19/100"))
     }
 
     fn check_with_range(
-        wish: RequestSpec,
+        spec: RequestSpec,
         window: Option<(u32, u32)>,
-        (status, version): (u16, Option<u32>),
+        status: u16,
+        version: Option<u32>,
         content_range: Option<&str>,
     ) -> Result<(u32, u64), FailureKind> {
         let content = ContentGenerator::new(1);
         let name = ObjectName::parse("/o/100/a").unwrap();
         let window = window.map(|(floor, latest)| VersionWindow { floor, latest, purged: true });
-        let expectation = Expectation { content: &content, name: &name, spec: wish, window };
+        let expectation = Expectation { content: &content, name: &name, spec, window };
         let etag = version.map(|version| expectation.tag(version));
         let status = StatusCode::from_u16(status).unwrap();
         let head = ReceivedHead { status, etag: etag.as_deref(), content_range };
@@ -238,7 +240,7 @@ mod tests {
         assert_eq!(check(PART, Some((2, 2)), 206, Some(2)), Ok((2, 10)));
         assert_eq!(check(PART, Some((2, 2)), 206, Some(1)), Err(Stale));
         for range in [None, Some("bytes 10-18/100"), Some("bytes 10-19/*"), Some("bytes 0-9/100")] {
-            assert_eq!(check_with_range(PART, None, (206, None), range), Err(Wrong), "{range:?}");
+            assert_eq!(check_with_range(PART, None, 206, None, range), Err(Wrong), "{range:?}");
         }
     }
 

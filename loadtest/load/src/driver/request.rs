@@ -101,7 +101,7 @@ impl LoadRun {
         let request = request
             .body(Empty::new())
             .map_err(|error| RequestFailure::new(FailureKind::Connect, error_chain(&error)))?;
-        let client = self.clients.client_for((sample.edge, url), due.number);
+        let client = self.clients.client_for(sample.edge, url, due.number);
         let response = self.send_with_resends(&client, request, &mut sample.resent).await?;
         sample.audited = window.is_some_and(|window| window.purged);
         let text = |name| response.headers().get(name).and_then(|value| value.to_str().ok());

@@ -60,13 +60,12 @@ impl PlayCluster {
         clock: Clock,
         load_finished: CancellationToken,
     ) -> Vec<FaultMark> {
-        let (marks, begun) = (Vec::new(), Vec::new());
-        let mut injector =
-            FaultInjector { cluster: self, clock, load_finished, marks, active: begun };
+        let (marks, active) = (Vec::new(), Vec::new());
+        let mut injector = FaultInjector { cluster: self, clock, load_finished, marks, active };
         let mut remaining = faults.iter().peekable();
         loop {
             let begins = remaining.peek().map(|fault| fault.at);
-            let ends = injector.active.iter().filter_map(|begun| begun.ends).min();
+            let ends = injector.active.iter().filter_map(|fault| fault.ends).min();
             let Some(at) = begins.into_iter().chain(ends).min() else { break };
             tokio::select! {
                 () = tokio::time::sleep_until(clock.at(at)) => {}
@@ -79,9 +78,9 @@ impl PlayCluster {
         }
         injector.load_finished.cancelled().await;
         injector.undo_expired(Duration::MAX).await;
-        for begun in std::mem::take(&mut injector.active) {
+        for fault in std::mem::take(&mut injector.active) {
             // A member that has exited in the meantime cannot be resumed, and need not be.
-            drop(injector.cluster.undo(begun.kind, &begun.names).await);
+            drop(injector.cluster.undo(fault.kind, &fault.names).await);
         }
         injector.marks
     }
@@ -298,8 +297,8 @@ impl FaultInjector<'_> {
         let until_ms = Some(ms(self.clock.now()));
         let was_paused =
             |fault: &mut ActiveFault| fault.kind == FaultKind::Pause && fault.names == names;
-        for begun in self.active.extract_if(.., was_paused) {
-            self.marks[begun.mark].until_ms = until_ms;
+        for fault in self.active.extract_if(.., was_paused) {
+            self.marks[fault.mark].until_ms = until_ms;
         }
     }
 

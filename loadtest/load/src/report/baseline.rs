@@ -158,7 +158,8 @@ impl Baseline {
             Some(compare_figure(
                 what,
                 unit,
-                (value_in(&self.others)?, value_in(&now)?),
+                value_in(&self.others)?,
+                value_in(&now)?,
                 higher_is_better,
             ))
         };
@@ -187,7 +188,8 @@ impl Baseline {
 fn compare_figure(
     what: &'static str,
     unit: Unit,
-    (before, now): (f64, f64),
+    before: f64,
+    now: f64,
     more_is_better: bool,
 ) -> ComparedFigure {
     let grew = now > before;
@@ -207,7 +209,7 @@ mod tests {
     #[test]
     fn change_is_better_or_worse_depending_on_direction() {
         let change_for =
-            |before, now, more| compare_figure("x", Unit::Number, (before, now), more).change;
+            |before, now, more| compare_figure("x", Unit::Number, before, now, more).change;
         assert_eq!(change_for(100.0, 104.0, true), FigureChange::Same);
         assert_eq!(
             (change_for(100.0, 120.0, true), change_for(100.0, 120.0, false)),
@@ -221,7 +223,7 @@ mod tests {
             (change_for(0.0, 0.0, false), change_for(0.0, 3.0, false)),
             (FigureChange::Same, FigureChange::Worse)
         );
-        assert_eq!(compare_figure("x", Unit::Us, (0.0, 3.0), false).ratio, None);
+        assert_eq!(compare_figure("x", Unit::Us, 0.0, 3.0, false).ratio, None);
     }
 
     #[test]

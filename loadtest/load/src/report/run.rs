@@ -164,8 +164,8 @@ impl RunReport {
             (Scale::Number, failures, NO_FAILURES),
         ];
         let axis = Axis::Time(seconds, &self.marks);
-        let charts = CHARTS.into_iter().zip(contents).map(|(title, (scale, lines, nothing))| {
-            SeriesChart { title, axis, scale, lines, empty_text: nothing }.figure()
+        let charts = CHARTS.into_iter().zip(contents).map(|(title, (scale, lines, empty_text))| {
+            SeriesChart { title, axis, scale, lines, empty_text }.figure()
         });
         charts.collect()
     }

@@ -149,8 +149,8 @@ impl ReportSection {
     }
 
     /// Sets where the section is shown.
-    pub fn with_visibility(self, place: SectionVisibility) -> Self {
-        Self { visibility: place, ..self }
+    pub fn with_visibility(self, visibility: SectionVisibility) -> Self {
+        Self { visibility, ..self }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -23,7 +23,8 @@ pub(super) struct ScheduledArrival {
 /// The arrivals for `shape` with base rate `rate_per_s`, relative to the start of the run and all
 /// before `duration`.
 pub(super) fn arrivals(
-    (shape, rate_per_s): (&Shape, f64),
+    shape: &Shape,
+    rate_per_s: f64,
     duration: Duration,
     spacing: Spacing,
     mut rng: Xoshiro256,
@@ -70,7 +71,7 @@ mod tests {
     ) -> Vec<ScheduledArrival> {
         let shape = shape.parse().unwrap();
         let duration = Duration::from_secs(seconds);
-        arrivals((&shape, rate_per_s), duration, spacing, Xoshiro256::new(1, 0)).collect()
+        arrivals(&shape, rate_per_s, duration, spacing, Xoshiro256::new(1, 0)).collect()
     }
 
     fn moments(spacing: Spacing, rate_per_s: f64, seconds: u64) -> Vec<f64> {
@@ -128,7 +129,7 @@ mod tests {
             let duration = Duration::from_secs(16);
             let total = RateCurve::new(&shape, 1.0, duration).total();
             let all = |spacing| {
-                let arrivals = arrivals((&shape, 1.0), duration, spacing, Xoshiro256::new(seed, 3));
+                let arrivals = arrivals(&shape, 1.0, duration, spacing, Xoshiro256::new(seed, 3));
                 arrivals.map(|arrival| arrival.at).collect::<Vec<_>>()
             };
             let (even, random) = (all(Spacing::Constant), all(Spacing::Poisson));

@@ -74,7 +74,7 @@ impl Workload {
         trace: Option<Arc<ParsedTrace>>,
     ) -> Self {
         let load = &scenario.load;
-        let moments: Box<dyn Iterator<Item = ScheduledArrival> + Send> = match trace.clone() {
+        let arrivals: Box<dyn Iterator<Item = ScheduledArrival> + Send> = match trace.clone() {
             Some(trace) if !trace.timestamps.is_empty() => {
                 let (speed, end) = (load.trace_speed.unwrap_or(1.0), load.duration);
                 Box::new((0..trace.timestamps.len()).map_while(move |number| {
@@ -84,9 +84,8 @@ impl Workload {
                 }))
             }
             _ => {
-                let (shaped, rng) =
-                    ((&load.shape, load.rate_per_s), stream(scenario, RngStream::Arrivals));
-                Box::new(arrivals(shaped, load.duration, load.arrivals, rng))
+                let rng = stream(scenario, RngStream::Arrivals);
+                Box::new(arrivals(&load.shape, load.rate_per_s, load.duration, load.arrivals, rng))
             }
         };
         let objects: ObjectSequence = match (trace, load.popularity) {
@@ -105,15 +104,7 @@ impl Workload {
         };
         let rng = stream(scenario, RngStream::Specs);
         let sampler = RequestSpecSampler::new(load.ranges_pct, load.conditionals_pct, rng);
-        Self {
-            arrivals: moments,
-            objects,
-            specs: sampler,
-            catalog,
-            share: load.share,
-            by_object,
-            number: 0,
-        }
+        Self { arrivals, objects, specs: sampler, catalog, share: load.share, by_object, number: 0 }
     }
 
     fn draw_objects(

@@ -50,7 +50,7 @@ impl RateCurve {
         let mut curve = Self { pieces: Vec::new() };
         match shape {
             Shape::Constant | Shape::Flash { .. } => curve.push_constant(end_s, rate_per_s),
-            Shape::Ramp { from, to } => curve.push(end_s, (*from, *to)),
+            Shape::Ramp { from, to } => curve.push(end_s, *from, *to),
             Shape::Steps(rates) => {
                 let each_s = end_s / rates.len().max(1) as f64;
                 for (rate, number) in rates.iter().zip(1..) {
@@ -72,10 +72,10 @@ impl RateCurve {
     }
 
     fn push_constant(&mut self, end_s: f64, rate: f64) {
-        self.push(end_s, (rate, rate));
+        self.push(end_s, rate, rate);
     }
 
-    fn push(&mut self, end_s: f64, (from, to): (f64, f64)) {
+    fn push(&mut self, end_s: f64, from: f64, to: f64) {
         let last = self.pieces.last();
         let start_s = last.map_or(0.0, |piece| piece.end_s);
         let before = last.map_or(0.0, |piece| piece.before + piece.requests());

@@ -57,8 +57,8 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
         let looks_timed = cells.len() > 2 && first.is_some_and(|first| first >= EPOCH_MIN_S);
         let note = "the first line names no columns, so they are read as id, size and time; if the \
                     first is the time, add a line with their names, such as time,id,size";
-        let moment = (cells.len() > 2).then(|| (2, String::new()));
-        let columns = Columns { delimiter, id: 0, size: 1, timestamp: moment };
+        let timestamp = (cells.len() > 2).then(|| (2, String::new()));
+        let columns = Columns { delimiter, id: 0, size: 1, timestamp };
         let note = looks_timed.then(|| note.to_owned());
         return Ok(Some(FirstLine { columns, note, is_request: true }));
     }
@@ -81,8 +81,8 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
     let ignored = (0..names.len()).filter(|column| is_ignored(*column));
     let ignored: Vec<&str> = ignored.map(|column| names[column].as_str()).collect();
     let note = (!ignored.is_empty()).then(|| format!("ignored columns: {}", ignored.join(", ")));
-    let moment = at.map(|column| (column, names[column].clone()));
-    let columns = Columns { delimiter, id, size, timestamp: moment };
+    let timestamp = at.map(|column| (column, names[column].clone()));
+    let columns = Columns { delimiter, id, size, timestamp };
     Ok(Some(FirstLine { columns, note, is_request: false }))
 }
 
@@ -105,17 +105,17 @@ pub(super) type TraceRow<'a> = (Cow<'a, [u8]>, u64, Option<Cow<'a, [u8]>>);
 impl Columns {
     /// Reads a line; `None` if it has no id or no size.
     pub(super) fn row<'a>(&self, line: &'a [u8]) -> Option<TraceRow<'a>> {
-        let (mut id, mut size, mut moment) = (None, None, None);
+        let (mut id, mut size, mut timestamp) = (None, None, None);
         let at = self.timestamp.as_ref().map(|(column, _)| *column);
         for (column, cell) in cells(line, self.delimiter).enumerate() {
             match column {
                 _ if column == self.id => id = Some(cell),
                 _ if column == self.size => size = parse_size_cell(&cell),
-                _ if Some(column) == at => moment = Some(cell),
+                _ if Some(column) == at => timestamp = Some(cell),
                 _ => {}
             }
         }
-        Some((id.filter(|id| !id.is_empty())?, size?, moment))
+        Some((id.filter(|id| !id.is_empty())?, size?, timestamp))
     }
 
     /// Whether a line ends before its id or its size.

@@ -105,8 +105,8 @@ fn parse_json(line: Value) -> Option<TraceLogLine> {
         let value = text(value);
         TimestampUnit::detect(key, &value)?.seconds(&value)
     });
-    let counts = is_content_request(method.as_deref().unwrap_or("GET"), target, status);
-    Some(TraceLogLine { id: format!("{host}{target}"), bytes, at_s, is_content: counts })
+    let is_content = is_content_request(method.as_deref().unwrap_or("GET"), target, status);
+    Some(TraceLogLine { id: format!("{host}{target}"), bytes, at_s, is_content })
 }
 
 fn is_content_request(method: &str, target: &str, status: u16) -> bool {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn only_requests_for_content_count() {
-        for (request, status, counts) in [
+        for (request, status, is_content) in [
             ("GET /a HTTP/1.1", "200 10", true),
             ("GET /a HTTP/1.1", "206 10", true),
             ("GET /a HTTP/1.1", "304 -", true),
@@ -161,7 +161,7 @@ mod tests {
         ] {
             let line = format!("::1 - - [24/Dec/2026:04:00:00 +0000] \"{request}\" {status}");
             let entry = TraceLogFormat::Common.read(line.as_bytes()).unwrap();
-            assert_eq!(entry.is_content, counts, "{line}");
+            assert_eq!(entry.is_content, is_content, "{line}");
         }
     }
 }

@@ -175,8 +175,8 @@ impl TraceReader {
         ensure!(!self.requests.is_empty(), "the trace has no request");
         let first = self.timestamps.first().copied().unwrap_or_default();
         let since = |at: &f64| Duration::try_from_secs_f64(at - first).unwrap_or_default();
-        let moments = self.timestamps.iter().map(since).collect();
-        Ok(ParsedTrace { requests: self.requests, timestamps: moments, notes: self.notes })
+        let timestamps = self.timestamps.iter().map(since).collect();
+        Ok(ParsedTrace { requests: self.requests, timestamps, notes: self.notes })
     }
 
     /// Whether a line is incomplete: it lacks a field that the earlier requests have.
@@ -294,13 +294,13 @@ impl TraceReader {
     /// largest response.
     fn finish_log(&mut self) {
         let mut requests = std::mem::take(&mut self.requests);
-        let mut moments = std::mem::take(&mut self.timestamps);
-        if moments.len() == requests.len() {
-            let mut both: Vec<_> = moments.into_iter().zip(requests).collect();
+        let mut timestamps = std::mem::take(&mut self.timestamps);
+        if timestamps.len() == requests.len() {
+            let mut both: Vec<_> = timestamps.into_iter().zip(requests).collect();
             both.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-            (moments, requests) = both.into_iter().unzip();
+            (timestamps, requests) = both.into_iter().unzip();
         } else {
-            moments.clear();
+            timestamps.clear();
         }
         let mut sizes = vec![0; self.numbers.len()];
         for TraceRequest { object, bytes } in &requests {
@@ -309,9 +309,9 @@ impl TraceReader {
         }
         // Renumber the objects without gaps, in the order of their first requests.
         let mut numbers = HashMap::new();
-        let mut moments = moments.into_iter();
+        let mut timestamps = timestamps.into_iter();
         for TraceRequest { object, .. } in requests {
-            let (at, bytes) = (moments.next(), sizes[object as usize]);
+            let (at, bytes) = (timestamps.next(), sizes[object as usize]);
             if bytes == 0 {
                 self.skipped_lines += 1;
                 continue;
