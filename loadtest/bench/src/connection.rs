@@ -27,9 +27,14 @@ pub(super) struct BenchConnection {
 
 impl BenchConnection {
     pub(super) async fn open(address: SocketAddr) -> io::Result<Self> {
+        Self::open_with_host(address, &address.to_string()).await
+    }
+
+    /// Connects to `address`, and sends `host` as the Host header.
+    pub(super) async fn open_with_host(address: SocketAddr, host: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        Self::from_stream(stream, address.to_string()).await
+        Self::from_stream(stream, host.to_owned()).await
     }
 
     /// Uses an existing stream.

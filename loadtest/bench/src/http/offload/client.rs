@@ -11,7 +11,6 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use shoal_load::workload::trace::TraceRequest;
 use shoal_origin::content::{ContentGenerator, ObjectName};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::plan::OffloadPlan;
@@ -35,9 +34,7 @@ pub(super) async fn send_requests(
 ) -> Result<()> {
     let (next, content) = (AtomicUsize::new(0), ContentGenerator::new(plan.seed));
     let run_connection = async |edge: &SocketAddr| -> Result<()> {
-        let stream = TcpStream::connect(edge).await?;
-        stream.set_nodelay(true)?;
-        let mut connection = BenchConnection::from_stream(stream, "localhost".to_owned()).await?;
+        let mut connection = BenchConnection::open_with_host(*edge, "localhost").await?;
         loop {
             let number = next.fetch_add(1, Relaxed);
             let Some(request) = requests.get(number) else { return Ok(()) };

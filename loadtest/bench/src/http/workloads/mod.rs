@@ -192,8 +192,7 @@ async fn origin_requests(lab: &HttpTestbed<'_>) -> Result<u64> {
 async fn verify(lab: &HttpTestbed<'_>, servers: &Deployment, plan: &WorkloadPlan) -> Result<()> {
     let mut origin = BenchConnection::open(lab.origin).await?;
     for addresses in &servers.addresses {
-        let stream = tokio::net::TcpStream::connect(addresses.http1).await?;
-        let mut cache = BenchConnection::from_stream(stream, "localhost".to_owned()).await?;
+        let mut cache = BenchConnection::open_with_host(addresses.http1, "localhost").await?;
         for path in (0..VERIFIED_OBJECTS).map(|object| plan.path(object)) {
             let same = fetch(&mut cache, &path).await?.1 == fetch(&mut origin, &path).await?.1;
             ensure!(
