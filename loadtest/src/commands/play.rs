@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use shoal_lab::NetworkLab;
 use shoal_load::clock::Clock;
-use shoal_load::cluster::lab::{self, NetworkLab};
 use shoal_load::output::{self, EXIT_FAILED, print};
 use shoal_load::play::{self, MemberPrograms, PlayCluster};
 use shoal_load::report::{Baseline, PlayedScenario, RunReport};
@@ -66,7 +66,7 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
             // namespace.
             Some(hub) => {
                 let within_hub = move || {
-                    lab::enter(&hub)?;
+                    shoal_lab::enter(&hub)?;
                     Runtime::new()?.block_on(perform())
                 };
                 run_blocking("stage", within_hub).await??

@@ -1,14 +1,13 @@
-//! Simulated hosts: one network namespace each, all on one bridge in a separate namespace, so that
-//! the machine's own network is untouched. To cut a link, the sender is given a wrong MAC address
-//! for the receiver. Its packets are then dropped silently, and the other direction still works.
+//! Runs commands and whole clusters on the simulated hosts of `shoal-lab`, whose links can be cut
+//! in either direction.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
+use shoal_lab::NetworkLab;
 use toml::Table;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
@@ -20,10 +19,6 @@ const ORIGIN_PORT: u16 = 7000;
 const EDGE_PORT: u16 = 8080;
 const CLUSTER_PORT: u16 = 7400;
 const ADMIN_PORT: u16 = 9400;
-/// A MAC address that no host has.
-const UNUSED_MAC: &str = "02:00:00:00:00:01";
-
-static LABS: AtomicU32 = AtomicU32::new(0);
 
 /// Whether this process may make namespaces; if not, the test is skipped.
 pub(super) fn is_root() -> bool {
@@ -34,49 +29,24 @@ pub(super) fn is_root() -> bool {
     root
 }
 
-/// The hosts' namespaces. They are deleted on drop.
-pub(super) struct NamespaceLab {
-    prefix: String,
-    hosts: Vec<String>,
-}
+/// A [`NetworkLab`] without zones or rate limits, which panics on errors.
+pub(super) struct NamespaceLab(NetworkLab);
 
 impl NamespaceLab {
     pub(super) fn new(hosts: &[&str]) -> Self {
-        let number = LABS.fetch_add(1, Ordering::Relaxed);
-        let prefix = format!("shoal{}x{number}", std::process::id());
-        let lab = Self { prefix, hosts: hosts.iter().map(|name| (*name).to_owned()).collect() };
-        let hub = format!("{}-hub", lab.prefix);
-        ip(&["netns", "add", &hub]);
-        ip(&["-n", &hub, "link", "add", "bridge", "type", "bridge"]);
-        ip(&["-n", &hub, "link", "set", "bridge", "up"]);
-        for (i, host) in lab.hosts.iter().enumerate() {
-            let (space, port) = (lab.namespace(host), format!("port{i}"));
-            ip(&["netns", "add", &space]);
-            let pair = ["type", "veth", "peer", "name", "eth0", "netns", &space];
-            ip(&[&["-n", &hub, "link", "add", &port][..], &pair].concat());
-            ip(&["-n", &hub, "link", "set", &port, "master", "bridge", "up"]);
-            let address = format!("{}/24", lab.address(host));
-            ip(&["-n", &space, "address", "add", &address, "dev", "eth0"]);
-            ip(&["-n", &space, "link", "set", "eth0", "up"]);
-            ip(&["-n", &space, "link", "set", "lo", "up"]);
-        }
-        lab
-    }
-
-    fn namespace(&self, host: &str) -> String {
-        format!("{}-{host}", self.prefix)
+        let hosts = hosts.iter().map(|name| ((*name).to_owned(), None));
+        Self(NetworkLab::new(hosts, 0, None).unwrap())
     }
 
     pub(super) fn address(&self, host: &str) -> String {
-        let at = self.hosts.iter().position(|own| own == host);
-        format!("10.89.0.{}", at.unwrap_or_else(|| panic!("no host {host}")) + 1)
+        self.0.host(host).unwrap().address.to_string()
     }
 
     /// A command that runs `command` on that host.
     pub(super) fn on(&self, host: &str, command: &Command) -> Command {
-        let mut inside = Command::new("ip");
-        inside.args(["netns", "exec", &self.namespace(host)]);
-        inside.arg(command.get_program()).args(command.get_args());
+        let [ip, prefix @ ..] = self.0.host(host).unwrap().command_prefix();
+        let mut inside = Command::new(ip);
+        inside.args(prefix).arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
             match value {
                 Some(value) => inside.env(name, value),
@@ -88,37 +58,16 @@ impl NamespaceLab {
 
     /// Drops the packets from `from` to `to`.
     pub(super) fn cut(&self, from: &str, to: &str) {
-        self.neighbour(
-            &["replace", &self.address(to), "lladdr", UNUSED_MAC, "nud", "permanent"],
-            from,
-        );
+        ip(&self.0.link_args(from, to, true).unwrap());
     }
 
     /// Restores the link from `from` to `to`.
     pub(super) fn heal(&self, from: &str, to: &str) {
-        self.neighbour(&["delete", &self.address(to)], from);
-    }
-
-    fn neighbour(&self, what: &[&str], host: &str) {
-        let (verb, rest) = what.split_at(1);
-        let space = self.namespace(host);
-        ip(&[&["-n", &space, "neighbour"][..], verb, rest, &["dev", "eth0"]].concat());
+        ip(&self.0.link_args(from, to, false).unwrap());
     }
 }
 
-impl Drop for NamespaceLab {
-    fn drop(&mut self) {
-        let hosts = self.hosts.iter().map(|host| self.namespace(host));
-        for space in hosts.chain([format!("{}-hub", self.prefix)]) {
-            let gone = Command::new("ip").args(["netns", "delete", &space]).status();
-            if !gone.is_ok_and(|status| status.success()) {
-                println!("the network namespace {space} could not be removed");
-            }
-        }
-    }
-}
-
-fn ip(arguments: &[&str]) {
+fn ip(arguments: &[String]) {
     let FinishedCommand { code, errors, .. } = run(Command::new("ip").args(arguments));
     assert_eq!(code, Some(0), "ip {}: {errors}", arguments.join(" "));
 }

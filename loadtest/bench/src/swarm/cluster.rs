@@ -7,9 +7,9 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::Value;
+use shoal_lab::{LabHost, NetworkLab};
 use shoal_load::clock::retry;
 use shoal_load::cluster::hosts::{self, ADMIN_PORT, ORIGIN, ORIGIN_PORT};
-use shoal_load::cluster::lab::{LabHost, NetworkLab};
 use shoal_load::cluster::metrics::{PEER_BYTES_IN, read_counter};
 use shoal_load::cluster::setup::{self, UpOptions, UpOutputMember};
 use shoal_load::process::usage::{self, ResourceUsage};
@@ -84,8 +84,12 @@ impl SwarmCluster {
             let mut args = hosts::member_args(&lab, &host, &up)?;
             args.push(format!("--log-level={}", scenario.log_level));
             args.push(format!("--zone=zone-{}", host.zone.unwrap_or_default()));
-            let process =
-                host.start(&up.program, &args, &folder.join(format!("{}.log", host.name)))?;
+            let process = hosts::start_on_host(
+                &host,
+                &up.program,
+                &args,
+                &folder.join(format!("{}.log", host.name)),
+            )?;
             Ok(SwarmMember { host, process, last: None })
         };
         let super_nodes = facts.super_nodes.iter().map(start).collect::<Result<_>>()?;

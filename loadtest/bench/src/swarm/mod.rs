@@ -21,9 +21,9 @@ pub mod targets;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use shoal_lab::LabHost;
 use shoal_load::clock::{self, Clock};
 use shoal_load::cluster::hosts::EDGE_PORT;
-use shoal_load::cluster::lab::LabHost;
 use shoal_load::process::usage;
 use shoal_load::units::ms;
 use tokio_util::sync::CancellationToken;

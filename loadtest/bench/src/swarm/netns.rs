@@ -4,7 +4,7 @@
 use std::{io, net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use shoal_load::cluster::lab::{self, LabHost};
+use shoal_lab::LabHost;
 use shoal_load::tasks::run_blocking;
 use tokio::net::TcpStream;
 
@@ -19,7 +19,7 @@ const SITE_HOST: &str = "localhost";
 pub(super) async fn connect(from: &LabHost, address: SocketAddr) -> io::Result<BenchConnection> {
     let space = from.namespace.clone();
     let connect = move || {
-        lab::enter(&space)?;
+        shoal_lab::enter(&space)?;
         let stream = std::net::TcpStream::connect_timeout(&address, CONNECT_DEADLINE)?;
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;

@@ -5,10 +5,10 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use shoal_lab::{LabHost, NetworkLab};
 
-use super::lab::{LabHost, NetworkLab};
 use super::setup::UpOptions;
-use crate::process::ManagedProcess;
+use crate::process::{ManagedProcess, find_program};
 
 /// The origin's host.
 pub const ORIGIN: &str = "origin";
@@ -20,6 +20,23 @@ pub const EDGE_PORT: u16 = 8080;
 pub const ADMIN_PORT: u16 = 9400;
 const CLUSTER_PORT: u16 = 7400;
 
+/// Starts a program on `host`.
+///
+/// # Errors
+/// When it cannot be started.
+pub fn start_on_host(
+    host: &LabHost,
+    program: &Path,
+    args: &[String],
+    log: &Path,
+) -> Result<ManagedProcess> {
+    let [ip, wrap @ ..] = host.command_prefix();
+    let ip = find_program(&ip, None).context("iproute2 is not installed")?;
+    let program = program.display().to_string();
+    let args = [&wrap[..], &[program], args].concat();
+    ManagedProcess::start(&host.name, &ip, &args, log, false)
+}
+
 /// Starts the load test's own origin on `host`, with `more` flags; its log is in `folder`.
 ///
 /// # Errors
@@ -28,7 +45,12 @@ pub fn start_origin(host: &LabHost, folder: &Path, more: Option<String>) -> Resu
     let current_exe = std::env::current_exe()?;
     let listen = format!("--listen={}:{ORIGIN_PORT}", host.address);
     let args = ["origin", "--exit-with-parent", &listen].map(str::to_owned).into_iter();
-    host.start(&current_exe, &args.chain(more).collect::<Vec<_>>(), &folder.join("origin.log"))
+    start_on_host(
+        host,
+        &current_exe,
+        &args.chain(more).collect::<Vec<_>>(),
+        &folder.join("origin.log"),
+    )
 }
 
 /// The arguments of `shoal` for the first start of a member on `host`. Deletes the member's data

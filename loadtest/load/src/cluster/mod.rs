@@ -3,10 +3,8 @@
 //! | file | purpose |
 //! |---|---|
 //! | `setup` | certificates and configurations from `shoal up` |
-//! | `lab` | network namespaces with rate limits and partitions |
-//! | `hosts` | members and the origin in those namespaces |
+//! | `hosts` | members and the origin in the network namespaces of `shoal-lab` |
 //! | `metrics` | counters from a member's `/metrics` |
 pub mod hosts;
-pub mod lab;
 pub mod metrics;
 pub mod setup;

@@ -27,13 +27,13 @@ use futures::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use schemars::JsonSchema;
 use serde::Serialize;
+use shoal_lab::NetworkLab;
 use shoal_node::admin::{Trust, gather};
 use shoal_node::files::{self, PLAIN_MODE};
 
 use self::member::PlayMember;
 use crate::clock::retry;
 use crate::cluster::hosts::{self, ADMIN_PORT, EDGE_PORT, ORIGIN, ORIGIN_PORT};
-use crate::cluster::lab::NetworkLab;
 use crate::cluster::setup::{self, UpOptions};
 use crate::process::{ManagedProcess, find_shoal};
 use crate::scenario::play::PlayScenario;

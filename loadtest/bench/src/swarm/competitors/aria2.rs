@@ -14,9 +14,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use futures::future::join_all;
 use serde_json::Value;
+use shoal_lab::LabHost;
 use shoal_load::clock::{Clock, retry};
-use shoal_load::cluster::hosts::ORIGIN;
-use shoal_load::cluster::lab::LabHost;
+use shoal_load::cluster::hosts::{ORIGIN, start_on_host};
 use shoal_load::process::{ManagedProcess, find_program};
 use shoal_load::units::ms;
 
@@ -101,7 +101,7 @@ async fn start_tracker_and_seeder(
     let args = format!("-i {address} -p {TRACKER_PORT} -P {TRACKER_PORT} -w /torrents -d");
     let args: Vec<_> = args.split(' ').map(str::to_owned).chain([jail.to_string()]).collect();
     let program = find_program(TRACKER, None).context(TRACKER)?;
-    let tracker = host.start(&program, &args, &testbed.folder.join("tracker.log"))?;
+    let tracker = start_on_host(host, &program, &args, &testbed.folder.join("tracker.log"))?;
     let seeder = start(testbed, host, "--bt-seed-unverified=true", &at)?;
     let has_all =
         wait_until_complete(&mut connect(host, &seeder).await?, size_bytes, START_DEADLINE).await;
@@ -142,7 +142,7 @@ fn start(
     ];
     let program = find_program(ARIA2, None).context(ARIA2)?;
     let log = testbed.folder.join(format!("{}.{ARIA2}.log", host.name));
-    host.start(&program, &args.map(str::to_owned), &log)
+    start_on_host(host, &program, &args.map(str::to_owned), &log)
 }
 
 /// Connects to aria2 on a host, retrying until it answers.

@@ -21,9 +21,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use schemars::JsonSchema;
 use serde::Serialize;
+use shoal_lab::{LabHost, NetworkLab};
 use shoal_load::clock::{self, retry};
 use shoal_load::cluster::hosts::{ORIGIN, ORIGIN_PORT, start_origin};
-use shoal_load::cluster::lab::{LabHost, NetworkLab};
 use shoal_load::process::usage::{self, ResourceUsage};
 use shoal_load::process::{ManagedProcess, find_program};
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use futures::future::join_all;
+use shoal_lab::LabHost;
 use shoal_load::clock::Clock;
 use shoal_load::cluster::hosts::{ORIGIN, ORIGIN_PORT};
-use shoal_load::cluster::lab::LabHost;
 use shoal_load::process::{ManagedProcess, find_program};
 use shoal_load::units::ms;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};

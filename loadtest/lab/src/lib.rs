@@ -12,19 +12,16 @@ use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde_json::Value;
 
-use crate::process::{ManagedProcess, find_program};
-
 /// Where `ip netns` keeps namespaces (ip-netns(8)).
-pub const NETNS_DIR: &str = "/run/netns";
-/// The prefix of every namespace's name, followed by this process's ID.
+const NETNS_DIR: &str = "/run/netns";
+/// The prefix of every namespace's name, followed by this process's ID and the lab's number.
 const PREFIX: &str = "shoalswarm";
-/// The namespace with the bridges.
-const HUB: &str = "hub";
 /// The hub's own address, outside the range of the hosts.
 const HUB_ADDRESS: &str = "10.89.255.254/16";
 /// A MAC address that no host has.
@@ -37,6 +34,9 @@ const BURST_BYTES_MIN: u64 = 66 * 1024;
 /// drops one wire packet. A smaller limit costs more CPU.
 const GSO_BYTES_MIN: u64 = 6_000;
 const GSO_BYTES_MAX: u64 = 64 * 1024;
+
+/// How many labs this process has created.
+static LABS_CREATED: AtomicU32 = AtomicU32::new(0);
 
 /// A host: one network namespace with one address.
 #[derive(Clone, Debug)]
@@ -56,18 +56,6 @@ impl LabHost {
     pub fn command_prefix(&self) -> [String; 4] {
         ["ip", "netns", "exec", &self.namespace].map(str::to_owned)
     }
-
-    /// Starts a program on this host.
-    ///
-    /// # Errors
-    /// When it cannot be started.
-    pub fn start(&self, program: &Path, args: &[String], log: &Path) -> Result<ManagedProcess> {
-        let [ip, wrap @ ..] = self.command_prefix();
-        let ip = find_program(&ip, None).context(INSTALL)?;
-        let program = program.display().to_string();
-        let args = [&wrap[..], &[program], args].concat();
-        ManagedProcess::start(&self.name, &ip, &args, log, false)
-    }
 }
 
 /// Hosts and links, removed on drop.
@@ -75,6 +63,8 @@ impl LabHost {
 pub struct NetworkLab {
     /// In the order given to [`Self::new`].
     pub hosts: Vec<LabHost>,
+    /// The namespace with the bridges.
+    hub: String,
     zones: u16,
 }
 
@@ -94,24 +84,27 @@ impl NetworkLab {
             "shaping and cutting links needs network namespaces, which need root; run as root"
         );
         remove_orphans();
+        let number = LABS_CREATED.fetch_add(1, Ordering::Relaxed);
+        let prefix = format!("{PREFIX}{}-{number}", std::process::id());
         let host = |(at, (name, zone)): (usize, (String, _))| LabHost {
-            namespace: namespace_name(&name),
+            namespace: format!("{prefix}-{name}"),
             address: address(at),
             name,
             zone,
         };
-        let lab = Self { hosts: hosts.into_iter().enumerate().map(host).collect(), zones };
-        let hub = namespace_name(HUB);
+        let hosts = hosts.into_iter().enumerate().map(host).collect();
+        let lab = Self { hosts, hub: format!("{prefix}-hub"), zones };
+        let hub = &lab.hub;
         ip(&format!("netns add {hub}"))?;
-        create_bridge("backbone")?;
+        create_bridge(hub, "backbone")?;
         for zone in 0..zones {
-            create_bridge(&format!("zone{zone}"))?;
+            create_bridge(hub, &format!("zone{zone}"))?;
             ip(&format!("-n {hub} link add out{zone} type veth peer name in{zone}"))?;
             ip(&format!("-n {hub} link set out{zone} master zone{zone} up"))?;
             ip(&format!("-n {hub} link set in{zone} master backbone up"))?;
         }
         for (at, host) in lab.hosts.iter().enumerate() {
-            connect(host, &format!("port{at}"), rate_bits_per_s)?;
+            connect(hub, host, &format!("port{at}"), rate_bits_per_s)?;
         }
         Ok(lab)
     }
@@ -122,21 +115,21 @@ impl NetworkLab {
     /// # Errors
     /// When iproute2 fails.
     pub fn join_hub(&self) -> Result<String> {
-        let hub = namespace_name(HUB);
+        let hub = &self.hub;
         ip(&format!("-n {hub} link set lo up"))?;
         ip(&format!("-n {hub} address add {HUB_ADDRESS} dev backbone"))?;
-        Ok(hub)
+        Ok(hub.clone())
     }
 
     /// The arguments of `ip` that cut or restore the link from `from` to `to`; `None` if either
     /// host does not exist.
     pub fn link_args(&self, from: &str, to: &str, cut: bool) -> Option<Vec<String>> {
-        let (space, address) = (&self.host(from).ok()?.namespace, self.host(to).ok()?.address);
+        let (namespace, address) = (&self.host(from).ok()?.namespace, self.host(to).ok()?.address);
         let what = match cut {
             true => format!("replace {address} lladdr {UNUSED_MAC} nud permanent dev eth0"),
             false => format!("delete {address} dev eth0"),
         };
-        let line = format!("-n {space} neighbour {what}");
+        let line = format!("-n {namespace} neighbour {what}");
         Some(line.split(' ').map(str::to_owned).collect())
     }
 
@@ -153,7 +146,7 @@ impl NetworkLab {
     pub fn host_traffic(&self, prefix: &str) -> (u64, u64) {
         let hosts = self.hosts.iter().enumerate().filter(|(_, host)| host.name.starts_with(prefix));
         let ports: Vec<String> = hosts.map(|(at, _)| format!("port{at}")).collect();
-        let links = links();
+        let links = links(&self.hub);
         let ports = links.iter().filter(|link| ports.iter().any(|port| link["ifname"] == **port));
         // A bridge port transmits what its host receives.
         let carried = ports.map(|port| (bytes(port, "rx"), bytes(port, "tx")));
@@ -162,7 +155,7 @@ impl NetworkLab {
 
     /// Bytes that have entered each zone so far, by zone number.
     pub fn zone_ingress(&self) -> Vec<u64> {
-        let links = links();
+        let links = links(&self.hub);
         let port = |zone| links.iter().find(|link| link["ifname"] == format!("in{zone}"));
         (0..self.zones).map(|zone| port(zone).map_or(0, |port| bytes(port, "tx"))).collect()
     }
@@ -170,10 +163,10 @@ impl NetworkLab {
 
 impl Drop for NetworkLab {
     fn drop(&mut self) {
-        let hosts = self.hosts.iter().map(|host| host.namespace.clone());
-        for space in hosts.chain([namespace_name(HUB)]) {
+        let hosts = self.hosts.iter().map(|host| &host.namespace);
+        for namespace in hosts.chain([&self.hub]) {
             // If setup failed halfway, some namespaces do not exist.
-            drop(ip(&format!("netns delete {space}")));
+            drop(ip(&format!("netns delete {namespace}")));
         }
     }
 }
@@ -183,9 +176,9 @@ impl Drop for NetworkLab {
 ///
 /// # Errors
 /// When the namespace does not exist or cannot be entered.
-pub fn enter(space: &str) -> io::Result<()> {
-    let space = File::open(Path::new(NETNS_DIR).join(space))?;
-    Ok(move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network))?)
+pub fn enter(namespace: &str) -> io::Result<()> {
+    let namespace = File::open(Path::new(NETNS_DIR).join(namespace))?;
+    Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?)
 }
 
 /// Removes the namespaces of runs whose process has exited.
@@ -200,38 +193,33 @@ fn remove_orphans() {
     }
 }
 
-fn namespace_name(host: &str) -> String {
-    format!("{PREFIX}{}-{host}", std::process::id())
-}
-
 fn address(at: usize) -> Ipv4Addr {
     let number = u16::try_from(at + 1).unwrap_or(u16::MAX);
     let [high, low] = number.to_be_bytes();
     Ipv4Addr::new(10, 89, high, low)
 }
 
-fn create_bridge(name: &str) -> Result<()> {
-    let hub = namespace_name(HUB);
+fn create_bridge(hub: &str, name: &str) -> Result<()> {
     ip(&format!("-n {hub} link add {name} type bridge"))?;
     ip(&format!("-n {hub} link set {name} up"))
 }
 
 /// Creates a host's namespace and connects it to its bridge through `port`.
-fn connect(host: &LabHost, port: &str, rate_bits_per_s: Option<u64>) -> Result<()> {
-    let (hub, LabHost { namespace: space, address, zone, .. }) = (namespace_name(HUB), host);
+fn connect(hub: &str, host: &LabHost, port: &str, rate_bits_per_s: Option<u64>) -> Result<()> {
+    let LabHost { namespace, address, zone, .. } = host;
     let bridge = zone.map_or("backbone".to_owned(), |zone| format!("zone{zone}"));
-    ip(&format!("netns add {space}"))?;
-    ip(&format!("-n {hub} link add {port} type veth peer name eth0 netns {space}"))?;
+    ip(&format!("netns add {namespace}"))?;
+    ip(&format!("-n {hub} link add {port} type veth peer name eth0 netns {namespace}"))?;
     ip(&format!("-n {hub} link set {port} master {bridge} up"))?;
-    ip(&format!("-n {space} address add {address}/16 dev eth0"))?;
-    ip(&format!("-n {space} link set eth0 up"))?;
-    ip(&format!("-n {space} link set lo up"))?;
+    ip(&format!("-n {namespace} address add {address}/16 dev eth0"))?;
+    ip(&format!("-n {namespace} link set eth0 up"))?;
+    ip(&format!("-n {namespace} link set lo up"))?;
     let Some(rate) = rate_bits_per_s else { return Ok(()) };
     let (gso_bytes_max, burst_bytes) = choose_gso_and_burst_bytes(rate);
-    for (space, interface) in [(space, "eth0"), (&hub, port)] {
-        ip(&format!("-n {space} link set dev {interface} gso_max_size {gso_bytes_max}"))?;
+    for (namespace, interface) in [(namespace.as_str(), "eth0"), (hub, port)] {
+        ip(&format!("-n {namespace} link set dev {interface} gso_max_size {gso_bytes_max}"))?;
         let filter = format!("tbf rate {rate}bit burst {burst_bytes} latency {QUEUE_MS}ms");
-        call("tc", &format!("-n {space} qdisc add dev {interface} root {filter}"))?;
+        call("tc", &format!("-n {namespace} qdisc add dev {interface} root {filter}"))?;
     }
     Ok(())
 }
@@ -249,8 +237,8 @@ fn bytes(port: &Value, direction: &str) -> u64 {
 }
 
 /// The hub's ports, as `ip` shows them.
-fn links() -> Vec<Value> {
-    let shown = call("ip", &format!("-n {} -s -j link show", namespace_name(HUB)));
+fn links(hub: &str) -> Vec<Value> {
+    let shown = call("ip", &format!("-n {hub} -s -j link show"));
     shown.ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
 }
 
