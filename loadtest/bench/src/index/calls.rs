@@ -17,7 +17,7 @@ use shoal_proto::limits::HOLDERS_ANSWERED_MAX;
 
 use super::results::{IndexResults, Level, Load, Purges};
 use super::workers::run_workers;
-use super::{IndexBench, log_progress, ok_or_record};
+use super::{IndexBench, SESSIONS_DEADLINE, log_progress, ok_or_record};
 use crate::tier::wire::{self, CHANGES_MAX};
 
 /// Interval between progress lines.
@@ -84,6 +84,8 @@ impl IndexBench<'_> {
     /// Measures locates on every super-node at every level.
     pub(super) async fn locates(&self) -> Result<Vec<Level>> {
         ensure!(self.rounds > 0, "no records were loaded");
+        // Loading can delay heartbeats until sessions move, and only live holders are located.
+        self.fleet.wait_open(0, SESSIONS_DEADLINE).await?;
         log_progress("locates");
         let mut levels = Vec::new();
         for at in 0..self.tier.super_nodes.len() {

@@ -12,7 +12,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use shoal_load::clock::Clock;
 use shoal_load::sample::{LatencyHistogram, Times};
 
-use super::{IndexBench, log_progress, ms, results::Failovers};
+use super::{IndexBench, SESSIONS_DEADLINE, log_progress, ms, results::Failovers};
 use crate::tier::wire;
 
 /// Interval between writes to one super-node.
@@ -23,8 +23,6 @@ const WRITES_MAX: usize = 4_096;
 const ACK_DEADLINE: Duration = Duration::from_secs(30);
 /// Pause between the tier's recovery and the next kill.
 const RECOVERY_PAUSE: Duration = Duration::from_secs(2);
-/// How long the killed super-node's sessions may take to reopen elsewhere.
-const SESSIONS_DEADLINE: Duration = Duration::from_secs(60);
 
 impl IndexBench<'_> {
     pub(super) async fn failovers(&mut self) -> Result<Failovers> {
@@ -50,7 +48,7 @@ impl IndexBench<'_> {
             }
             self.tier.restart(leader).await?;
             rejoin_times.record(self.wait_until_writable(leader).await?);
-            self.members.wait_open(SESSIONS_DEADLINE).await?;
+            self.fleet.wait_open(0, SESSIONS_DEADLINE).await?;
             tokio::time::sleep(RECOVERY_PAUSE).await;
         }
         Ok(Failovers {

@@ -35,7 +35,7 @@ impl IndexBench<'_> {
         let at = (self.wait_leader().await? + 1) % self.tier.super_nodes.len();
         self.tier.restart(at).await?;
         let restart_ms = ms(self.wait_until_writable(at).await?);
-        self.members.wait_open(RESTART_DEADLINE).await?;
+        self.fleet.wait_open(0, RESTART_DEADLINE).await?;
         let data = &self.tier.super_nodes[at].data;
         wait_until_stable(data).await;
         // Files that snapshots share with the state are counted only once.

@@ -23,13 +23,12 @@ use shoal_load::cluster::setup::UpOptions;
 use shoal_load::process::find_shoal;
 use shoal_load::process::usage::{self, ResourceUsage};
 use shoal_load::report::environment::IS_DEVELOPMENT_BUILD;
-use shoal_load::tasks::TaskGroup;
 use shoal_load::units::ms;
-use shoal_origin::rng::Xoshiro256;
 use tokio_util::sync::CancellationToken;
 
 use crate::runner::{data_folder, log_progress};
 use crate::tier::LocalTier;
+use crate::tier::fleet::NodeFleet;
 use crate::tier::member::BenchMembers;
 use holdings::HolderLayout;
 pub use report::{IndexBaseline, IndexScenario, Phase, Preset};
@@ -37,8 +36,8 @@ use results::{Cost, IndexMachine, IndexResults, Level, PhaseFailure};
 use targets::IndexRatios;
 use workers::{CallFactory, run_workers};
 
-/// The random stream used for member IDs.
-const MEMBER_STREAM: u64 = 9;
+/// How long all sessions may take to open, or to move to another super-node.
+const SESSIONS_DEADLINE: Duration = Duration::from_secs(60);
 /// How long the members' tasks may take to stop.
 const MEMBERS_STOP_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -84,7 +83,7 @@ struct IndexBench<'a> {
     stop: &'a CancellationToken,
     tier: LocalTier,
     members: BenchMembers,
-    sessions: TaskGroup,
+    fleet: NodeFleet,
     holdings: HolderLayout,
     /// Rounds of [`HolderLayout`] that have been loaded into the index.
     rounds: u64,
@@ -115,21 +114,19 @@ impl<'a> IndexBench<'a> {
         };
         let tier = LocalTier::start(options).await?;
         let seed = clock::wall_unix_ms();
-        let mut rng = Xoshiro256::new(seed, MEMBER_STREAM);
-        let ids: Vec<u64> = (0..scenario.members).map(|_| rng.next_u64() | 1).collect();
-        let sessions = TaskGroup::new();
-        let members = BenchMembers::open(&tier, &ids, &sessions).await?;
+        let mut fleet = NodeFleet::new(&tier, seed)?;
+        fleet.grow(scenario.members.into(), None, SESSIONS_DEADLINE).await?;
+        let members = BenchMembers::connect(&fleet, tier.super_nodes.len()).await?;
         let holdings =
             HolderLayout { seed, members: scenario.members.into(), holders: holders.into() };
         let mut bench =
-            Self { scenario, stop, tier, members, sessions, holdings, rounds: 0, rss_empty: 0 };
+            Self { scenario, stop, tier, members, fleet, holdings, rounds: 0, rss_empty: 0 };
         bench.rss_empty = bench.rss_bytes();
         Ok(bench)
     }
 
     async fn stop(self) {
-        self.sessions.abort();
-        self.sessions.finish(MEMBERS_STOP_DEADLINE).await;
+        self.fleet.stop(MEMBERS_STOP_DEADLINE).await;
     }
 
     async fn phases(&mut self, results: &mut IndexResults) {

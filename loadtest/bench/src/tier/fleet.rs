@@ -19,6 +19,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use prost::Message;
+use shoal_base::backoff::Backoff;
 use shoal_load::clock::Clock;
 use shoal_load::sample::LatencyHistogram;
 use shoal_load::tasks::TaskGroup;
@@ -42,11 +43,8 @@ use super::LocalTier;
 const UP_QUEUE_MAX: usize = 16;
 /// How long a heartbeat may be unanswered before a node tries another super-node, as nodes do.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after as many failures as there are super-nodes. It doubles while failures continue, as on
-/// real nodes.
-const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// Upper limit of the doubled [`ROUND_PAUSE`].
-const ROUND_PAUSE_MAX: Duration = Duration::from_millis(1_600);
+/// The pauses after each round of as many failures as there are super-nodes, as on real nodes.
+const ROUND_BACKOFF: Backoff = Backoff::from_millis(200, 1_600);
 /// How long a restarting node stays down: longer than the tier waits before it marks a node as
 /// down.
 const RESTART_DOWNTIME: Duration = Duration::from_secs(2);
@@ -318,13 +316,14 @@ impl FleetNode {
     /// Keeps a session open, reconnecting as needed, until the future is dropped.
     async fn run(self: Arc<Self>) {
         let (first, count) = (self.super_node_index.load(Relaxed), self.shared.super_nodes.len());
-        let (mut lease, mut failures, mut pause) = (None, 0_usize, ROUND_PAUSE);
+        let (mut lease, mut failures, mut backoff) = (None, 0_usize, ROUND_BACKOFF);
         loop {
             let (status, tries_next) = match self.open_session(&mut lease).await {
                 Err(SessionOpenError::Busy(status)) => (status, false),
                 Err(SessionOpenError::Unreachable(status)) => (status, true),
                 Ok(session) => {
-                    (failures, pause) = (0, ROUND_PAUSE);
+                    failures = 0;
+                    backoff.reset();
                     let ended = self.run_session(session, &mut lease).await;
                     self.is_open.store(false, Relaxed);
                     let Err(status) = ended else {
@@ -347,8 +346,7 @@ impl FleetNode {
             }
             failures += 1;
             if failures.is_multiple_of(count) {
-                tokio::time::sleep(pause).await;
-                pause = (2 * pause).min(ROUND_PAUSE_MAX);
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         }
     }

@@ -17,8 +17,6 @@ use anyhow::Result;
 use shoal_load::cluster::setup::{self, UpOptions, UpOutputMember};
 use shoal_load::process::{ManagedProcess, usage};
 use shoal_node::ca::CertificateAuthority;
-use shoal_node::rpc::{Channel, Channels};
-use shoal_node::tls::Security;
 
 /// Log level of the super-nodes. Per-request logging would distort measurements.
 const LOG_LEVEL: &str = "--log-level=warn";
@@ -82,23 +80,6 @@ impl LocalTier {
     /// Resource usage of each super-node, in order.
     pub fn usage(&self) -> Vec<usage::ResourceUsage> {
         self.super_nodes.iter().map(|one| usage::read_process(one.process.pid())).collect()
-    }
-
-    /// Lazy connections to all super-nodes, authenticated as the member called `name`.
-    ///
-    /// # Errors
-    /// When the member's certificate cannot be issued.
-    pub fn channels(&self, name: &str) -> Result<Vec<Channel>> {
-        let channels = Channels::new(match self.authority()? {
-            Some(authority) => {
-                let folder = self.options.member_folder(name);
-                Security::from_files(&authority.issue(&folder, name)?)?
-            }
-            None => Security::Insecure,
-        });
-        let to =
-            |one: &SuperNodeProcess| Ok(channels.channel_to(&one.facts.cluster, &one.facts.name)?);
-        self.super_nodes.iter().map(to).collect()
     }
 
     /// The CA that issues members' certificates; `None` without TLS.
