@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -28,7 +28,7 @@ metadata:
   name: shoal-members
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -55,7 +55,7 @@ metadata:
   name: shoal
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -435,7 +435,7 @@ metadata:
   name: shoal-dashboard-nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -2207,7 +2207,7 @@ metadata:
   name: shoal-dashboard-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -3069,7 +3069,7 @@ metadata:
   name: shoal-dashboard-overview
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -5111,7 +5111,7 @@ metadata:
   name: shoal-dashboard-sites
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -6192,7 +6192,7 @@ metadata:
   name: shoal-dashboard-super-nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -7552,7 +7552,7 @@ metadata:
   name: shoal-dashboard-swarm
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -19,7 +19,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -98,7 +98,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -118,7 +118,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -138,7 +138,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -158,7 +158,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -178,7 +178,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -208,7 +208,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: shoal-operator:0.3.0-dev
+          image: shoal-operator:0.3.0
           args:
             - run
             - --namespaces=shoal
@@ -284,7 +284,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -18,7 +18,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -96,7 +96,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-machines
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -112,7 +112,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-edit
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -136,7 +136,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-view
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -162,7 +162,7 @@ kind: ClusterRoleBinding
 metadata:
   name: shoal-operator
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -181,7 +181,7 @@ kind: ClusterRoleBinding
 metadata:
   name: shoal-operator-machines
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -203,7 +203,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -223,7 +223,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -243,7 +243,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -263,7 +263,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -293,7 +293,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: shoal-operator:0.3.0-dev
+          image: shoal-operator:0.3.0
           args:
             - run
             - --listen=0.0.0.0:8081
@@ -367,7 +367,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.3.0-dev"
+    app.kubernetes.io/version: "0.3.0"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
