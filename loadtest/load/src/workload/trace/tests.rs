@@ -14,16 +14,12 @@ fn requests(text: &str) -> Vec<(u32, u64)> {
 /// A short version of the fuzz target in `fuzz/`.
 #[test]
 fn random_input_never_yields_more_requests_than_lines() {
-    let mut state = 7_u64;
-    let mut next = |end: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (state >> 33) as usize % end
-    };
+    let mut rng = shoal_origin::rng::Xoshiro256::new(7, 0);
     const PIECES: [&[u8]; 9] =
         [b"id,size\n", b"7", b",", b"\n", b"18446744073709551616", b"#", b"\xff", b" ", b"\0"];
     for _ in 0..3_000 {
         let text: Vec<u8> =
-            (0..next(24)).flat_map(|_| PIECES[next(PIECES.len())].to_vec()).collect();
+            (0..rng.below(24)).flat_map(|_| PIECES[rng.below(PIECES.len())].to_vec()).collect();
         if let Ok(read) = read(&text[..]) {
             assert!(read.requests.len() <= text.iter().filter(|byte| **byte == b'\n').count() + 1);
         }
