@@ -346,11 +346,11 @@ impl SuperNode {
         registration::is_registered(self)
     }
 
-    /// Returns a function that reports whether the databases are closed, which happens once all
-    /// other handles are dropped.
+    /// Returns a function that reports whether the log and the state are closed and can be opened
+    /// again. Tasks and threads may keep them open after the super-node is dropped.
     pub fn released(self: &Arc<Self>) -> impl Fn() -> bool + Send + use<> {
-        let node = Arc::downgrade(self);
-        move || node.strong_count() == 0
+        let (log, state) = (self.raft.log_probe.clone(), self.index.db().close_probe());
+        move || log.is_closed() && state.is_closed()
     }
 
     /// Returns the members of the tier, as its leader knows them.

@@ -15,7 +15,7 @@ use shoal_proto::wire::v1::{self, command::Command};
 
 use super::digest::{DigestAt, DigestBytes};
 use super::tables::{COLUMN_FAMILIES, DIGEST, HOLDERS, RUNNING};
-use super::{Index, IndexError, storage};
+use super::{Index, IndexError, TrackedDb, storage};
 use crate::{clock, tasks};
 
 /// Most audits whose results are kept.
@@ -58,7 +58,7 @@ impl Audits {
 
     /// Begins an audit of the current state of `db`. Returns when the database may be written
     /// again.
-    pub(super) fn begin(&self, id: u64, db: Arc<DB>, running: DigestAt) {
+    pub(super) fn begin(&self, id: u64, db: Arc<TrackedDb>, running: DigestAt) {
         {
             let mut all = self.0.lock();
             if all.iter().any(|(known, _)| *known == id) {

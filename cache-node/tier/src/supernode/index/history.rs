@@ -138,7 +138,7 @@ impl Index {
 mod tests {
     use rocksdb::{Options, WriteBatch};
 
-    use super::super::descriptors;
+    use super::super::{TrackedDb, descriptors};
     use super::*;
 
     /// Applies the commands from position 1 on, and opens the index again.
@@ -146,8 +146,9 @@ mod tests {
         let mut options = Options::default();
         options.create_if_missing(true);
         options.create_missing_column_families(true);
-        let db =
-            Arc::new(DB::open_cf_descriptors(&options, folder, descriptors(&options)).unwrap());
+        let db = TrackedDb::new(
+            DB::open_cf_descriptors(&options, folder, descriptors(&options)).unwrap(),
+        );
         let index = Index::open(Arc::clone(&db)).unwrap();
         for (position, command) in (1..).zip(commands) {
             let (mut batch, commands) = (WriteBatch::default(), vec![v1::Command { command }]);

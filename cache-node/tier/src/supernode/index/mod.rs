@@ -26,6 +26,7 @@ mod storage;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod tracked_db;
 mod url_filter;
 
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
-use rocksdb::{DB, WriteBatch};
+use rocksdb::WriteBatch;
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectId, ObjectKey, ObjectRef};
 use tokio::sync::watch;
@@ -45,6 +46,8 @@ use self::fences::FenceTable;
 use self::load::load;
 use self::sites::IndexedSites;
 use self::slots::SlotTable;
+pub(crate) use self::tracked_db::DbCloseProbe;
+pub use self::tracked_db::TrackedDb;
 use crate::fences::FenceVerdict;
 pub use crate::home::Holding;
 use crate::membership::{Member, Role};
@@ -126,7 +129,7 @@ struct IndexTables {
 
 /// What readers see: a database and the tables that belong to it.
 struct VisibleState {
-    db: Arc<DB>,
+    db: Arc<TrackedDb>,
     tables: IndexTables,
     /// All members, built on first use.
     list: OnceLock<Arc<[Member]>>,
@@ -163,7 +166,7 @@ impl Index {
     ///
     /// # Errors
     /// When a family is missing or a record cannot be read.
-    pub fn open(db: Arc<DB>) -> Result<Self, IndexError> {
+    pub fn open(db: Arc<TrackedDb>) -> Result<Self, IndexError> {
         let tables = load(&db)?;
         let changes = read_changes(&tables);
         Ok(Self {
@@ -228,7 +231,7 @@ impl Index {
     ///
     /// # Errors
     /// When a family of `db` is missing or a record cannot be read; then nothing has changed.
-    pub fn replace(&self, db: Arc<DB>) -> Result<(), IndexError> {
+    pub fn replace(&self, db: Arc<TrackedDb>) -> Result<(), IndexError> {
         let tables = load(&db)?;
         *self.pending.lock() = None;
         self.publish(tables, Some(db));
@@ -237,11 +240,11 @@ impl Index {
     }
 
     /// The database that readers see now.
-    pub(super) fn db(&self) -> Arc<DB> {
+    pub(super) fn db(&self) -> Arc<TrackedDb> {
         self.read(|live| Arc::clone(&live.db))
     }
 
-    fn publish(&self, tables: IndexTables, db: Option<Arc<DB>>) {
+    fn publish(&self, tables: IndexTables, db: Option<Arc<TrackedDb>>) {
         let changes = read_changes(&tables);
         let mut live = self.live.write();
         if !Arc::ptr_eq(&live.tables.members, &tables.members) {

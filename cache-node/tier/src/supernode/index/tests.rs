@@ -5,7 +5,7 @@ mod cached_reads;
 use std::path::Path;
 
 use proptest::prelude::*;
-use rocksdb::{IteratorMode, Options};
+use rocksdb::{DB, IteratorMode, Options};
 use shoal_proto::limits::{ANNOUNCE_CHANGES_MAX, CHUNKS_MAX};
 use shoal_proto::wire::v1::{command::Command, fence_matcher::Matcher};
 
@@ -16,7 +16,8 @@ pub(super) fn open(dir: &Path) -> Index {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     let descriptors = descriptors(&options);
-    Index::open(Arc::new(DB::open_cf_descriptors(&options, dir, descriptors).unwrap())).unwrap()
+    Index::open(TrackedDb::new(DB::open_cf_descriptors(&options, dir, descriptors).unwrap()))
+        .unwrap()
 }
 
 pub(super) fn run(index: &Index, group: &[(u64, v1::CommandBatch)]) -> Vec<Vec<v1::CommandReply>> {

@@ -13,7 +13,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -35,6 +35,7 @@ use super::wire::{
 };
 use super::wire::{vote_from_wire, vote_to_wire};
 use crate::metrics::IndexMetrics;
+use crate::supernode::index::TrackedDb;
 use crate::tasks;
 
 /// Most entries that are read at once.
@@ -70,7 +71,7 @@ fn entry_key(index: u64) -> [u8; 9] {
 /// Reads the log.
 #[derive(Clone)]
 pub(super) struct LogReader {
-    db: Arc<DB>,
+    db: Arc<TrackedDb>,
 }
 
 /// Writes the log. Clones share one sync thread.
@@ -102,13 +103,13 @@ impl LogStore {
         path: &Path,
         identity: &v1::RaftIdentity,
         metrics: IndexMetrics,
-        sync: impl FnOnce(Arc<DB>) -> SyncFn,
+        sync: impl FnOnce(Arc<TrackedDb>) -> SyncFn,
     ) -> Result<Self, RaftError> {
         let damaged = |what: String| RaftError::Damaged { path: path.to_owned(), what };
         let note = path.with_extension(NOTE);
         let noted = durable::read(&note).map_err(|error| damaged(error.to_string()))?;
         // The note is created after the database. So a missing database with a note is an error.
-        let db = Arc::new(open_db(path, noted.is_none()).map_err(|error| {
+        let db = TrackedDb::new(open_db(path, noted.is_none()).map_err(|error| {
             let is_missing = error.kind() == ErrorKind::InvalidArgument;
             match is_missing || disk::is_damage(&error) {
                 true => damaged(error.to_string()),
@@ -135,9 +136,9 @@ impl LogStore {
         Ok(self.reader.state()?.last_purged_log_id)
     }
 
-    /// The database, as long as it is open.
-    pub(super) fn database(&self) -> Weak<DB> {
-        Arc::downgrade(&self.reader.db)
+    /// Returns a handle that keeps the database open.
+    pub(super) fn database(&self) -> Arc<TrackedDb> {
+        Arc::clone(&self.reader.db)
     }
 
     /// Makes the log consistent with a state that has applied everything up to `applied`, before

@@ -63,12 +63,11 @@ mod wire;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
-use rocksdb::DB;
 use shoal_proto::wire::v1;
 use shoal_proto::{ClusterId, ErrorKind, NodeId, RpcError};
 use tokio::sync::watch as channel;
@@ -82,7 +81,7 @@ use self::network::{RaftNetwork, to_raft_node};
 use self::pacemaker::Pacemaker;
 use self::state::StateStore;
 use self::wire::Types;
-use super::index::{Index, IndexError};
+use super::index::{DbCloseProbe, Index, IndexError};
 use crate::files::FileError;
 use crate::metrics::IndexMetrics;
 use crate::ms;
@@ -228,8 +227,8 @@ pub struct Raft {
     me: NodeId,
     core: RaftCore,
     network: Arc<RaftNetwork>,
-    /// The log's database, which the library keeps open briefly after shutdown.
-    log: Weak<DB>,
+    /// Observes the log's database, which the library keeps open briefly after shutdown.
+    pub(super) log_probe: DbCloseProbe,
     state: Arc<StateStore>,
     data_status: DataStatus,
     tier: channel::Receiver<TierState>,
@@ -289,7 +288,7 @@ impl Raft {
             RaftNetwork::new(NodeId(me), channels, lineage, config.starts_active, pace.clone());
         let network = Arc::new(network);
         let settings = Arc::new(build_config(&cluster_id, compaction)?);
-        let (database, sizes) = (log.database(), Arc::clone(&log.sizes));
+        let (log_probe, sizes) = (log.database().close_probe(), Arc::clone(&log.sizes));
         let core = RaftCore::new(me, settings, network.clone(), log, machine).await;
         let core = core.map_err(core_error)?;
         let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(core_error)?;
@@ -303,7 +302,7 @@ impl Raft {
             me: NodeId(me),
             core,
             network,
-            log: database,
+            log_probe,
             state,
             data_status: standing,
             tier,
@@ -395,7 +394,7 @@ impl Raft {
         // The library's tasks end a little later and keep the log open until then. A snapshot that
         // is being created keeps the state open. The remaining reference belongs to this handle.
         for _ in 0..CLOSE_DEADLINE_MS / CLOSE_POLL_MS {
-            if self.log.strong_count() == 0 && Arc::strong_count(&self.state) <= 1 {
+            if self.log_probe.is_closed() && Arc::strong_count(&self.state) <= 1 {
                 return;
             }
             tokio::time::sleep(ms(CLOSE_POLL_MS)).await;

@@ -28,7 +28,7 @@ use super::RaftError;
 use super::disk::{self, corrupt, to_io_error};
 use super::snapshot::{self, SnapshotDir, SnapshotOf, Snapshots, UNFINISHED};
 use super::wire::{LogId, Meta, log_id_from_wire, log_id_to_wire, meta_from_wire, meta_to_wire};
-use crate::supernode::index::{self, Index, IndexError};
+use crate::supernode::index::{self, Index, IndexError, TrackedDb};
 
 /// A column family's memtable, in bytes.
 const MEMTABLE_BYTES: usize = 32 * 1024 * 1024;
@@ -63,7 +63,7 @@ struct StateDirs {
     number: u64,
     installed: Option<LogId>,
     /// The directories of old states, with the databases that may still be read.
-    old: Vec<(Weak<DB>, PathBuf)>,
+    old: Vec<(Weak<TrackedDb>, PathBuf)>,
 }
 
 impl StateStore {
@@ -222,7 +222,7 @@ impl StateStore {
         disk::sync_directory(&self.directory)?;
         #[cfg(test)]
         self.crash.after("lay out")?;
-        let db = Arc::new(open_db(&path, false).map_err(to_io_error)?);
+        let db = self.index.db().track_replacement(open_db(&path, false).map_err(to_io_error)?);
         if Some(read_applied(&db)?) != snapshot.manifest().applied {
             return Err(corrupt(&path, "holds another position than its snapshot says"));
         }
@@ -351,7 +351,7 @@ fn open_current(
         if !path.join("CURRENT").exists() {
             return Err(corrupt(&path, "there is no database in it").into());
         }
-        let db = Arc::new(open_db(&path, false)?);
+        let db = TrackedDb::new(open_db(&path, false)?);
         let index = Index::open(Arc::clone(&db))?;
         meta_from_wire(read_applied(&db)?).map_err(|error| corrupt(&path, error))?;
         Ok(Some((index, StateDirs { number, installed, old: Vec::new() })))
@@ -403,7 +403,7 @@ fn start_empty(
     let number = last.unwrap_or_default() + 1;
     let db = open_db(&state_path(directory, number), true)?;
     disk::sync_directory(directory)?;
-    let index = Index::open(Arc::new(db))?;
+    let index = Index::open(TrackedDb::new(db))?;
     write_pointer(directory, identity, number, None)?;
     disk::remove(&directory.join(DAMAGED))?;
     Ok((index, StateDirs { number, installed: None, old: Vec::new() }))

@@ -34,6 +34,7 @@ async fn audit_identifies_a_corrupted_index() {
     let mut slots = db.get_cf(holders, [7; 12]).unwrap().unwrap();
     slots[0] ^= 4;
     db.put_cf(holders, [7; 12], slots).unwrap();
+    drop(db);
     assert_eq!(verdicts(&two).await, [(1, Same), (2, Same), (3, Different)]);
     assert_eq!(three.node.status().diverged, None);
     let node_id = 11;

@@ -435,3 +435,20 @@ impl v1::peer_server::Peer for FakeFiller {
         unimplemented_reply().await
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_super_node_is_not_released_while_its_state_is_open() {
+    let rig = TierRig::new();
+    let one = rig.single().await;
+    let (released, reader) = (one.node.released(), one.node.index.db());
+    let node = Arc::downgrade(&one.node);
+    one.node.raft.shutdown().await;
+    drop(one.node);
+    assert!(one.tasks.shutdown(GRACE * 2).await);
+    eventually("the super-node is dropped", || node.strong_count() == 0).await;
+    assert!(!released(), "a reader keeps the state open");
+
+    drop(reader);
+    eventually("its databases are closed", released).await;
+    rig.start("s1", 1, one.directory, &[]).await.kill().await;
+}

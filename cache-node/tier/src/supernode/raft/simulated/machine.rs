@@ -18,7 +18,7 @@ use super::super::machine::ApplyGroup;
 use super::super::wire::{LogId, Meta, StoredMembers, meta_from_wire, meta_to_wire};
 use super::log::{LogDisk, facts};
 use super::{Observer, SimRaftParts, Types, node};
-use crate::supernode::index::{COLUMN_FAMILIES, Index, descriptors};
+use crate::supernode::index::{COLUMN_FAMILIES, Index, TrackedDb, descriptors};
 use crate::supernode::sim::planted::PlantedBug;
 use crate::supernode::sim::rng::SimRng;
 
@@ -131,14 +131,14 @@ fn options() -> io::Result<Options> {
     Ok(options)
 }
 
-fn empty() -> io::Result<Arc<DB>> {
+fn empty() -> io::Result<Arc<TrackedDb>> {
     let options = options()?;
-    Ok(Arc::new(
+    Ok(TrackedDb::new(
         DB::open_cf_descriptors(&options, "/sim", descriptors(&options)).map_err(to_io_error)?,
     ))
 }
 
-fn open(image: &StateImage) -> io::Result<Arc<DB>> {
+fn open(image: &StateImage) -> io::Result<Arc<TrackedDb>> {
     let db = empty()?;
     if let Some(base) = &image.base {
         load(&db, base, None)?;

@@ -12,7 +12,6 @@ use openraft::storage::RaftStateMachine;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use openraft::type_config::TypeConfigExt;
 use parking_lot::Mutex;
-use rocksdb::DB;
 use tempfile::TempDir;
 
 use super::super::log::LogStore;
@@ -21,6 +20,7 @@ use super::super::wire::{Types, Vote};
 use super::damage::{copy_directory, recover};
 use super::member_name;
 use super::storage::{apply, entry, identity, log, machine_over, metrics};
+use crate::supernode::index::TrackedDb;
 
 const DIRECTORY: &str = "SHOAL_TEST_RAFT_KILL_DIRECTORY";
 const KILLS: u64 = 24;
@@ -105,7 +105,7 @@ struct PowerCutLog {
     directory: TempDir,
     /// Lengths of the files when they were last synced.
     lengths: Arc<Mutex<Vec<(PathBuf, u64)>>>,
-    db: Arc<DB>,
+    db: Arc<TrackedDb>,
 }
 
 impl PowerCutLog {

@@ -82,7 +82,7 @@ async fn a_purge_releases_the_memory_of_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = log(directory.path(), 1).unwrap();
     log.blocking_append((0..20_000).map(|index| entry(1, index))).await.unwrap();
-    let db = log.database().upgrade().unwrap();
+    let db = log.database();
     let read_bytes = || db.property_int_value(CUR_SIZE_ACTIVE_MEM_TABLE).unwrap().unwrap();
     let before = read_bytes();
     log.purge(entry(1, 10_000).log_id).await.unwrap();
@@ -96,7 +96,7 @@ async fn table_files_of_the_log_do_not_accumulate_with_purges() {
     const ENTRIES: u64 = 5_000;
     let directory = tempfile::tempdir().unwrap();
     let mut log = log(directory.path(), 1).unwrap();
-    let db = log.database().upgrade().unwrap();
+    let db = log.database();
     for first in (0..6).map(|round| round * ENTRIES) {
         log.blocking_append((first..first + ENTRIES).map(|index| entry(1, index))).await.unwrap();
         log.purge(entry(1, first).log_id).await.unwrap();
