@@ -54,7 +54,8 @@ impl BudgetHome {
     pub fn lease(
         &mut self,
         now_ms: u64,
-        (name, node): (&str, NodeId),
+        name: &str,
+        node: NodeId,
         request: &ShareRequest,
     ) -> Option<ShareGrant> {
         if !self.budgets.contains_key(name) {

@@ -53,7 +53,7 @@ fn run_history(seed: u64) -> u64 {
             requests.extend(rng.arrival_ms(now_ms).map(|at_ms| (at_ms, node, request)));
         }
         for (_, node, request) in requests.extract_if(.., |request| request.0 <= now_ms) {
-            let grant = home.lease(now_ms, ("site", NodeId(node as u64)), &request);
+            let grant = home.lease(now_ms, "site", NodeId(node as u64), &request);
             let reply = grant.zip(rng.arrival_ms(now_ms));
             replies.extend(reply.map(|(it, at_ms)| (at_ms, node, request.sequence, it.share)));
         }
@@ -85,7 +85,7 @@ fn settle(budget: u64, demands: &[(u64, u64, u64)]) -> Vec<u64> {
                 Demand { clients: [clients, 0, 0], total: [total, 0, 0], running: 0, waited_ms };
             let (budget, held) = ([budget, 0, 0], [shares[node], 0, 0]);
             let request = ShareRequest { sequence, budget, held, demand, pauses: Vec::new() };
-            let grant = home.lease(SHARE_LEASE_MS, ("site", NodeId(node as u64)), &request);
+            let grant = home.lease(SHARE_LEASE_MS, "site", NodeId(node as u64), &request);
             shares[node] = grant.unwrap().share[CONCURRENT];
         }
     }

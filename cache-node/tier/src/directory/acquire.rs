@@ -26,7 +26,7 @@ impl Directory {
         let start = clock::monotonic();
         self.miss_rate.lock().record(start);
         if let Some(reply) = self.find_in_local_replica(&key, hints, &request) {
-            return parse_acquire_reply(reply, (Grantor::Tier, request.fence_position));
+            return parse_acquire_reply(reply, Grantor::Tier, request.fence_position);
         }
         let reply = loop {
             if let Some(reply) = self.acquire_at_local_home(&key, &request).await {
@@ -48,7 +48,7 @@ impl Directory {
                 answered => break answered?,
             }
         };
-        let acquired = parse_acquire_reply(reply, (Grantor::Tier, request.fence_position))?;
+        let acquired = parse_acquire_reply(reply, Grantor::Tier, request.fence_position)?;
         if let AcquireOutcome::Fill(lease) = acquired {
             self.hold_lease(key, lease).await;
         }
@@ -68,7 +68,7 @@ impl Directory {
     ) -> Result<AcquireOutcome, RpcError> {
         let request = self.acquire_request(key, site, hints);
         let acquired =
-            parse_acquire_reply(self.acquire_at_home_nodes(&request).await?, (Grantor::Node, 0))?;
+            parse_acquire_reply(self.acquire_at_home_nodes(&request).await?, Grantor::Node, 0)?;
         if let AcquireOutcome::Fill(lease) = acquired {
             self.held_leases.insert(key, lease);
             self.shadow_at_home_nodes(key, lease).await;
@@ -86,9 +86,9 @@ impl Directory {
         let hints = AcquireHints::default();
         let request =
             v1::AcquireRequest { only_look: true, ..self.acquire_request(key, site, &hints) };
-        let grantor = (Grantor::Tier, request.fence_position);
+        let parse = |reply| parse_acquire_reply(reply, Grantor::Tier, request.fence_position);
         let result = self.call(&key, RPC_DEADLINE_MS, &request, SuperNodeClient::acquire).await;
-        match result.and_then(|reply| parse_acquire_reply(reply, grantor)) {
+        match result.and_then(parse) {
             Ok(known @ (AcquireOutcome::Have { .. } | AcquireOutcome::Follow { .. })) => {
                 Some(known)
             }

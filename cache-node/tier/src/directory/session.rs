@@ -179,7 +179,7 @@ impl Directory {
         }
         tracing::info!(address, "session begun with the super-node at {address:?}");
         tokio::select! {
-            ended = self.exchange_messages(&up, &mut down, (lease, welcome.heartbeat_ms)) => ended,
+            ended = self.exchange_messages(&up, &mut down, lease, welcome.heartbeat_ms) => ended,
             Ok(()) = role.changed() => Err(RpcError::retry("this node's role has changed")),
         }
     }
@@ -188,7 +188,8 @@ impl Directory {
         &self,
         up: &mpsc::Sender<v1::SessionUp>,
         down: &mut Streaming<v1::SessionDown>,
-        (lease, heartbeat_ms): (Duration, u32),
+        lease: Duration,
+        heartbeat_ms: u32,
     ) -> Result<(), RpcError> {
         // A node with the role `auto` sends heartbeats at the highest rate, because the tier needs
         // its current capability.

@@ -31,7 +31,7 @@ impl Directory {
     ) -> Result<v1::ChangeSitesReply, RpcError> {
         // The super-node checks this too, but it may be of an earlier version.
         let (members, version) = (self.view().members, &self.config.me.version);
-        support::check_members(&self.channels, (&members, version), &change.put).await?;
+        support::check_members(&self.channels, &members, version, &change.put).await?;
         let request =
             v1::ChangeSitesRequest { node_id: self.config.me.node_id, change: Some(change) };
         let deadline = WRITE_DEADLINE_MS + u64::from(SITES_APPLY_MS) + RPC_DEADLINE_MS;

@@ -17,7 +17,7 @@ proptest! {
 
     #[test]
     fn arbitrary_replies_are_parsed_or_rejected(bytes in message_bytes()) {
-        if let Some(Ok(answer)) = try_decode(&bytes).map(|reply| parse_acquire_reply(reply, (Grantor::Node, 0))) {
+        if let Some(Ok(answer)) = try_decode(&bytes).map(|reply| parse_acquire_reply(reply, Grantor::Node, 0)) {
             match answer {
                 AcquireOutcome::Have { holders, .. } => {
                     prop_assert!(holders.iter().all(|holder| holder.id.0 != 0));

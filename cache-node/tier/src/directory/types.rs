@@ -165,7 +165,8 @@ pub(super) fn index_head(manifest: &Manifest, publisher: NodeId) -> v1::IndexHea
 /// Reads a home's answer. The home knew all fences up to `fence_position`.
 pub(crate) fn parse_acquire_reply(
     reply: v1::AcquireReply,
-    (grantor, fence_position): (Grantor, u64),
+    grantor: Grantor,
+    fence_position: u64,
 ) -> Result<AcquireOutcome, RpcError> {
     use v1::acquire_reply::Answer;
     let missing = |what: &str| RpcError::bug(format!("an answer without {what}"));

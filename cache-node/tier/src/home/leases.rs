@@ -123,7 +123,8 @@ impl LeaseTable {
         &mut self,
         now_ms: u64,
         query: &KeyQuery,
-        (have, grant): (bool, NewLease),
+        have: bool,
+        grant: NewLease,
         filler: impl Fn(&LeaseRecord) -> FillerStatus,
     ) -> LeaseAnswer {
         if have {

@@ -143,7 +143,7 @@ fn decide_lease(
         Some(member) if !member.up || gone == Some(lease.id) => FillerStatus::Gone,
         Some(_) => FillerStatus::Up,
     };
-    let answer = home.leases(|now_ms, leases| leases.acquire(now_ms, query, (have, grant), filler));
+    let answer = home.leases(|now_ms, leases| leases.acquire(now_ms, query, have, grant, filler));
     let is_new = matches!(answer, LeaseAnswer::Fill(lease) if lease.id == id);
     let decision = LeaseDecision { answer, is_new };
     home.on_decision(query, &decision);

@@ -65,7 +65,7 @@ impl SuperNode {
         let mut budgets = self.budgets.lock();
         let current = budgets.as_mut().filter(|(current, _)| *current == term);
         let (_, home) = current.ok_or_else(not_leader)?;
-        let grant = home.lease(self.now_ms(), (&request.name, caller), &request.into());
+        let grant = home.lease(self.now_ms(), &request.name, caller, &request.into());
         grant.map(Into::into).ok_or_else(|| RpcError::retry("the request for a share is obsolete"))
     }
 }

@@ -82,7 +82,8 @@ impl IndexCleanup {
         let now_ms = node.now_ms();
         let due = find_expired(
             &mut self.down,
-            (now_ms, node.timing.keep_holdings_ms()),
+            now_ms,
+            node.timing.keep_holdings_ms(),
             &node.index.records(),
         );
         let due = due.into_iter().filter(|down| node.index.has_slot(NodeId(down.node_id)));
@@ -180,7 +181,8 @@ fn build_clear_commands(voids: &[VoidSlot], partial: bool, found: RefsBySlot) ->
 /// PURE. Returns the members that have been down for `keep_ms`.
 fn find_expired(
     down: &mut Since<(NodeId, u64)>,
-    (now_ms, keep_ms): (u64, u64),
+    now_ms: u64,
+    keep_ms: u64,
     records: &[MemberEntry],
 ) -> Vec<v1::MemberDown> {
     let now_down = records.iter().filter(|record| !record.member.up);
@@ -203,7 +205,7 @@ mod tests {
     fn members_expire_when_they_are_down_for_long() {
         let mut down = Since::default();
         let mut due = |now_ms, records: &[MemberEntry]| {
-            let due = find_expired(&mut down, (now_ms, 600), records);
+            let due = find_expired(&mut down, now_ms, 600, records);
             due.iter().map(|down| down.node_id).collect::<Vec<_>>()
         };
         assert_eq!(due(0, &[record(1, 7, false), record(2, 7, true)]), [0; 0]);

@@ -23,7 +23,7 @@ pub(super) fn find(
     // Rotate the sample after each failed holder, so that the node gets different ones.
     let rotation = request.node.0.wrapping_add(request.failed.len() as u64);
     let known = find_holders(index, &object, HolderSample { preferred: publisher, rotation })?;
-    Ok(select_usable_holders(index, request, (head, known), now_unix_ms, is_live))
+    Ok(select_usable_holders(index, request, head, known, now_unix_ms, is_live))
 }
 
 /// Like [`find`], but never waits; `None` if [`Index::read_cached`] cannot answer.
@@ -36,13 +36,14 @@ pub(super) fn find_cached(
     let cached = index.read_cached(&request.key)?;
     let Some(head) = cached.head else { return Some(HolderLookup::default()) };
     let known = add_members(index, cached.holders);
-    Some(select_usable_holders(index, request, (head, known), now_unix_ms, is_live))
+    Some(select_usable_holders(index, request, head, known, now_unix_ms, is_live))
 }
 
 fn select_usable_holders(
     index: &Index,
     request: &KeyQuery,
-    (head, mut known): (v1::IndexHead, Vec<LiveHolder>),
+    head: v1::IndexHead,
+    mut known: Vec<LiveHolder>,
     now_unix_ms: u64,
     is_live: impl Fn(NodeId) -> bool,
 ) -> HolderLookup {

@@ -47,8 +47,10 @@ pub(super) fn find_lost(
         lost.extend(records.iter().filter(|record| is_orphan(env, record)).map(MemberEntry::down));
     }
     if env.is_leader() {
-        let times = (now_ms, env.timing().lease_ms());
-        lost.extend(find_silent(silent, times, env.me(), &records, |id| env.is_responsive(id)));
+        let lease_ms = env.timing().lease_ms();
+        lost.extend(find_silent(silent, now_ms, lease_ms, env.me(), &records, |id| {
+            env.is_responsive(id)
+        }));
     } else {
         *silent = SilentSuperNodes::default();
     }

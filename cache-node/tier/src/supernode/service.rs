@@ -131,7 +131,8 @@ impl SuperNode {
 
     async fn publish_head(
         &self,
-        (lease, head): (LeaseClaim, v1::IndexHead),
+        lease: LeaseClaim,
+        head: v1::IndexHead,
     ) -> Result<v1::PublishReply, RpcError> {
         let known = match lease.id {
             LeaseId(0) => {
@@ -238,7 +239,8 @@ impl v1::index_server::Index for IndexService {
     async fn publish(&self, request: Request<v1::PublishRequest>) -> IndexReply<v1::PublishReply> {
         let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
         let publications = checks::parse_publications(request.into_inner())?;
-        let published = publications.into_iter().map(|one| node.publish_head(one));
+        let published =
+            publications.into_iter().map(|(lease, head)| node.publish_head(lease, head));
         Ok(Response::new(batched::publish_all(published.collect()).await?))
     }
 

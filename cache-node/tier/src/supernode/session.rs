@@ -133,11 +133,11 @@ pub(super) async fn run(
 ) {
     let served = async {
         let (opened, hello) = receive_hello(&node, &caller, &mut up).await?;
-        let turn = tokio::select! {
-            turn = wait_for_permit(&node, opened, &hello) => turn?,
+        let permit = tokio::select! {
+            permit = wait_for_permit(&node, opened, &hello) => permit?,
             () = down.closed() => return Ok(()),
         };
-        serve(&node, (opened, turn), hello, (&mut up, &down)).await
+        serve(&node, opened, permit, hello, &mut up, &down).await
     };
     if let Err(error) = served.await {
         let refused = error.kind == ErrorKind::Denied;
@@ -251,9 +251,11 @@ fn refusal_error(info: &v1::NodeInfo) -> RpcError {
 /// Serves a session until it ends. Returns `Ok` if the member closed it gracefully.
 async fn serve(
     node: &SuperNode,
-    (opened, permit): (NewSession, Option<SessionPermit<'_>>),
+    opened: NewSession,
+    permit: Option<SessionPermit<'_>>,
     hello: v1::Hello,
-    (up, down): (&mut Streaming<v1::SessionUp>, &DownSender),
+    up: &mut Streaming<v1::SessionUp>,
+    down: &DownSender,
 ) -> Result<(), RpcError> {
     let id = opened.session_id;
     let (sites_revision, fingerprint) = (hello.sites_revision, hello.secret_fingerprint.clone());

@@ -55,7 +55,7 @@ impl SuperNode {
         let mut revision = change.base;
         if !(change.put.is_empty() && change.drop.is_empty()) {
             let members = self.index.members().0;
-            support::check_members(&self.channels, (&members, &self.info.version), &change.put)
+            support::check_members(&self.channels, &members, &self.info.version, &change.put)
                 .await?;
             let outcome = self.submit(Command::ChangeSites(change)).await?;
             self.raft.wait_applied(outcome.position, ms(WRITE_DEADLINE_MS)).await?;

@@ -15,7 +15,8 @@ pub(super) type SilentSuperNodes = Since<NodeId>;
 /// `is_responsive` reports whether a super-node has responded recently.
 pub(super) fn find_silent(
     silent: &mut SilentSuperNodes,
-    (now_ms, lease_ms): (u64, u64),
+    now_ms: u64,
+    lease_ms: u64,
     me: NodeId,
     records: &[MemberEntry],
     is_responsive: impl Fn(NodeId) -> bool,
@@ -66,18 +67,18 @@ mod tests {
         let mut sweep = SilentSuperNodes::default();
         let me = NodeId(1);
         let silent = |id: NodeId| id == me;
-        assert!(find_silent(&mut sweep, (0, 6_000), me, &records, silent).is_empty());
-        assert!(find_silent(&mut sweep, (5_999, 6_000), me, &records, silent).is_empty());
-        assert_eq!(ids(&find_silent(&mut sweep, (6_000, 6_000), me, &records, silent)), [2, 8, 9]);
+        assert!(find_silent(&mut sweep, 0, 6_000, me, &records, silent).is_empty());
+        assert!(find_silent(&mut sweep, 5_999, 6_000, me, &records, silent).is_empty());
+        assert_eq!(ids(&find_silent(&mut sweep, 6_000, 6_000, me, &records, silent)), [2, 8, 9]);
         let all_but = |silent: u64| move |id: NodeId| id.0 != silent;
-        assert_eq!(ids(&find_silent(&mut sweep, (6_001, 6_000), me, &records, all_but(3))), [9]);
+        assert_eq!(ids(&find_silent(&mut sweep, 6_001, 6_000, me, &records, all_but(3))), [9]);
         assert!(
-            find_silent(&mut sweep, (6_002, 6_000), me, &records, all_but(2)).is_empty(),
+            find_silent(&mut sweep, 6_002, 6_000, me, &records, all_but(2)).is_empty(),
             "super-node 2 responded in between"
         );
         sweep = SilentSuperNodes::default();
         assert!(
-            find_silent(&mut sweep, (20_000, 6_000), me, &records, silent).is_empty(),
+            find_silent(&mut sweep, 20_000, 6_000, me, &records, silent).is_empty(),
             "a new leader restarts the timer"
         );
     }

@@ -45,7 +45,8 @@ const NAMED_MAX: usize = 5;
 /// `Invalid` when a member cannot, `Retry` when that is unknown.
 pub(crate) async fn check_members(
     channels: &Channels,
-    (members, version): (&[Member], &str),
+    members: &[Member],
+    version: &str,
     sites: &[v1::SiteDefinition],
 ) -> Result<(), RpcError> {
     let mut by_version: BTreeMap<&str, Vec<Member>> = BTreeMap::new();

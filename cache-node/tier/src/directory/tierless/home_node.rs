@@ -97,7 +97,7 @@ impl Directory {
         let lease = LeaseClaim { key, id: LeaseId(request.lease_id), node };
         // In this order, a concurrent request finds either the holder or the lease.
         self.table(|now_ms, table| {
-            table.insert_holder(now_ms, (key, object), node, Acquisition::JustFilled)
+            table.insert_holder(now_ms, key, object, node, Acquisition::JustFilled)
         });
         self.leases(|now_ms, leases| leases.publish_ended(now_ms, lease, true));
         Ok(v1::PublishReply { current: true, ..Default::default() })
@@ -122,10 +122,10 @@ impl Directory {
     ) -> Result<v1::TellReply, RpcError> {
         let (node, holdings) = (NodeId(request.node_id), parse_holdings(request)?);
         self.table(|now_ms, table| {
-            for (object, held) in holdings {
+            for ((key, object), held) in holdings {
                 match held {
-                    true => table.insert_holder(now_ms, object, node, Acquisition::Earlier),
-                    false => table.remove_holder(&object.0, &object.1, node),
+                    true => table.insert_holder(now_ms, key, object, node, Acquisition::Earlier),
+                    false => table.remove_holder(&key, &object, node),
                 }
             }
         });

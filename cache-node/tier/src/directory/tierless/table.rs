@@ -47,7 +47,8 @@ impl HolderTable {
     pub(super) fn insert_holder(
         &mut self,
         now_ms: u64,
-        (key, object): (ObjectKey, ObjectId),
+        key: ObjectKey,
+        object: ObjectId,
         node: NodeId,
         acquisition: Acquisition,
     ) {
@@ -119,11 +120,11 @@ mod tests {
         let mut table = HolderTable::default();
         let (key, old) = ids(1, 1);
         let new = ids(1, 2).1;
-        table.insert_holder(0, (key, old), A, Acquisition::Earlier);
-        table.insert_holder(1, (key, new), B, Acquisition::Earlier);
+        table.insert_holder(0, key, old, A, Acquisition::Earlier);
+        table.insert_holder(1, key, new, B, Acquisition::Earlier);
         assert_eq!(table.find(2, &key), Some((old, vec![A])));
-        table.insert_holder(3, (key, new), B, Acquisition::JustFilled);
-        table.insert_holder(4, (key, old), A, Acquisition::Earlier);
+        table.insert_holder(3, key, new, B, Acquisition::JustFilled);
+        table.insert_holder(4, key, old, A, Acquisition::Earlier);
         assert_eq!(table.find(5, &key), Some((new, vec![B])));
         table.remove_holder(&key, &old, B);
         assert_eq!(table.find(5, &key), Some((new, vec![B])), "another version was dropped");
@@ -134,10 +135,12 @@ mod tests {
     #[test]
     fn announcements_expire() {
         let mut table = HolderTable::default();
-        table.insert_holder(0, ids(1, 1), A, Acquisition::Earlier);
+        let (key, object) = ids(1, 1);
+        table.insert_holder(0, key, object, A, Acquisition::Earlier);
         assert!(table.find(KEPT_MS - 1, &ids(1, 1).0).is_some());
         assert!(table.find(KEPT_MS, &ids(1, 1).0).is_none());
-        table.insert_holder(KEPT_MS, ids(1, 2), B, Acquisition::Earlier);
+        let (key, object) = ids(1, 2);
+        table.insert_holder(KEPT_MS, key, object, B, Acquisition::Earlier);
         assert_eq!(table.find(KEPT_MS, &ids(1, 1).0), Some((ids(1, 2).1, vec![B])));
     }
 
@@ -145,9 +148,11 @@ mod tests {
     fn the_latest_holders_are_kept() {
         let mut table = HolderTable::default();
         for node in 1..=HOLDERS_MAX as u64 + 2 {
-            table.insert_holder(0, ids(1, 1), NodeId(node), Acquisition::Earlier);
+            let (key, object) = ids(1, 1);
+            table.insert_holder(0, key, object, NodeId(node), Acquisition::Earlier);
         }
-        table.insert_holder(1, ids(1, 1), NodeId(5), Acquisition::Earlier);
+        let (key, object) = ids(1, 1);
+        table.insert_holder(1, key, object, NodeId(5), Acquisition::Earlier);
         let holders = table.find(2, &ids(1, 1).0).unwrap().1;
         assert_eq!(holders.len(), HOLDERS_MAX);
         assert_eq!((holders[0], holders[1]), (NodeId(5), NodeId(10)));
@@ -158,11 +163,11 @@ mod tests {
         let mut table = HolderTable::default();
         let object = ids(0, 0).1;
         for n in 0..=KEYS_MAX {
-            table.insert_holder(0, (numbered(n), object), A, Acquisition::Earlier);
+            table.insert_holder(0, numbered(n), object, A, Acquisition::Earlier);
         }
         assert_eq!(table.entries.len(), KEYS_MAX);
         assert_eq!(table.find(1, &numbered(KEYS_MAX)), None);
-        table.insert_holder(KEPT_MS, (numbered(KEYS_MAX), object), A, Acquisition::Earlier);
+        table.insert_holder(KEPT_MS, numbered(KEYS_MAX), object, A, Acquisition::Earlier);
         assert_eq!(table.entries.len(), 1);
     }
 }

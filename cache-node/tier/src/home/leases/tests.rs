@@ -27,8 +27,8 @@ fn suspecting(node: NodeId, filler: NodeId, lease: u64) -> KeyQuery {
     KeyQuery { suspect: Some((filler, LeaseId(lease))), ..query(node) }
 }
 
-fn grant(id: u64) -> (bool, NewLease) {
-    (false, NewLease { id: LeaseId(id), fence_position: id })
+fn grant(id: u64) -> NewLease {
+    NewLease { id: LeaseId(id), fence_position: id }
 }
 
 fn up(_: &LeaseRecord) -> FillerStatus {
@@ -56,34 +56,38 @@ fn followed(answer: LeaseAnswer) -> u64 {
 #[test]
 fn the_first_fills_and_the_others_follow() {
     let mut home = LeaseTable::new(LEASE_MS);
-    assert_eq!(filled(home.acquire(0, &query(A), grant(1), up)), 1);
-    assert_eq!(followed(home.acquire(10, &query(B), grant(2), up)), 1);
-    assert_eq!(filled(home.acquire(20, &query(A), grant(3), up)), 1, "the same lease again");
-    assert_eq!(home.acquire(30, &query(B), (true, grant(4).1), up), LeaseAnswer::Have);
+    assert_eq!(filled(home.acquire(0, &query(A), false, grant(1), up)), 1);
+    assert_eq!(followed(home.acquire(10, &query(B), false, grant(2), up)), 1);
+    assert_eq!(filled(home.acquire(20, &query(A), false, grant(3), up)), 1, "the same lease again");
+    assert_eq!(home.acquire(30, &query(B), true, grant(4), up), LeaseAnswer::Have);
     assert_eq!(home.len(), 1);
 }
 
 #[test]
 fn a_lease_expires_unless_it_is_renewed() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &query(A), grant(1), up);
+    home.acquire(0, &query(A), false, grant(1), up);
     assert!(home.renew(9_000, claim(1, 1, A)));
-    assert_eq!(followed(home.acquire(18_999, &query(B), grant(2), up)), 1);
-    assert_eq!(filled(home.acquire(19_000, &query(B), grant(3), up)), 3);
+    assert_eq!(followed(home.acquire(18_999, &query(B), false, grant(2), up)), 1);
+    assert_eq!(filled(home.acquire(19_000, &query(B), false, grant(3), up)), 3);
     assert!(!home.renew(19_001, claim(1, 1, A)), "B holds the lease now");
 }
 
 #[test]
 fn leases_outlive_a_pause_of_their_home() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &query(A), grant(1), up);
+    home.acquire(0, &query(A), false, grant(1), up);
     home.sweep(500);
     assert_eq!(home.live_lease(500, &key(1)).map(|lease| lease.node), Some(A));
     home.sweep(30_500);
-    assert_eq!(followed(home.acquire(30_501, &query(B), grant(2), up)), 1, "nobody could renew it");
+    assert_eq!(
+        followed(home.acquire(30_501, &query(B), false, grant(2), up)),
+        1,
+        "nobody could renew it"
+    );
     (31..41).for_each(|second| home.sweep(second * 1_000));
     assert_eq!(
-        filled(home.acquire(40_501, &query(B), grant(3), up)),
+        filled(home.acquire(40_501, &query(B), false, grant(3), up)),
         3,
         "it was not renewed after the pause"
     );
@@ -92,44 +96,44 @@ fn leases_outlive_a_pause_of_their_home() {
 #[test]
 fn a_suspected_filler_is_probed_and_replaced_only_when_it_is_gone() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &query(A), grant(1), up);
-    let probed = home.acquire(10, &suspecting(B, A, 1), grant(2), up);
+    home.acquire(0, &query(A), false, grant(1), up);
+    let probed = home.acquire(10, &suspecting(B, A, 1), false, grant(2), up);
     assert!(matches!(probed, LeaseAnswer::Probe(lease) if lease.node == A));
     assert_eq!(
-        followed(home.acquire(20, &suspecting(B, A, 9), grant(3), gone)),
+        followed(home.acquire(20, &suspecting(B, A, 9), false, grant(3), gone)),
         1,
         "the suspicion is about another lease"
     );
     assert_eq!(
-        followed(home.acquire(20, &query(B), grant(3), gone)),
+        followed(home.acquire(20, &query(B), false, grant(3), gone)),
         1,
         "no node suspects the filler"
     );
-    let taken = home.acquire(30, &suspecting(B, A, 1), grant(4), gone);
+    let taken = home.acquire(30, &suspecting(B, A, 1), false, grant(4), gone);
     assert!(matches!(taken, LeaseAnswer::Fill(lease) if lease.fence_position == Some(1)));
-    assert_eq!(followed(home.acquire(40, &suspecting(C, A, 1), grant(5), gone)), 4);
+    assert_eq!(followed(home.acquire(40, &suspecting(C, A, 1), false, grant(5), gone)), 4);
 }
 
 #[test]
 fn an_unknown_filler_is_replaced_at_once() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &query(A), grant(1), up);
-    assert_eq!(filled(home.acquire(1, &query(B), grant(2), |_| FillerStatus::Unknown)), 2);
+    home.acquire(0, &query(A), false, grant(1), up);
+    assert_eq!(filled(home.acquire(1, &query(B), false, grant(2), |_| FillerStatus::Unknown)), 2);
 }
 
 #[test]
 fn the_second_home_knows_who_fills() {
     let mut second = LeaseTable::new(LEASE_MS);
     assert!(second.shadow(0, claim(1, 7, A), None));
-    assert_eq!(followed(second.acquire(1, &query(B), grant(2), up)), 7);
+    assert_eq!(followed(second.acquire(1, &query(B), false, grant(2), up)), 7);
     assert!(!second.shadow(2, claim(1, 8, C), None), "one lease per key");
     assert!(second.shadow(9_000, claim(1, 7, A), None), "renewed");
-    assert_eq!(followed(second.acquire(18_000, &query(B), grant(3), up)), 7);
-    let taken = second.acquire(18_001, &suspecting(B, A, 7), grant(4), gone);
+    assert_eq!(followed(second.acquire(18_000, &query(B), false, grant(3), up)), 7);
+    let taken = second.acquire(18_001, &suspecting(B, A, 7), false, grant(4), gone);
     assert!(matches!(taken, LeaseAnswer::Fill(lease) if lease.fence_position == Some(4)));
     second.end(claim(1, 7, A));
     assert_eq!(
-        followed(second.acquire(18_002, &query(C), grant(5), up)),
+        followed(second.acquire(18_002, &query(C), false, grant(5), up)),
         4,
         "a different lease has ended"
     );
@@ -138,12 +142,12 @@ fn the_second_home_knows_who_fills() {
 #[test]
 fn a_lease_survives_while_publishing_and_ends_on_success() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &query(A), grant(1), up);
+    home.acquire(0, &query(A), false, grant(1), up);
     home.publish_begun(9_000, claim(1, 1, A), 10_000);
-    let late = home.acquire(15_000, &suspecting(B, A, 1), grant(2), gone);
+    let late = home.acquire(15_000, &suspecting(B, A, 1), false, grant(2), gone);
     assert_eq!(followed(late), 1, "its publish is on the way");
     home.publish_ended(16_000, claim(1, 1, A), false);
-    assert_eq!(followed(home.acquire(25_999, &query(B), grant(3), up)), 1);
+    assert_eq!(followed(home.acquire(25_999, &query(B), false, grant(3), up)), 1);
     home.publish_ended(25_999, claim(1, 1, A), true);
     assert_eq!(home.len(), 0);
 }
@@ -151,13 +155,17 @@ fn a_lease_survives_while_publishing_and_ends_on_success() {
 #[test]
 fn an_uncacheable_key_is_passed_for_a_while() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &query(A), grant(1), up);
+    home.acquire(0, &query(A), false, grant(1), up);
     home.release(10, claim(1, 1, A), 5_000);
-    assert_eq!(home.acquire(20, &query(B), grant(2), up), LeaseAnswer::Pass);
-    assert_eq!(home.acquire(20, &query(B), (true, grant(2).1), up), LeaseAnswer::Have);
-    assert_eq!(filled(home.acquire(5_010, &query(B), grant(3), up)), 3);
+    assert_eq!(home.acquire(20, &query(B), false, grant(2), up), LeaseAnswer::Pass);
+    assert_eq!(home.acquire(20, &query(B), true, grant(2), up), LeaseAnswer::Have);
+    assert_eq!(filled(home.acquire(5_010, &query(B), false, grant(3), up)), 3);
     home.release(5_020, claim(1, 1, A), 60_000);
-    assert_eq!(followed(home.acquire(5_030, &query(C), grant(4), up)), 3, "not A's to release");
+    assert_eq!(
+        followed(home.acquire(5_030, &query(C), false, grant(4), up)),
+        3,
+        "not A's to release"
+    );
 }
 
 #[test]
@@ -167,10 +175,10 @@ fn the_table_is_bounded_and_swept() {
         let key = ObjectKey::new(*blake3::hash(&n.to_le_bytes()).as_bytes());
         assert!(home.shadow(0, LeaseClaim { key, id: LeaseId(n + 1), node: A }, None));
     }
-    assert_eq!(home.acquire(1, &query(B), grant(9), up), LeaseAnswer::Pass);
+    assert_eq!(home.acquire(1, &query(B), false, grant(9), up), LeaseAnswer::Pass);
     home.sweep(LEASE_MS);
     assert_eq!(home.len(), 0);
-    assert_eq!(filled(home.acquire(LEASE_MS, &query(B), grant(9), up)), 9);
+    assert_eq!(filled(home.acquire(LEASE_MS, &query(B), false, grant(9), up)), 9);
 }
 
 #[derive(Clone, Debug)]
@@ -223,7 +231,7 @@ proptest! {
                     let suspect = held.filter(|_| suspects);
                     let suspect = suspect.map(|(id, node, _)| (NodeId(node), LeaseId(id)));
                     let ask = KeyQuery { key: key(k), node: NodeId(node), suspect, ..query(A) };
-                    match home.acquire(now, &ask, grant(next), |_| filler) {
+                    match home.acquire(now, &ask, false, grant(next), |_| filler) {
                         LeaseAnswer::Fill(lease) => {
                             let lost = filler == FillerStatus::Unknown
                                 || (filler == FillerStatus::Gone && suspect.is_some());
@@ -275,22 +283,22 @@ proptest! {
 fn a_fill_that_began_before_a_purge_loses_its_lease() {
     let mut home = LeaseTable::new(LEASE_MS);
     let since = |node, since| KeyQuery { since, ..query(node) };
-    assert_eq!(filled(home.acquire(0, &query(A), grant(5), up)), 5);
-    assert_eq!(followed(home.acquire(0, &since(B, 5), grant(6), up)), 5, "it began at 5");
-    assert_eq!(filled(home.acquire(0, &since(B, 7), grant(8), up)), 8);
+    assert_eq!(filled(home.acquire(0, &query(A), false, grant(5), up)), 5);
+    assert_eq!(followed(home.acquire(0, &since(B, 5), false, grant(6), up)), 5, "it began at 5");
+    assert_eq!(filled(home.acquire(0, &since(B, 7), false, grant(8), up)), 8);
     assert_eq!(
-        followed(home.acquire(0, &since(A, 7), grant(9), up)),
+        followed(home.acquire(0, &since(A, 7), false, grant(9), up)),
         8,
         "the second fill is recent enough"
     );
     assert!(!home.renew(1, claim(1, 5, A)));
     // This also applies to the requesting node's own fill.
-    assert_eq!(filled(home.acquire(0, &since(B, 9), grant(10), up)), 10);
+    assert_eq!(filled(home.acquire(0, &since(B, 9), false, grant(10), up)), 10);
     // The start position of a shadow lease may be unknown.
     let mut second = LeaseTable::new(LEASE_MS);
     assert!(second.shadow(0, claim(1, 3, A), None));
-    assert_eq!(filled(second.acquire(0, &since(B, 1), grant(4), up)), 4);
+    assert_eq!(filled(second.acquire(0, &since(B, 1), false, grant(4), up)), 4);
     let mut with_position = LeaseTable::new(LEASE_MS);
     assert!(with_position.shadow(0, claim(1, 3, A), Some(2)));
-    assert_eq!(followed(with_position.acquire(0, &since(B, 2), grant(4), up)), 3);
+    assert_eq!(followed(with_position.acquire(0, &since(B, 2), false, grant(4), up)), 3);
 }

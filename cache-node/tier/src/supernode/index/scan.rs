@@ -44,7 +44,7 @@ impl Index {
         keys_max: usize,
     ) -> Result<ScanPage<RefsBySlot>, IndexError> {
         let name = if partial { PARTIAL } else { HOLDERS };
-        self.scan_page((name, from, keys_max), |found: &mut RefsBySlot, key, value| {
+        self.scan_page(name, from, keys_max, |found: &mut RefsBySlot, key, value| {
             let mut add = |slot: Slot, object: &[u8]| {
                 if slots.contains(&slot) {
                     found.entry(slot).or_default().extend_from_slice(object);
@@ -71,7 +71,7 @@ impl Index {
         keys_max: usize,
     ) -> Result<ScanPage<Vec<ObjectKey>>, IndexError> {
         let (db, tables) = self.read(|live| (live.db.clone(), live.tables.clone()));
-        self.scan_page((HEADS, from, keys_max), |found: &mut Vec<ObjectKey>, _, value| {
+        self.scan_page(HEADS, from, keys_max, |found: &mut Vec<ObjectKey>, _, value| {
             let head = decode(HEADS, value)?;
             let corrupt = |_| IndexError::Corrupt { family: HEADS };
             let (key, object) = check_head(&head).map_err(corrupt)?;
@@ -92,7 +92,9 @@ impl Index {
 
     pub(super) fn scan_page<T: Default>(
         &self,
-        (name, from, keys_max): (&'static str, &[u8], usize),
+        name: &'static str,
+        from: &[u8],
+        keys_max: usize,
         mut pick: impl FnMut(&mut T, &[u8], &[u8]) -> Result<(), IndexError>,
     ) -> Result<ScanPage<T>, IndexError> {
         let db = self.db();

@@ -97,7 +97,7 @@ impl Index {
             }
             (filter.scan_from.clone(), filter.resets)
         });
-        let page = self.scan_page((HEADS, &from, HEADS_PER_SCAN), |(): &mut (), _, value| {
+        let page = self.scan_page(HEADS, &from, HEADS_PER_SCAN, |(): &mut (), _, value| {
             decode(HEADS, value).map(|head| self.urls.lock().insert(list_head_hashes(&head)))
         })?;
         let mut filter = self.urls.lock();

@@ -38,7 +38,8 @@ const SECOND_US: u64 = 1_000_000;
 /// When the disk fails: nothing was founded then.
 pub(super) fn replace_lost(
     folder: &Path,
-    (me, identity): (&v1::NodeInfo, &v1::RaftIdentity),
+    me: &v1::NodeInfo,
+    identity: &v1::RaftIdentity,
     tier: TierId,
     metrics: &IndexMetrics,
 ) -> Result<(), RaftError> {

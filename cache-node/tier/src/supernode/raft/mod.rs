@@ -254,14 +254,15 @@ impl Raft {
         tasks: Tasks,
         metrics: IndexMetrics,
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
-        Self::start_with(config, Compaction::default(), channels, (tasks, metrics)).await
+        Self::start_with(config, Compaction::default(), channels, tasks, metrics).await
     }
 
     async fn start_with(
         config: RaftConfig,
         compaction: Compaction,
         channels: Channels,
-        (tasks, metrics): (Tasks, IndexMetrics),
+        tasks: Tasks,
+        metrics: IndexMetrics,
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
         let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, lost_us, .. } =
             config;
@@ -271,7 +272,7 @@ impl Raft {
         let (opening, standing_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
         let open = move || {
             if bootstrap && is_to_be_founded(&dir, replaces_lost) {
-                found_tier(&dir, (&founder, &identity), (replaces_lost, lost_us), &opening)?;
+                found_tier(&dir, &founder, &identity, replaces_lost, lost_us, &opening)?;
             }
             let standing = DataStatus::open(&dir, standing_tasks)?;
             let (state, log) = open(&dir, &identity, opening)?;
@@ -423,14 +424,16 @@ fn is_to_be_founded(dir: &Path, replaces_lost: bool) -> bool {
 /// every position of the lost log.
 fn found_tier(
     dir: &Path,
-    me: (&v1::NodeInfo, &v1::RaftIdentity),
-    (replaces_lost, lost_us): (bool, u64),
+    me: &v1::NodeInfo,
+    identity: &v1::RaftIdentity,
+    replaces_lost: bool,
+    lost_us: u64,
     metrics: &IndexMetrics,
 ) -> Result<(), RaftError> {
     let name = generation::new_name(replaces_lost, lost_us)?;
     if replaces_lost {
         disk::remove(dir)?;
-        return founding::replace_lost(dir, me, name, metrics);
+        return founding::replace_lost(dir, me, identity, name, metrics);
     }
     std::fs::create_dir_all(dir)?;
     Ok(generation::write_marker(dir, generation::TIER_FILE, name)?)

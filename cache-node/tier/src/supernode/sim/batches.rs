@@ -88,7 +88,7 @@ impl SimNode {
         let mut by_home: BTreeMap<u64, Vec<LeaseClaim>> = BTreeMap::new();
         for lease in leases {
             let key = number_of(&lease.key);
-            self.world.fills.record_fill_end((key, self.id), lease.id);
+            self.world.fills.record_fill_end(key, self.id, lease.id);
             for home in self.homes(key).into_iter().take(2) {
                 by_home.entry(home).or_default().push(*lease);
             }

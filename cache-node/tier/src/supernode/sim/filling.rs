@@ -62,7 +62,7 @@ impl SimNode {
         let Some(object) = self.get(key, &mut rng).await else { return };
         self.world.trace_event(format_args!("{} serves {key} version {}", self.id, object.version));
         self.check_age(&object, called);
-        self.world.histories.record_served(key, (called, now_us()), (self.id, object.version));
+        self.world.histories.record_served(key, called, now_us(), self.id, object.version);
     }
 
     async fn get(self: &Arc<Self>, key: u8, rng: &mut SimRng) -> Option<SimObject> {
@@ -155,7 +155,7 @@ impl SimNode {
                 }
                 Some(AcquireOutcome::Have { head, holders, .. }) => {
                     let holders: Vec<_> = holders.into_iter().map(|holder| holder.id).collect();
-                    let got = self.pull_any(&head, (key, &holders), (asked_us, known)).await;
+                    let got = self.pull_any(&head, key, &holders, asked_us, known).await;
                     if let Some(object) = got {
                         return self.keep_copy(object, known);
                     }
@@ -170,8 +170,10 @@ impl SimNode {
     async fn pull_any(
         &self,
         head: &v1::IndexHead,
-        (key, holders): (u8, &[NodeId]),
-        (asked_us, known): (u64, u64),
+        key: u8,
+        holders: &[NodeId],
+        asked_us: u64,
+        known: u64,
     ) -> Option<SimObject> {
         for holder in holders {
             let pulled = self.pull(key, *holder, None).await;
@@ -231,7 +233,7 @@ impl SimNode {
                 let response =
                     self.world.call_super_node(route, left_ms.min(RPC_DEADLINE_MS), acquire).await;
                 if let Some(reply) = response {
-                    return parse_acquire_reply(reply, (Grantor::Tier, known)).ok();
+                    return parse_acquire_reply(reply, Grantor::Tier, known).ok();
                 }
                 self.world.fills.record_unanswered(key, home);
             }
@@ -306,9 +308,9 @@ impl SimNode {
         rng: &mut SimRng,
     ) -> Option<SimObject> {
         if let Some((id, position)) = lease {
-            self.world.fills.record_fill_start(&self.world, (key, self.id), id, position);
+            self.world.fills.record_fill_start(&self.world, key, self.id, id, position);
             let homes = self.homes(key);
-            self.send_shadow(homes.get(1).copied(), (key, id), SHADOW_DEADLINE_MS).await;
+            self.send_shadow(homes.get(1).copied(), key, id, SHADOW_DEADLINE_MS).await;
             self.process().spawn(Arc::clone(self).renew(key, id));
         }
         let ms = if rng.one_in(LONG_ONE_IN) { rng.between(LONG_MS) } else { rng.between(FILL_MS) };
@@ -337,7 +339,7 @@ impl SimNode {
             }
         }
         if let Some((id, _)) = lease {
-            self.world.fills.record_fill_end((key, self.id), id);
+            self.world.fills.record_fill_end(key, self.id, id);
             self.end_lease(key, id).await;
         }
         (!failed).then_some(object)
@@ -415,13 +417,13 @@ impl SimNode {
             let homes = self.homes(key);
             if self.holds(&object_key(key), id) {
                 let both = [homes.first().copied(), homes.get(1).copied()];
-                let renewals = both.map(|home| self.send_shadow(home, (key, id), RPC_DEADLINE_MS));
+                let renewals = both.map(|home| self.send_shadow(home, key, id, RPC_DEADLINE_MS));
                 futures::future::join_all(renewals).await;
             }
         }
     }
 
-    async fn send_shadow(&self, home: Option<u64>, (key, id): (u8, LeaseId), ms: u64) {
+    async fn send_shadow(&self, home: Option<u64>, key: u8, id: LeaseId, ms: u64) {
         let Some(home) = home else { return };
         let lease = self.claim(key, id);
         let began = self.memory(|soft| soft.held.get(&lease.key).map(|held| held.1));

@@ -152,7 +152,8 @@ impl FillChecker {
     pub(super) fn record_fill_start(
         &self,
         world: &SimWorld,
-        (key, node): (u8, u64),
+        key: u8,
+        node: u64,
         lease: LeaseId,
         fence_position: u64,
     ) {
@@ -186,7 +187,7 @@ impl FillChecker {
     }
 
     /// Records the end of a fill.
-    pub(super) fn record_fill_end(&self, (key, node): (u8, u64), lease: LeaseId) {
+    pub(super) fn record_fill_end(&self, key: u8, node: u64, lease: LeaseId) {
         if let Some(running) = self.0.lock().running.get_mut(&key) {
             running.retain(|fill| (fill.lease, fill.node) != (lease, node));
         }

@@ -137,8 +137,14 @@ impl Histories {
     }
 
     /// Records that a node served a key.
-    pub(super) fn record_served(&self, key: u8, (called, returned): (u64, u64), by: (u64, u64)) {
-        let (node, version) = by;
+    pub(super) fn record_served(
+        &self,
+        key: u8,
+        called: u64,
+        returned: u64,
+        node: u64,
+        version: u64,
+    ) {
         let op = KeyOp::Served { node, version };
         self.record_key_op(key, TimedOp { op, called, returned: Some(returned) });
     }

@@ -102,7 +102,8 @@ pub(super) fn describe(outcome: &SeedOutcome) -> String {
 
 /// Runs `count` seeds from `first`, on `threads` threads.
 pub(super) fn run_many(
-    (first, count): (u64, u64),
+    first: u64,
+    count: u64,
     threads: usize,
     planted: Option<PlantedBug>,
     progress: bool,

@@ -82,7 +82,7 @@ pub(super) async fn edit(world: Arc<SimWorld>, number: u64) {
             returned: Some(now_us()),
         });
         let to = count * EDITORS_COUNT + number;
-        let change = change(&table, (rng.below(3), to));
+        let change = change(&table, rng.below(3), to);
         let op = SitesOp::Change { from, to };
         // Record the operation before the call, because the world may end during it.
         let at = world.histories.record_sites_op(TimedOp { op, called: now_us(), returned: None });
@@ -101,16 +101,16 @@ pub(super) async fn edit(world: Arc<SimWorld>, number: u64) {
 }
 
 /// Builds a change that puts one of three sites, and sometimes removes another.
-fn change(table: &v1::SiteTable, (of, to): (u64, u64)) -> v1::ChangeSites {
+fn change(table: &v1::SiteTable, site: u64, to: u64) -> v1::ChangeSites {
     let name = |number: u64| format!("site-{number}");
     let put = v1::SiteDefinition {
-        name: name(of),
+        name: name(site),
         definition: to.to_string().into_bytes().into(),
         source: SiteSource::Call.into(),
         position: 0,
     };
-    let other = name((of + 1) % 3);
-    let removes_other = to.is_multiple_of(3) && table.sites.iter().any(|site| site.name == other);
+    let other = name((site + 1) % 3);
+    let removes_other = to.is_multiple_of(3) && table.sites.iter().any(|it| it.name == other);
     let drop = if removes_other { vec![other] } else { Vec::new() };
     v1::ChangeSites { base: table.revision, put: vec![put], drop }
 }

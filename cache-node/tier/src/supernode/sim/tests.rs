@@ -35,19 +35,19 @@ fn seeds_hold_at_length() {
 
 fn run_seeds(default_count: u64) {
     let requested_count = env_number("SHOAL_SIM_SEEDS");
-    let range =
-        (env_number("SHOAL_SIM_FROM").unwrap_or(1), requested_count.unwrap_or(default_count));
-    let summary = run_many(range, threads(), None, requested_count.is_some());
+    let first = env_number("SHOAL_SIM_FROM").unwrap_or(1);
+    let count = requested_count.unwrap_or(default_count);
+    let summary = run_many(first, count, threads(), None, requested_count.is_some());
     let text = summary.text();
     print_line(&text);
     assert!(summary.failures.is_empty(), "{text}");
-    assert_eq!(summary.seeds, range.1);
+    assert_eq!(summary.seeds, count);
     let happened: u64 = summary.faults.values().sum();
     assert!(
         happened * 2 >= summary.planned,
         "fewer than half of the planned faults were executed:\n{text}"
     );
-    assert!(range.1 < 100 || summary.faults.len() > 12, "some faults never happened:\n{text}");
+    assert!(count < 100 || summary.faults.len() > 12, "some faults never happened:\n{text}");
 }
 
 /// Replays one seed, printing every event. If it fails, also reports a minimal set of faults.
@@ -84,7 +84,7 @@ fn planted_bugs_are_found_at_length() {
         if wanted.as_ref().is_some_and(|wanted| *wanted != name) {
             continue;
         }
-        let summary = run_many((1, PLANTED_SEEDS), threads(), Some(planted), false);
+        let summary = run_many(1, PLANTED_SEEDS, threads(), Some(planted), false);
         let Some(first) = summary.failures.first() else {
             missed.push(format!("{name}: not found in {} seeds", summary.seeds));
             continue;

@@ -39,10 +39,10 @@ impl SimFaultInjector {
         }
         // The new tier's terms also start above those of the lost tier.
         let (index, term) = (tier.first_position(), tier.first_position());
-        let state = StateDisk::founded(self.world.rng.fork("state disk", by), by, (term, index));
+        let state = StateDisk::founded(self.world.rng.fork("state disk", by), by, term, index);
         match state {
             Ok(state) => {
-                let log = LogDisk::founded(self.world.rng.fork("log disk", by), by, (term, index));
+                let log = LogDisk::founded(self.world.rng.fork("log disk", by), by, term, index);
                 host.disks = Disks { log, state };
                 self.add_with(host).await;
             }

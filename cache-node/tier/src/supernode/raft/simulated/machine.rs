@@ -62,7 +62,8 @@ impl StateDisk {
     pub(in crate::supernode) fn founded(
         rng: SimRng,
         id: u64,
-        (term, index): (u64, u64),
+        term: u64,
+        index: u64,
     ) -> io::Result<Self> {
         let db = empty()?;
         let state = Index::open(Arc::clone(&db)).map_err(to_io_error)?;

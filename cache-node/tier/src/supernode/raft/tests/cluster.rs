@@ -88,8 +88,8 @@ impl RaftTestCluster {
         };
         let metrics = IndexMetrics::new(&Metrics::new().unwrap()).unwrap();
         let channels = Channels::new(security.clone());
-        let shell = (tasks.clone(), metrics);
-        let started = Raft::start_with(config, self.compaction, channels, shell).await;
+        let started =
+            Raft::start_with(config, self.compaction, channels, tasks.clone(), metrics).await;
         let (raft, _) = started.unwrap();
         let running = raft.clone();
         let service = RaftService::new(move || Some(running.clone()));
