@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
+use shoal_base::backoff::Backoff;
 use shoal_proto::limits::{HEARTBEAT_MS, RPC_DEADLINE_MS, WELCOME_DEADLINE_MS};
 use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::wire::v1::{self, session_down::Event as Down, session_up::Event as Up};
@@ -45,12 +46,13 @@ const REFUSED_PAUSE_MS: u64 = 1_000;
 impl Directory {
     /// Keeps a session until the task ends.
     pub(super) async fn keep_session(self: Arc<Self>) {
-        let (mut pause_ms, mut reminder) = (ROUND_PAUSE_MS, Reminder::default());
+        let mut backoff = Backoff::from_millis(ROUND_PAUSE_MS, ROUND_PAUSE_MS_MAX);
+        let mut reminder = Reminder::default();
         loop {
             let (mut is_refused, mut causes) = (false, Vec::new());
             let last_session_id = self.last_session_id.load(Ordering::Relaxed);
             for (address, name) in self.super_nodes() {
-                match self.run_session(&address, &name, &mut pause_ms).await {
+                match self.run_session(&address, &name, &mut backoff).await {
                     Err(error) if error.kind == ErrorKind::Denied => {
                         is_refused = true;
                         self.log_refusal(&address, &error);
@@ -71,8 +73,8 @@ impl Directory {
                      firewalls"
                 );
             }
-            tokio::time::sleep(ms(if is_refused { REFUSED_PAUSE_MS } else { pause_ms })).await;
-            pause_ms = (2 * pause_ms).min(ROUND_PAUSE_MS_MAX);
+            let pause = backoff.next_pause();
+            tokio::time::sleep(if is_refused { ms(REFUSED_PAUSE_MS) } else { pause }).await;
         }
     }
 
@@ -121,12 +123,12 @@ impl Directory {
         }
     }
 
-    /// Runs one session until it ends. Resets `pause_ms` once the session is established.
+    /// Runs one session until it ends. Resets `backoff` once the session is established.
     async fn run_session(
         &self,
         address: &str,
         name: &str,
-        pause_ms: &mut u64,
+        backoff: &mut Backoff,
     ) -> Result<(), RpcError> {
         let channel = self.channels.channel_to(address, name)?;
         let (up, queue) = mpsc::channel(UP_QUEUE_MAX);
@@ -169,7 +171,7 @@ impl Directory {
         self.extend_lease(sent_at + lease);
         self.metrics.sessions.inc();
         self.last_session_id.store(welcome.session_id, Ordering::Relaxed);
-        *pause_ms = ROUND_PAUSE_MS;
+        backoff.reset();
         // If this node has other sites, it is ready once it has received the new ones.
         if welcome.sites_revision == sites_revision {
             self.is_accepted.send_replace(true);

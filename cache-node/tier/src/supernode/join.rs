@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
+use shoal_base::backoff::Backoff;
 use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::index_client::IndexClient;
@@ -57,14 +58,15 @@ impl SuperNode {
         self.raft.activate();
         let mut introduced = clock::monotonic();
         let mut raft = self.raft.watch();
-        let (mut pause_ms, mut reminder) = (PAUSE_MS_MIN, Reminder::default());
+        let mut backoff = Backoff::from_millis(PAUSE_MS_MIN, PAUSE_MS_MAX);
+        let mut reminder = Reminder::default();
         loop {
             let state = raft.borrow_and_update().clone();
             let joined = state.voters.contains(&self.id()) || state.held_back.contains(&self.id());
             // Knowing a leader is not enough: after a restart it may be a former leader, while the
             // tier looks for this super-node at its old address.
             if joined && state.leader.is_some() && self.in_touch() {
-                pause_ms = PAUSE_MS_MIN;
+                backoff.reset();
                 reminder.reset();
                 if let Ok(Err(_)) = tokio::time::timeout(ms(PAUSE_MS_MAX), raft.changed()).await {
                     return;
@@ -85,8 +87,7 @@ impl SuperNode {
                 let unreachable = causes.join("; ");
                 tracing::warn!(%error, unreachable, "not admitted to the tier yet");
             }
-            tokio::time::sleep(ms(pause_ms)).await;
-            pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 
