@@ -12,7 +12,7 @@
 //! | `invalidations` | purges what clients have written to |
 //! | `pins` | changes pins, and mirrors them on this node |
 //! | `saved_pins` | keeps that mirror on disk, and across the loss of the index |
-//! | `labels` | limits an object's labels to what all members can read |
+//! | `earlier_releases` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
 //! | `local_replica` | finds fresh objects in the index of this process |
@@ -34,11 +34,11 @@ mod backlog;
 mod batches;
 mod budget;
 mod busy;
+mod earlier_releases;
 mod followed;
 mod holders;
 mod homes;
 mod invalidations;
-mod labels;
 mod lease_streams;
 mod leases;
 mod local_replica;
