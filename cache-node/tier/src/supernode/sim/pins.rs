@@ -89,8 +89,7 @@ pub(super) fn find_violation(
     }
     for step in 0..STEPS_WITH_FAULTS {
         world.take_random_step();
-        let is_lost =
-            |object: &usize| !world.is_exposed[*object] && world.find_keepers(*object).is_empty();
+        let is_lost = |object: &usize| !world.is_exposed[*object] && !world.has_keeper(*object);
         if let Some(object) = (0..OBJECTS).find(is_lost) {
             return Some((LAST_COPY, format!("object {object} at step {step}")));
         }
@@ -104,6 +103,10 @@ fn key(object: usize) -> ObjectKey {
 }
 
 impl KeeperWorld {
+    fn has_keeper(&self, object: usize) -> bool {
+        self.nodes.iter().any(|node| node.copies[object].is_protected)
+    }
+
     fn find_keepers(&self, object: usize) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].copies[object].is_protected).collect()
     }
@@ -111,10 +114,13 @@ impl KeeperWorld {
     /// An object is safe again once it has a keeper, and no survey can count a destroyed one.
     fn end_exposures(&mut self) {
         for object in 0..OBJECTS {
+            if !self.is_exposed[object] {
+                continue;
+            }
             let mut copies = self.nodes.iter().map(|node| &node.copies[object]);
-            let is_safe = copies.clone().any(|copy| copy.is_protected)
+            let is_safe = self.has_keeper(object)
                 && !copies.any(|copy| copy.survey.is_some() && copy.has_missed_loss);
-            self.is_exposed[object] &= !is_safe;
+            self.is_exposed[object] = !is_safe;
         }
     }
 
@@ -255,7 +261,7 @@ impl KeeperWorld {
         self.nodes.iter_mut().for_each(|node| (node.view, node.declines) = (view.clone(), false));
         let zones = view.iter().map(|node| node.zone).collect::<BTreeSet<_>>().len();
         for object in 0..OBJECTS {
-            if self.find_keepers(object).is_empty() {
+            if !self.has_keeper(object) {
                 continue;
             }
             for node in (0..HEALING_ROUNDS).flat_map(|_| &view) {

@@ -56,6 +56,10 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
     (PlantedBug::PinReleasedAfterConfirming, &[super::pins::LAST_COPY]),
 ];
 
+/// The seed that last found each bug. The test searches only if that seed is missing or no longer
+/// finds the bug, and then prints the entry for this list.
+const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[];
+
 const DURABLE: &str = "committed is durable on a quorum";
 const IMMUTABLE: &str = "committed is immutable";
 const MACHINE: &str = "state machine safety";
@@ -134,6 +138,15 @@ pub(in crate::supernode) enum PlantedBug {
 }
 
 impl PlantedBug {
+    pub(super) fn recorded_seed(self) -> Option<u64> {
+        RECORDED_SEEDS.iter().find(|(bug, _)| *bug == self).map(|(_, seed)| *seed)
+    }
+
+    /// Whether the bug is in the keepers of pinned objects, whose histories involve no tier.
+    pub(super) fn affects_keepers(self) -> bool {
+        matches!(self, Self::PinReleasedBeforeCopy | Self::PinReleasedAfterConfirming)
+    }
+
     /// False if the bug needs a rare accident that the plan lacks.
     pub(super) fn may_show_in(self, plan: &SimPlan) -> bool {
         let mut faults = plan.faults.iter().map(|(_, fault)| fault);

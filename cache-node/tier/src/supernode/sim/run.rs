@@ -82,7 +82,9 @@ pub(super) fn run(plan: SimPlan, planted: Option<PlantedBug>, follow: bool) -> S
         }
     }
     let check_keepers = |number| pins::find_violation(world.rng.fork("pins", number), planted);
-    if let Some((invariant, what)) = (0..pins::HISTORIES_PER_SEED).find_map(check_keepers) {
+    if planted.is_none_or(PlantedBug::affects_keepers)
+        && let Some((invariant, what)) = (0..pins::HISTORIES_PER_SEED).find_map(check_keepers)
+    {
         world.check.report_final_violation(invariant, what);
     }
     let (digest, events, last) = world.trace_summary();

@@ -84,13 +84,20 @@ fn planted_bugs_are_found_at_length() {
         if wanted.as_ref().is_some_and(|wanted| *wanted != name) {
             continue;
         }
+        if let Some(seed) = planted.recorded_seed() {
+            let violations = run(SimPlan::from_seed(seed), Some(planted), false).violations;
+            if violations.first().is_some_and(|first| invariants.contains(&first.invariant)) {
+                continue;
+            }
+        }
         let summary = run_many(1, PLANTED_SEEDS, threads(), Some(planted), false);
         let Some(first) = summary.failures.first() else {
             missed.push(format!("{name}: not found in {} seeds", summary.seeds));
             continue;
         };
         let found = first.violations.first().map_or("", |violation| violation.invariant);
-        print_line(&format!("{name}: seed {}, after {} seeds: {found}", first.seed, summary.seeds));
+        let entry = format!("(PlantedBug::{name}, {}),", first.seed);
+        print_line(&format!("for RECORDED_SEEDS: {entry} after {} seeds: {found}", summary.seeds));
         if !invariants.contains(&found) {
             missed.push(format!("{name}: found as {found:?}\n{}", describe(first)));
         }

@@ -126,6 +126,8 @@ fn options() -> io::Result<Options> {
     options.create_missing_column_families(true);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_arena_block_size(ARENA_BYTES);
+    // Otherwise RocksDB starts threads to open table files, of which there are none.
+    options.set_max_file_opening_threads(1);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options.set_log_level(rocksdb::LogLevel::Fatal);
