@@ -116,12 +116,12 @@ impl Directory {
         request: &R,
         call: impl AsyncFn(&mut SuperNodeClient, R) -> Result<Response<T>, Status>,
     ) -> Result<T, RpcError> {
-        let Deadline { total: all, per_attempt: each, without_lease } = deadline.into();
+        let Deadline { total, per_attempt, without_lease } = deadline.into();
         let start = clock::monotonic();
         let mut last = RpcError::retry("no super-node is known");
-        while clock::since(start) < all {
+        while clock::since(start) < total {
             for member in self.homes(key) {
-                let left = all.saturating_sub(clock::since(start)).min(each);
+                let left = total.saturating_sub(clock::since(start)).min(per_attempt);
                 // An attempt without time would blame this member, and hide the real error.
                 if left.is_zero() {
                     return Err(last);

@@ -33,8 +33,8 @@ pub(super) async fn run(node: Arc<SuperNode>) {
         let fetches = others.map(async |id| Some((*id, node.raft.fetch_digests(*id).await.ok()?)));
         let theirs: Vec<_> = join_all(fetches).await.into_iter().flatten().collect();
         let verdict = compare_digests(&node.index.digests(), &theirs, voters.len());
-        if let DigestVerdict::Differs { position, majority: right } = verdict {
-            return replace_diverged_index(&node, position, &right).await;
+        if let DigestVerdict::Differs { position, majority } = verdict {
+            return replace_diverged_index(&node, position, &majority).await;
         }
         if let DigestVerdict::Disputed { position } = verdict
             && !is_disputed
@@ -85,8 +85,8 @@ fn compare_digests(
                 by_digest.entry(other.digest).or_default().push(*id);
             }
         }
-        if let Some((_, right)) = by_digest.iter().find(|(_, ids)| 2 * ids.len() > voters) {
-            return DigestVerdict::Differs { position: at.position, majority: right.clone() };
+        if let Some((_, majority)) = by_digest.iter().find(|(_, ids)| 2 * ids.len() > voters) {
+            return DigestVerdict::Differs { position: at.position, majority: majority.clone() };
         }
         if !by_digest.is_empty() && verdict == DigestVerdict::Agrees {
             verdict = DigestVerdict::Disputed { position: at.position };

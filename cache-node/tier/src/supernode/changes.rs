@@ -56,12 +56,11 @@ impl ChangeCache {
         known: u64,
         encode: impl FnOnce(Option<&Arc<MemberTable>>) -> EncodedChange,
     ) -> EncodedChange {
-        let CachedChanges { view_members: of_view, by_known_position: by_known } =
-            &mut *self.0.lock();
-        if by_known.len() >= CACHED_CHANGES_MAX {
-            by_known.clear();
+        let CachedChanges { view_members, by_known_position } = &mut *self.0.lock();
+        if by_known_position.len() >= CACHED_CHANGES_MAX {
+            by_known_position.clear();
         }
-        by_known.entry(known).or_insert_with(|| encode(of_view.as_ref())).clone()
+        by_known_position.entry(known).or_insert_with(|| encode(view_members.as_ref())).clone()
     }
 }
 
@@ -148,8 +147,8 @@ mod tests {
         assert_eq!(cache.get(6, |_| change(8)).position, 8);
         let members = Arc::new(MemberTable::default());
         cache.reset(Arc::clone(&members));
-        let again = cache.get(5, |of_view| {
-            assert!(of_view.is_some_and(|of_view| Arc::ptr_eq(of_view, &members)));
+        let again = cache.get(5, |view_members| {
+            assert!(view_members.is_some_and(|view_members| Arc::ptr_eq(view_members, &members)));
             change(9)
         });
         assert_eq!(again.position, 9);

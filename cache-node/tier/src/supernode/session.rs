@@ -425,11 +425,11 @@ impl EstablishedSession<'_> {
     /// Records the capability of a node that could be a super-node, and whether the member is
     /// draining.
     async fn record_stats(&mut self, stats: v1::NodeStats) {
-        let NewSession { node, session_id, is_super_node: keeps_itself, .. } = self.sender.opened;
+        let NewSession { node, session_id, is_super_node, .. } = self.sender.opened;
         if let Some(capability) = stats.capability {
             self.node.reports.record(self.node.now_ms(), node, capability);
         }
-        if keeps_itself || self.is_committed && stats.draining == self.info.draining {
+        if is_super_node || self.is_committed && stats.draining == self.info.draining {
             return;
         }
         let info = v1::NodeInfo { draining: stats.draining, ..self.info.clone() };

@@ -147,11 +147,10 @@ mod tests {
     #[test]
     fn the_latest_holders_are_kept() {
         let mut table = HolderTable::default();
+        let (key, object) = ids(1, 1);
         for node in 1..=HOLDERS_MAX as u64 + 2 {
-            let (key, object) = ids(1, 1);
             table.insert_holder(0, key, object, NodeId(node), Acquisition::Earlier);
         }
-        let (key, object) = ids(1, 1);
         table.insert_holder(1, key, object, NodeId(5), Acquisition::Earlier);
         let holders = table.find(2, &ids(1, 1).0).unwrap().1;
         assert_eq!(holders.len(), HOLDERS_MAX);

@@ -56,7 +56,7 @@ pub(super) struct Responders<R>(Vec<(bool, R)>);
 impl<R> ApplyGroup<R> {
     /// Gathers entries that follow `meta`.
     pub(super) fn new(mut meta: Meta, entries: Vec<(RaftEntry, R)>) -> Self {
-        let (mut commands, mut waiting) = (Vec::new(), Vec::new());
+        let (mut commands, mut responders) = (Vec::new(), Vec::new());
         for (entry, responder) in entries {
             meta.last_log_id = Some(entry.log_id);
             let batch = match entry.payload {
@@ -69,10 +69,10 @@ impl<R> ApplyGroup<R> {
                     retire_command
                 }
             };
-            waiting.push((batch.is_some(), responder));
+            responders.push((batch.is_some(), responder));
             commands.extend(batch.map(|batch| (entry.log_id.index, batch)));
         }
-        Self { meta, commands, responders: Responders(waiting) }
+        Self { meta, commands, responders: Responders(responders) }
     }
 }
 
@@ -142,8 +142,7 @@ impl IndexStateMachine {
 
     async fn apply_group(&mut self, group: Vec<Item>) -> io::Result<()> {
         let entries = group.into_iter().collect::<io::Result<Vec<_>>>()?;
-        let ApplyGroup { meta, commands, responders: waiting } =
-            ApplyGroup::new(self.meta.clone(), entries);
+        let ApplyGroup { meta, commands, responders } = ApplyGroup::new(self.meta.clone(), entries);
         self.wait_durable(meta.last_log_id).await?;
         let started = clock::monotonic();
         let (state, new_meta) = (Arc::clone(&self.state), meta.clone());
@@ -152,7 +151,7 @@ impl IndexStateMachine {
         self.metrics.record_apply_time(clock::since(started));
         self.meta = meta;
         self.report();
-        for (responder, reply) in waiting.zip_replies(replies) {
+        for (responder, reply) in responders.zip_replies(replies) {
             self.metrics.commands.inc_by(reply.len() as u64);
             if let Some(responder) = responder {
                 responder.send(reply);

@@ -269,22 +269,22 @@ impl Raft {
         let me = info.node_id;
         let identity = v1::RaftIdentity { cluster_id: cluster_id.to_string(), node_id: me };
         let (founder, dir) = (info.clone(), dir.join("raft"));
-        let (opening, standing_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
+        let (opening, status_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
         let open = move || {
             if bootstrap && is_to_be_founded(&dir, replaces_lost) {
                 found_tier(&dir, &founder, &identity, replaces_lost, lost_us, &opening)?;
             }
-            let standing = DataStatus::open(&dir, standing_tasks)?;
+            let data_status = DataStatus::open(&dir, status_tasks)?;
             let (state, log) = open(&dir, &identity, opening)?;
-            Ok::<_, RaftError>((state, log, standing))
+            Ok::<_, RaftError>((state, log, data_status))
         };
-        let (state, log, standing) =
+        let (state, log, data_status) =
             tasks::blocking("raft open", open).await.map_err(core_error)??;
         let (applying, applied) = channel::channel(0);
         let machine =
             IndexStateMachine::new(Arc::clone(&state), applying, log.progress(), metrics.clone())?;
         let index = Arc::clone(&state.index);
-        let (pace, lineage) = (log.durable.pace(), standing.data.clone());
+        let (pace, lineage) = (log.durable.pace(), data_status.data.clone());
         let network =
             RaftNetwork::new(NodeId(me), channels, lineage, config.starts_active, pace.clone());
         let network = Arc::new(network);
@@ -305,7 +305,7 @@ impl Raft {
             network,
             log_probe,
             state,
-            data_status: standing,
+            data_status,
             tier,
             applied,
             metrics,

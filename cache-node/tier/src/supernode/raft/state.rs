@@ -74,7 +74,7 @@ impl StateStore {
     /// When it belongs to another super-node, or the disk fails.
     pub(super) fn open(directory: &Path, identity: &v1::RaftIdentity) -> Result<Self, RaftError> {
         let snapshots = Snapshots::open(directory.join("snapshots"))?;
-        let (index, holder) = match open_current(directory, identity)? {
+        let (index, dirs) = match open_current(directory, identity)? {
             Some(opened) => opened,
             None => {
                 snapshots.verify_current()?;
@@ -83,7 +83,7 @@ impl StateStore {
         };
         // An earlier start or an interrupted installation may have left other states behind.
         for (path, number) in list_states(directory)? {
-            if number != Some(holder.number) {
+            if number != Some(dirs.number) {
                 disk::remove(&path)?;
             }
         }
@@ -92,7 +92,7 @@ impl StateStore {
             snapshots,
             directory: directory.to_owned(),
             identity: identity.clone(),
-            dirs: Mutex::new(holder),
+            dirs: Mutex::new(dirs),
             abandoned: Mutex::default(),
             #[cfg(test)]
             crash: disk::CrashPoint::default(),
@@ -204,7 +204,7 @@ impl StateStore {
 
     /// Installs `snapshot` as the state and the current snapshot.
     pub(super) fn install(&self, snapshot: &SnapshotDir) -> io::Result<()> {
-        let mut holder = self.dirs.lock();
+        let mut dirs = self.dirs.lock();
         let position = snapshot.position();
         let snapshot = self.snapshots.publish(snapshot)?;
         if snapshot.position() != position {
@@ -212,7 +212,7 @@ impl StateStore {
         }
         #[cfg(test)]
         self.crash.after("publish")?;
-        let number = holder.number + 1;
+        let number = dirs.number + 1;
         let path = state_path(&self.directory, number);
         let unfinished = path.with_extension(UNFINISHED);
         disk::remove(&unfinished)?;
@@ -231,10 +231,10 @@ impl StateStore {
         self.crash.after("point")?;
         let old = Arc::downgrade(&self.index.db());
         self.index.replace(db).map_err(to_io_error)?;
-        let old_path = state_path(&self.directory, holder.number);
-        holder.old.push((old, old_path));
-        (holder.number, holder.installed) = (number, position);
-        remove_old(&mut holder);
+        let old_path = state_path(&self.directory, dirs.number);
+        dirs.old.push((old, old_path));
+        (dirs.number, dirs.installed) = (number, position);
+        remove_old(&mut dirs);
         Ok(())
     }
 }
@@ -254,8 +254,8 @@ fn check_checkpoint(path: &Path) -> io::Result<v1::AppliedState> {
 }
 
 /// Removes the directories of old states without readers.
-fn remove_old(holder: &mut StateDirs) {
-    holder.old.retain(|(readers, path)| {
+fn remove_old(dirs: &mut StateDirs) {
+    dirs.old.retain(|(readers, path)| {
         let is_read = readers.strong_count() > 0;
         if !is_read && let Err(error) = disk::remove(path) {
             tracing::warn!(path = %path.display(), %error, "cannot remove an old state");

@@ -245,10 +245,10 @@ impl TestMember {
 
     /// Closes its session gracefully.
     pub(super) async fn leave(self) {
-        let Self { tasks, probe: told, up, .. } = self;
+        let Self { tasks, probe, up, .. } = self;
         drop(up);
-        told.leaves.cancel();
-        eventually("the session ends", || told.closed.load(Ordering::Relaxed)).await;
+        probe.leaves.cancel();
+        eventually("the session ends", || probe.closed.load(Ordering::Relaxed)).await;
         assert!(tasks.shutdown(TIMEOUT).await);
     }
 

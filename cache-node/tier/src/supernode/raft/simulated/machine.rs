@@ -264,8 +264,7 @@ impl SimStateMachine {
     ) -> io::Result<()> {
         let entries = group.into_iter().collect::<io::Result<Vec<_>>>()?;
         let entry_facts: Vec<_> = entries.iter().map(|(entry, _)| facts(entry)).collect();
-        let ApplyGroup { meta, commands, responders: waiting } =
-            ApplyGroup::new(self.meta.clone(), entries);
+        let ApplyGroup { meta, commands, responders } = ApplyGroup::new(self.meta.clone(), entries);
         if let Some(last) = meta.last_log_id {
             self.log.wait_durable(last.index).await;
         }
@@ -277,7 +276,7 @@ impl SimStateMachine {
         self.state.index.committed();
         *self.state.applied.lock() = applied;
         self.meta = meta;
-        for (facts, (responder, reply)) in entry_facts.iter().zip(waiting.zip_replies(replies)) {
+        for (facts, (responder, reply)) in entry_facts.iter().zip(responders.zip_replies(replies)) {
             self.observer.applied(self.host, facts, &reply);
             if let Some(responder) = responder {
                 responder.send(reply);
