@@ -63,12 +63,11 @@ mod wire;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
-use rocksdb::DB;
 use shoal_proto::wire::v1;
 use shoal_proto::{ClusterId, ErrorKind, NodeId, RpcError};
 use tokio::sync::watch as channel;
@@ -82,7 +81,7 @@ use self::network::{RaftNetwork, to_raft_node};
 use self::pacemaker::Pacemaker;
 use self::state::StateStore;
 use self::wire::Types;
-use super::index::{Index, IndexError};
+use super::index::{DbCloseProbe, Index, IndexError};
 use crate::files::FileError;
 use crate::metrics::IndexMetrics;
 use crate::ms;
@@ -228,8 +227,8 @@ pub struct Raft {
     me: NodeId,
     core: RaftCore,
     network: Arc<RaftNetwork>,
-    /// The log's database, which the library keeps open briefly after shutdown.
-    log: Weak<DB>,
+    /// Observes the log's database, which the library keeps open briefly after shutdown.
+    pub(super) log_probe: DbCloseProbe,
     state: Arc<StateStore>,
     data_status: DataStatus,
     tier: channel::Receiver<TierState>,
@@ -255,41 +254,42 @@ impl Raft {
         tasks: Tasks,
         metrics: IndexMetrics,
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
-        Self::start_with(config, Compaction::default(), channels, (tasks, metrics)).await
+        Self::start_with(config, Compaction::default(), channels, tasks, metrics).await
     }
 
     async fn start_with(
         config: RaftConfig,
         compaction: Compaction,
         channels: Channels,
-        (tasks, metrics): (Tasks, IndexMetrics),
+        tasks: Tasks,
+        metrics: IndexMetrics,
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
         let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, lost_us, .. } =
             config;
         let me = info.node_id;
         let identity = v1::RaftIdentity { cluster_id: cluster_id.to_string(), node_id: me };
         let (founder, dir) = (info.clone(), dir.join("raft"));
-        let (opening, standing_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
+        let (opening, status_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
         let open = move || {
             if bootstrap && is_to_be_founded(&dir, replaces_lost) {
-                found_tier(&dir, (&founder, &identity), (replaces_lost, lost_us), &opening)?;
+                found_tier(&dir, &founder, &identity, replaces_lost, lost_us, &opening)?;
             }
-            let standing = DataStatus::open(&dir, standing_tasks)?;
+            let data_status = DataStatus::open(&dir, status_tasks)?;
             let (state, log) = open(&dir, &identity, opening)?;
-            Ok::<_, RaftError>((state, log, standing))
+            Ok::<_, RaftError>((state, log, data_status))
         };
-        let (state, log, standing) =
+        let (state, log, data_status) =
             tasks::blocking("raft open", open).await.map_err(core_error)??;
         let (applying, applied) = channel::channel(0);
         let machine =
             IndexStateMachine::new(Arc::clone(&state), applying, log.progress(), metrics.clone())?;
         let index = Arc::clone(&state.index);
-        let (pace, lineage) = (log.durable.pace(), standing.data.clone());
+        let (pace, lineage) = (log.durable.pace(), data_status.data.clone());
         let network =
             RaftNetwork::new(NodeId(me), channels, lineage, config.starts_active, pace.clone());
         let network = Arc::new(network);
         let settings = Arc::new(build_config(&cluster_id, compaction)?);
-        let (database, sizes) = (log.database(), Arc::clone(&log.sizes));
+        let (log_probe, sizes) = (log.database().close_probe(), Arc::clone(&log.sizes));
         let core = RaftCore::new(me, settings, network.clone(), log, machine).await;
         let core = core.map_err(core_error)?;
         let pacemaker = Pacemaker::new(core.clone(), pace).await.map_err(core_error)?;
@@ -303,9 +303,9 @@ impl Raft {
             me: NodeId(me),
             core,
             network,
-            log: database,
+            log_probe,
             state,
-            data_status: standing,
+            data_status,
             tier,
             applied,
             metrics,
@@ -395,7 +395,7 @@ impl Raft {
         // The library's tasks end a little later and keep the log open until then. A snapshot that
         // is being created keeps the state open. The remaining reference belongs to this handle.
         for _ in 0..CLOSE_DEADLINE_MS / CLOSE_POLL_MS {
-            if self.log.strong_count() == 0 && Arc::strong_count(&self.state) <= 1 {
+            if self.log_probe.is_closed() && Arc::strong_count(&self.state) <= 1 {
                 return;
             }
             tokio::time::sleep(ms(CLOSE_POLL_MS)).await;
@@ -424,14 +424,16 @@ fn is_to_be_founded(dir: &Path, replaces_lost: bool) -> bool {
 /// every position of the lost log.
 fn found_tier(
     dir: &Path,
-    me: (&v1::NodeInfo, &v1::RaftIdentity),
-    (replaces_lost, lost_us): (bool, u64),
+    me: &v1::NodeInfo,
+    identity: &v1::RaftIdentity,
+    replaces_lost: bool,
+    lost_us: u64,
     metrics: &IndexMetrics,
 ) -> Result<(), RaftError> {
     let name = generation::new_name(replaces_lost, lost_us)?;
     if replaces_lost {
         disk::remove(dir)?;
-        return founding::replace_lost(dir, me, name, metrics);
+        return founding::replace_lost(dir, me, identity, name, metrics);
     }
     std::fs::create_dir_all(dir)?;
     Ok(generation::write_marker(dir, generation::TIER_FILE, name)?)

@@ -28,7 +28,7 @@ use super::RaftError;
 use super::disk::{self, corrupt, to_io_error};
 use super::snapshot::{self, SnapshotDir, SnapshotOf, Snapshots, UNFINISHED};
 use super::wire::{LogId, Meta, log_id_from_wire, log_id_to_wire, meta_from_wire, meta_to_wire};
-use crate::supernode::index::{self, Index, IndexError};
+use crate::supernode::index::{self, Index, IndexError, TrackedDb};
 
 /// A column family's memtable, in bytes.
 const MEMTABLE_BYTES: usize = 32 * 1024 * 1024;
@@ -63,7 +63,7 @@ struct StateDirs {
     number: u64,
     installed: Option<LogId>,
     /// The directories of old states, with the databases that may still be read.
-    old: Vec<(Weak<DB>, PathBuf)>,
+    old: Vec<(Weak<TrackedDb>, PathBuf)>,
 }
 
 impl StateStore {
@@ -74,7 +74,7 @@ impl StateStore {
     /// When it belongs to another super-node, or the disk fails.
     pub(super) fn open(directory: &Path, identity: &v1::RaftIdentity) -> Result<Self, RaftError> {
         let snapshots = Snapshots::open(directory.join("snapshots"))?;
-        let (index, holder) = match open_current(directory, identity)? {
+        let (index, dirs) = match open_current(directory, identity)? {
             Some(opened) => opened,
             None => {
                 snapshots.verify_current()?;
@@ -83,7 +83,7 @@ impl StateStore {
         };
         // An earlier start or an interrupted installation may have left other states behind.
         for (path, number) in list_states(directory)? {
-            if number != Some(holder.number) {
+            if number != Some(dirs.number) {
                 disk::remove(&path)?;
             }
         }
@@ -92,7 +92,7 @@ impl StateStore {
             snapshots,
             directory: directory.to_owned(),
             identity: identity.clone(),
-            dirs: Mutex::new(holder),
+            dirs: Mutex::new(dirs),
             abandoned: Mutex::default(),
             #[cfg(test)]
             crash: disk::CrashPoint::default(),
@@ -204,7 +204,7 @@ impl StateStore {
 
     /// Installs `snapshot` as the state and the current snapshot.
     pub(super) fn install(&self, snapshot: &SnapshotDir) -> io::Result<()> {
-        let mut holder = self.dirs.lock();
+        let mut dirs = self.dirs.lock();
         let position = snapshot.position();
         let snapshot = self.snapshots.publish(snapshot)?;
         if snapshot.position() != position {
@@ -212,7 +212,7 @@ impl StateStore {
         }
         #[cfg(test)]
         self.crash.after("publish")?;
-        let number = holder.number + 1;
+        let number = dirs.number + 1;
         let path = state_path(&self.directory, number);
         let unfinished = path.with_extension(UNFINISHED);
         disk::remove(&unfinished)?;
@@ -222,7 +222,7 @@ impl StateStore {
         disk::sync_directory(&self.directory)?;
         #[cfg(test)]
         self.crash.after("lay out")?;
-        let db = Arc::new(open_db(&path, false).map_err(to_io_error)?);
+        let db = self.index.db().track_replacement(open_db(&path, false).map_err(to_io_error)?);
         if Some(read_applied(&db)?) != snapshot.manifest().applied {
             return Err(corrupt(&path, "holds another position than its snapshot says"));
         }
@@ -231,10 +231,10 @@ impl StateStore {
         self.crash.after("point")?;
         let old = Arc::downgrade(&self.index.db());
         self.index.replace(db).map_err(to_io_error)?;
-        let old_path = state_path(&self.directory, holder.number);
-        holder.old.push((old, old_path));
-        (holder.number, holder.installed) = (number, position);
-        remove_old(&mut holder);
+        let old_path = state_path(&self.directory, dirs.number);
+        dirs.old.push((old, old_path));
+        (dirs.number, dirs.installed) = (number, position);
+        remove_old(&mut dirs);
         Ok(())
     }
 }
@@ -254,8 +254,8 @@ fn check_checkpoint(path: &Path) -> io::Result<v1::AppliedState> {
 }
 
 /// Removes the directories of old states without readers.
-fn remove_old(holder: &mut StateDirs) {
-    holder.old.retain(|(readers, path)| {
+fn remove_old(dirs: &mut StateDirs) {
+    dirs.old.retain(|(readers, path)| {
         let is_read = readers.strong_count() > 0;
         if !is_read && let Err(error) = disk::remove(path) {
             tracing::warn!(path = %path.display(), %error, "cannot remove an old state");
@@ -351,7 +351,7 @@ fn open_current(
         if !path.join("CURRENT").exists() {
             return Err(corrupt(&path, "there is no database in it").into());
         }
-        let db = Arc::new(open_db(&path, false)?);
+        let db = TrackedDb::new(open_db(&path, false)?);
         let index = Index::open(Arc::clone(&db))?;
         meta_from_wire(read_applied(&db)?).map_err(|error| corrupt(&path, error))?;
         Ok(Some((index, StateDirs { number, installed, old: Vec::new() })))
@@ -403,7 +403,7 @@ fn start_empty(
     let number = last.unwrap_or_default() + 1;
     let db = open_db(&state_path(directory, number), true)?;
     disk::sync_directory(directory)?;
-    let index = Index::open(Arc::new(db))?;
+    let index = Index::open(TrackedDb::new(db))?;
     write_pointer(directory, identity, number, None)?;
     disk::remove(&directory.join(DAMAGED))?;
     Ok((index, StateDirs { number, installed: None, old: Vec::new() }))

@@ -18,7 +18,7 @@ use super::super::machine::ApplyGroup;
 use super::super::wire::{LogId, Meta, StoredMembers, meta_from_wire, meta_to_wire};
 use super::log::{LogDisk, facts};
 use super::{Observer, SimRaftParts, Types, node};
-use crate::supernode::index::{COLUMN_FAMILIES, Index, descriptors};
+use crate::supernode::index::{COLUMN_FAMILIES, Index, TrackedDb, descriptors};
 use crate::supernode::sim::planted::PlantedBug;
 use crate::supernode::sim::rng::SimRng;
 
@@ -62,7 +62,8 @@ impl StateDisk {
     pub(in crate::supernode) fn founded(
         rng: SimRng,
         id: u64,
-        (term, index): (u64, u64),
+        term: u64,
+        index: u64,
     ) -> io::Result<Self> {
         let db = empty()?;
         let state = Index::open(Arc::clone(&db)).map_err(to_io_error)?;
@@ -125,20 +126,22 @@ fn options() -> io::Result<Options> {
     options.create_missing_column_families(true);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_arena_block_size(ARENA_BYTES);
+    // Otherwise RocksDB starts threads to open table files, of which there are none.
+    options.set_max_file_opening_threads(1);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options.set_log_level(rocksdb::LogLevel::Fatal);
     Ok(options)
 }
 
-fn empty() -> io::Result<Arc<DB>> {
+fn empty() -> io::Result<Arc<TrackedDb>> {
     let options = options()?;
-    Ok(Arc::new(
+    Ok(TrackedDb::new(
         DB::open_cf_descriptors(&options, "/sim", descriptors(&options)).map_err(to_io_error)?,
     ))
 }
 
-fn open(image: &StateImage) -> io::Result<Arc<DB>> {
+fn open(image: &StateImage) -> io::Result<Arc<TrackedDb>> {
     let db = empty()?;
     if let Some(base) = &image.base {
         load(&db, base, None)?;
@@ -261,8 +264,7 @@ impl SimStateMachine {
     ) -> io::Result<()> {
         let entries = group.into_iter().collect::<io::Result<Vec<_>>>()?;
         let entry_facts: Vec<_> = entries.iter().map(|(entry, _)| facts(entry)).collect();
-        let ApplyGroup { meta, commands, responders: waiting } =
-            ApplyGroup::new(self.meta.clone(), entries);
+        let ApplyGroup { meta, commands, responders } = ApplyGroup::new(self.meta.clone(), entries);
         if let Some(last) = meta.last_log_id {
             self.log.wait_durable(last.index).await;
         }
@@ -274,7 +276,7 @@ impl SimStateMachine {
         self.state.index.committed();
         *self.state.applied.lock() = applied;
         self.meta = meta;
-        for (facts, (responder, reply)) in entry_facts.iter().zip(waiting.zip_replies(replies)) {
+        for (facts, (responder, reply)) in entry_facts.iter().zip(responders.zip_replies(replies)) {
             self.observer.applied(self.host, facts, &reply);
             if let Some(responder) = responder {
                 responder.send(reply);
