@@ -14,6 +14,7 @@
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
 //! | [`finish_queue`] | finishes small objects in batches |
 //! | [`file_ids`] | numbers the bodies |
+//! | [`bulky`] | objects that are too large for a second copy in a full cluster |
 //! | [`borrowed`] | small objects that are only in memory |
 //! | [`catalog`], [`bodies`], [`body`] | the data on disk |
 //! | [`database`], [`health`] | the catalog's RocksDB; recovery after a failed write |
@@ -50,6 +51,7 @@ mod bodies;
 mod body;
 mod borrowed;
 mod budget;
+mod bulky;
 mod cached_read;
 mod catalog;
 mod charge;

@@ -97,6 +97,7 @@ pub(super) fn open(
         file_ids: Default::default(),
         finish_queue: Default::default(),
         full_at_bytes: u64::MAX.into(),
+        bulky: Default::default(),
         damaged: Mutex::default(),
         partials: Arc::new(Semaphore::new(PARTIALS_MAX)),
         table: RwLock::new(table),

@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, broadcast, watch};
 use super::absent::Absent;
 use super::body::{Body, Disk};
 use super::budget::{Budget, Reservation};
+use super::bulky::BulkyHistory;
 use super::damage::DamagedChunks;
 use super::error::{Fault, Full, Result, StoreError};
 use super::file_ids::FileIds;
@@ -41,6 +42,7 @@ pub(super) struct StoreState {
     pub(super) finish_queue: FinishQueue,
     /// The bytes that the store needed at its last eviction. The disk may be full below the budget.
     pub(super) full_at_bytes: AtomicU64,
+    pub(super) bulky: Mutex<BulkyHistory>,
     /// Locked after the table.
     pub(super) damaged: DamagedChunks,
     pub(super) partials: Arc<Semaphore>,

@@ -26,7 +26,7 @@ use crate::metrics::StoreMetrics;
 const PASSED_MAX: usize = 10_000;
 
 /// A duplicate is cold once the budget divided by this number was stored since its last use.
-const COLD_AFTER_PART: u64 = 32;
+pub(super) const COLD_AFTER_PART: u64 = 32;
 /// Most duplicates that are skipped in one search for a cold one.
 const WARM_DUPLICATES_MAX: usize = 16;
 

@@ -152,7 +152,7 @@ impl Peers {
         peers.into_iter().filter_map(|id| received.get(&id)).sum()
     }
 
-    fn client(&self, peer: &Member) -> Result<PeerClient<Channel>, RpcError> {
+    pub(super) fn client(&self, peer: &Member) -> Result<PeerClient<Channel>, RpcError> {
         let channel = self.channels.channel_to(&peer.cluster_address, &peer.name)?;
         Ok(PeerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -317,13 +317,14 @@ impl Peers {
     /// # Errors
     /// When the peer does not answer.
     pub async fn take_copy(&self, peer: &Member, copy: CopyRequest) -> Result<bool, RpcError> {
-        let CopyRequest { key, object, holder, lease, source, is_spare, is_popular } = copy;
+        let CopyRequest { key, object, holder, lease, source, is_spare, is_popular, filled_bytes } = copy;
         let request = v1::TakeCopyRequest {
             key: key.to_wire(),
             object_id: object.map(ObjectId::to_wire).unwrap_or_default(),
             holder_node_id: holder.0,
             is_spare,
             is_popular,
+filled_bytes,
             lease_id: lease.map_or(0, |lease| lease.0),
             sealed_source: self.sealer.seal(&key, source)?,
         };

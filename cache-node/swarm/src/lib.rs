@@ -15,6 +15,7 @@
 //! | `produce` | streams that are written as ordinary code |
 //! | `source` | the object from which chunks are served |
 //! | `members` | the nodes that fetch the same object |
+//! | `loans` | objects that a node reads without storing them |
 //! | `live` | a growing object with one writer and many readers |
 //! | `registry` | this node's running fills and transfers |
 //! | `sealed` | encrypts the origin request for copies |
@@ -26,6 +27,7 @@ mod follow;
 mod gather;
 mod lane;
 mod live;
+mod loans;
 mod members;
 mod pace;
 mod produce;
@@ -47,6 +49,7 @@ pub use follow::FOLLOWED_WHOLE_CHUNKS;
 pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};
 pub use live::{FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
+pub use loans::Loan;
 pub use members::{Follower, OtherFollowers};
 pub use pace::Pace;
 pub use registry::{FillEntry, FillState, Fills};

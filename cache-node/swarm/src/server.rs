@@ -17,6 +17,7 @@ use super::availability;
 use super::follow::{self, FollowTarget, FollowerNeeds};
 use super::lane::LaneService;
 use super::live::LiveEnd;
+use super::loans::LentObjects;
 use super::members::{Follower, Swarms};
 use super::registry::Fills;
 use super::sealed::{Sealer, Source as CopySource};
@@ -49,6 +50,8 @@ pub struct CopyRequest {
     pub is_spare: bool,
     /// The object was used repeatedly, or prefetched.
     pub is_popular: bool,
+    /// The length of the holder's fill; 0 if it is unknown, and for other copies.
+    pub filled_bytes: u64,
 }
 
 /// Another node's request to fetch an object, and a channel for the result: the received bytes, or
@@ -82,6 +85,7 @@ pub struct PeerService {
     /// Limit the chunks that are sent at the same time.
     pub(super) slots: Arc<UploadSlots>,
     swarms: Arc<Swarms>,
+    lent: LentObjects,
     pub(super) metrics: TransferMetrics,
 }
 
@@ -118,7 +122,7 @@ impl PeerService {
     ) -> Self {
         let uploads = Arc::new(Semaphore::new(UPLOADS_MAX));
         let (slots, swarms) = (UploadSlots::with_gauge(metrics.waiting.clone()), Arc::default());
-        Self { me, store, fills, copies, uploads, slots, swarms, metrics }
+        Self { me, store, fills, copies, uploads, slots, swarms, lent: LentObjects::default(), metrics }
     }
 
     /// Creates the gRPC service with its message limits, and the service for lanes.
@@ -173,6 +177,9 @@ impl PeerService {
             return Ok(ChunkSource::Stored(self.stored(key, object.ok_or_else(missing)?).await?));
         }
         let object: ObjectId = id_from("object_id", object)?;
+        if let Some(lent) = self.lent.find(key, object) {
+            return Ok(ChunkSource::Stored(lent));
+        }
         match growing.filter(|live| live.serves_chunks() && live.object() == Some(object)) {
             Some(live) => Ok(ChunkSource::Growing(live)),
             None => Ok(ChunkSource::Stored(self.stored(key, object).await?)),
@@ -195,6 +202,7 @@ impl Peer for PeerService {
     type GetChunksStream = Messages<v1::ChunkPiece>;
     type AvailabilityStream = Messages<v1::AvailabilityEvent>;
     type FollowStream = Messages<v1::FollowEvent>;
+    type LendStream = Messages<v1::LendEvent>;
 
     async fn ping(
         &self,
@@ -282,6 +290,13 @@ impl Peer for PeerService {
         Ok(timestamped(follow::stream(find, membership, parts)))
     }
 
+    async fn lend(&self, request: Request<v1::LendRequest>) -> Result<Response<Self::LendStream>, Status> {
+        let request = request.into_inner();
+        let key = id_from("key", &request.key)?;
+        let stored = self.stored(key, id_from("object_id", &request.object_id)?).await?;
+        Ok(Response::new(self.lent.lend(stored)?))
+    }
+
     async fn take_copy(
         &self,
         request: Request<v1::TakeCopyRequest>,
@@ -303,10 +318,10 @@ impl Peer for PeerService {
             lease,
             source,
             is_spare: request.is_spare,
-            is_popular: request.is_popular,
+            is_popular: request.is_popular, filled_bytes: request.filled_bytes,
         };
         let taken = !held
-            && (!request.is_spare || self.store.has_spare_room(0))
+            && (!request.is_spare || self.store.has_spare_room(request.filled_bytes)) && !self.store.should_decline_copy(request.filled_bytes)
             && self.copies.queue.try_send(copy).is_ok();
         Ok(Response::new(v1::TakeCopyReply { taken }))
     }

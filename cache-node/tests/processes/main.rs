@@ -18,6 +18,7 @@ mod audiences;
 mod bad_origins;
 mod buckets;
 mod budget;
+mod bulky_objects;
 mod busy_nodes;
 mod caller_secrets;
 mod certificates;

@@ -75,13 +75,14 @@ impl Fetcher {
         on_heap(|| self.pass_request(&request)).await.map(Fetched::Pass)
     }
 
-    /// Reads `range` of an object whose stored copy was damaged; `None` if the origin's response is
-    /// no longer stored.
+    /// Reads `range` of an object whose stored copy was damaged, or whose loan has ended; `None` if the
+    /// origin's response is no longer stored.
     pub(super) async fn read_for_repair(
         &self,
         mut request: FetchRequest,
         range: Range<u64>,
     ) -> Result<Option<BodyStream>> {
+        request.refuses_loan = true;
         let found = self.find(&mut request, &mut (0..ATTEMPTS_MAX)).await?;
         let LookupResult::Object(found) = found else { return Ok(None) };
         // Damage in the new object is not repaired: a disk that damages data twice is broken.

@@ -30,6 +30,8 @@ enum ReadState {
     LookUp,
     /// Join the key's flight, or start it.
     Join,
+    /// Another request's flight ended with a loan. Concurrent readers share a stored copy instead.
+    JoinWithoutLoan,
     /// Check the object that was found: it may be another variant, or too old for the client.
     Check(FoundObject),
     /// The request waited for a response that turned out to be an error, or private to one user.
@@ -118,6 +120,10 @@ impl Fetcher {
                     }
                     let is_first = joined.replace(request.key) != Some(request.key);
                     self.join(request, is_first && request.wants_stale_copies()).await?
+                }
+                ReadState::JoinWithoutLoan => {
+                    request.refuses_loan = true;
+                    ReadState::Join
                 }
                 // After an error or a private response, the next response may be shareable.
                 ReadState::Unshared if !std::mem::replace(&mut has_waited, true) => {
@@ -210,6 +216,7 @@ impl Fetcher {
             }
             // The request that started the flight always gets its response.
             FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
+            FlightOutcome::Found(found) if found.is_lent() => ReadState::JoinWithoutLoan,
             FlightOutcome::Found(mut found) => {
                 if found.lookup == Lookup::Miss {
                     found.lookup = Lookup::Collapsed;

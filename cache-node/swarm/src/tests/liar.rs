@@ -78,6 +78,11 @@ impl Peer for Liar {
     type GetChunksStream = Pieces;
     type AvailabilityStream = Availability;
     type FollowStream = Events;
+    type LendStream = futures::stream::Pending<Result<v1::LendEvent, Status>>;
+
+    async fn lend(&self, _: Request<v1::LendRequest>) -> Result<Response<Self::LendStream>, Status> {
+        Ok(Response::new(futures::stream::pending()))
+    }
 
     async fn ping(&self, _: Request<v1::PingRequest>) -> Result<Response<v1::PingReply>, Status> {
         Err(Status::unimplemented("ping"))

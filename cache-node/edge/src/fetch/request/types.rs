@@ -70,6 +70,8 @@ pub struct FetchRequest {
     pub(crate) locator: Option<ContentLocator>,
     /// This node sends the request for a prefetch or a pin, not for a client.
     pub(crate) is_from_node: bool,
+    /// Another node's object must be stored here, even if it is bulky.
+    pub(crate) refuses_loan: bool,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
     /// This node has removed the client's credentials, to get what a guest gets.
@@ -130,7 +132,7 @@ impl FetchRequest {
             own_url: None,
             authorization: None,
             locator: None,
-            is_from_node: false,
+            is_from_node: false, refuses_loan: false,
             is_probe: false,
             is_as_guest: false,
             fallback: None,

@@ -174,7 +174,7 @@ impl GrowingReader {
 }
 
 /// The part of `data`, which begins at `start`, that lies within `range`.
-fn slice_to_range(data: &Bytes, start: u64, range: &Range<u64>) -> Bytes {
+pub(super) fn slice_to_range(data: &Bytes, start: u64, range: &Range<u64>) -> Bytes {
     data.slice(overlap(start, data.len(), range))
 }
 

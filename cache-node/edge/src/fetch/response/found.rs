@@ -6,10 +6,11 @@ use std::sync::Arc;
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::{parts, serve};
 use shoal_proto::{Freshness, ObjectHead};
-use shoal_swarm::{Live, LiveEnd};
+use shoal_swarm::{Live, LiveEnd, Loan};
 
 use super::body::{self, StoredBody};
 use super::fetched::{BodySource, FetchedObject};
+use super::lent_body::LentBody;
 use super::missing_chunks::ChunkFetcher;
 use crate::clock;
 use crate::fetch::FetcherState;
@@ -41,6 +42,7 @@ pub(crate) struct FoundObject {
 enum ObjectState {
     Stored(Arc<StoredObject>),
     Growing(Arc<Live>),
+    Lent(Arc<Loan>),
 }
 
 impl FoundObject {
@@ -62,6 +64,16 @@ impl FoundObject {
     /// An object that is still being fetched from `tier`.
     pub(crate) fn growing_from(tier: ResponseSource, live: Arc<Live>, lookup: Lookup) -> Self {
         Self { object: ObjectState::Growing(live), tier, lookup, confirmed: None }
+    }
+
+    /// An object that is read from its holder without being stored.
+    pub(crate) fn lent(loan: Loan) -> Self {
+        let object = ObjectState::Lent(Arc::new(loan));
+        Self { object, tier: ResponseSource::Peer, lookup: Lookup::Miss, confirmed: None }
+    }
+
+    pub(crate) fn is_lent(&self) -> bool {
+        matches!(self.object, ObjectState::Lent(_))
     }
 
     /// Marks the object as revalidated. `head`, if given, applies to this request only.
@@ -90,6 +102,7 @@ impl FoundObject {
             (Some(head), _) => head,
             (None, ObjectState::Stored(object)) => object.manifest().head(),
             (None, ObjectState::Growing(live)) => live.head(),
+(None, ObjectState::Lent(loan)) => loan.manifest.head(),
         }
     }
 
@@ -97,7 +110,7 @@ impl FoundObject {
     pub(crate) fn growing(&self) -> Option<&Arc<Live>> {
         match &self.object {
             ObjectState::Growing(live) => Some(live),
-            ObjectState::Stored(_) => None,
+            ObjectState::Stored(_) | ObjectState::Lent(_) => None,
         }
     }
 
@@ -131,7 +144,7 @@ impl FoundObject {
     pub(crate) fn into_stored(self) -> Option<Arc<StoredObject>> {
         match self.object {
             ObjectState::Stored(object) => Some(object),
-            ObjectState::Growing(_) => None,
+            ObjectState::Growing(_) | ObjectState::Lent(_) => None,
         }
     }
 
@@ -140,6 +153,7 @@ impl FoundObject {
         let live = match &self.object {
             ObjectState::Stored(object) => return Ok(Arc::clone(object)),
             ObjectState::Growing(live) => live,
+ObjectState::Lent(_) => return Err(FetchError::NotCached),
         };
         let mut watched = live.watch();
         let ended = watched.wait_for(|progress| progress.end.is_some()).await;
@@ -161,12 +175,15 @@ impl FoundObject {
         match object {
             ObjectState::Stored(object) => {
                 let head = confirmed.unwrap_or_else(|| object.manifest().shared_head());
-                // The client's cache directives do not apply to fetching chunks.
-                let client = RequestDirectives::default();
-                let request = FetchRequest { client, ..request.without_client() };
+let request = request_for_chunks(request);
                 let chunk_fetcher = ChunkFetcher::new(inner.clone(), request, repairs_damage);
                 let body = BodySource::Stored(Arc::new(StoredBody { object, chunk_fetcher }));
                 FetchedObject { head, tier, lookup, body, parts: None, grown_range: None }
+            }
+            ObjectState::Lent(loan) => {
+                let head = confirmed.unwrap_or_else(|| loan.manifest.shared_head());
+                let body = Arc::new(LentBody { inner: Arc::clone(inner), request: request_for_chunks(request), loan });
+                FetchedObject::new(head, tier, lookup, move |range| Arc::clone(&body).stream(range))
             }
             ObjectState::Growing(live) => {
                 if request.can_continue_copy() {
@@ -185,4 +202,9 @@ impl FoundObject {
             }
         }
     }
+}
+
+/// The client's cache directives do not apply to fetching chunks.
+fn request_for_chunks(request: FetchRequest) -> FetchRequest {
+    FetchRequest { client: RequestDirectives::default(), ..request.without_client() }
 }

@@ -76,7 +76,7 @@ impl FetcherState {
 
 impl FlightJob {
     /// Whether the flight only reads for clients. Copies, prefetches and parts belong on this node's disk.
-    fn reads_through(&self) -> bool {
+    pub(super) fn reads_through(&self) -> bool {
         self.reads_response
             && !matches!(self.purpose, FlightPurpose::Copy(_))
             && !self.request.is_from_node

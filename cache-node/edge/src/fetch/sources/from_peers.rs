@@ -7,7 +7,7 @@ use shoal_http::caching::parts;
 use shoal_http::message::digest;
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::{ChunkHash, Manifest, NodeId, ObjectHead, ObjectKey};
-use shoal_swarm::{GatherError, Live, LiveEnd};
+use shoal_swarm::{GatherError, Live, LiveEnd, Loan};
 
 use super::followed_bytes::OTHER_VERSION;
 use crate::clock;
@@ -64,6 +64,9 @@ impl FlightJob {
             }
         }
         let manifest = Arc::new(manifest);
+        if let Some(loan) = self.request_loan(&manifest, &holders).await {
+            return FlightEnd::found(FoundObject::lent(loan)).into_step();
+        }
         let live = match self.continue_or_begin(&manifest).await {
             Ok(live) => live,
             Err(end) => return end,
@@ -93,6 +96,29 @@ impl FlightJob {
             }
             Err(error) => self.end_gathering(error),
         }
+    }
+
+    /// Requests the loan of an object that is too bulky to store. The holder must be in this zone, so
+    /// that the object enters the zone once.
+    async fn request_loan(&self, manifest: &Arc<Manifest>, holders: &ObjectHolders) -> Option<Loan> {
+        let is_plain_download = self.reads_through()
+            && self.serves_client()
+            && !self.request.refuses_loan
+            && self.request.signed_range.is_none()
+            && self.live.is_none()
+            && !self.is_hidden();
+        // An older version on this disk must be replaced.
+        let store = &self.inner.store;
+        if !is_plain_download
+            || store.locate(&self.key()).is_some()
+            || !store.should_read_unstored(self.key(), manifest.length())
+        {
+            return None;
+        }
+        // All readers choose the same holder, which therefore notices a crowd.
+        let zone = self.inner.gatherer.zone();
+        let holder = holders.nodes.iter().filter(|it| it.zone == zone).min_by_key(|it| it.id)?;
+        Loan::request(&self.inner.peers, holder, Arc::clone(manifest)).await.ok()
     }
 
     /// Marks a pulled copy before the next search for duplicates: the client's next download needs room

@@ -92,6 +92,7 @@ impl FlightJob {
         {
             return inner.store.begin_borrowed(head);
         }
+        inner.store.note_fill(length);
         inner.store.begin(head).await
     }
 

@@ -1,0 +1,101 @@
+//! Streams an object that another node has lent. If the loan is recalled, or the holder fails or is slow,
+//! the read path fetches and stores the object, and the response continues from that copy.
+//!
+//! Invariant: every chunk matches the loan's manifest, whatever its source.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use shoal_proto::{ChunkHash, Manifest};
+use shoal_swarm::Loan;
+use tokio::sync::oneshot;
+
+use super::body::slice_to_range;
+use super::fetched::continue_after_error;
+use crate::fetch::heap::on_heap;
+use crate::fetch::request::remaining_range::RemainingRange;
+use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream, Extent, FetchRequest};
+use crate::fetch::{Fetcher, FetcherState};
+
+/// Chunks fetched ahead of the client.
+const FETCH_AHEAD_CHUNKS: usize = 4;
+
+/// A loan, and the request that replaces it.
+pub(super) struct LentBody {
+    pub(super) inner: Arc<FetcherState>,
+    pub(super) request: FetchRequest,
+    pub(super) loan: Arc<Loan>,
+}
+
+impl LentBody {
+    /// The bytes `range`; all of them for `None`.
+    pub(super) fn stream(self: Arc<Self>, range: Option<Range<u64>>) -> BodyStream {
+        let length = self.loan.manifest.length();
+        let size = u64::from(self.loan.manifest.head().chunk_size);
+        let range = range.unwrap_or(0..length);
+        let indexes = range.start / size..range.end.div_ceil(size);
+        let whole_chunks = indexes.start * size..length.min(indexes.end * size);
+
+        let body = Arc::clone(&self);
+        let lent = stream::iter(indexes.clone())
+            .map(move |index| body.fetch_chunk(index as u32))
+            .buffered(FETCH_AHEAD_CHUNKS);
+        let read_rest = move |rest, error| -> BodyStream {
+            Box::pin(stream::once(on_heap(|| Arc::clone(&self).read_rest(rest, error))).flatten())
+        };
+        let chunks = continue_after_error(Box::pin(lent), whole_chunks, Arc::new(read_rest));
+        let numbered = stream::iter(indexes).zip(chunks);
+        Box::pin(numbered.map(move |(index, chunk)| Ok(slice_to_range(&chunk?, index * size, &range))))
+    }
+
+    /// Fetches a chunk in a task, so that a client's pause neither blocks the lane nor counts as a slow
+    /// holder.
+    fn fetch_chunk(&self, index: u32) -> impl Future<Output = BodyPiece> + use<> {
+        let (inner, loan) = (Arc::clone(&self.inner), Arc::clone(&self.loan));
+        let (sender, fetched) = oneshot::channel();
+        self.inner.tasks.spawn("lent-chunk", async move {
+            let chunk = tokio::select! {
+                chunk = loan.fetch_chunk(index) => chunk.map_err(BodyError::new),
+                () = inner.wait_until_slow(loan.holder.id) => Err(BodyError::new("the holder is slow")),
+            };
+            drop(sender.send(chunk));
+        });
+        async { fetched.await.map_err(BodyError::new)? }
+    }
+
+    /// Reads the chunks in `rest` from a new copy, or from the origin if none can be stored.
+    async fn read_rest(self: Arc<Self>, rest: Range<u64>, error: BodyError) -> BodyStream {
+        tracing::debug!(%error, "a response continues without its loan");
+        let manifest = Arc::clone(&self.loan.manifest);
+        let request = FetchRequest { range: None, extent: Extent::Whole, ..self.request.clone() };
+        let fetcher = Fetcher { inner: Arc::clone(&self.inner) };
+        let copy = fetcher.read_for_repair(request, rest.clone()).await.ok().flatten();
+        let copy = copy.unwrap_or_else(|| Box::pin(stream::iter([Err(error)])));
+        let first = rest.start / u64::from(manifest.head().chunk_size);
+        let at_origin = RemainingRange::new(&self.inner, &self.request, manifest.head().clone(), rest);
+        verify_chunks(at_origin.resumable(copy, None), manifest, first as u32)
+    }
+}
+
+/// Cuts a body that begins at chunk `first` into chunks. Fails at the first short or wrong chunk, so
+/// the caller must stop after the last one that it needs.
+fn verify_chunks(body: BodyStream, manifest: Arc<Manifest>, first: u32) -> BodyStream {
+    let start = (body, BytesMut::new(), first);
+    Box::pin(stream::try_unfold(start, move |(mut body, mut received, index)| {
+        let (length, hash) = (manifest.chunk_length(index) as usize, manifest.hash(index));
+        async move {
+            while received.len() < length
+                && let Some(piece) = body.try_next().await?
+            {
+                received.extend_from_slice(&piece);
+            }
+            let chunk = received.split_to(length.min(received.len())).freeze();
+            if Some(ChunkHash::from_chunk(&chunk)) != hash {
+                return Err(BodyError::new("the object's holder is gone, and the origin has changed it"));
+            }
+            Ok(Some((chunk, (body, received, index + 1))))
+        }
+    }))
+}

@@ -1,0 +1,73 @@
+//! *Bulky* objects take so much of a full store that a second copy would evict many last copies. They
+//! stay on the node that filled them, and other nodes read them from there.
+
+use std::collections::HashMap;
+
+use shoal_proto::ObjectKey;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
+
+use super::table::COLD_AFTER_PART;
+use super::{Store, lock};
+
+/// Reads after which a bulky object is popular enough to be stored.
+const UNSTORED_READS_MAX: u8 = 2;
+/// Most keys whose reads are counted.
+const COUNTED_KEYS_MAX: usize = 4_096;
+/// Copies that a node declines after a bulky fill of its own. It then takes copies again, so that the
+/// disks of nodes without clients are used too.
+const DECLINES_PER_FILL: u32 = 8;
+
+/// Recent reads and fills of bulky objects.
+#[derive(Debug, Default)]
+pub(super) struct BulkyHistory {
+    reads: HashMap<ObjectKey, u8>,
+    /// The value of [`Store::written_bytes`] at which the reads are forgotten.
+    reads_expire_at_bytes: u64,
+    declines_left: u32,
+}
+
+impl Store {
+    /// The bytes after which an unused duplicate is cold. Larger objects are bulky.
+    fn bulky_above_bytes(&self) -> u64 {
+        (self.shared.budget.limit() / COLD_AFTER_PART).max(SMALL_OBJECT_BYTES_MAX)
+    }
+
+    fn is_bulky(&self, length: u64) -> bool {
+        length > self.bulky_above_bytes() && !self.has_spare_room(length)
+    }
+
+    /// Counts a read of another node's object, and returns whether it should stay off this disk.
+    pub fn should_read_unstored(&self, key: ObjectKey, length: u64) -> bool {
+        if !self.is_bulky(length) || self.shared.is_memory_short() {
+            return false;
+        }
+        let written_bytes = self.written_bytes();
+        let mut history = lock(&self.shared.bulky);
+        if written_bytes >= history.reads_expire_at_bytes || history.reads.len() >= COUNTED_KEYS_MAX
+        {
+            history.reads.clear();
+            history.reads_expire_at_bytes = written_bytes + self.bulky_above_bytes();
+        }
+        let reads = history.reads.entry(key).or_default();
+        *reads = reads.saturating_add(1);
+        *reads <= UNSTORED_READS_MAX
+    }
+
+    /// Records that this node fetches an object from the origin.
+    pub fn note_fill(&self, length: u64) {
+        if length > self.bulky_above_bytes() {
+            lock(&self.shared.bulky).declines_left = DECLINES_PER_FILL;
+        }
+    }
+
+    /// Counts an offered copy of another node's fill, and returns whether to decline it.
+    pub fn should_decline_copy(&self, length: u64) -> bool {
+        if !self.is_bulky(length) {
+            return false;
+        }
+        let mut history = lock(&self.shared.bulky);
+        let declines = history.declines_left > 0;
+        history.declines_left = history.declines_left.saturating_sub(1);
+        declines
+    }
+}

@@ -1,0 +1,136 @@
+//! *Loans*: a node reads an object from one holder without storing it.
+//!
+//! Invariants: a lent object stays readable, even if it is purged, so that running responses complete.
+//! Too many readers would overload the holder, so it then *recalls* all loans of the object. The readers
+//! store the object instead, and exchange its chunks.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
+use parking_lot::Mutex;
+use shoal_proto::wire::v1;
+use shoal_proto::{ChunkHash, ErrorKind, Manifest, ObjectId, ObjectKey, RpcError};
+use tokio::sync::watch;
+use tonic::Status;
+
+use super::client::{ChunkTarget, Peers};
+use crate::clock;
+use crate::membership::Member;
+use crate::rpc::with_deadline;
+use crate::store::StoredObject;
+
+/// Most loans of one object. A further request recalls them.
+const LOANS_PER_OBJECT_MAX: usize = 3;
+/// How long an object is not lent after a recall, so that the rest of a crowd joins the swarm.
+const RECALL_PAUSE: Duration = Duration::from_secs(3);
+/// How long a caller waits for a loan. The holder may be lost while others have the object too.
+const LEND_DEADLINE: Duration = Duration::from_secs(1);
+
+/// The objects that this node has lent.
+#[derive(Default)]
+pub(super) struct LentObjects {
+    objects: Mutex<HashMap<(ObjectKey, ObjectId), LentObject>>,
+}
+
+#[derive(Default)]
+struct LentObject {
+    stored: Weak<StoredObject>,
+    /// Each loan has a receiver.
+    recalled_at: watch::Sender<Option<Instant>>,
+}
+
+impl LentObject {
+    fn is_recalled(&self) -> bool {
+        self.recalled_at.borrow().is_some_and(|at| clock::since(at) < RECALL_PAUSE)
+    }
+}
+
+impl LentObjects {
+    /// Returns a stream without messages, which holds the object until it ends or is dropped.
+    pub(super) fn lend(
+        &self,
+        stored: Arc<StoredObject>,
+    ) -> Result<BoxStream<'static, Result<v1::LendEvent, Status>>, RpcError> {
+        if !stored.is_whole() {
+            return Err(RpcError::new(ErrorKind::NotFound, "a part of the object was evicted"));
+        }
+        let mut objects = self.objects.lock();
+        objects.retain(|_, lent| lent.recalled_at.receiver_count() > 0 || lent.is_recalled());
+        let lent = objects.entry((stored.manifest().head().key, stored.object_id())).or_default();
+        if lent.recalled_at.receiver_count() >= LOANS_PER_OBJECT_MAX {
+            lent.recalled_at.send_replace(Some(clock::monotonic()));
+        }
+        if lent.is_recalled() {
+            return Err(RpcError::new(ErrorKind::Retry, "too many nodes read the object"));
+        }
+        let stored = lent.stored.upgrade().unwrap_or(stored);
+        lent.stored = Arc::downgrade(&stored);
+        let mut recall = lent.recalled_at.subscribe();
+        let hold = async move {
+            let _ = recall.changed().await;
+            drop(stored);
+        };
+        Ok(hold.into_stream().flat_map(|()| stream::empty()).boxed())
+    }
+
+    /// Returns a lent object. Unlike a lookup in the store, this does not count as a use.
+    pub(super) fn find(&self, key: ObjectKey, object: ObjectId) -> Option<Arc<StoredObject>> {
+        self.objects.lock().get(&(key, object))?.stored.upgrade()
+    }
+}
+
+/// Another node's object, which that node keeps until this value is dropped.
+pub struct Loan {
+    /// The node that has the object.
+    pub holder: Member,
+    /// Every chunk is verified against it.
+    pub manifest: Arc<Manifest>,
+    object: ObjectId,
+    peers: Peers,
+    recall: Mutex<stream::Fuse<tonic::Streaming<v1::LendEvent>>>,
+}
+
+impl Loan {
+    /// Requests a loan.
+    ///
+    /// # Errors
+    /// When the holder refuses, does not answer, or runs a release without loans.
+    pub async fn request(
+        peers: &Peers,
+        holder: &Member,
+        manifest: Arc<Manifest>,
+    ) -> Result<Self, RpcError> {
+        let (key, object) = (manifest.head().key, manifest.object_id());
+        let request = v1::LendRequest { key: key.to_wire(), object_id: object.to_wire() };
+        let events = with_deadline(LEND_DEADLINE, peers.client(holder)?.lend(request)).await?;
+        let recall = Mutex::new(events.fuse());
+        Ok(Self { holder: holder.clone(), manifest, object, peers: peers.clone(), recall })
+    }
+
+    /// Fetches and verifies a chunk.
+    ///
+    /// # Errors
+    /// When the loan was recalled, or the holder does not send the right chunk.
+    pub async fn fetch_chunk(&self, index: u32) -> Result<Bytes, RpcError> {
+        if self.recall.lock().next().now_or_never().is_some() {
+            return Err(RpcError::new(ErrorKind::Closed, "the holder has ended the loan"));
+        }
+        let key = self.manifest.head().key;
+        let target = ChunkTarget { key, object: Some(self.object), growth: 0 };
+        let mut chunks = self.peers.chunks(&self.holder, target, &[index]).await?;
+        let missing = || RpcError::new(ErrorKind::NotFound, "the holder lacks a chunk");
+        let (_, data) = chunks.next().await.ok_or_else(missing)??;
+        // A stream that is dropped before its end would be cancelled.
+        chunks.next().await;
+        if self.manifest.hash(index) != Some(ChunkHash::from_chunk(&data)) {
+            self.peers.metrics().bad_chunks.inc();
+            return Err(RpcError::new(ErrorKind::Corrupt, "the holder sent a wrong chunk"));
+        }
+        self.peers.received(&self.holder, data.len() as u64);
+        Ok(data)
+    }
+}

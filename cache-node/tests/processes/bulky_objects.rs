@@ -1,0 +1,105 @@
+//! Tests objects that are too large for a second copy: other nodes read them without storing them.
+
+use tempfile::TempDir;
+
+use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
+
+/// Fits into a store, but leaves no spare room. Socket buffers hold less than half of it.
+const BULKY: &str = "/o/32000000/bulky";
+
+struct BulkyFixture {
+    cluster: Cluster,
+    origin: Origin,
+    body: Vec<u8>,
+    _folder: TempDir,
+}
+
+impl BulkyFixture {
+    /// Starts three nodes that all have clients. Only node 0 holds [`BULKY`].
+    fn start() -> Self {
+        let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
+        let body = origin.body(BULKY);
+        let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
+        let cluster = setup.flags(&["--store-budget", "32MiB"]).start();
+        let fixture = Self { cluster, origin, body, _folder: folder };
+        for node in [1, 2] {
+            let reply = fixture.cluster.edge(node).get(&format!("/o/1100000/{node}")).unwrap();
+            assert_eq!(reply.head.status, 200);
+        }
+        let sum_metric = |name| (0..3).map(|it| fixture.metric(it, name)).sum::<f64>();
+        until("the first fills have their copies", || (sum_metric("shoal_peer_copies_taken_total") == 2.0).then_some(()));
+        fixture.download(0, || {});
+        until("the fill is published", || {
+            (fixture.cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+        });
+        fixture
+    }
+
+    fn metric(&self, node: usize, name: &str) -> f64 {
+        self.cluster.metric(&format!("node-{node}"), name)
+    }
+
+    fn stores_bulky(&self, node: usize) -> bool {
+        self.metric(node, "shoal_store_bytes") >= self.body.len() as f64
+    }
+
+    /// Downloads and checks [`BULKY`]. The client pauses for `meanwhile` after the first bytes.
+    fn download(&self, node: usize, meanwhile: impl FnOnce()) {
+        let (mut received, mut meanwhile) = (Vec::new(), Some(meanwhile));
+        let mut receive = |piece: &[u8]| {
+            received.extend_from_slice(piece);
+            if let Some(meanwhile) = meanwhile.take() {
+                meanwhile();
+            }
+            Ok(())
+        };
+        self.cluster.edge(node).stream("GET", BULKY, &[], &mut receive).unwrap();
+        assert!(received == self.body, "node {node} sent a wrong body");
+    }
+}
+
+#[test]
+fn a_bulky_object_is_stored_only_where_it_is_popular() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let requests = fixture.origin.requests();
+    for is_stored in [false, false, true] {
+        fixture.download(1, || {});
+        assert_eq!(fixture.stores_bulky(1), is_stored);
+    }
+    assert!(!fixture.stores_bulky(2));
+    assert_eq!(fixture.origin.requests(), requests);
+}
+
+#[test]
+fn a_crowd_stores_a_bulky_object_instead_of_overloading_its_holder() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let requests = fixture.origin.requests();
+    let add_fourth_reader = || {
+        assert!(!fixture.stores_bulky(1) && !fixture.stores_bulky(2));
+        fixture.download(2, || {});
+    };
+    fixture.download(1, || fixture.download(1, || fixture.download(2, add_fourth_reader)));
+    assert!(fixture.stores_bulky(1) && fixture.stores_bulky(2));
+    assert_eq!(fixture.origin.requests(), requests);
+}
+
+#[test]
+fn a_download_outlives_the_holder_of_a_bulky_object() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let requests = fixture.origin.requests();
+    fixture.download(1, || fixture.cluster.kill("node-0"));
+    assert_eq!(fixture.origin.requests(), requests + 1);
+}
+
+#[test]
+fn a_purge_covers_a_lent_object_and_cuts_no_download() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let requests = fixture.origin.requests();
+    fixture.download(1, || {
+        let purged = fixture.cluster.control("node-0", &["purge", "--site", "default", "--yes"]);
+        assert_eq!(purged.code, Some(0), "{}", purged.errors);
+        fixture.download(2, || {});
+        assert_eq!(fixture.origin.requests(), requests + 1);
+    });
+    assert_eq!(fixture.origin.requests(), requests + 1);
+}
