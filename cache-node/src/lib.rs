@@ -3,6 +3,18 @@
 //! client → [`edge`] → [`fetch`] → [`store`] (memory, disk) → [`directory`] (holders and fill
 //! leases) → [`shoal_swarm`] (peers) → [`origin`]. A super-node is [`supernode`] behind the same
 //! listener. ARCHITECTURE.md describes the layers.
+//!
+//! In this crate, a module never imports from a row above its own:
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`cli`] | the commands |
+//! | [`node`] | builds, starts and stops a member |
+//! | `purges`, `prefetch` | remove content; fetch it in advance |
+//! | `pins`, `listing`, `drain` | keep content; list it; hand it off before the node stops |
+//! | `content`, `sites` | resolve URLs and names; maintain the served sites |
+//! | `calls`, `copies`, `site_monitor` | calls about the tier; copies on other nodes; each site's traffic |
+//! | [`admin`], [`config`], [`identity`], [`ca`] | the admin listener, configuration, data directory and CA |
 
 pub mod admin;
 pub mod ca;
@@ -10,6 +22,17 @@ pub mod cli;
 pub mod config;
 pub mod identity;
 pub mod node;
+
+mod calls;
+mod content;
+mod copies;
+mod drain;
+mod listing;
+mod pins;
+mod prefetch;
+mod purges;
+mod site_monitor;
+mod sites;
 
 pub use shoal_base::{clock, current, events, files, input, membership, metrics, refusals, rpc};
 pub use shoal_base::{secrets, signals, tasks, telemetry, text, tls, trace};

@@ -11,26 +11,24 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
 use super::auto::AutoRole;
-use super::calls::{self, TierAccess, TierCalls};
-use super::content::ContentCalls;
-use super::drain::{self, DrainHandle};
-use super::duplicates::mark_duplicates;
 use super::figures::NodeCounters;
-use super::handoff::HandoffRunner;
-use super::listing::ListingService;
-use super::may_stop::MayStopCall;
-use super::members::MemberCalls;
-use super::pins::{PinCalls, PinKeeper, PinKeeperParts};
-use super::prefetch_jobs::PrefetchJobs;
-use super::repair::repair;
-use super::site_monitor::SiteMonitor;
-use super::sites::SiteKeeper;
-use super::{NodeError, RunningMember, certificates, disk, holdings, mode, purges, ready};
+use super::routes::{self, CacheNodeCalls};
+use super::{NodeError, RunningMember, certificates, disk, mode, ready};
+use crate::calls::may_stop::MayStopCall;
+use crate::calls::members::MemberCalls;
+use crate::calls::tier::{TierAccess, TierCalls};
 use crate::config::{AccessLogConfig, CacheConfig, machine, memory};
+use crate::content::ContentCalls;
+use crate::copies::duplicates::mark_duplicates;
+use crate::copies::handoff::HandoffRunner;
+use crate::copies::holdings;
+use crate::copies::repair::repair;
 use crate::directory::{Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint};
+use crate::drain::{self, DrainHandle};
 use crate::edge::{self, AccessLog, ClientListener, Edge, HealthCheck};
 use crate::fetch::{COPY_QUEUE_MAX, FetchParts, Fetcher, PREFETCH_QUEUE_MAX};
 use crate::identity::IdentityError;
+use crate::listing::ListingService;
 use crate::membership::Role;
 use crate::membership::mode::TierObservation;
 use crate::metrics::{
@@ -38,7 +36,12 @@ use crate::metrics::{
     SiteMetrics, StoreMetrics, TransferMetrics,
 };
 use crate::origin::OriginClient;
+use crate::pins::{PinCalls, PinKeeper, PinKeeperParts};
+use crate::prefetch::{PrefetchCalls, PrefetchJobs};
+use crate::purges;
 use crate::rpc::{self, Channels};
+use crate::site_monitor::SiteMonitor;
+use crate::sites::SiteKeeper;
 use crate::store::{CUT_FROM_BYTES, Sizing, Store, StoreConfig};
 use crate::tasks::Tasks;
 
@@ -255,7 +258,6 @@ impl CacheNode {
             peers: self.peers.clone(),
             security: running.config.cluster.security.clone(),
             tasks: groups.flights.clone(),
-            jobs: prefetches,
             history: running.history.clone(),
         };
         let members = self.auto.as_ref().map(|auto| MemberCalls {
@@ -275,9 +277,10 @@ impl CacheNode {
         let pins = PinCalls { keeper: self.pins.clone(), content: content.clone() };
         groups.session.spawn_until_stopped("pins-sites", pins.clone().keep_checking_sites());
         groups.session.spawn_until_stopped("pins-refetch", pins.clone().keep_refetching());
-        let node = (self.drain.clone(), content);
-        let control = calls::build_router(&may_stop, Some(&node), members.as_ref(), &tier);
-        running.set_control(calls::with_pins(control, &pins));
+        let prefetch = PrefetchCalls { content: content.clone(), jobs: prefetches };
+        let node = CacheNodeCalls { drain: self.drain.clone(), content, prefetch };
+        let control = routes::build_router(&may_stop, Some(&node), members.as_ref(), &tier);
+        running.set_control(routes::with_pins(control, &pins));
     }
 
     /// Serves other members on the cluster listener, including calls to this node's super-node.
@@ -302,7 +305,7 @@ impl CacheNode {
             store: self.counters.store.clone(),
             metrics: self.counters.edge.clone(),
             monitor: self.counters.sites.clone(),
-            prefetches,
+            prefetches: Arc::new(move |now_ms, query| prefetches.answer(now_ms, query)),
         };
         groups.session.spawn_until_stopped("name-records", listing.clone().sweep_names());
         let router = router.add_service(listing.into_server());
@@ -370,7 +373,7 @@ fn start_drain(
         are_pins_placed: Box::new(move || pins.is_handed_off()),
         metrics: DrainMetrics::new(&running.metrics)?,
     };
-    Ok(DrainHandle::new(parts, auto, session))
+    Ok(DrainHandle::new(parts, auto.map(|auto| auto.super_node()), session))
 }
 
 /// Opens the store, whose limits depend on the machine unless configured.

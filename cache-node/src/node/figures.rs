@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use shoal_proto::wire::v1;
 
-use super::site_monitor::SiteMonitor;
 use crate::admin::waits::Waits;
 use crate::admin::{Figures, Hits};
 use crate::metrics::{EdgeMetrics, OriginMetrics, ResponseSource, TransferMetrics};
+use crate::site_monitor::SiteMonitor;
 use crate::store::Store;
 
 /// The counters of a node.

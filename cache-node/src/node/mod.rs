@@ -7,23 +7,9 @@
 //! | `cache` | a caching node, with its edge |
 //! | `tier` | a super-node |
 //! | `auto` | the super-node inside a node whose role the tier chooses |
-//! | `calls` | the table of all control calls |
-//! | `content` | what the calls about cached content share |
-//! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members`, `history` | one subject of control calls each |
-//! | `names`, `prefetch_run` | expands names of content; makes nodes fetch the objects of a prefetch |
-//! | `prefetch_jobs` | the running prefetches; lists and cancels those of all nodes |
-//! | `listing` | lists sites and their content, from the replies of all nodes |
-//! | `pins` | builds pins, and keeps their copies |
-//! | `relay` | forwards purges and prefetches from a super-node to a node |
-//! | `sites` | the sites that a node serves, and the calls that change them |
-//! | `site_monitor` | each site's recent traffic, and the state of its origins |
+//! | `routes` | the table of all control calls |
 //! | `certificates` | reloads certificates |
 //! | `disk`, `open_files` | free space; the limit of open files |
-//! | `drain` | hands off last copies before the node stops |
-//! | `repair` | re-creates copies that were lost with a node |
-//! | `handoff` | copies objects to other nodes, for drain and repair |
-//! | `duplicates` | finds the objects that the store evicts first |
-//! | `holdings` | reports to others what the node holds |
 //! | `capability`, `selection` | the measurements for choosing super-nodes; the choice, for the status |
 //! | `figures`, `ready`, `mode` | counters, the readiness of a caching node, and the member's mode |
 //!
@@ -33,38 +19,16 @@
 
 mod auto;
 mod cache;
-mod calls;
 mod capability;
 mod certificates;
-mod content;
 mod disk;
-mod drain;
-mod duplicates;
-mod explain;
 mod figures;
-mod handoff;
-mod history;
-mod holdings;
-mod listing;
-mod may_stop;
-mod members;
 mod mode;
-mod names;
 mod open_files;
-mod pins;
-mod prefetch;
-mod prefetch_jobs;
-mod prefetch_run;
-mod purges;
 mod ready;
-mod relay;
-mod repair;
+mod routes;
 mod selection;
-mod site_monitor;
-mod sites;
-mod swarm;
 mod tier;
-mod verify;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
@@ -97,7 +61,7 @@ use crate::store::StoreError;
 use crate::supernode::{self, SuperConfig, SuperError, SuperNode, Timing};
 use crate::tasks::Tasks;
 use crate::telemetry::{OtlpError, Telemetry};
-use crate::{events, facts};
+use crate::{events, facts, sites};
 
 /// The version that is reported to other members: `SHOAL_VERSION` if the build sets it, otherwise
 /// the crate's version.

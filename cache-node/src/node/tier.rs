@@ -9,12 +9,12 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::calls::{self, TierAccess, TierCalls};
-use super::may_stop::MayStopCall;
-use super::members::MemberCalls;
-use super::relay::Relay;
-use super::{NodeError, RunningMember, auto, disk, listen, mode, selection};
+use super::{NodeError, RunningMember, auto, disk, listen, mode, routes, selection};
 use crate::admin::ControlRouter;
+use crate::calls::may_stop::MayStopCall;
+use crate::calls::members::MemberCalls;
+use crate::calls::relay::Relay;
+use crate::calls::tier::{TierAccess, TierCalls};
 use crate::membership::mode::TierObservation;
 use crate::metrics::IndexMetrics;
 use crate::rpc::{self, Channels};
@@ -152,8 +152,8 @@ fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let members = MemberCalls { cluster_id, node: node_watch, view, history: history.clone() };
     let tier = TierCalls { access: TierAccess::SuperNode(node.clone()), history };
     tasks.spawn_until_stopped("history", tier.clone().deliver_history());
-    let control = calls::build_router(&may_stop, None, Some(&members), &tier);
-    running.set_control(calls::with_relay(control, &relay, &tier));
+    let control = routes::build_router(&may_stop, None, Some(&members), &tier);
+    running.set_control(routes::with_relay(control, &relay, &tier));
 }
 
 /// Whether a super-node can work, or why not.

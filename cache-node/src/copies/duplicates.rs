@@ -1,0 +1,102 @@
+//! Tells a store that is filling up which of its objects are *duplicates*: a node of higher rank holds
+//! them too. The store evicts the cold ones first, so a full cluster keeps one copy of cold content.
+//!
+//! The index is queried only for objects that this node does not own, which are few in a full cluster.
+//!
+//! Invariant: a copy stops being a duplicate as soon as its other holder is down or drains.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use shoal_proto::{NodeId, ObjectId, ObjectKey, RpcError};
+
+use crate::clock;
+use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
+use crate::membership::owners::{find_better_holder, find_owner};
+use crate::store::{LIST_MAX, Store};
+
+/// Interval at which the store and the view are checked for changes.
+const TICK: Duration = Duration::from_millis(100);
+/// A search is due at once when the budget divided by this number was stored.
+const SEARCH_AFTER_PART: u64 = 32;
+/// Otherwise the pause after a search is this many times as long as the search took.
+const PAUSE_FACTOR: u32 = 500;
+/// Shortest pause while objects are stored, and while none are: other nodes may take copies.
+const BUSY_PAUSE_MIN: Duration = Duration::from_millis(500);
+const IDLE_PAUSE_MIN: Duration = Duration::from_secs(10);
+/// A search ends after this many duplicates. The next one begins once as many objects were evicted.
+const DUPLICATES_MAX: usize = 65_536;
+
+/// An object with the other holder that makes it a duplicate.
+type Duplicate = ((ObjectKey, ObjectId), NodeId);
+
+struct DuplicateSearch {
+    store: Arc<Store>,
+    directory: Arc<Directory>,
+    /// Where the last search has ended early.
+    after: Option<ObjectKey>,
+}
+
+/// Keeps the store's list of duplicates up to date; never returns.
+pub(crate) async fn mark_duplicates(store: Arc<Store>, directory: Arc<Directory>) {
+    let mut search =
+        DuplicateSearch { store: store.clone(), directory: directory.clone(), after: None };
+    let (mut known, mut epoch) = (Vec::<Duplicate>::new(), None);
+    let (mut searched_at, mut pause, mut written_bytes, mut evicted) =
+        (clock::monotonic(), Duration::ZERO, 0, 0);
+    let budget_bytes = store.usage().budget_bytes;
+    loop {
+        tokio::time::sleep(TICK).await;
+        let new_bytes = store.written_bytes() - written_bytes;
+        let pause_min = if new_bytes > 0 { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
+        let is_due = new_bytes >= budget_bytes / SEARCH_AFTER_PART
+            || (search.after.is_some() && store.evicted() - evicted >= DUPLICATES_MAX as u64 / 2)
+            || clock::since(searched_at) >= pause.max(pause_min);
+        let has_peers = || directory.view().nodes_staying().nth(1).is_some();
+        if is_due
+            && !store.has_spare_room(budget_bytes / 2)
+            && directory.has_session_lease()
+            && has_peers()
+        {
+            (searched_at, written_bytes, evicted) =
+                (clock::monotonic(), store.written_bytes(), store.evicted());
+            let found = search.run().await;
+            pause =
+                found.as_ref().map_or(Duration::ZERO, |_| clock::since(searched_at) * PAUSE_FACTOR);
+            (known, epoch) = (found.unwrap_or_default(), None);
+        }
+        let view = directory.view();
+        if epoch.replace(view.epoch) != Some(view.epoch) {
+            known.retain(|(_, holder)| view.is_staying(*holder));
+            store.set_duplicates(known.iter().map(|(object, _)| *object).collect());
+        }
+    }
+}
+
+impl DuplicateSearch {
+    async fn run(&mut self) -> Result<Vec<Duplicate>, RpcError> {
+        let (view, me) = (self.directory.view(), self.directory.node_id());
+        let (mut found, mut foreign) = (Vec::new(), Vec::new());
+        loop {
+            let page = self.store.list(self.after, LIST_MAX);
+            self.after = page.last().map(|(key, _)| *key);
+            foreign.extend(page.into_iter().filter(|(key, object)| {
+                find_owner(&view, key).is_some_and(|owner| owner.id != me)
+                    && !self.store.is_protected(key, *object)
+            }));
+            while foreign.len() >= OTHERS_OBJECTS_MAX
+                || (self.after.is_none() && !foreign.is_empty())
+            {
+                let objects = foreign.split_off(foreign.len().saturating_sub(OTHERS_OBJECTS_MAX));
+                let holders = self.directory.find_other_holders(&objects).await?;
+                found.extend(objects.into_iter().zip(holders).filter_map(|(object, holders)| {
+                    Some((object, find_better_holder(&view, &object.0, me, &holders)?))
+                }));
+            }
+            if self.after.is_none() || found.len() >= DUPLICATES_MAX {
+                return Ok(found);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}

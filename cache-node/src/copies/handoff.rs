@@ -1,0 +1,228 @@
+//! Copies stored objects to other nodes until each object is on another node that is not draining.
+//! Used for drains, and for repairs after another node was lost.
+//!
+//! Objects of which this node has only some chunks are not copied: they are fetched again when
+//! needed.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use shoal_proto::{NodeId, ObjectId, ObjectKey};
+
+use super::holdings::pages;
+use crate::clock;
+use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
+use crate::fetch::{Fetcher, HandoffResult};
+use crate::membership::handoff::{HandOff, HandOffStep};
+use crate::membership::owners::CopyTarget;
+use crate::store::Store;
+
+/// Most nodes that are asked to take copies at the same time.
+const CONCURRENT_COPIES_MAX: usize = 16;
+/// Interval between two checks of requested copies.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Pause after the tier did not answer.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pass ends after this many consecutive pages from which no node took a copy. The other nodes
+/// are then probably full, and a large store has thousands of pages.
+const REFUSED_PAGES_MAX: u32 = 4;
+
+/// An object in the store.
+type KeyedObject = (ObjectKey, ObjectId);
+
+/// Progress of a pass over the store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum HandoffProgress {
+    /// One more object is on another node; with the bytes that were sent for it, if any.
+    Safe { given_bytes: Option<u64> },
+    /// `safe` objects of the store are done: they are on another node, or gone.
+    At { safe: usize, why: &'static str },
+}
+
+/// The outcome of a page of the store.
+#[derive(Clone, Copy)]
+enum PageOutcome {
+    /// Other nodes took some of the page's objects.
+    Taken,
+    /// Other nodes were asked until the timeout, and took nothing.
+    Refused,
+    /// There was nothing to hand off, or no node to ask; this does not count as a refusal.
+    Inconclusive,
+}
+
+/// PURE. Counts consecutive refused pages, to decide when to end the pass.
+#[derive(Debug, Default)]
+struct RefusedPages {
+    in_a_row: u32,
+}
+
+impl RefusedPages {
+    /// Records the outcome of a page; returns true if the pass should end.
+    fn record(&mut self, outcome: PageOutcome) -> bool {
+        self.in_a_row = match outcome {
+            PageOutcome::Taken => 0,
+            PageOutcome::Refused => self.in_a_row + 1,
+            PageOutcome::Inconclusive => self.in_a_row,
+        };
+        self.in_a_row >= REFUSED_PAGES_MAX
+    }
+}
+
+/// Hands off copies to other nodes.
+pub(crate) struct HandoffRunner {
+    pub(crate) store: Arc<Store>,
+    pub(crate) directory: Arc<Directory>,
+    fetcher: Fetcher,
+    /// When an object last became safe; initially the start.
+    progress: Instant,
+    /// Objects taken by others.
+    taken: u64,
+    /// Other nodes take the copies only if they have spare room.
+    pub(crate) is_spare: bool,
+}
+
+impl HandoffRunner {
+    pub(crate) fn new(store: Arc<Store>, directory: Arc<Directory>, fetcher: Fetcher) -> Self {
+        Self { store, directory, fetcher, progress: clock::monotonic(), taken: 0, is_spare: false }
+    }
+
+    /// Resets the idle timer.
+    pub(crate) fn begin(&mut self) {
+        self.progress = clock::monotonic();
+    }
+
+    /// Time since the last progress.
+    pub(crate) fn idle(&self) -> Duration {
+        clock::since(self.progress)
+    }
+
+    /// Goes through the whole store once. A page without progress for `timeout` is skipped. After
+    /// several such pages in a row, the rest of the store is skipped too.
+    pub(crate) async fn pass(
+        &mut self,
+        timeout: Duration,
+        mut report: impl FnMut(&Self, HandoffProgress),
+    ) {
+        let (mut looked_at, mut refusals) = (0, RefusedPages::default());
+        let store = self.store.clone();
+        for page in pages(&store, OTHERS_OBJECTS_MAX) {
+            let count = page.len();
+            let outcome = self.hand_off_page(page, looked_at, timeout, &mut report).await;
+            looked_at += count;
+            if refusals.record(outcome) {
+                let objects = store.usage().objects;
+                tracing::warn!(
+                    looked_at,
+                    objects,
+                    "no other node takes copies, most likely because all are full: giving up; \
+                     some objects remain only on this node"
+                );
+                return;
+            }
+        }
+    }
+
+    /// Returns when all of `page` is on other nodes or no longer complete here, or after `timeout`
+    /// without progress; `checked` objects were done before it.
+    async fn hand_off_page(
+        &mut self,
+        mut page: Vec<KeyedObject>,
+        checked: usize,
+        timeout: Duration,
+        report: &mut impl FnMut(&Self, HandoffProgress),
+    ) -> PageOutcome {
+        let (count, begun, taken) = (page.len(), clock::monotonic(), self.taken);
+        let (mut hand_off, mut requested) = (HandOff::default(), false);
+        loop {
+            page.retain(|(key, object)| self.store.holding(key) == Some((*object, None)));
+            let timed_out = clock::since(begun).min(self.idle()) >= timeout;
+            if page.is_empty() || timed_out {
+                return match self.taken > taken {
+                    true => PageOutcome::Taken,
+                    false if requested && !page.is_empty() => PageOutcome::Refused,
+                    false => PageOutcome::Inconclusive,
+                };
+            }
+            let safe = |page: &[KeyedObject]| checked + count - page.len();
+            let others = match self.directory.find_other_holders(&page).await {
+                Ok(others) => others,
+                Err(error) => {
+                    tracing::debug!(%error, "cannot query other holders");
+                    let why = "no super-node answers queries for other holders";
+                    report(self, HandoffProgress::At { safe: safe(&page), why });
+                    requested = false;
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            };
+            let (now, view, me) =
+                (clock::since(begun), self.directory.view(), self.directory.node_id());
+            let (mut requests, mut no_target) = (Vec::new(), false);
+            for (object, holders) in std::mem::take(&mut page).into_iter().zip(&others) {
+                match hand_off.next_step(now, &object.0, holders, me, &view) {
+                    HandOffStep::Safe { copied_bytes: given_bytes } => {
+                        self.progress = clock::monotonic();
+                        self.taken += u64::from(given_bytes.is_some());
+                        report(self, HandoffProgress::Safe { given_bytes });
+                        continue;
+                    }
+                    HandOffStep::RequestCopy(node) => requests.push((object, node)),
+                    HandOffStep::Wait => {}
+                    HandOffStep::NoTarget => no_target = true,
+                }
+                page.push(object);
+            }
+            requested = !no_target;
+            let why = match no_target {
+                true => "there is nobody to give copies to: all other nodes are down or draining",
+                false => "copies are being given away",
+            };
+            report(self, HandoffProgress::At { safe: safe(&page), why });
+            let answers = self.request_copies(requests).await;
+            let now = clock::since(begun);
+            for (key, answer) in answers {
+                match answer {
+                    HandoffResult::Taken(length) => hand_off.record_request(now, key, Some(length)),
+                    HandoffResult::Refused => hand_off.record_request(now, key, None),
+                    // A purge covers the object: it needs no copy.
+                    HandoffResult::Gone => page.retain(|(own, _)| *own != key),
+                }
+            }
+            if !page.is_empty() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Asks nodes to take copies.
+    async fn request_copies(
+        &self,
+        requests: Vec<(KeyedObject, NodeId)>,
+    ) -> Vec<(ObjectKey, HandoffResult)> {
+        let (fetcher, is_spare) = (&self.fetcher, self.is_spare);
+        let calls = futures::stream::iter(requests).map(|((key, object), node)| async move {
+            (key, fetcher.hand_off_copy(key, object, CopyTarget { node, is_spare }).await)
+        });
+        calls.buffer_unordered(CONCURRENT_COPIES_MAX).collect().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pass_ends_after_consecutive_refused_pages() {
+        let mut refusals = RefusedPages::default();
+        for _ in 1..REFUSED_PAGES_MAX {
+            assert!(!refusals.record(PageOutcome::Refused));
+        }
+        assert!(!refusals.record(PageOutcome::Taken), "a node has room");
+        for _ in 1..REFUSED_PAGES_MAX {
+            assert!(!refusals.record(PageOutcome::Refused));
+            assert!(!refusals.record(PageOutcome::Inconclusive), "an empty page is not a refusal");
+        }
+        assert!(refusals.record(PageOutcome::Refused));
+    }
+}

@@ -1,0 +1,273 @@
+//! Drains a node so that nothing is lost: it becomes unready, asks clients to reconnect elsewhere,
+//! accepts no more copies, and hands off objects that no other node has. Then it can be stopped.
+//!
+//! After a stop signal, a node drains for `edge.stop_wait`, and then stops whether it has finished
+//! or not.
+//!
+//! Meanwhile it answers with `Connection: close`: load balancers notice a stop only seconds later,
+//! and a `preStop` sleep cannot inform clients. A connection that stays idle is simply closed at
+//! the end.
+//!
+//! A *cordoned* node only announces a drain. It hands off its pinned copies and takes no copies, but
+//! stays ready for the clients on its machine.
+//!
+//! Invariant: `drained` is reported only after every object of the store was checked since the last
+//! one was stored, and each has a holder that stays, which also protects it if it is pinned.
+//! Clients are served throughout.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::admin::tokens::Target;
+use crate::admin::{ControlCall, ControlError, DrainStatus};
+use crate::calls::{CallResult, json};
+use crate::copies::handoff::{HandoffProgress, HandoffRunner, POLL_INTERVAL};
+use crate::membership::ClusterView;
+use crate::metrics::DrainMetrics;
+use crate::supernode::SuperNode;
+use crate::tasks::Tasks;
+
+/// The drain counts as stalled after this long without progress.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
+
+/// The parts of the node that a drain uses.
+pub(crate) struct DrainParts {
+    pub(crate) handoff: HandoffRunner,
+    /// While this is set, the edge asks clients to go elsewhere.
+    pub(crate) leaving: Arc<AtomicBool>,
+    /// Whether other nodes keep all pinned objects of this node.
+    pub(crate) are_pins_placed: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) metrics: DrainMetrics,
+}
+
+/// A node's drain, which others can start, cancel and watch.
+#[derive(Clone)]
+pub(crate) struct DrainHandle {
+    wanted: watch::Sender<bool>,
+    cordoned: watch::Sender<bool>,
+    status: watch::Receiver<DrainStatus>,
+    /// The super-node that this process can run.
+    super_node: Option<watch::Receiver<Option<Arc<SuperNode>>>>,
+}
+
+impl DrainHandle {
+    /// Creates the drain; `tasks` runs it.
+    pub(crate) fn new(
+        parts: DrainParts,
+        super_node: Option<watch::Receiver<Option<Arc<SuperNode>>>>,
+        tasks: &Tasks,
+    ) -> Self {
+        Self { super_node, ..Self::stalled_after(STALLED_AFTER, parts, tasks) }
+    }
+
+    fn stalled_after(stalled_after: Duration, parts: DrainParts, tasks: &Tasks) -> Self {
+        let (wanted, requested) = watch::channel(false);
+        let (status_sender, status) = watch::channel(DrainStatus::serving());
+        let worker = DrainWorker { parts, status_sender, stalled_after };
+        let cordoned = watch::Sender::new(false);
+        tasks.spawn_until_stopped("drain", worker.run(requested, cordoned.subscribe()));
+        Self { wanted, cordoned, status, super_node: None }
+    }
+
+    /// The progress.
+    pub(crate) fn status(&self) -> watch::Receiver<DrainStatus> {
+        self.status.clone()
+    }
+
+    /// Begins a drain because the process is told to stop.
+    pub(crate) fn begin(&self) {
+        self.wanted.send_replace(true);
+    }
+
+    /// Watches whether the node should leave.
+    pub(crate) fn wanted(&self) -> watch::Receiver<bool> {
+        self.wanted.subscribe()
+    }
+
+    pub(crate) async fn show(self, _: ControlCall) -> CallResult {
+        json(&*self.status.borrow())
+    }
+
+    pub(crate) async fn start(self, call: ControlCall) -> CallResult {
+        self.check_not_in_tier()?;
+        self.set_wanted(&call, true).await
+    }
+
+    fn check_not_in_tier(&self) -> Result<(), ControlError> {
+        if self.super_node.as_ref().is_some_and(|node| node.borrow().is_some()) {
+            return Err(ControlError::conflict(
+                "this node keeps the index too: the tier would lose a member",
+                "remove it from the tier first: shoal members replace or remove",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn cancel(self, call: ControlCall) -> CallResult {
+        self.set_wanted(&call, false).await
+    }
+
+    pub(crate) async fn cordon(self, call: ControlCall) -> CallResult {
+        self.check_not_in_tier()?;
+        self.set_cordoned(&call, true)
+    }
+
+    pub(crate) async fn uncordon(self, call: ControlCall) -> CallResult {
+        self.set_cordoned(&call, false)
+    }
+
+    fn set_cordoned(&self, call: &ControlCall, cordoned: bool) -> CallResult {
+        call.authorize(Target::Everything)?;
+        if self.cordoned.send_replace(cordoned) != cordoned {
+            tracing::info!(caller = call.caller(), cordoned, "cordon set or removed");
+        }
+        Ok(serde_json::json!({ "cordoned": cordoned }))
+    }
+
+    async fn set_wanted(mut self, call: &ControlCall, wanted: bool) -> CallResult {
+        call.authorize(Target::Everything)?;
+        if self.wanted.send_replace(wanted) != wanted {
+            tracing::info!(caller = call.caller(), wanted, "drain requested or cancelled");
+        }
+        // The worker exists as long as the node; after that there is nothing to show.
+        let _ = self.status.wait_for(|status| (status.state == "serving") != wanted).await;
+        json(&*self.status.borrow())
+    }
+}
+
+/// Runs a drain.
+struct DrainWorker {
+    parts: DrainParts,
+    status_sender: watch::Sender<DrainStatus>,
+    stalled_after: Duration,
+}
+
+impl DrainWorker {
+    async fn run(mut self, mut wanted: watch::Receiver<bool>, mut cordoned: watch::Receiver<bool>) {
+        loop {
+            self.parts.handoff.directory.set_draining(*cordoned.borrow_and_update());
+            tokio::select! {
+                Ok(()) = cordoned.changed() => continue,
+                Ok(_) = wanted.wait_for(|wanted| *wanted) => {}
+                else => return,
+            }
+            self.begin();
+            tokio::select! {
+                () = self.drain() => {}
+                cancelled = wanted.wait_for(|wanted| !wanted) => {
+                    if cancelled.is_err() {
+                        return;
+                    }
+                }
+            }
+            self.end();
+        }
+    }
+
+    fn begin(&mut self) {
+        self.parts.handoff.begin();
+        self.parts.handoff.directory.set_draining(true);
+        self.parts.leaving.store(true, Ordering::Relaxed);
+        self.parts.metrics.draining.set(1);
+        let why = "announcing the drain to the cluster";
+        let objects_left = self.parts.handoff.store.usage().objects as u64;
+        self.status_sender
+            .send_replace(DrainStatus { objects_left, ..DrainStatus::new("draining", why) });
+    }
+
+    fn end(&self) {
+        self.parts.leaving.store(false, Ordering::Relaxed);
+        self.parts.metrics.draining.set(0);
+        self.parts.metrics.objects_left.set(0);
+        self.status_sender.send_replace(DrainStatus::serving());
+    }
+
+    /// Hands off stored and newly stored objects until the future is dropped.
+    async fn drain(&mut self) {
+        let (store, directory) = (self.parts.handoff.store.clone(), &self.parts.handoff.directory);
+        let (me, mut view) = (directory.node_id(), directory.watch_view());
+        let known = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);
+        // The directory exists as long as the node.
+        if tokio::time::timeout(self.stalled_after, view.wait_for(known)).await.is_err() {
+            self.status_sender.send_modify(|status| {
+                let why = "no super-node has acknowledged the drain yet";
+                (status.stalled, status.why) = (true, why.to_owned());
+            });
+            let _ = view.wait_for(known).await;
+            self.parts.handoff.begin();
+        }
+        loop {
+            let stored = store.stored();
+            self.hand_off_all().await;
+            self.wait_for_other_tasks().await;
+            if stored == store.stored() {
+                self.status_sender.send_modify(|status| {
+                    let why = "every object has reached a remaining node: this one may be stopped";
+                    "drained".clone_into(&mut status.state);
+                    why.clone_into(&mut status.why);
+                    (status.objects_left, status.stalled) = (0, false);
+                });
+                self.parts.metrics.objects_left.set(0);
+                while stored == store.stored() && self.find_unfinished().is_none() {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                self.status_sender.send_modify(|status| "draining".clone_into(&mut status.state));
+            }
+        }
+    }
+
+    /// Describes what other tasks must finish first. The keeper of pins places their copies by itself as
+    /// soon as this node drains.
+    fn find_unfinished(&self) -> Option<&'static str> {
+        if !(self.parts.are_pins_placed)() {
+            return Some("pinned objects are being placed on nodes with room in their pin quota");
+        }
+        (self.parts.handoff.directory.count_pending_invalidations() > 0)
+            .then_some("invalidations wait for the tier")
+    }
+
+    async fn wait_for_other_tasks(&self) {
+        while let Some(why) = self.find_unfinished() {
+            self.status_sender.send_modify(|status| {
+                why.clone_into(&mut status.why);
+                status.stalled = self.parts.handoff.idle() > self.stalled_after;
+            });
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Goes through the store once, without a time limit.
+    async fn hand_off_all(&mut self) {
+        let Self {
+            parts: DrainParts { handoff: giver, metrics, .. },
+            status_sender: show,
+            stalled_after,
+        } = self;
+        let report = |giver: &HandoffRunner, progress| match progress {
+            HandoffProgress::Safe { given_bytes: None } => {}
+            HandoffProgress::Safe { given_bytes: Some(bytes) } => {
+                metrics.objects.inc();
+                metrics.bytes.inc_by(bytes);
+                show.send_modify(|status| {
+                    status.handed_off += 1;
+                    status.handed_off_bytes += bytes;
+                });
+            }
+            HandoffProgress::At { safe, why } => {
+                let left = giver.store.usage().objects.saturating_sub(safe) as u64;
+                metrics.objects_left.set(i64::try_from(left).unwrap_or(i64::MAX));
+                show.send_modify(|status| {
+                    (status.objects_left, status.stalled) = (left, giver.idle() > *stalled_after);
+                    why.clone_into(&mut status.why);
+                });
+            }
+        };
+        giver.pass(Duration::MAX, report).await;
+    }
+}

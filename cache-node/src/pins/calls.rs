@@ -1,0 +1,352 @@
+//! The control calls under `/v1/pins`.
+//!
+//! Invariants: no response has the token of a URL. A new pin is checked completely, and its known size
+//! is reserved in the quota, before any content is fetched.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde_json::json;
+use shoal_http::names::{CallerLogin, NameSpec, redact_message};
+use shoal_proto::limits::{PIN_COPIES_MAX, PIN_QUOTA_REMEDY};
+
+use shoal_proto::wire::v1::change_pin::Change;
+use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
+use shoal_tier::pins::records::charged_bytes;
+
+use super::build::PinBuild;
+use super::quota::PinQuota;
+use super::site_changes::{SITE_CHANGED, choose_sample};
+use super::states::{PinGroup, derive_state, group_by_id, is_disconnected};
+use super::{PinKeeper, open_description, redact_pin_name, sealing_key};
+use crate::admin::pins::{
+    ID_BYTES_MAX, OutageReaders, PinList, PinProgress, PinState, PinStatus, SELECTOR_PREFIX,
+    derive_selector, is_pin_id,
+};
+use crate::admin::tokens::{Target, Verb};
+use crate::admin::{ControlCall, ControlError};
+use crate::calls::{self, CallResult};
+use crate::content::ContentCalls;
+
+/// Longest name of a pin, in bytes.
+const NAME_BYTES_MAX: usize = 2_048;
+/// The copies of a pin that states none, if the cluster has so many nodes.
+const DEFAULT_COPIES: usize = 2;
+/// Longest selection that a pin records, in bytes. With the name, it must fit a sealed description.
+const SELECTION_BYTES_MAX: usize = 1_280;
+/// How often the records of an id are removed, since a background task may just replace one.
+const REMOVALS_MAX: usize = 3;
+
+/// The body of `POST /v1/pins`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PinBody {
+    name: String,
+    site: Option<String>,
+    #[serde(default)]
+    platforms: Vec<String>,
+    #[serde(default)]
+    include: Vec<String>,
+    #[serde(default)]
+    exclude: Vec<String>,
+    id: Option<String>,
+    copies: Option<u32>,
+    #[serde(default)]
+    outage_readers: OutageReaders,
+    login: Option<CallerLogin>,
+}
+
+/// The parts of the node that the calls use.
+#[derive(Clone)]
+pub(crate) struct PinCalls {
+    pub(crate) keeper: Arc<PinKeeper>,
+    pub(crate) content: ContentCalls,
+}
+
+impl PinCalls {
+    /// Begins to build a pin, and returns its status.
+    pub(crate) async fn create(self, call: ControlCall) -> CallResult {
+        let body: PinBody = call.parse_body()?;
+        check_body(&body)?;
+        let PinBody { name, site, platforms, include, exclude, id, copies, outage_readers, login } =
+            body;
+        self.content.directory.check_pin_support().await?;
+        let mut login = login;
+        let spec = NameSpec { name, site, platforms, include, exclude };
+        let expander = self.content.check_name(&spec, login.as_ref())?;
+        let (site, is_open) = (expander.site().name(), outage_readers == OutageReaders::Anyone);
+        call.authorize(Target::Site(site))?;
+        if is_open {
+            call.authorize_as(Verb::Sites, Target::Site(site))?;
+        }
+        let name = expander.name().to_string();
+        let id = id.unwrap_or_else(|| self.derive_id(&spec, &name, site));
+        let replaced = self.read_records(&id).await?;
+        replaced.iter().try_for_each(|record| call.authorize(Target::Site(&record.site)))?;
+        let mut description = v1::PinDescription {
+            id: id.clone(),
+            name,
+            selection: describe_selection(&spec),
+            ..Default::default()
+        };
+        let is_same = |it: &&Arc<PinRecord>| {
+            (it.site.as_str(), it.is_open) == (site, is_open)
+                && self.has_content(it, &spec, &description)
+        };
+        if let Some(record) = replaced.iter().find(is_same)
+            && let Some(copies) = copies.filter(|copies| *copies != record.copies)
+        {
+            return self.change_copies(record, copies, &call).await;
+        }
+        let registration = self.keeper.register_build()?;
+        let expansion = self.content.expand_name(&spec, login.as_mut(), Some(&call)).await?;
+        let quota = self.keeper.query_quota().await;
+        let copies = copies.map_or_else(|| self.choose_copies(&quota), |copies| copies as usize);
+        let sizes: Vec<_> = expansion.requests.iter().map(|it| it.bytes.unwrap_or(0)).collect();
+        quota.check_pin(&sizes, copies)?;
+        let (serial, quota_bytes) = (registration.serial, quota.total_bytes());
+        description.resolved = expansion.resolved.clone().unwrap_or_default();
+        description.sample_target = choose_sample(&description, &expansion);
+        let sealer = &self.keeper.parts.sealer;
+        let record = PinRecord {
+            id_hash: self.hash_id(&id).to_vec().into(),
+            copies: copies as u32,
+            is_open,
+            site: site.to_owned(),
+            builder_node_id: self.content.directory.node_id().0,
+            expected_bytes: expansion.bytes(),
+            sealed_description: sealer.seal_message(&sealing_key(serial), &description)?,
+            ..PinRecord::default()
+        };
+        if let Some(refusal) =
+            self.keeper.change(serial, quota_bytes, Change::Begin(record)).await?
+        {
+            return Err(ControlError::conflict(refusal, PIN_QUOTA_REMEDY));
+        }
+        tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
+        let (requests, resolved) = (expansion.requests, expansion.resolved);
+        let build = PinBuild { copies, quota, requests, resolved, login, registration };
+        self.content.tasks.spawn_until_stopped("pin-build", self.keeper.clone().run_build(build));
+        calls::json(self.read_status(&id).await?)
+    }
+
+    /// Whether a pin has all the content that a call selects.
+    fn has_content(
+        &self,
+        record: &PinRecord,
+        spec: &NameSpec,
+        wanted: &v1::PinDescription,
+    ) -> bool {
+        let v1::PinDescription { id, name, selection, .. } = self.open_description(record);
+        let has_selection = match selection.as_str() {
+            "" => id == self.derive_id(spec, &name, &record.site),
+            known => known == wanted.selection,
+        };
+        let is_whole = matches!(derive_state(record), PinState::Ready | PinState::Degraded);
+        is_whole && has_selection && name == wanted.name
+    }
+
+    /// Begins to replace a pin by one of the same version, which needs no upstream.
+    async fn change_copies(
+        &self,
+        record: &PinRecord,
+        copies: u32,
+        call: &ControlCall,
+    ) -> CallResult {
+        let (quota, serial) = (self.keeper.query_quota().await, record.serial);
+        let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
+        quota.check_pin(&objects.iter().map(|it| it.bytes).collect::<Vec<_>>(), copies as usize)?;
+        let wanted = PinRecord { copies, ..record.clone() };
+        let relisting = self.keeper.begin_relisting(wanted, Some(quota.total_bytes())).await?;
+        tracing::info!(caller = call.caller(), serial, copies, "changing the copies of a pin");
+        self.content.tasks.spawn_until_stopped(
+            "pin-copies",
+            self.keeper.clone().run_relisting(relisting, objects),
+        );
+        calls::json(self.read_status(&self.open_description(record).id).await?)
+    }
+
+    pub(crate) async fn list(self, _: ControlCall) -> CallResult {
+        calls::json(self.read_list().await?)
+    }
+
+    pub(super) async fn read_list(&self) -> Result<PinList, ControlError> {
+        self.update_mirror().await?;
+        let quota_bytes = self.keeper.query_quota().await.total_bytes();
+        let records: Vec<_> =
+            self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
+        let used_bytes = records.iter().map(|record| charged_bytes(record)).sum();
+        let groups = group_by_id(records.iter().map(|record| &**record));
+        let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
+        pins.sort_by(|left, right| (&left.name, &left.id).cmp(&(&right.name, &right.id)));
+        Ok(PinList { pins, quota_bytes, used_bytes })
+    }
+
+    /// Shows one pin to a caller that may change it.
+    pub(crate) async fn show(self, call: ControlCall) -> CallResult {
+        let pin = if call.name().starts_with(SELECTOR_PREFIX) {
+            self.find_by_selector(&call).await?
+        } else {
+            self.read_status(call.name()).await?
+        };
+        call.authorize(Target::Site(&pin.site))?;
+        calls::json(pin)
+    }
+
+    /// Removes a pin, and ends its build.
+    pub(crate) async fn remove(self, call: ControlCall) -> CallResult {
+        let mut records = self.read_records(call.name()).await?;
+        if records.is_empty() {
+            return Err(unknown_pin_error(call.name()));
+        }
+        for _ in 0..REMOVALS_MAX {
+            records.iter().try_for_each(|record| call.authorize(Target::Site(&record.site)))?;
+            for record in &records {
+                self.keeper.change(record.serial, 0, Change::Remove(v1::PinMark {})).await?;
+                tracing::info!(caller = call.caller(), serial = record.serial, "unpinned");
+            }
+            records = self.read_records(call.name()).await?;
+            if records.is_empty() {
+                break;
+            }
+        }
+        Ok(json!({ "removed": true }))
+    }
+
+    /// Nodes that are only down count, so that their restart does not leave a pin with one copy.
+    fn choose_copies(&self, quota: &PinQuota) -> usize {
+        let down = self.keeper.list_candidates().iter().filter(|node| !node.is_up).count();
+        (quota.count_nodes() + down).clamp(1, DEFAULT_COPIES)
+    }
+
+    async fn update_mirror(&self) -> Result<(), ControlError> {
+        let updated = self.content.directory.update_pins().await;
+        if updated.is_err() {
+            // Names the cause, if it is a super-node that does not have the call.
+            self.content.directory.check_pin_support().await?;
+        }
+        Ok(updated?)
+    }
+
+    fn hash_id(&self, id: &str) -> [u8; 32] {
+        let key = blake3::derive_key("shoal.dev 2026-12 pin id v1", self.content.secret.as_bytes());
+        *blake3::keyed_hash(&key, id.as_bytes()).as_bytes()
+    }
+
+    /// The same selection of content always gets the same id.
+    fn derive_id(&self, spec: &NameSpec, name: &str, site: &str) -> String {
+        let NameSpec { platforms, include, exclude, .. } = spec;
+        let selection = json!([name, site, platforms, include, exclude]);
+        blake3::Hash::from_bytes(self.hash_id(&selection.to_string())).to_hex()[..16].to_owned()
+    }
+
+    /// Returns the current records of an id.
+    async fn read_records(&self, id: &str) -> Result<Vec<Arc<PinRecord>>, ControlError> {
+        self.update_mirror().await?;
+        let id_hash = self.hash_id(id);
+        Ok(self.content.directory.read_pins(|pins| {
+            pins.records().iter().filter(|record| record.id_hash[..] == id_hash).cloned().collect()
+        }))
+    }
+
+    async fn read_status(&self, id: &str) -> Result<PinStatus, ControlError> {
+        let records = self.read_records(id).await?;
+        let group = group_by_id(records.iter().map(|record| &**record)).next();
+        group.map(|group| self.describe(group)).ok_or_else(|| unknown_pin_error(id))
+    }
+
+    /// Finds the only pin that the caller may change, and whose whole name has the call's selector.
+    async fn find_by_selector(&self, call: &ControlCall) -> Result<PinStatus, ControlError> {
+        self.update_mirror().await?;
+        let records: Vec<_> =
+            self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
+        let is_wanted = |PinGroup { shown, .. }: &PinGroup<'_>| {
+            derive_selector(&self.open_description(shown).name) == call.name()
+                && call.authorize(Target::Site(&shown.site)).is_ok()
+        };
+        let groups = group_by_id(records.iter().map(|record| &**record)).filter(is_wanted);
+        let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
+        if pins.len() > 1 {
+            let ids: Vec<_> = pins.iter().map(|pin| pin.id.as_str()).collect();
+            let remedy = format!("give one of the ids {}", ids.join(", "));
+            return Err(ControlError::conflict("the name has several pins", remedy));
+        }
+        pins.pop().ok_or_else(|| unknown_pin_error(call.name()))
+    }
+
+    fn open_description(&self, record: &PinRecord) -> v1::PinDescription {
+        open_description(&self.keeper.parts.sealer, record)
+    }
+
+    fn describe(&self, PinGroup { shown, attempt }: PinGroup<'_>) -> PinStatus {
+        let sealer = &self.keeper.parts.sealer;
+        let v1::PinDescription { id, name, resolved, .. } = self.open_description(shown);
+        let name = redact_pin_name(&self.content.sites.get(), shown, &name);
+        let attempt_in = |phase| attempt.filter(|record| record.phase() == phase);
+        let building = attempt_in(PinPhase::Building).map(|record| PinProgress {
+            objects: record.objects,
+            bytes: record.bytes,
+            total_bytes: record.expected_bytes.max(record.bytes),
+        });
+        let error = attempt_in(PinPhase::Failed).map(|record| {
+            let key = sealing_key(record.serial);
+            let failure = sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure);
+            redact_message(&failure.unwrap_or_default().message)
+        });
+        let is_automatic = attempt.is_some_and(|it| self.open_description(it).is_automatic);
+        let (error, refetch_error) = if is_automatic { (None, error) } else { (error, None) };
+        let error = error.or_else(|| is_disconnected(shown).then(|| SITE_CHANGED.to_owned()));
+        let site = self.content.sites.get().get(&shown.site);
+        let is_shared = site.is_some_and(|site| !site.origin_authorizes());
+        let health = shown.health.unwrap_or_default();
+        PinStatus {
+            id,
+            name,
+            site: shown.site.clone(),
+            resolved: Some(resolved).filter(|resolved| !resolved.is_empty()),
+            state: derive_state(shown),
+            objects: shown.objects,
+            bytes: shown.bytes,
+            copies: shown.copies,
+            copies_present: health.copies_present,
+            missing_objects: health.missing_objects,
+            outage_readers: if shown.is_open { OutageReaders::Anyone } else { OutageReaders::Site },
+            is_closed_to_guests: (shown.is_public || is_shared)
+                && shown.is_refused
+                && !shown.is_open,
+            upstream: None,
+            building,
+            error,
+            refetch_error,
+        }
+    }
+}
+
+/// PURE. The options of a name as a pin records them; empty if they are too long.
+fn describe_selection(spec: &NameSpec) -> String {
+    let text = json!(NameSpec { name: String::new(), ..spec.clone() }).to_string();
+    if text.len() <= SELECTION_BYTES_MAX { text } else { String::new() }
+}
+
+fn unknown_pin_error(id: &str) -> ControlError {
+    ControlError::not_found(format!("there is no pin {id:?}"), "`shoal pins` lists the ids")
+}
+
+/// PURE. Checks the fields that need no lookup.
+fn check_body(body: &PinBody) -> Result<(), ControlError> {
+    if body.name.len() > NAME_BYTES_MAX {
+        let message = format!("name has {} bytes", body.name.len());
+        return Err(ControlError::invalid(message, format!("use at most {NAME_BYTES_MAX}")));
+    }
+    if let Some(copies) = body.copies.filter(|copies| !(1..=PIN_COPIES_MAX).contains(copies)) {
+        let remedy = format!("use 1 to {PIN_COPIES_MAX}");
+        return Err(ControlError::invalid(format!("copies is {copies}"), remedy));
+    }
+    body.id.as_ref().filter(|id| !is_pin_id(id)).map_or(Ok(()), |id| {
+        let remedy = format!(
+            "use at most {ID_BYTES_MAX} letters, digits, '.', '_' or '-', and begin with a letter \
+             or digit"
+        );
+        Err(ControlError::invalid(format!("id is {id:?}"), remedy))
+    })
+}

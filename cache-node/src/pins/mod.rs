@@ -1,0 +1,347 @@
+//! Builds pins, and keeps their copies. The rules are in [`shoal_tier::pins`].
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `mod` | the shared state; follows the index, and releases objects that have lost their pins |
+//! | `calls` | the control calls |
+//! | `history` | records those calls in the history |
+//! | `versions` | compares pins with their upstreams |
+//! | `build` | fetches the objects of a new pin |
+//! | `place` | sends copies of the objects that this node keeps, and releases surplus ones |
+//! | `service` | answers other keepers |
+//! | `audit` | counts the copies of pins |
+//! | `verify` | verifies and mends this node's copies on disk |
+//! | `relist` | replaces a pin by one of the same version |
+//! | `refetch` | fetches what a pin has lost from its upstream |
+//! | `site_changes` | finds the pins that a changed site no longer serves |
+//! | `restore` | adds the pins of a lost index to its successor |
+//! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
+//! | `roster` | PURE: the nodes that may keep objects |
+//! | `states` | PURE: the state of a pin |
+//!
+//! Invariants: the store's protection flags are the only record of what a node keeps. A node
+//! releases an object only if the index has no pin of it, or other nodes have confirmed all copies.
+//! No name is written to the log.
+
+mod audit;
+mod build;
+mod calls;
+mod history;
+mod place;
+mod quota;
+mod refetch;
+mod relist;
+mod restore;
+mod roster;
+mod service;
+mod site_changes;
+mod states;
+mod verify;
+mod versions;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use shoal_http::names::{redact_message, redact_name};
+use shoal_http::site::Sites;
+use shoal_proto::wire::v1::change_pin::Change;
+use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
+use shoal_proto::{ObjectId, ObjectKey, RpcError};
+use shoal_swarm::Sealer;
+use shoal_tier::pins::copies::{KeeperCandidate, ReleaseLedger};
+use shoal_tier::pins::mirror::PinMirror;
+use tokio::sync::Semaphore;
+
+use self::build::BuildRegistration;
+pub(crate) use self::calls::PinCalls;
+use self::roster::KeeperRoster;
+use crate::admin::ControlError;
+use crate::admin::pins::PinCounts;
+use crate::clock;
+use crate::directory::Directory;
+use crate::fetch::Fetcher;
+use crate::metrics::PinMetrics;
+use crate::rpc::Channels;
+use crate::store::Store;
+use crate::tasks::Tasks;
+
+/// Interval at which the keeper's tasks check for work.
+const TICK: Duration = Duration::from_millis(250);
+/// Most pins that one node builds at the same time; others wait.
+const CONCURRENT_BUILDS_MAX: usize = 4;
+/// Most pins that one node builds or has queued.
+const BUILDS_MAX: usize = 32;
+/// The pause after the mirror was saved is this many times as long as that took.
+const SAVE_PAUSE_FACTOR: u32 = 10;
+/// Most characters of an error that the index keeps.
+const FAILURE_CHARS_MAX: usize = 900;
+
+/// An object in the store.
+type StoredVersion = (ObjectKey, ObjectId);
+
+/// The parts of the node that the keeper uses.
+pub(crate) struct PinKeeperParts {
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) fetcher: Fetcher,
+    pub(crate) channels: Channels,
+    pub(crate) sealer: Sealer,
+    /// The share of the store that pins may take.
+    pub(crate) quota_percent: u8,
+    /// `cluster.repair_after`.
+    pub(crate) repair_after: Duration,
+    pub(crate) metrics: PinMetrics,
+}
+
+/// What must change together with the store's protection flags.
+#[derive(Default)]
+struct ProtectionState {
+    ledger: ReleaseLedger,
+    /// Per running build, the sizes of the objects that are protected but not yet in the index.
+    captured: HashMap<u64, HashMap<ObjectKey, u64>>,
+}
+
+impl ProtectionState {
+    fn is_captured(&self, key: &ObjectKey) -> bool {
+        self.captured.values().any(|objects| objects.contains_key(key))
+    }
+}
+
+/// A node's part in keeping pins.
+pub(crate) struct PinKeeper {
+    parts: PinKeeperParts,
+    begun: Instant,
+    roster: Mutex<KeeperRoster>,
+    protection: tokio::sync::Mutex<ProtectionState>,
+    /// Kept objects that lack copies, or whose release a concurrent confirmation has prevented.
+    unplaced: Mutex<HashSet<StoredVersion>>,
+    /// The serials of the pins that this process builds, including waiting ones.
+    builds: Mutex<HashSet<u64>>,
+    build_turns: Semaphore,
+    /// A build has ended, and may have left protected objects without a pin.
+    needs_sweep: AtomicBool,
+    /// Copies have changed, so the next audit does not wait.
+    needs_audit: AtomicBool,
+    /// This node drains, and the last pass found every kept object on other nodes.
+    is_handed_off: AtomicBool,
+    /// Per pin that this node audits and has checked: whether its site no longer serves it.
+    disconnected: Mutex<HashMap<u64, bool>>,
+    counts: Mutex<PinCounts>,
+}
+
+impl PinKeeper {
+    /// Starts the keeper in `tasks`.
+    pub(crate) fn start(parts: PinKeeperParts, tasks: &Tasks) -> Arc<Self> {
+        let keeper = Arc::new(Self {
+            roster: Mutex::new(KeeperRoster::new(parts.repair_after)),
+            parts,
+            begun: clock::monotonic(),
+            protection: tokio::sync::Mutex::default(),
+            unplaced: Mutex::default(),
+            builds: Mutex::default(),
+            build_turns: Semaphore::new(CONCURRENT_BUILDS_MAX),
+            needs_sweep: AtomicBool::new(false),
+            needs_audit: AtomicBool::new(false),
+            is_handed_off: AtomicBool::new(false),
+            disconnected: Mutex::default(),
+            counts: Mutex::default(),
+        });
+        tasks.spawn_until_stopped("pins-follow", keeper.clone().follow_index());
+        tasks.spawn_until_stopped("pins-place", keeper.clone().keep_placing());
+        tasks.spawn_until_stopped("pins-audit", keeper.clone().keep_auditing());
+        tasks.spawn_until_stopped("pins-verify", keeper.clone().keep_verifying());
+        tasks.spawn_until_stopped("pins-mend", keeper.clone().keep_mending());
+        tasks.spawn_until_stopped("pins-save", keeper.clone().keep_saving());
+        tasks.spawn_until_stopped("pins-restore", keeper.clone().keep_restoring());
+        keeper
+    }
+
+    /// The number of the cluster's pins in each state; `None` without pins.
+    pub(crate) fn counts(&self) -> Option<PinCounts> {
+        Some(*self.counts.lock()).filter(|counts| *counts != PinCounts::default())
+    }
+
+    /// Whether a draining node can stop without reducing the copies of a pin, as far as the other
+    /// nodes can take them, and without abandoning a build.
+    pub(crate) fn is_handed_off(&self) -> bool {
+        self.builds.lock().is_empty()
+            && (!self.keeps_objects() || self.is_handed_off.load(Ordering::Relaxed))
+    }
+
+    fn keeps_objects(&self) -> bool {
+        self.parts.store.protected_usage().1 > 0
+    }
+
+    fn is_draining(&self) -> bool {
+        let directory = &self.parts.directory;
+        directory.view().member(directory.node_id()).is_some_and(|me| me.draining)
+    }
+
+    fn list_candidates(&self) -> Vec<KeeperCandidate> {
+        self.roster.lock().update(clock::since(self.begun), &self.parts.directory.view())
+    }
+
+    /// Keeps the mirror, the metrics and the set of protected objects in line with the index.
+    async fn follow_index(self: Arc<Self>) {
+        let (mut swept_removals, mut counted_fingerprint) = (None, 0);
+        loop {
+            tokio::time::sleep(TICK).await;
+            let directory = &self.parts.directory;
+            if directory.has_session_lease()
+                && let Err(error) = self.catch_up(&mut swept_removals).await
+            {
+                tracing::debug!(%error, "the pins were not updated");
+            }
+            let fingerprint = directory.pins_fingerprint();
+            if std::mem::replace(&mut counted_fingerprint, fingerprint) != fingerprint {
+                *self.counts.lock() = directory.read_pins(|pins| states::count(pins.records()));
+                let is_uncounted = |it: &Arc<PinRecord>| it.health == Some(states::UNCOUNTED);
+                if directory.read_pins(|pins| pins.records().iter().any(is_uncounted)) {
+                    self.needs_audit.store(true, Ordering::Relaxed);
+                }
+            }
+            self.export_metrics();
+        }
+    }
+
+    /// Keeps the mirror on disk up to date, also with refusals that no super-node has received.
+    async fn keep_saving(self: Arc<Self>) {
+        let (mut pause, mut was_saved) = (TICK, true);
+        loop {
+            tokio::time::sleep(pause).await;
+            let begun = clock::monotonic();
+            let saved = self.parts.directory.save_pins().await;
+            if let Some(error) = saved.as_ref().err().filter(|_| was_saved) {
+                tracing::warn!(%error, "the list of pins was not saved");
+            }
+            (pause, was_saved) = (TICK.max(clock::since(begun) * SAVE_PAUSE_FACTOR), saved.is_ok());
+        }
+    }
+
+    async fn catch_up(&self, swept_removals: &mut Option<u64>) -> Result<(), RpcError> {
+        let directory = &self.parts.directory;
+        if !(directory.has_pins() || directory.are_pins_outdated() || self.keeps_objects()) {
+            return Ok(());
+        }
+        directory.report_guests().await?;
+        if directory.are_pins_outdated() || !directory.read_pins(PinMirror::is_consistent) {
+            directory.update_pins().await?;
+        }
+        directory.report_purged_pins().await?;
+        let removals = Some(directory.read_pins(PinMirror::removals));
+        if self.needs_sweep.swap(false, Ordering::Relaxed) || removals != *swept_removals {
+            *swept_removals = if self.release_unpinned().await { removals } else { None };
+        }
+        for serial in self.find_own_abandoned_builds() {
+            self.fail_build(serial, "the node that built the pin was interrupted").await?;
+        }
+        Ok(())
+    }
+
+    /// Releases the objects that no pin has. Returns false if that must be tried again.
+    async fn release_unpinned(&self) -> bool {
+        let protection = self.protection.lock().await;
+        let mut objects = self.parts.store.list_protected();
+        let is_consistent = self.parts.directory.read_pins(|pins| {
+            objects.retain(|(key, it)| pins.is_unpinned(key, *it) && !protection.is_captured(key));
+            pins.is_consistent()
+        });
+        self.release(objects).await;
+        is_consistent
+    }
+
+    /// The caller must hold the lock of `protection`.
+    async fn release(&self, objects: Vec<StoredVersion>) {
+        if !objects.is_empty()
+            && let Err(error) = self.parts.store.unprotect(objects).await
+        {
+            tracing::warn!(%error, "the release of pinned objects was not stored");
+        }
+    }
+
+    fn find_own_abandoned_builds(&self) -> Vec<u64> {
+        let me = self.parts.directory.node_id();
+        let mut serials: Vec<_> = self.parts.directory.read_pins(|pins| {
+            let building = pins.records().iter().filter(|it| it.phase() == PinPhase::Building);
+            building.filter(|it| it.builder_node_id == me.0).map(|it| it.serial).collect()
+        });
+        // Read second, since a build is registered before it has a record.
+        let builds = self.builds.lock();
+        serials.retain(|serial| !builds.contains(serial));
+        serials
+    }
+
+    /// Draws the serial of a new record, which this node is going to build.
+    fn register_build(self: &Arc<Self>) -> Result<BuildRegistration, ControlError> {
+        let serial = clock::random_u64()
+            .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
+        let mut builds = self.builds.lock();
+        if builds.len() >= BUILDS_MAX {
+            let message = format!("this node is building {BUILDS_MAX} pins");
+            return Err(ControlError::unavailable(message, "wait, or call another node"));
+        }
+        builds.insert(serial);
+        Ok(BuildRegistration { keeper: self.clone(), serial })
+    }
+
+    /// Returns the mirror's record with this serial.
+    fn find_record(&self, serial: u64) -> Option<Arc<PinRecord>> {
+        self.parts.directory.read_pins(|pins| pins.records().get(serial).cloned())
+    }
+
+    /// Ends a build with an error. Does nothing if the build has ended already.
+    async fn fail_build(&self, serial: u64, message: &str) -> Result<(), RpcError> {
+        let message = redact_message(message);
+        let failure = v1::PinFailure { message: message.chars().take(FAILURE_CHARS_MAX).collect() };
+        let sealed = self.parts.sealer.seal_message(&sealing_key(serial), &failure)?;
+        self.change(serial, 0, Change::Fail(sealed)).await.map(drop)
+    }
+
+    /// Changes a pin in the index; returns the reason if the index refuses.
+    async fn change(
+        &self,
+        serial: u64,
+        quota_bytes: u64,
+        change: Change,
+    ) -> Result<Option<String>, RpcError> {
+        let change = v1::ChangePin { quota_bytes, serial, change: Some(change) };
+        self.parts.directory.change_pin(change).await
+    }
+
+    fn export_metrics(&self) {
+        let (metrics, counts) = (&self.parts.metrics, *self.counts.lock());
+        for (gauge, value) in [
+            (&metrics.building, counts.building),
+            (&metrics.ready, counts.ready),
+            (&metrics.degraded, counts.degraded),
+            (&metrics.lost, counts.lost),
+            (&metrics.purged, counts.purged),
+            (&metrics.failed, counts.failed),
+            (&metrics.bytes, self.parts.store.protected_usage().0),
+            (&metrics.quota_bytes, self.quota_bytes()),
+        ] {
+            gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+        }
+    }
+}
+
+/// Decrypts a pin's id and name; they are empty if another secret has sealed them.
+pub(crate) fn open_description(sealer: &Sealer, record: &PinRecord) -> v1::PinDescription {
+    sealer.open_message(&sealing_key(record.serial), &record.sealed_description).unwrap_or_default()
+}
+
+/// Hides the tokens in the name of a pin.
+pub(crate) fn redact_pin_name(sites: &Sites, record: &PinRecord, name: &str) -> String {
+    match sites.get(&record.site) {
+        Some(site) => redact_name(name, &site.rights.credential_parameters),
+        None => redact_name(name, &["*".to_owned()]),
+    }
+}
+
+/// Binds a sealed description or error to its record.
+fn sealing_key(serial: u64) -> ObjectKey {
+    ObjectKey::new(blake3::derive_key("shoal.dev 2026-12 pin record v1", &serial.to_le_bytes()))
+}

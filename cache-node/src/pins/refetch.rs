@@ -1,0 +1,253 @@
+//! Completes a pin that has lost objects, with its nodes or to the purge of another name. The pin's
+//! auditor expands the name at the pinned digest or commit, and fetches only what is missing.
+//!
+//! Invariants: the pin keeps its version. A purge of the pin's own name is never undone: it removes
+//! the answer to the name's first URL, and a purged pin is completed only while that answer exists.
+//! The replacement keeps that very answer, so a purge that arrives meanwhile fails it.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use shoal_http::names::{ContentName, Expander, NameSpec, NamedRequest};
+use shoal_proto::ObjectKey;
+use shoal_proto::wire::v1::{PinDescription, PinRecord};
+use shoal_tier::pins::PinnedObject;
+
+use super::build::CaptureContext;
+use super::relist::PinRelisting;
+use super::states::{derive_state, is_disconnected};
+use super::{PinCalls, open_description};
+use crate::admin::pins::PinState;
+use crate::clock;
+
+/// Interval between two searches for damaged pins.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause before the first attempt, in which the other purges of one command arrive. It doubles after
+/// each failure, up to the limit.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Longest wait for nodes that have been down for less than `cluster.repair_after`.
+const ABSENCE_WAIT_MAX: Duration = Duration::from_secs(600);
+const OTHER_CONTENT: &str = "the upstream has other content by now; pin the name again";
+
+/// When a damaged pin is tried next.
+struct RefetchRetry {
+    since: Instant,
+    pause: Duration,
+}
+
+/// What becomes of the objects of a damaged pin.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct RefetchPlan {
+    /// The objects of the requests that have lost nothing.
+    intact: Vec<PinnedObject>,
+    /// The indexes of the requests that are fetched again.
+    requests: Vec<usize>,
+    /// Other objects that exist. The requests bring most of them again.
+    remains: Vec<PinnedObject>,
+    missing: Vec<PinnedObject>,
+}
+
+impl PinCalls {
+    /// Completes the damaged pins that this node audits, one at a time.
+    pub(crate) async fn keep_refetching(self) {
+        let mut retries: HashMap<u64, RefetchRetry> = HashMap::new();
+        let is_damaged = |it: &Arc<PinRecord>| {
+            matches!(derive_state(it), PinState::Lost | PinState::Purged) && !is_disconnected(it)
+        };
+        loop {
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+            let directory = &self.content.directory;
+            if !directory.has_session_lease()
+                || !directory.read_pins(|pins| pins.records().iter().any(is_damaged))
+            {
+                retries.clear();
+                continue;
+            }
+            let candidates = self.keeper.list_candidates();
+            let mut records = self.keeper.list_own_audits(&candidates);
+            records.retain(is_damaged);
+            let serials: HashSet<_> = records.iter().map(|record| record.serial).collect();
+            retries.retain(|serial, _| serials.contains(serial));
+            let may_return = candidates.iter().any(|node| !node.is_up);
+            for record in records {
+                let first = || RefetchRetry { since: clock::monotonic(), pause: FIRST_PAUSE };
+                let retry = retries.entry(record.serial).or_insert_with(first);
+                let waits_for_nodes = may_return && !record.is_purged;
+                let pause = if waits_for_nodes { ABSENCE_WAIT_MAX } else { retry.pause };
+                if clock::since(retry.since) >= pause {
+                    Box::pin(self.refetch(&record)).await;
+                    (retry.since, retry.pause) =
+                        (clock::monotonic(), PAUSE_MAX.min(2 * retry.pause));
+                }
+            }
+        }
+    }
+
+    /// Makes one attempt. `shoal pins` lists its error.
+    async fn refetch(&self, record: &PinRecord) {
+        let (keeper, serial) = (&self.keeper, record.serial);
+        let description = open_description(&keeper.parts.sealer, record);
+        // Only a version has a first URL that stands for all of its content.
+        if record.is_purged && description.resolved.is_empty() {
+            return;
+        }
+        let Some(expander) = self.prepare_expander(record, &description) else { return };
+        let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
+        let lookup = expander.first_url().map(|url| self.content.fetcher.derive_pin_lookup(url));
+        let first = objects.iter().find(|object| Some(object.lookup) == lookup).copied();
+        if record.is_purged && !self.is_kept(first, record).await {
+            return;
+        }
+        let Ok(mut relisting) = keeper.begin_own_relisting(record).await else { return };
+        let guard = first.filter(|_| record.is_purged);
+        let resolved = Some(description.resolved.as_str()).filter(|it| !it.is_empty());
+        let context =
+            CaptureContext { serial: relisting.registration.serial, resolved, login: None };
+        let listed = async {
+            let (mut plan, requests) = self.plan_refetch(record, &objects, expander).await?;
+            if let Some(guard) = guard.filter(|guard| !plan.intact.contains(guard)) {
+                plan.intact.insert(0, guard);
+            }
+            keeper.list_objects(&mut relisting, &plan.intact).await?;
+            // An earlier purge has not marked the replacement, and a request could fetch the guard again.
+            if guard.is_some() && !self.is_kept(guard, record).await {
+                return Err("the name was purged meanwhile".to_owned());
+            }
+            self.fetch_missing(&mut relisting, context, &plan, &requests).await
+        };
+        let listed = listed.await;
+        if keeper.end_relisting(&relisting, listed, 1).await {
+            tracing::info!(serial, "fetched the missing content of a pin");
+            keeper.keep_precedence(&relisting).await;
+        }
+    }
+
+    async fn is_kept(&self, object: Option<PinnedObject>, record: &PinRecord) -> bool {
+        let counts = self.keeper.count_copies(object.as_slice(), record.copies as usize).await;
+        counts.is_ok_and(|counts| counts.iter().any(|(_, kept)| *kept > 0))
+    }
+
+    /// An expansion that has at least the pin's requests; `None` if no site serves the name any more.
+    pub(super) fn prepare_expander(
+        &self,
+        record: &PinRecord,
+        pin: &PinDescription,
+    ) -> Option<Expander> {
+        let selection: NameSpec = serde_json::from_str(&pin.selection).unwrap_or_default();
+        let site = selection.site.or_else(|| Some(record.site.clone()));
+        let mut spec = NameSpec { name: pin.name.clone(), site, ..selection };
+        // The default platform was that of the node that built the pin.
+        if spec.platforms.is_empty()
+            && matches!(ContentName::parse(&pin.name), Ok(ContentName::Image(_)))
+        {
+            spec.platforms.push("all".to_owned());
+        }
+        let expander = Expander::for_pin(&self.content.sites.get(), &spec).ok()?;
+        expander.keep_version(&pin.resolved).ok().filter(|it| it.site().name() == record.site)
+    }
+
+    /// Returns the plan, and the requests that it fetches.
+    async fn plan_refetch(
+        &self,
+        record: &PinRecord,
+        objects: &[PinnedObject],
+        expander: Expander,
+    ) -> Result<(RefetchPlan, Vec<NamedRequest>), String> {
+        let counts = self.keeper.count_copies(objects, record.copies as usize).await;
+        let counts = counts.map_err(|error| error.message)?;
+        let mut requests = Vec::new();
+        if counts.iter().any(|(_, kept)| *kept == 0) {
+            let expansion = self.content.expand_for_node(expander).await;
+            requests = expansion.map_err(|error| error.message)?.requests;
+        }
+        let lookups = requests.iter().map(|it| self.content.fetcher.derive_pin_lookup(&it.url));
+        let plan = divide_objects(&counts, &lookups.zip(0..).collect());
+        let fetched = plan.requests.iter().map(|index| requests[*index].clone()).collect();
+        Ok((plan, fetched))
+    }
+
+    /// Lists the objects of the replacement that are not intact. Those of one request stay together.
+    async fn fetch_missing(
+        &self,
+        relisting: &mut PinRelisting,
+        context: CaptureContext<'_>,
+        plan: &RefetchPlan,
+        mut requests: &[NamedRequest],
+    ) -> Result<(), String> {
+        let keeper = &self.keeper;
+
+        let mut listed: HashSet<_> = plan.intact.iter().copied().collect();
+        while !requests.is_empty() {
+            let captured = keeper.capture_batch(context, requests).await?;
+            requests = &requests[captured.len()..];
+            let (mut objects, mut new) = (Vec::new(), Vec::new());
+            for request in captured {
+                relisting.wanted.is_public &= request.is_public;
+                let numbered = request.objects.iter().enumerate();
+                new.extend(
+                    numbered.filter(|(at, it)| listed.insert(**it) || *at == 0).map(|it| *it.1),
+                );
+                objects.extend(request.objects);
+            }
+            keeper.list_objects(relisting, &new).await?;
+            keeper.place_batch(context.serial, &objects).await?;
+        }
+        // Without a digest or commit, only the objects' own hashes identify the version.
+        if context.resolved.is_none() && !plan.missing.iter().all(|it| listed.contains(it)) {
+            return Err(OTHER_CONTENT.to_owned());
+        }
+        let remains: Vec<_> =
+            plan.remains.iter().copied().filter(|it| listed.insert(*it)).collect();
+        keeper.list_objects(relisting, &remains).await
+    }
+}
+
+/// PURE. Divides a pin's objects, given their copies and the index of each request by its lookup key.
+/// A pin lists the answer to each request first, and then its body and notes.
+fn divide_objects(
+    counts: &[(PinnedObject, usize)],
+    requests: &HashMap<ObjectKey, usize>,
+) -> RefetchPlan {
+    let mut plan = RefetchPlan::default();
+    for group in counts.chunk_by(|_, (next, _)| !requests.contains_key(&next.lookup)) {
+        if group.iter().all(|(_, kept)| *kept > 0) {
+            plan.intact.extend(group.iter().map(|(object, _)| *object));
+            continue;
+        }
+        let request = requests.get(&group[0].0.lookup);
+        plan.requests.extend(request);
+        plan.missing.extend(group.iter().filter(|(_, kept)| *kept == 0).map(|(object, _)| *object));
+        let rest = group.iter().skip(usize::from(request.is_some()));
+        plan.remains.extend(rest.filter(|(_, kept)| *kept > 0).map(|(object, _)| *object));
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::ObjectId;
+
+    use super::*;
+
+    fn pinned(number: u8) -> PinnedObject {
+        let key = ObjectKey::new([number; 32]);
+        PinnedObject { lookup: key, key, object: ObjectId::new([number; 32]), bytes: 1 }
+    }
+
+    #[test]
+    fn only_the_requests_that_have_lost_an_object_are_fetched() {
+        // Multiples of ten are answers. The upstream no longer lists 40.
+        let counts = [(10, 1), (11, 2), (20, 1), (21, 0), (22, 1), (30, 0), (40, 1), (50, 1)];
+        let counts = counts.map(|(number, kept)| (pinned(number), kept));
+        let requests = [10, 20, 30, 50].map(|number| pinned(number).lookup);
+        let expected = RefetchPlan {
+            intact: [10, 11, 50].map(pinned).into(),
+            requests: vec![1, 2],
+            remains: [22, 40].map(pinned).into(),
+            missing: [21, 30].map(pinned).into(),
+        };
+        assert_eq!(divide_objects(&counts, &requests.into_iter().zip(0..).collect()), expected);
+    }
+}

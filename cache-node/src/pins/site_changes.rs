@@ -1,0 +1,116 @@
+//! Finds the pins that no longer answer their clients, because their site was changed or removed. A
+//! pin's auditor looks up the name's requests as the read path does, and needs no upstream for that.
+//!
+//! Invariant: the objects stay protected, so the pin is `ready` again if the change is undone.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_http::names::{ContentName, Expander, Expansion};
+use shoal_http::site::Site;
+use shoal_proto::limits::PIN_SEALED_BYTES_MAX;
+use shoal_proto::wire::v1::{PinDescription, PinPhase, PinRecord};
+
+use super::states::is_disconnected;
+use super::{PinCalls, TICK, open_description};
+
+/// The error that such a pin shows.
+pub(super) const SITE_CHANGED: &str = "its site was changed or removed, and no longer serves the pinned \
+                                       content; pin the name again, or undo the change";
+/// Room in a sealed description for the id, the encoding and the seal, in bytes.
+const RESERVED_BYTES: usize = 512;
+/// Ticks after which all pins are visited although nothing has changed.
+const REVISIT_TICKS: u32 = 20;
+
+/// PURE. The value of [`PinDescription::sample_target`].
+pub(super) fn choose_sample(pin: &PinDescription, expansion: &Expansion) -> String {
+    let is_bucket = matches!(ContentName::parse(&pin.name), Ok(ContentName::Prefix(_)));
+    let used = pin.name.len() + pin.selection.len() + RESERVED_BYTES;
+    let mut targets = expansion.requests.iter().map(|request| &request.url.target);
+    let sample = targets.find(|target| is_bucket && used + target.len() <= PIN_SEALED_BYTES_MAX);
+    sample.cloned().unwrap_or_default()
+}
+
+impl PinCalls {
+    /// Checks each pin that this node audits, and again whenever its site changes.
+    pub(crate) async fn keep_checking_sites(self) {
+        let (mut checked, mut known, mut ticks) = (HashMap::new(), self.content.sites.get(), 0);
+        loop {
+            tokio::time::sleep(TICK).await;
+            let (directory, sites) = (&self.content.directory, self.content.sites.get());
+            ticks = REVISIT_TICKS.min(ticks + 1);
+            let is_due = ticks == REVISIT_TICKS || !Arc::ptr_eq(&sites, &known);
+            if is_due && directory.has_pins() && directory.has_session_lease() {
+                (known, ticks) = (sites, 0);
+                self.check_own_audits(&mut checked).await;
+            }
+        }
+    }
+
+    /// `checked` has the site with which each pin was last checked.
+    async fn check_own_audits(&self, checked: &mut HashMap<u64, Option<Arc<Site>>>) {
+        let keeper = &self.keeper;
+        let mut records = keeper.list_own_audits(&keeper.list_candidates());
+        records.retain(|record| record.phase() == PinPhase::Complete && !record.is_purged);
+        let serials: HashSet<_> = records.iter().map(|record| record.serial).collect();
+        checked.retain(|serial, _| serials.contains(serial));
+        keeper.disconnected.lock().retain(|serial, _| serials.contains(serial));
+        for record in records {
+            let site = self.content.sites.get().get(&record.site);
+            if checked.get(&record.serial) != Some(&site) {
+                let Some(is_served) = Box::pin(self.is_served(&record)).await else { continue };
+                keeper.disconnected.lock().insert(record.serial, !is_served);
+                if is_served == is_disconnected(&record) {
+                    keeper.needs_audit.store(true, Ordering::Relaxed);
+                }
+            }
+            checked.insert(record.serial, site);
+        }
+    }
+
+    /// Whether the pin answers a URL under each path rule that applies to it; `None` if an answer
+    /// cannot be read now.
+    async fn is_served(&self, record: &PinRecord) -> Option<bool> {
+        let pin = open_description(&self.keeper.parts.sealer, record);
+        // A pin of an earlier release lacks its options, which may be needed to find its URLs.
+        let has_site = self.content.sites.get().get(&record.site).is_some();
+        let is_excused = pin.selection.is_empty() && has_site;
+        let Some(expander) = self.prepare_expander(record, &pin) else { return Some(is_excused) };
+        let is_excused = is_excused && expander.site().has_client_host_in_keys();
+        let (fetcher, urls) = (&self.content.fetcher, self.list_urls(expander, pin).await);
+        let answers: HashMap<_, _> = self.content.directory.read_pins(|pins| {
+            pins.objects(record.serial).iter().map(|it| (it.lookup, it.key)).collect()
+        });
+        let mut by_rule = HashMap::new();
+        for url in &urls {
+            let answer = answers.get(&fetcher.derive_pin_lookup(url));
+            let sample = by_rule.entry(Arc::as_ptr(&url.site).addr()).or_insert(None);
+            *sample = sample.or(answer.map(|key| (&url.site, *key)));
+        }
+        for sample in by_rule.into_values() {
+            let Some((site, key)) = sample else { return Some(is_excused) };
+            if !fetcher.is_answer_served(site, key).await? {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+
+    /// The first URL of a pin, or all of them if path rules may treat them differently.
+    async fn list_urls(&self, expander: Expander, pin: PinDescription) -> Vec<ResolvedUrl> {
+        let (site, first) = (Arc::clone(expander.site()), expander.first_url().cloned());
+        if matches!(expander.name(), ContentName::Prefix(_)) {
+            let (site, target) = (site.for_target(&pin.sample_target), pin.sample_target);
+            let listing = first.filter(|_| !target.is_empty());
+            return Vec::from_iter(listing.map(|listing| ResolvedUrl { site, target, ..listing }));
+        }
+        if site.has_rules_for_requests()
+            && let Ok(expansion) = self.content.expand_from_pins(expander).await
+        {
+            return expansion.requests.into_iter().map(|request| request.url).collect();
+        }
+        Vec::from_iter(first)
+    }
+}

@@ -1,0 +1,423 @@
+//! The control call for purges, and the tokens that may purge at the edge. It resolves the targets,
+//! checks the caller's scopes, and waits until the tier reports that no node serves the objects any
+//! more.
+//!
+//! Invariants: a call is checked completely before anything is purged. Purged URLs, prefixes and
+//! tags are never logged.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use shoal_http::keys::label::{self, TAG_BYTES_MAX};
+use shoal_http::keys::resolved_url::{self, ResolvedUrl};
+use shoal_http::keys::tags::split_tags;
+use shoal_http::names::{
+    CallerLogin, Expander, LoginRecipient, NAMES_MAX, NameSpec, redact_message, redact_name,
+};
+use shoal_http::site::Site;
+use shoal_proto::limits::FENCES_MAX;
+use shoal_proto::{ObjectKey, RpcError};
+use shoal_swarm::Sealer;
+
+use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
+use crate::admin::{ControlCall, ControlError};
+use crate::calls::{self, CallResult, check_count};
+use crate::clock;
+use crate::content::names::bind_login;
+use crate::content::{ContentCalls, authorize_url, invalid_url_error};
+use crate::current::Current;
+use crate::directory::{FenceRule, Matcher};
+use crate::edge::TokenPurges;
+use crate::fetch::PurgeResult;
+use crate::pins::{open_description, redact_pin_name};
+
+/// Most purges per call.
+const PURGES_MAX: usize = 1_000;
+/// Most tags in the list of one purge.
+const LISTED_TAGS_MAX: usize = 32;
+/// Most cache keys that the names of one call may have. Each takes two fences, and a flood of
+/// fences would purge the whole cluster.
+const NAME_KEYS_MAX: usize = FENCES_MAX / 4;
+/// Most keys of one name that are purged at the same time.
+const CONCURRENT_KEYS_MAX: usize = 32;
+/// Most purges that run at the same time.
+const CONCURRENT_PURGES_MAX: usize = 128;
+
+/// The body of `POST /v1/purge`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PurgeCallBody {
+    purges: Vec<Value>,
+    /// The credentials with which names are expanded.
+    login: Option<CallerLogin>,
+    /// Whether purged objects become stale, and may be validated, instead of being removed.
+    #[serde(default)]
+    soft: bool,
+}
+
+/// One purge: of a `url`, a `prefix`, a `tag` of a `site`, or a whole `site`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RequestedPurge {
+    url: Option<String>,
+    prefix: Option<String>,
+    tag: Option<String>,
+    site: Option<String>,
+}
+
+/// A purge that has been checked as far as that needs no upstream.
+enum CheckedPurge {
+    Planned(PlannedPurge),
+    Name(Box<Expander>),
+}
+
+impl CheckedPurge {
+    /// The upstream from which its documents are read, if it needs any.
+    fn find_recipient(&self) -> Option<LoginRecipient> {
+        match self {
+            Self::Planned(_) => None,
+            Self::Name(name) => Some(name.recipient()),
+        }
+    }
+}
+
+/// A resolved purge.
+struct PlannedPurge {
+    site: String,
+    /// Its kind in answers and logs.
+    by: &'static str,
+    covered: PurgeCoverage,
+}
+
+/// What a purge covers.
+enum PurgeCoverage {
+    /// A URL by its keys, with all variants.
+    Url(Arc<Site>, Vec<ObjectKey>),
+    /// The objects of a name by their keys, with all variants.
+    Keys(Arc<Site>, Vec<ObjectKey>),
+    /// Everything that matches one of these.
+    Matching(Vec<Matcher>),
+}
+
+impl ContentCalls {
+    /// The error of each invalid purge; nothing is purged.
+    pub(crate) async fn check_purges(self, call: ControlCall) -> CallResult {
+        let PurgeCallBody { purges, login, .. } = call.parse_body()?;
+        check_count(purges.len(), PURGES_MAX, "purges")?;
+        calls::check_response(purges.into_iter().map(|it| self.check(it, login.as_ref(), &call)))
+    }
+
+    pub(crate) async fn purge(self, call: ControlCall) -> CallResult {
+        let PurgeCallBody { purges, mut login, soft } = call.parse_body()?;
+        check_count(purges.len(), PURGES_MAX, "purges")?;
+        let targets: Vec<_> = purges.iter().map(read_target).collect();
+        let checked = purges.into_iter().map(|item| self.check(item, login.as_ref(), &call));
+        let checked: Vec<CheckedPurge> = checked.collect::<Result<_, _>>()?;
+        let planned = self.plan_names(checked, login.as_mut(), &call).await?;
+        let begun = clock::monotonic();
+        let done: Vec<Value> = futures::stream::iter(planned.into_iter().zip(targets))
+            .map(|(one, target)| self.purge_one(one, target, soft, &call))
+            .buffered(CONCURRENT_PURGES_MAX)
+            .collect()
+            .await;
+        let failed = done.iter().filter(|one| !one["error"].is_null()).count();
+        let took_ms = millis(clock::since(begun));
+        Ok(json!({ "purges": done, "failed": failed, "took_ms": took_ms }))
+    }
+
+    fn check(
+        &self,
+        purge: Value,
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<CheckedPurge, ControlError> {
+        if purge.get("name").is_none() {
+            return self.plan(ControlCall::parse_part(purge)?, call).map(CheckedPurge::Planned);
+        }
+        let spec: NameSpec = ControlCall::parse_part(purge)?;
+        let expander = self.check_name(&spec, login)?;
+        let prefixes = expander.list_prefixes().map_err(invalid_url_error)?;
+        if prefixes.is_empty() {
+            return Ok(CheckedPurge::Name(Box::new(expander)));
+        }
+        let mut matchers = Vec::new();
+        for url in prefixes {
+            authorize_url(&url, call)?;
+            matchers.extend(self.match_prefix(&url));
+        }
+        let (site, covered) =
+            (expander.site().name().to_owned(), PurgeCoverage::Matching(matchers));
+        Ok(CheckedPurge::Planned(PlannedPurge { site, by: "name", covered }))
+    }
+
+    /// Resolves the names among the purges of a call.
+    async fn plan_names(
+        &self,
+        checked: Vec<CheckedPurge>,
+        mut login: Option<&mut CallerLogin>,
+        call: &ControlCall,
+    ) -> Result<Vec<PlannedPurge>, ControlError> {
+        let recipients: Vec<_> = checked.iter().filter_map(CheckedPurge::find_recipient).collect();
+        if !recipients.is_empty() {
+            check_count(recipients.len(), NAMES_MAX, "names")?;
+            bind_login(login.as_deref_mut(), recipients.into_iter())?;
+            // Another node may just have completed a pin.
+            if let Err(error) = self.directory.update_pins().await {
+                tracing::debug!(%error, "the pins were not updated");
+            }
+        }
+        let (login, mut planned, mut room) = (login.as_deref(), Vec::new(), NAME_KEYS_MAX);
+        for purge in checked {
+            planned.push(match purge {
+                CheckedPurge::Planned(purge) => purge,
+                CheckedPurge::Name(name) => self.plan_name(*name, (login, call), &mut room).await?,
+            });
+        }
+        Ok(planned)
+    }
+
+    /// Lists the keys of a name, and subtracts their number from `room`.
+    async fn plan_name(
+        &self,
+        expander: Expander,
+        (login, call): (Option<&CallerLogin>, &ControlCall),
+        room: &mut usize,
+    ) -> Result<PlannedPurge, ControlError> {
+        let (name, site) =
+            (redact_message(&expander.name().to_string()), Arc::clone(expander.site()));
+        let (secret, mut keys) = (self.secret.as_bytes(), HashSet::new());
+        for request in self.expand_for_purge(expander, login, call).await? {
+            keys.extend(request.url.purged_keys(secret));
+            keys.insert(request.expected_key(secret));
+            if keys.len() > *room {
+                return Err(ControlError::invalid(
+                    format!("with {name}, the call has more than {NAME_KEYS_MAX} cache keys"),
+                    "purge fewer names at a time, or a whole model or directory",
+                ));
+            }
+        }
+        *room -= keys.len();
+        let name = site.name().to_owned();
+        let covered = PurgeCoverage::Keys(site, keys.into_iter().collect());
+        Ok(PlannedPurge { site: name, by: "name", covered })
+    }
+
+    fn match_prefix(&self, url: &ResolvedUrl) -> Vec<Matcher> {
+        let site = url.site.name();
+        let labels = label::prefix_labels(self.secret.as_bytes(), site, url.path());
+        labels.into_iter().map(|label| Matcher::Prefix(site.to_owned(), label)).collect()
+    }
+
+    fn plan(
+        &self,
+        purge: RequestedPurge,
+        call: &ControlCall,
+    ) -> Result<PlannedPurge, ControlError> {
+        match purge {
+            RequestedPurge { url: Some(url), prefix: None, tag: None, site: None } => {
+                let named = self.read_allowed(&url, call)?;
+                let keys = named.purged_keys(self.secret.as_bytes());
+                let site = named.site.name().to_owned();
+                Ok(PlannedPurge { site, by: "url", covered: PurgeCoverage::Url(named.site, keys) })
+            }
+            RequestedPurge { url: None, prefix: Some(url), tag: None, site: None } => {
+                self.plan_prefix(&self.read_allowed(&url, call)?)
+            }
+            RequestedPurge { url: None, prefix: None, tag: Some(tag), site: Some(site) } => {
+                self.allow_site(&site, call)?;
+                let to_matcher = |tag| {
+                    Matcher::Tag(site.clone(), label::tag_label(self.secret.as_bytes(), &site, tag))
+                };
+                let matchers = list_tags(&tag)?.into_iter().map(to_matcher).collect();
+                let covered = PurgeCoverage::Matching(matchers);
+                Ok(PlannedPurge { site, by: "tag", covered })
+            }
+            RequestedPurge { url: None, prefix: None, tag: None, site: Some(site) } => {
+                self.allow_site(&site, call)?;
+                let covered = PurgeCoverage::Matching(vec![Matcher::Site(site.clone())]);
+                Ok(PlannedPurge { site, by: "site", covered })
+            }
+            RequestedPurge { .. } => {
+                let remedy = "give each purge one of url, name, prefix, tag with site, or site";
+                Err(ControlError::invalid("a purge has no target, or several", remedy))
+            }
+        }
+    }
+
+    /// A path without a slash at its end covers all its queries and everything below it.
+    fn plan_prefix(&self, named: &ResolvedUrl) -> Result<PlannedPurge, ControlError> {
+        let path = named.path();
+        if path.len() < named.target.len() {
+            let remedy = "leave the query out: a prefix covers every query";
+            return Err(ControlError::invalid("a prefix with a query", remedy));
+        }
+        let site = named.site.name().to_owned();
+        let covered = PurgeCoverage::Matching(self.match_prefix(named));
+        Ok(PlannedPurge { site, by: "prefix", covered })
+    }
+
+    fn allow_site(&self, site: &str, call: &ControlCall) -> Result<(), ControlError> {
+        resolved_url::site(&self.sites.get(), site).map_err(invalid_url_error)?;
+        call.authorize(Target::Site(site))
+    }
+
+    async fn purge_one(
+        &self,
+        planned: PlannedPurge,
+        target: String,
+        soft: bool,
+        call: &ControlCall,
+    ) -> Value {
+        let (PlannedPurge { site, by, covered }, caller) = (planned, call.caller());
+        let hash = log_hash(&covered);
+        let secret_names =
+            self.sites.get().get(&site).map(|it| it.rights.credential_parameters.clone());
+        let target = redact_name(&target, &secret_names.unwrap_or_else(|| vec!["*".to_owned()]));
+        let event = self.history.begin_purge(caller, by, soft, &site, &target);
+        let begun = clock::monotonic();
+        let done = self.execute(covered, soft).await;
+        let took_ms = millis(clock::since(begun));
+        event.finish(done.is_ok()).await;
+        let (purged, found) = match done {
+            Ok(done) => done,
+            Err(error) => {
+                tracing::warn!(caller, site, by, hash, soft, took_ms, %error, "a purge failed");
+                let error = ControlError::from(error);
+                return json!({ "matcher": by, "site": site, "took_ms": took_ms, "error": error });
+            }
+        };
+        let (position, nodes) = (purged.position, purged.nodes_acknowledged);
+        let expired = purged.nodes_expired;
+        tracing::info!(caller, site, by, hash, soft, position, nodes, expired, took_ms, "purged");
+        json!({
+            "matcher": by,
+            "site": site,
+            "found": found,
+            "position": position,
+            "nodes_acknowledged": nodes,
+            "nodes_expired": expired,
+            "pins": self.describe_pins(&purged.pins, call).await,
+            "took_ms": took_ms,
+        })
+    }
+
+    /// The ids of pins, with their names if the caller may list pins.
+    async fn describe_pins(&self, serials: &BTreeSet<u64>, call: &ControlCall) -> Vec<Value> {
+        let find =
+            |serial: &u64| self.directory.read_pins(|pins| pins.records().get(*serial).cloned());
+        if serials.iter().any(|serial| find(serial).is_none())
+            && let Err(error) = self.directory.update_pins().await
+        {
+            tracing::debug!(%error, "the pins were not updated");
+        }
+        let may_read = call.authorize_as(Verb::Read, Target::Everything).is_ok();
+        let (sealer, sites) = (Sealer::new(self.secret.as_bytes()), self.sites.get());
+        let pins = serials.iter().filter_map(find).map(|record| {
+            let description = open_description(&sealer, &record);
+            let name = may_read.then(|| redact_pin_name(&sites, &record, &description.name));
+            json!({ "id": description.id, "name": name })
+        });
+        pins.collect()
+    }
+
+    /// Purges; also returns whether any node had the object, if that is known.
+    async fn execute(
+        &self,
+        covered: PurgeCoverage,
+        soft: bool,
+    ) -> Result<(PurgeResult, Option<bool>), RpcError> {
+        match covered {
+            PurgeCoverage::Url(site, keys) => {
+                let purges = keys.into_iter().map(|key| self.fetcher.purge(&site, key, soft));
+                let purged = PurgeResult::merge(try_join_all(purges).await?);
+                let found = site.key.depends_only_on_url().then_some(purged.found);
+                Ok((purged, found))
+            }
+            PurgeCoverage::Keys(site, keys) => {
+                let purges =
+                    futures::stream::iter(keys).map(|key| self.fetcher.purge(&site, key, soft));
+                let purged = purges.buffer_unordered(CONCURRENT_KEYS_MAX).try_collect::<Vec<_>>();
+                Ok((PurgeResult::merge(purged.await?), None))
+            }
+            PurgeCoverage::Matching(matchers) => {
+                let purges = matchers.into_iter().map(|matcher| async move {
+                    self.directory.purge(&FenceRule { matcher, soft }).await.map(PurgeResult::from)
+                });
+                Ok((PurgeResult::merge(try_join_all(purges).await?), None))
+            }
+        }
+    }
+}
+
+/// What a purge names within its site, as the caller wrote it.
+fn read_target(purge: &Value) -> String {
+    ["url", "prefix", "tag", "name"]
+        .iter()
+        .find_map(|key| purge[key].as_str())
+        .unwrap_or_default()
+        .to_owned()
+}
+
+/// The tags that a purge names. A text with spaces or commas may be one tag or a list, so both
+/// readings are purged, as for `PURGE`.
+fn list_tags(text: &str) -> Result<BTreeSet<&str>, ControlError> {
+    let text = text.trim();
+    if !(1..=TAG_BYTES_MAX).contains(&text.len()) {
+        let message = format!("a tag of {} bytes", text.len());
+        return Err(ControlError::invalid(message, "give a tag of 1 to 1024 bytes"));
+    }
+    let mut tags: BTreeSet<_> = split_tags(text).collect();
+    if tags.len() > LISTED_TAGS_MAX {
+        let message = format!("a list of {} tags", tags.len());
+        return Err(ControlError::invalid(message, "list at most 32 tags in one purge or --tag"));
+    }
+    tags.insert(text);
+    Ok(tags)
+}
+
+/// Builds the edge's purge check: a token may purge at the edge whatever it may purge through the
+/// control call.
+pub(crate) fn token_purges(tokens: Arc<Current<Tokens>>) -> TokenPurges {
+    TokenPurges::new(move |secret, site, path| {
+        let caller = tokens.get().caller(secret).filter(|_| secret.len() <= SECRET_BYTES_MAX)?;
+        let is_allowed = caller.allows(Verb::Purge, Target::Path(site, path));
+        is_allowed.then_some(caller.name)
+    })
+}
+
+fn millis(took: Duration) -> f64 {
+    (took.as_secs_f64() * 1e6).round() / 1e3
+}
+
+/// A short hash that identifies a purge in logs without revealing its target.
+fn log_hash(covered: &PurgeCoverage) -> String {
+    match covered {
+        PurgeCoverage::Url(_, keys) | PurgeCoverage::Keys(_, keys) => {
+            keys.first().map_or_else(String::new, |key| key.to_string().chars().take(8).collect())
+        }
+        PurgeCoverage::Matching(matchers) => match matchers.first() {
+            Some(Matcher::Prefix(_, label) | Matcher::Tag(_, label)) => {
+                format!("{:08x}", label >> 32)
+            }
+            _ => String::new(),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_tags_is_purged_whole_and_tag_by_tag() {
+        assert_eq!(list_tags(" a ").ok(), Some(["a"].into()));
+        assert_eq!(list_tags("a b,c").ok(), Some(["a", "b", "c", "a b,c"].into()));
+        let many: String = (0..=LISTED_TAGS_MAX).map(|number| format!("t{number} ")).collect();
+        assert!(list_tags(&many).is_err() && list_tags(" ").is_err());
+    }
+}

@@ -1,0 +1,91 @@
+//! Samples each site's counters, reports its figures, and logs when it has errors or its origins start
+//! or stop failing.
+//!
+//! Decision: everything is derived from the exported counters, so requests do no further work, and the
+//! status agrees with the metrics.
+
+mod window;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::admin::sites::{SiteFigures, TrafficCounts};
+use crate::metrics::{ResponseSource, SiteCounters, SiteMetrics, StatusClass};
+use window::{STEP, SiteHealthEvent, SiteWindow};
+
+#[derive(Clone)]
+pub(crate) struct SiteMonitor {
+    metrics: SiteMetrics,
+    windows: Arc<Mutex<BTreeMap<String, SiteWindow>>>,
+}
+
+impl SiteMonitor {
+    pub(crate) fn new(metrics: SiteMetrics) -> Self {
+        Self { metrics, windows: Arc::default() }
+    }
+
+    /// Takes a sample at each step; never returns.
+    pub(crate) async fn run(self) {
+        loop {
+            tokio::time::sleep(STEP).await;
+            for (site, event) in self.take_samples() {
+                match event {
+                    SiteHealthEvent::Problem(problem) => tracing::warn!(site, "{problem}"),
+                    SiteHealthEvent::OriginRecovered => {
+                        tracing::info!(site, "the origin of site {site:?} has recovered");
+                    }
+                }
+            }
+        }
+    }
+
+    fn take_samples(&self) -> Vec<(String, SiteHealthEvent)> {
+        let mut windows = self.windows.lock();
+        let mut earlier = std::mem::take(&mut *windows);
+        let mut events = Vec::new();
+        for (name, counters) in self.metrics.list() {
+            let Some(total) = read_counts(&counters) else { continue };
+            let mut window = earlier.remove(&name).unwrap_or_default();
+            events.extend(window.record(&name, total).map(|event| (name.clone(), event)));
+            windows.insert(name, window);
+        }
+        events
+    }
+
+    /// The current figures of the sites that have had traffic, by their names in metrics.
+    pub(crate) fn list_figures(&self) -> BTreeMap<String, SiteFigures> {
+        let (windows, unsampled) = (self.windows.lock(), SiteWindow::default());
+        let mut sites = BTreeMap::new();
+        for (name, counters) in self.metrics.list() {
+            let Some(total) = read_counts(&counters) else { continue };
+            let figures = windows.get(&name).unwrap_or(&unsampled).build_figures(total);
+            sites.insert(name, SiteFigures { uncached: counters.list_uncached(), ..figures });
+        }
+        sites
+    }
+}
+
+/// A site's totals; `None` before its first traffic.
+fn read_counts(site: &SiteCounters) -> Option<TrafficCounts> {
+    let content_sources = ResponseSource::ALL.into_iter().filter(|it| *it != ResponseSource::Edge);
+    let server_error = StatusClass::ServerError as usize;
+    let origin_responses = site.origin_responses.each_ref().map(|counter| counter.get());
+    let error_responses = origin_responses[server_error] + site.origin_throttled.get();
+    let broken = site.origin_broken_bodies.load(std::sync::atomic::Ordering::Relaxed);
+    let counts = TrafficCounts {
+        requests: site.responses.iter().map(|counter| counter.get()).sum(),
+        server_errors: site.responses[server_error].get(),
+        stale_responses: site.stale_responses.iter().map(|counter| counter.get()).sum(),
+        content_bytes: content_sources.map(|source| site.response_bytes.get(source).get()).sum(),
+        origin_requests: site.origin_requests.get(),
+        origin_errors: error_responses + site.origin_failures.get(),
+        origin_successes: origin_responses
+            .iter()
+            .sum::<u64>()
+            .saturating_sub(error_responses + broken),
+        origin_bytes: site.origin_bytes.get(),
+    };
+    (counts != TrafficCounts::default()).then_some(counts)
+}
