@@ -250,8 +250,8 @@ impl DrainWorker {
             stalled_after,
         } = self;
         let report = |giver: &HandoffRunner, progress| match progress {
-            HandoffProgress::Safe { given_bytes: None } => {}
-            HandoffProgress::Safe { given_bytes: Some(bytes) } => {
+            HandoffProgress::Safe { copied_bytes: None } => {}
+            HandoffProgress::Safe { copied_bytes: Some(bytes) } => {
                 metrics.objects.inc();
                 metrics.bytes.inc_by(bytes);
                 show.send_modify(|status| {

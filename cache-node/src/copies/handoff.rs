@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
-use shoal_proto::{NodeId, ObjectId, ObjectKey};
+use shoal_base::backoff::Backoff;
+use shoal_proto::{ObjectId, ObjectKey};
 
 use super::holdings::pages;
+use super::placing::{CopyWait, WantedCopy, request_copies};
 use crate::clock;
 use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
 use crate::fetch::{Fetcher, HandoffResult};
@@ -18,8 +19,6 @@ use crate::membership::handoff::{HandOff, HandOffStep};
 use crate::membership::owners::CopyTarget;
 use crate::store::Store;
 
-/// Most nodes that are asked to take copies at the same time.
-const CONCURRENT_COPIES_MAX: usize = 16;
 /// Interval between two checks of requested copies.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause after the tier did not answer.
@@ -35,7 +34,7 @@ type KeyedObject = (ObjectKey, ObjectId);
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum HandoffProgress {
     /// One more object is on another node; with the bytes that were sent for it, if any.
-    Safe { given_bytes: Option<u64> },
+    Safe { copied_bytes: Option<u64> },
     /// `safe` objects of the store are done: they are on another node, or gone.
     At { safe: usize, why: &'static str },
 }
@@ -134,10 +133,10 @@ impl HandoffRunner {
     ) -> PageOutcome {
         let (count, begun, taken) = (page.len(), clock::monotonic(), self.taken);
         let (mut hand_off, mut requested) = (HandOff::default(), false);
+        let mut wait = CopyWait::begin(Backoff::new(POLL_INTERVAL, POLL_INTERVAL));
         loop {
             page.retain(|(key, object)| self.store.holding(key) == Some((*object, None)));
-            let timed_out = clock::since(begun).min(self.idle()) >= timeout;
-            if page.is_empty() || timed_out {
+            if page.is_empty() || wait.is_stalled(timeout) {
                 return match self.taken > taken {
                     true => PageOutcome::Taken,
                     false if requested && !page.is_empty() => PageOutcome::Refused,
@@ -159,19 +158,23 @@ impl HandoffRunner {
             let (now, view, me) =
                 (clock::since(begun), self.directory.view(), self.directory.node_id());
             let (mut requests, mut no_target) = (Vec::new(), false);
-            for (object, holders) in std::mem::take(&mut page).into_iter().zip(&others) {
-                match hand_off.next_step(now, &object.0, holders, me, &view) {
-                    HandOffStep::Safe { copied_bytes: given_bytes } => {
+            for ((key, object), holders) in std::mem::take(&mut page).into_iter().zip(&others) {
+                match hand_off.next_step(now, &key, holders, me, &view) {
+                    HandOffStep::Safe { copied_bytes } => {
                         self.progress = clock::monotonic();
-                        self.taken += u64::from(given_bytes.is_some());
-                        report(self, HandoffProgress::Safe { given_bytes });
+                        wait.record_progress();
+                        self.taken += u64::from(copied_bytes.is_some());
+                        report(self, HandoffProgress::Safe { copied_bytes });
                         continue;
                     }
-                    HandOffStep::RequestCopy(node) => requests.push((object, node)),
+                    HandOffStep::RequestCopy(node) => {
+                        let target = CopyTarget { node, is_spare: self.is_spare };
+                        requests.push(WantedCopy { key, object, target });
+                    }
                     HandOffStep::Wait => {}
                     HandOffStep::NoTarget => no_target = true,
                 }
-                page.push(object);
+                page.push((key, object));
             }
             requested = !no_target;
             let why = match no_target {
@@ -179,9 +182,9 @@ impl HandoffRunner {
                 false => "copies are being given away",
             };
             report(self, HandoffProgress::At { safe: safe(&page), why });
-            let answers = self.request_copies(requests).await;
+            let answers = request_copies(&self.fetcher, requests).await;
             let now = clock::since(begun);
-            for (key, answer) in answers {
+            for (WantedCopy { key, .. }, answer) in answers {
                 match answer {
                     HandoffResult::Taken(length) => hand_off.record_request(now, key, Some(length)),
                     HandoffResult::Refused => hand_off.record_request(now, key, None),
@@ -190,21 +193,9 @@ impl HandoffRunner {
                 }
             }
             if !page.is_empty() {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                wait.pause().await;
             }
         }
-    }
-
-    /// Asks nodes to take copies.
-    async fn request_copies(
-        &self,
-        requests: Vec<(KeyedObject, NodeId)>,
-    ) -> Vec<(ObjectKey, HandoffResult)> {
-        let (fetcher, is_spare) = (&self.fetcher, self.is_spare);
-        let calls = futures::stream::iter(requests).map(|((key, object), node)| async move {
-            (key, fetcher.hand_off_copy(key, object, CopyTarget { node, is_spare }).await)
-        });
-        calls.buffer_unordered(CONCURRENT_COPIES_MAX).collect().await
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) async fn repair(
         handoff.begin();
         let (mut copies, mut copied_bytes) = (0, 0);
         let count = |_: &HandoffRunner, progress| {
-            if let HandoffProgress::Safe { given_bytes: Some(bytes) } = progress {
+            if let HandoffProgress::Safe { copied_bytes: Some(bytes) } = progress {
                 (copies, copied_bytes) = (copies + 1, copied_bytes + bytes);
                 metrics.objects.inc();
                 metrics.bytes.inc_by(bytes);

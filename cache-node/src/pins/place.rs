@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
 use futures::future::join_all;
+use shoal_base::backoff::Backoff;
 use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
 use shoal_proto::wire::v1::KeepPurpose;
 use shoal_proto::{NodeId, ObjectKey};
@@ -18,6 +18,7 @@ use shoal_tier::pins::mirror::{PinDemand, PinMirror};
 
 use super::{PinKeeper, StoredVersion, TICK};
 use crate::clock;
+use crate::copies::placing::{CopyWait, WantedCopy, request_copies};
 use crate::fetch::HandoffResult;
 use crate::membership::owners::CopyTarget;
 
@@ -35,8 +36,6 @@ pub(super) const STALLED_AFTER: Duration = Duration::from_secs(30);
 pub(super) const SLOWEST_BYTES_S: u64 = 2 * 1024 * 1024;
 /// A request for a copy is repeated after this time. The target ignores it while it still copies.
 const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// Most requests for copies that are sent at the same time.
-const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 type SurveyedObject = (PinDemand, SurveyOutcome);
 
@@ -96,7 +95,7 @@ impl PinKeeper {
         mut objects: Vec<StoredVersion>,
         stalled: &mut HashSet<NodeId>,
     ) -> Option<usize> {
-        let (mut progressed_at, mut pause) = (clock::monotonic(), FIRST_PAUSE);
+        let mut wait = CopyWait::begin(Backoff::new(FIRST_PAUSE, TICK));
         let (mut requested, mut fewest) = (HashMap::new(), None);
         loop {
             let surveyed = self.survey_and_release(&objects, stalled).await;
@@ -109,18 +108,17 @@ impl PinKeeper {
                 return fewest;
             }
             if open.len() < objects.len() {
-                progressed_at = clock::monotonic();
-            } else if clock::since(progressed_at) > estimate_patience(&open) {
+                wait.record_progress();
+            } else if wait.is_stalled(estimate_patience(&open)) {
                 let waited_for =
                     open.iter().map(|(_, it)| it.wanted_by.iter().chain(&it.pending_at));
                 stalled.extend(waited_for.flatten());
-                progressed_at = clock::monotonic();
+                wait.record_progress();
                 tracing::warn!(nodes = ?stalled, "nodes take no copies of pinned objects");
             }
-            self.request_copies(&open, &mut requested).await;
+            self.request_due_copies(&open, &mut requested).await;
             objects = open.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(TICK);
+            wait.pause().await;
         }
     }
 
@@ -200,31 +198,25 @@ impl PinKeeper {
         }
     }
 
-    async fn request_copies(
+    async fn request_due_copies(
         &self,
         open: &[SurveyedObject],
         requested: &mut HashMap<(ObjectKey, NodeId), Instant>,
     ) {
-        let (mut targets, mut calls) = (Vec::new(), Vec::new());
+        let mut due = Vec::new();
         for (PinDemand { pinned, .. }, outcome) in open {
             for node in &outcome.wanted_by {
                 let last = requested.get(&(pinned.key, *node));
                 if last.is_none_or(|at| clock::since(*at) >= REQUEST_AGAIN_AFTER) {
-                    targets.push((pinned.key, *node));
-                    calls.push(self.parts.fetcher.hand_off_copy(
-                        pinned.key,
-                        pinned.object,
-                        CopyTarget::required(*node),
-                    ));
+                    let target = CopyTarget::required(*node);
+                    due.push(WantedCopy { key: pinned.key, object: pinned.object, target });
                 }
             }
         }
-        let results: Vec<_> =
-            futures::stream::iter(calls).buffered(CONCURRENT_REQUESTS_MAX).collect().await;
         // A node whose queue is full is asked again after the next survey.
-        for (target, result) in targets.into_iter().zip(results) {
+        for (copy, result) in request_copies(&self.parts.fetcher, due).await {
             if result != HandoffResult::Refused {
-                requested.insert(target, clock::monotonic());
+                requested.insert((copy.key, copy.target.node), clock::monotonic());
             }
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use serde::Deserialize;
+use shoal_base::backoff::Backoff;
 use shoal_http::names::{CallerLogin, NamedRequest, redact_message, redact_name};
 use shoal_proto::ObjectKey;
 use shoal_proto::units::format_size;
@@ -16,8 +17,8 @@ use shoal_swarm::Source;
 use super::PrefetchCalls;
 use crate::admin::ControlError;
 use crate::admin::prefetches::PrefetchFailure;
-use crate::clock;
 use crate::content::names::format_url;
+use crate::copies::placing::CopyWait;
 use crate::fetch::{HandoffResult, NamedObject};
 use crate::membership::owners::CopyTarget;
 use crate::membership::{ClusterView, Member, placement};
@@ -252,11 +253,15 @@ impl PrefetchCalls {
     async fn copy_key_to(&self, key: ObjectKey, node: &Member) -> Result<u64, String> {
         let gone = || "the called node has evicted or purged it; prefetch it again".to_owned();
         let object = self.content.store.locate(&key).ok_or_else(gone)?;
-        let (mut bytes, mut pause, mut progress) = (0, COPY_PAUSE, (0, clock::monotonic()));
-        while clock::since(progress.1) < COPY_SILENCE_MAX {
+        let (mut bytes, mut most_held) = (0, 0);
+        let mut wait = CopyWait::begin(Backoff::new(COPY_PAUSE, SURVEY_INTERVAL));
+        while !wait.is_stalled(COPY_SILENCE_MAX) {
             let chunks = self.count_chunks(node, key).await;
             match chunks {
-                Some((held, _, true)) if held > progress.0 => progress = (held, clock::monotonic()),
+                Some((held, _, true)) if held > most_held => {
+                    most_held = held;
+                    wait.record_progress();
+                }
                 Some((_, _, true)) => {}
                 // A node refuses the copy of an object that it has.
                 _ => match self
@@ -271,8 +276,7 @@ impl PrefetchCalls {
                     HandoffResult::Refused => {}
                 },
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(SURVEY_INTERVAL);
+            wait.pause().await;
         }
         Err(format!("its copy made no progress for {COPY_SILENCE_MAX:?}; check that node's store"))
     }

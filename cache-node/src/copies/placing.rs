@@ -1,0 +1,60 @@
+//! Requests copies from other nodes, and paces the polls for their arrival. Callers choose the
+//! targets, and decide what confirms a copy and what follows a stall.
+
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use shoal_base::backoff::Backoff;
+use shoal_proto::{ObjectId, ObjectKey};
+
+use crate::clock;
+use crate::fetch::{Fetcher, HandoffResult};
+use crate::membership::owners::CopyTarget;
+
+/// Most requests for copies that one caller sends at the same time.
+const CONCURRENT_REQUESTS_MAX: usize = 16;
+
+/// An object of this node, and the node that should copy it.
+#[derive(Clone, Copy)]
+pub(crate) struct WantedCopy {
+    pub(crate) key: ObjectKey,
+    pub(crate) object: ObjectId,
+    pub(crate) target: CopyTarget,
+}
+
+/// Requests each copy from its target. Returns the replies in any order.
+pub(crate) async fn request_copies(
+    fetcher: &Fetcher,
+    copies: Vec<WantedCopy>,
+) -> Vec<(WantedCopy, HandoffResult)> {
+    let calls = futures::stream::iter(copies).map(|copy| async move {
+        (copy, fetcher.hand_off_copy(copy.key, copy.object, copy.target).await)
+    });
+    calls.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
+}
+
+/// The timing of one wait for copies.
+pub(crate) struct CopyWait {
+    pauses: Backoff,
+    progressed_at: Instant,
+}
+
+impl CopyWait {
+    pub(crate) fn begin(pauses: Backoff) -> Self {
+        Self { pauses, progressed_at: clock::monotonic() }
+    }
+
+    pub(crate) fn record_progress(&mut self) {
+        self.progressed_at = clock::monotonic();
+    }
+
+    /// Whether `timeout` has passed since the last progress, or since the wait began.
+    pub(crate) fn is_stalled(&self, timeout: Duration) -> bool {
+        clock::since(self.progressed_at) >= timeout
+    }
+
+    /// Sleeps until the next poll is due.
+    pub(crate) async fn pause(&mut self) {
+        tokio::time::sleep(self.pauses.next_pause()).await;
+    }
+}
