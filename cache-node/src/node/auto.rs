@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use shoal_base::backoff::Backoff;
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, RpcError};
 use tokio::sync::watch;
@@ -39,10 +40,8 @@ const RAFT_FOLDER: &str = "raft";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a resumed super-node asks whether it still belongs to the tier.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
-/// First pause before a super-node that could not start, or whose disk failed, is restarted;
-/// doubled each time.
-const RETRY_AFTER_MIN: Duration = Duration::from_secs(5);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// Pauses before a super-node that could not start, or whose disk failed, is restarted.
+const RESTART_PAUSES: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
 /// How long the super-node's tasks may take to end and to close their databases.
 const END_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -180,26 +179,25 @@ impl AutoRole {
             return;
         }
         let mut wanted = self.standby.wanted.subscribe();
-        let mut pause = RETRY_AFTER_MIN;
+        let mut pauses = RESTART_PAUSES;
         loop {
             let chosen = async { wanted.wait_for(|wanted| *wanted).await.is_ok() };
             if stop.run_until_cancelled(chosen).await != Some(true) {
                 return;
             }
             let active = match self.start(&view).await {
-                Ok(life) => life,
+                Ok(active) => active,
                 Err(error) => {
                     tracing::error!(%error, "the super-node of this node cannot start");
                     self.role.send_replace(Role::Node);
-                    stop.run_until_cancelled(tokio::time::sleep(pause)).await;
-                    pause = (pause * 2).min(RETRY_AFTER_MAX);
+                    stop.run_until_cancelled(tokio::time::sleep(pauses.next_pause())).await;
                     continue;
                 }
             };
             match self.supervise(&active, &mut wanted, &group).await {
                 SuperNodeExit::Unwanted => {
                     self.retire(active).await;
-                    pause = RETRY_AFTER_MIN;
+                    pauses.reset();
                 }
                 // The node continues without its super-node: the cache does not depend on the Raft
                 // log.
@@ -209,7 +207,7 @@ impl AutoRole {
                     self.release(active).await;
                     self.role.send_replace(Role::Node);
                     let dir = &self.config.dir;
-                    let waiting = disk::wait_until_writable(dir, reason, &mut pause, |_| {});
+                    let waiting = disk::wait_until_writable(dir, reason, &mut pauses, |_| {});
                     stop.run_until_cancelled(waiting).await;
                 }
                 SuperNodeExit::Stopped => {

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use shoal_base::backoff::Backoff;
 use tokio::sync::watch;
 
 use crate::admin::Readiness;
@@ -33,23 +34,18 @@ async fn probe(folder: &Path) -> io::Result<()> {
     tasks::blocking("disk-probe", write).await.map_err(io::Error::other)?
 }
 
-/// Longest pause before a failed disk is tried again.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
-
 /// Returns when the disk under `folder`, which failed for `reason`, accepts writes again. It is
-/// probed after growing pauses, the first of which is `pause`; `report` is called with each
-/// failure.
+/// probed after each of the `pauses`; `report` is called with each failure.
 pub(super) async fn wait_until_writable(
     folder: &Path,
     reason: String,
-    pause: &mut Duration,
+    pauses: &mut Backoff,
     report: impl Fn(&str),
 ) {
     let mut refused = Some(reason);
     while let Some(reason) = refused {
         report(&reason);
-        tokio::time::sleep(*pause).await;
-        *pause = (*pause * 2).min(PAUSE_MAX);
+        tokio::time::sleep(pauses.next_pause()).await;
         refused = probe(folder).await.err().map(|error| error.to_string());
     }
 }

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_base::backoff::Backoff;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -21,8 +22,8 @@ use crate::rpc::{self, Channels};
 use crate::supernode::{SuperNode, SuperStatus, services};
 use crate::tasks::Tasks;
 
-/// First pause before a super-node whose disk failed is restarted; doubled each time.
-const RESTART_PAUSE_MIN: Duration = Duration::from_secs(2);
+/// Pauses before a super-node whose disk failed is restarted.
+const RESTART_PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 /// How long everything may take to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 /// Interval between two checks whether the super-node can work.
@@ -37,13 +38,13 @@ pub(super) async fn run(
 ) -> Result<(), NodeError> {
     let metrics = IndexMetrics::new(&running.metrics)?;
     tokio::pin!(stop);
-    let (mut listener, mut pause) = (Some(listener), RESTART_PAUSE_MIN);
+    let (mut listener, mut pauses) = (Some(listener), RESTART_PAUSES);
     loop {
+        let is_first = listener.is_some();
         let listening = match listener.take() {
             Some(first) => first,
             None => listen("cluster.listen", running.config.cluster.listen).await?,
         };
-        let is_first = pause == RESTART_PAUSE_MIN;
         let reason = match run_once(running, &metrics, listening, stop.as_mut()).await {
             Err(NodeError::Disk { reason }) => reason,
             Err(NodeError::SuperNode(error)) if !is_first && error.is_transient() => {
@@ -51,6 +52,8 @@ pub(super) async fn run(
             }
             ended => return ended,
         };
+        let mut upcoming = pauses;
+        let pause = upcoming.next_pause();
         tracing::error!(
             reason,
             ?pause,
@@ -66,7 +69,7 @@ pub(super) async fn run(
         };
         tokio::select! {
             () = &mut stop => return Ok(()),
-            () = disk::wait_until_writable(&running.config.node.data_dir, reason, &mut pause, report) => {}
+            () = disk::wait_until_writable(&running.config.node.data_dir, reason, &mut pauses, report) => {}
         }
     }
 }

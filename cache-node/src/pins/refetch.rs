@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use shoal_base::backoff::Backoff;
 use shoal_http::names::{ContentName, Expander, NameSpec, NamedRequest};
 use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1::{PinDescription, PinRecord};
@@ -23,10 +24,8 @@ use crate::clock;
 
 /// Interval between two searches for damaged pins.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause before the first attempt, in which the other purges of one command arrive. It doubles after
-/// each failure, up to the limit.
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Pauses before the attempts. The other purges of one command arrive during the first.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 /// Longest wait for nodes that have been down for less than `cluster.repair_after`.
 const ABSENCE_WAIT_MAX: Duration = Duration::from_secs(600);
 const OTHER_CONTENT: &str = "the upstream has other content by now; pin the name again";
@@ -34,7 +33,7 @@ const OTHER_CONTENT: &str = "the upstream has other content by now; pin the name
 /// When a damaged pin is tried next.
 struct RefetchRetry {
     since: Instant,
-    pause: Duration,
+    attempts: u32,
 }
 
 /// What becomes of the objects of a damaged pin.
@@ -72,14 +71,18 @@ impl PinCalls {
             retries.retain(|serial, _| serials.contains(serial));
             let may_return = candidates.iter().any(|node| !node.is_up);
             for record in records {
-                let first = || RefetchRetry { since: clock::monotonic(), pause: FIRST_PAUSE };
+                let first = || RefetchRetry { since: clock::monotonic(), attempts: 0 };
                 let retry = retries.entry(record.serial).or_insert_with(first);
                 let waits_for_nodes = may_return && !record.is_purged;
-                let pause = if waits_for_nodes { ABSENCE_WAIT_MAX } else { retry.pause };
+                let pause = if waits_for_nodes {
+                    ABSENCE_WAIT_MAX
+                } else {
+                    PAUSES.pause_after(retry.attempts)
+                };
                 if clock::since(retry.since) >= pause {
                     Box::pin(self.refetch(&record)).await;
-                    (retry.since, retry.pause) =
-                        (clock::monotonic(), PAUSE_MAX.min(2 * retry.pause));
+                    retry.since = clock::monotonic();
+                    retry.attempts += 1;
                 }
             }
         }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use shoal_base::backoff::Backoff;
+
 use super::{PinKeeper, TICK};
 
 /// Pause between two verifications of all kept objects. The first begins at the node's start.
@@ -29,15 +31,17 @@ impl PinKeeper {
 
     /// Mends the damage that verifications and readers have found. Needs no super-node.
     pub(super) async fn keep_mending(self: Arc<Self>) {
-        let mut pause = TICK;
+        let mut pauses = Backoff::new(TICK, MEND_PAUSE_MAX);
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(pauses.next_pause()).await;
             let mut is_mended = true;
             for key in self.parts.store.list_damaged() {
                 self.parts.fetcher.mend(&key).await;
                 is_mended &= !self.parts.store.is_damaged(&key);
             }
-            pause = if is_mended { TICK } else { (2 * pause).min(MEND_PAUSE_MAX) };
+            if is_mended {
+                pauses.reset();
+            }
         }
     }
 }
