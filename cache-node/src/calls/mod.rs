@@ -15,7 +15,7 @@ pub(crate) mod tier;
 mod verify;
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::admin::ControlError;
 
@@ -53,9 +53,9 @@ pub(crate) fn check_response<T>(
 ) -> CallResult {
     let faults = checked.enumerate().filter_map(|(index, checked)| {
         let error = checked.err()?;
-        Some(json!({ "index": index, "error": error }))
+        Some(serde_json::json!({ "index": index, "error": error }))
     });
-    Ok(json!({ "faults": faults.collect::<Vec<_>>() }))
+    Ok(serde_json::json!({ "faults": faults.collect::<Vec<_>>() }))
 }
 
 /// A document as the result of a call.

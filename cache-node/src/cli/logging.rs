@@ -13,10 +13,12 @@ use crate::events;
 
 /// The crate of each module that log directives call `shoal_node::MODULE`. Modules that are not
 /// listed are in `shoal_base`.
-const CRATES: [(&str, &[&str]); 6] = [
+const CRATES: [(&str, &[&str]); 8] = [
     ("shoal_edge::", &["edge", "fetch", "origin"]),
     ("shoal_tier::", &["directory", "fences", "home", "supernode"]),
     ("shoal_node::", &["admin", "ca", "cli", "config", "identity", "node", "up"]),
+    ("shoal_node::", &["calls", "content", "copies", "drain", "listing"]),
+    ("shoal_node::", &["pins", "prefetch", "purges", "site_monitor", "sites"]),
     ("shoal_store", &["store"]),
     ("shoal_http", &["policy"]),
     ("shoal_swarm", &["transfer"]),
@@ -112,6 +114,7 @@ mod tests {
             ("shoal_node::store::room=debug", "shoal_store::room=debug"),
             ("shoal_node::tls=debug", "shoal_base::tls=debug"),
             ("shoal_node::node=debug", "shoal_node::node=debug"),
+            ("shoal_node::pins=debug", "shoal_node::pins=debug"),
             ("debug", "debug"),
         ] {
             assert_eq!(expand_crate_directives(written), applied);
