@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use shoal_base::backoff::Backoff;
 use shoal_proto::limits::{PIN_PAGE_OBJECTS_MAX, PIN_QUOTA_REMEDY};
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
@@ -17,7 +18,7 @@ use super::build::{BuildRegistration, describe_shortage};
 use super::place::{SLOWEST_BYTES_S, STALLED_AFTER};
 use super::{PinKeeper, TICK, open_description, sealing_key};
 use crate::admin::ControlError;
-use crate::clock;
+use crate::copies::placing::CopyWait;
 
 /// A replacement whose record is in the index.
 pub(super) struct PinRelisting {
@@ -210,7 +211,7 @@ impl PinKeeper {
         let copies = relisting.wanted.copies as usize;
         let mut fewest = copies;
         for page in relisting.objects.chunks(PIN_PAGE_OBJECTS_MAX) {
-            let (mut best, mut progressed_at) = (0, clock::monotonic());
+            let (mut best, mut wait) = (0, CopyWait::begin(Backoff::new(TICK, TICK)));
             loop {
                 let counts =
                     self.count_copies(page, copies).await.map_err(|error| error.message)?;
@@ -221,15 +222,16 @@ impl PinKeeper {
                 }
                 let total: usize = counts.iter().map(|(_, present)| present).sum();
                 if total > best {
-                    (best, progressed_at) = (total, clock::monotonic());
+                    best = total;
+                    wait.record_progress();
                 }
                 let open_bytes: u64 =
                     counts.iter().filter(|it| it.1 < needed).map(|it| it.0.bytes).sum();
                 let patience = STALLED_AFTER + Duration::from_secs(open_bytes / SLOWEST_BYTES_S);
-                if clock::since(progressed_at) > patience {
+                if wait.is_stalled(patience) {
                     return Err(describe_shortage(present, copies));
                 }
-                tokio::time::sleep(TICK).await;
+                wait.pause().await;
             }
         }
         Ok(fewest as u32)
