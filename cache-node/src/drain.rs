@@ -244,30 +244,27 @@ impl DrainWorker {
 
     /// Goes through the store once, without a time limit.
     async fn hand_off_all(&mut self) {
-        let Self {
-            parts: DrainParts { handoff: giver, metrics, .. },
-            status_sender: show,
-            stalled_after,
-        } = self;
-        let report = |giver: &HandoffRunner, progress| match progress {
+        let Self { parts: DrainParts { handoff, metrics, .. }, status_sender, stalled_after } =
+            self;
+        let report = |handoff: &HandoffRunner, progress| match progress {
             HandoffProgress::Safe { copied_bytes: None } => {}
             HandoffProgress::Safe { copied_bytes: Some(bytes) } => {
                 metrics.objects.inc();
                 metrics.bytes.inc_by(bytes);
-                show.send_modify(|status| {
+                status_sender.send_modify(|status| {
                     status.handed_off += 1;
                     status.handed_off_bytes += bytes;
                 });
             }
             HandoffProgress::At { safe, why } => {
-                let left = giver.store.usage().objects.saturating_sub(safe) as u64;
+                let left = handoff.store.usage().objects.saturating_sub(safe) as u64;
                 metrics.objects_left.set(i64::try_from(left).unwrap_or(i64::MAX));
-                show.send_modify(|status| {
-                    (status.objects_left, status.stalled) = (left, giver.idle() > *stalled_after);
+                status_sender.send_modify(|status| {
+                    (status.objects_left, status.stalled) = (left, handoff.idle() > *stalled_after);
                     why.clone_into(&mut status.why);
                 });
             }
         };
-        giver.pass(Duration::MAX, report).await;
+        handoff.pass(Duration::MAX, report).await;
     }
 }

@@ -175,7 +175,7 @@ impl ContentCalls {
         for purge in checked {
             planned.push(match purge {
                 CheckedPurge::Planned(purge) => purge,
-                CheckedPurge::Name(name) => self.plan_name(*name, (login, call), &mut room).await?,
+                CheckedPurge::Name(name) => self.plan_name(*name, login, call, &mut room).await?,
             });
         }
         Ok(planned)
@@ -185,7 +185,8 @@ impl ContentCalls {
     async fn plan_name(
         &self,
         expander: Expander,
-        (login, call): (Option<&CallerLogin>, &ControlCall),
+        login: Option<&CallerLogin>,
+        call: &ControlCall,
         room: &mut usize,
     ) -> Result<PlannedPurge, ControlError> {
         let (name, site) =

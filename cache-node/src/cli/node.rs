@@ -148,7 +148,7 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
         let tasks = Tasks::new();
         let signals = listen_for_signals(exit_with_parent).map_err(start_error)?;
         let tokens = Arc::new(Current::new(config.admin.tokens.clone()));
-        let reload = follow_reloads(signals.clone(), (file, settings), level, tokens.clone());
+        let reload = follow_reloads(signals.clone(), file, settings, level, tokens.clone());
         tasks.spawn_until_stopped("reload", reload);
         node::run(config, tokens, signals).await.map_err(|error| match error.is_configuration() {
             true => CliError::usage(error),
@@ -162,7 +162,8 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
 /// changes nothing, and every error is logged.
 async fn follow_reloads(
     signals: Signals,
-    (file, settings): (Option<PathBuf>, Settings),
+    file: Option<PathBuf>,
+    settings: Settings,
     level: logging::LogLevelHandle,
     tokens: Arc<Current<Tokens>>,
 ) {
@@ -321,7 +322,7 @@ fn format_summary(heading: &str, config: &Config) -> String {
     }
     rows.extend(list_tls_rows(config));
     let warnings = warnings.iter().map(|warning| format!("warning: {warning}\n"));
-    key_value_table((heading, ""), &rows) + &warnings.collect::<String>()
+    key_value_table(heading, "", &rows) + &warnings.collect::<String>()
 }
 
 /// The summary's rows for the edge's TLS listener and for all certificates in use.

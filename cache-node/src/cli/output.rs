@@ -106,7 +106,7 @@ pub(super) fn format_table<'a, T: 'a>(
 }
 
 /// A table of names and values under a heading.
-pub(super) fn key_value_table((name, value): (&str, &str), facts: &[(&str, String)]) -> String {
+pub(super) fn key_value_table(name: &str, value: &str, facts: &[(&str, String)]) -> String {
     let columns: &[Column<'_, (&str, String)>] =
         &[(name, &|fact| fact.0.to_owned()), (value, &|fact| fact.1.clone())];
     format_table(facts, columns)

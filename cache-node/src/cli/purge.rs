@@ -183,7 +183,7 @@ impl PurgeArgs {
                 Err(failure) => failure,
             };
             print(&report)?;
-            return Err(interrupted_error(&failure, list, (done, items)));
+            return Err(interrupted_error(&failure, list, done, items));
         }
         print(&report)?;
         if report.failed == 0 { Ok(()) } else { Err(CliError::run(report.failures())) }
@@ -205,7 +205,8 @@ fn split_into_calls(items: &[PendingPurge]) -> Vec<&[PendingPurge]> {
 fn interrupted_error(
     failure: &CliError,
     list: &UrlList,
-    (done, items): (usize, &[PendingPurge]),
+    done: usize,
+    items: &[PendingPurge],
 ) -> CliError {
     let resume = match items.get(done) {
         Some(PendingPurge { line: Some(line), .. }) if list.source_name.starts_with("standard") => {
@@ -347,7 +348,7 @@ mod tests {
         let long = vec![PendingPurge { target: "x".repeat(CALL_BYTES_MAX), ..item(1) }, item(2)];
         assert_eq!(split_into_calls(&long).len(), 2);
         let list = UrlList { source_name: "urls.txt".into(), entries: Vec::new() };
-        let message = interrupted_error(&CliError::run("no leader"), &list, (250, &items)).text();
+        let message = interrupted_error(&CliError::run("no leader"), &list, 250, &items).text();
         let expected = "no leader\nStopped after 250 of 501 purges. Resume with: \
                         tail -n +251 \"urls.txt\" | shoal purge --file -\n";
         assert_eq!(message, expected);

@@ -142,7 +142,7 @@ fn format_preview(found: &RecoveryPreview, args: &RecoverArgs) -> String {
         ("applied", format!("up to {applied}")),
         ("recovered before", format!("{generation} times")),
     ];
-    let facts = key_value_table(("survivor", name), &about);
+    let facts = key_value_table("survivor", name, &about);
     let columns: &[Column<'_, Dropped>] = &[
         ("removed permanently", &|other| other.name.clone()),
         ("id", &|other| other.node_id.to_string()),

@@ -108,7 +108,7 @@ fn check_key(key: &str, value: &Value) -> Option<SiteFault> {
     let (table, leaf_key) = path.rsplit_once('.').unwrap_or(("", &path));
     let table = if table.is_empty() { String::new() } else { format!("{table}.") };
     let remedy =
-        unknown_field((&table, leaf_key), &error).or_else(|| expected(&error)).unwrap_or(error);
+        unknown_field(&table, leaf_key, &error).or_else(|| expected(&error)).unwrap_or(error);
     Some(SiteFault::new(&path, part, remedy))
 }
 
@@ -129,7 +129,7 @@ fn locate_invalid_part(key: &str, value: &Value) -> Option<(String, Value)> {
 
 /// Rewords serde's unknown-field `error` for the setting `own`, and suggests the nearest key in
 /// `table`. The unknown key is named unless it is `own` itself. Returns `None` for any other error.
-pub(super) fn unknown_field((table, own): (&str, &str), error: &str) -> Option<String> {
+pub(super) fn unknown_field(table: &str, own: &str, error: &str) -> Option<String> {
     let mut words = backticked_words(error.strip_prefix("unknown field ")?);
     let key = words.next()?;
     let known: Vec<&str> = words.collect();
@@ -143,7 +143,7 @@ pub(super) fn unknown_field((table, own): (&str, &str), error: &str) -> Option<S
 /// Describes what is wrong with a key such as `ttl.default_s`; `None` if it is a valid site key.
 pub fn unknown_key(path: &str) -> Option<String> {
     // No setting accepts null, so a known key fails with a different error.
-    unknown_field(("", path), &read_key(path, Value::Null).err()?.to_string())
+    unknown_field("", path, &read_key(path, Value::Null).err()?.to_string())
 }
 
 /// Whether a key such as `key.headers` accepts only a list, not a string or a table.

@@ -135,7 +135,7 @@ fn explain(list: &str, path: &[String], shown: &str, message: &str) -> String {
     let (leaf_key, parents) = path.split_last().map_or(("", &[][..]), |(own, above)| (own, above));
     let table = std::iter::once(list).chain(parents.iter().map(String::as_str));
     let table: String = table.flat_map(|name| [name, "."]).collect();
-    if let Some(what) = definition::unknown_field((&table, leaf_key), message) {
+    if let Some(what) = definition::unknown_field(&table, leaf_key, message) {
         let is_own = message.starts_with(&format!("unknown field `{leaf_key}`"));
         return format!("{} {what}", if is_own { "is" } else { "has" });
     }

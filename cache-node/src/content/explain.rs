@@ -33,7 +33,7 @@ impl ContentCalls {
             sealed.and_then(|it| open_explanation(self.secret.as_bytes(), it.as_bytes()));
         let named = self.read_url(&described.url)?;
         let headers = settle_headers(&named, headers);
-        let StoreLookup { base_key: asked, key, stored } = self.find(&named, &headers).await;
+        let StoreLookup { base_key, key, stored } = self.find(&named, &headers).await;
         let here = stored.as_ref().map(|stored| self.describe_stored(stored, &named));
         let holders = match &stored {
             Some(stored) => self.holders(&key, stored).await,
@@ -48,7 +48,7 @@ impl ContentCalls {
             "key_parts": explain::list_key_parts(&named),
             "rule": explain::describe_rule(&named.site),
             "decision": decision,
-            "variant": key != asked,
+            "variant": key != base_key,
             "node": self.directory.view().member(self.directory.node_id()).map(|m| m.name.clone()),
             "here": here,
             "holders": holders,

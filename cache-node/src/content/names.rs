@@ -59,7 +59,7 @@ impl ContentCalls {
     pub(crate) async fn show_expansions(self, call: ControlCall) -> CallResult {
         let ExpandBody { names, mut login } = call.parse_body()?;
         check_count(names.len(), NAMES_MAX, "names")?;
-        let expansions = self.expand_names((&names, &[]), login.as_mut(), &call).await?;
+        let expansions = self.expand_names(&names, &[], login.as_mut(), &call).await?;
         let mut room = (LISTED_MAX, LISTED_BYTES_MAX);
         let described: Vec<_> = expansions.iter().map(|it| describe(it, &mut room)).collect();
         Ok(json!({ "names": described }))
@@ -69,7 +69,8 @@ impl ContentCalls {
     /// their upstream, which the call's `urls` must have too.
     pub(crate) async fn expand_names(
         &self,
-        (specs, urls): (&[NameSpec], &[NamedRequest]),
+        specs: &[NameSpec],
+        urls: &[NamedRequest],
         mut login: Option<&mut CallerLogin>,
         call: &ControlCall,
     ) -> Result<Vec<Expansion>, ControlError> {

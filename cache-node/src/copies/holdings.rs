@@ -115,28 +115,28 @@ impl HoldingsReporter {
 
     /// Reports some changes; returns those that failed.
     async fn replay_batch(&self, part: BacklogBatch) -> BacklogBatch {
-        let debts = part.changes.into_iter().map(|(key, debt)| async move {
-            (!self.replay_change(key, debt).await).then_some((key, debt))
+        let replays = part.changes.into_iter().map(|(key, pending)| async move {
+            (!self.replay_change(key, pending).await).then_some((key, pending))
         });
-        let mut debts: Vec<_> = join_all(debts).await.into_iter().flatten().collect();
+        let mut failed: Vec<_> = join_all(replays).await.into_iter().flatten().collect();
         if part.has_overflowed {
             for page in pages(&self.store, BACKLOG_BATCH) {
                 if !self.directory.has_session_lease() {
-                    return BacklogBatch { changes: debts, has_overflowed: true };
+                    return BacklogBatch { changes: failed, has_overflowed: true };
                 }
                 let published = page.into_iter().map(|(key, object)| async move {
                     (!self.publish(key).await).then_some((key, PendingChange::Publish(object)))
                 });
-                debts.extend(join_all(published).await.into_iter().flatten());
+                failed.extend(join_all(published).await.into_iter().flatten());
             }
         }
-        BacklogBatch { changes: debts, has_overflowed: false }
+        BacklogBatch { changes: failed, has_overflowed: false }
     }
 
     /// Reports one change; false if it must be repeated.
-    async fn replay_change(&self, key: ObjectKey, debt: PendingChange) -> bool {
+    async fn replay_change(&self, key: ObjectKey, pending: PendingChange) -> bool {
         let stored = self.store.locate(&key);
-        match debt {
+        match pending {
             PendingChange::Publish(object) if stored == Some(object) => {
                 return self.publish(key).await;
             }

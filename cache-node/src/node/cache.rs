@@ -210,9 +210,9 @@ impl CacheNode {
         flights.spawn_until_stopped("fences", fetcher.clone().apply_fences());
         flights.spawn_until_stopped("copies", fetcher.clone().take_copies(copies));
         let edge = open_edge(running, cache, &sites, &fetcher, &counters, session).await?;
-        let pins = start_pins(running, cache, (store, &directory, &fetcher), session)?;
+        let pins = start_pins(running, cache, store, &directory, &fetcher, session)?;
         let handoff = HandoffRunner::new(store.clone(), directory.clone(), fetcher.clone());
-        let drain = start_drain(running, handoff, (&edge, &pins), auto.clone(), session)?;
+        let drain = start_drain(running, handoff, &edge, &pins, auto.clone(), session)?;
         let edge = Arc::new(edge);
         let node =
             Self { auto, sites, had_sites, counters, directory, peers, fetcher, edge, drain, pins };
@@ -342,7 +342,9 @@ impl CacheNode {
 fn start_pins(
     running: &RunningMember,
     cache: &CacheConfig,
-    (store, directory, fetcher): (&Arc<Store>, &Arc<Directory>, &Fetcher),
+    store: &Arc<Store>,
+    directory: &Arc<Directory>,
+    fetcher: &Fetcher,
     session: &Tasks,
 ) -> Result<Arc<PinKeeper>, NodeError> {
     let parts = PinKeeperParts {
@@ -362,7 +364,8 @@ fn start_pins(
 fn start_drain(
     running: &RunningMember,
     handoff: HandoffRunner,
-    (edge, pins): (&Edge<Fetcher>, &Arc<PinKeeper>),
+    edge: &Edge<Fetcher>,
+    pins: &Arc<PinKeeper>,
     auto: Option<Arc<AutoRole>>,
     session: &Tasks,
 ) -> Result<DrainHandle, NodeError> {

@@ -23,7 +23,7 @@ pub(super) fn follow_member(running: &RunningMember) -> impl Future<Output = ()>
         (running.config.cluster.security.clone(), running.config.node.name.clone());
     let security = reloaded.clone();
     let state = move || (security.lifetime(), security.faults(&name, now()));
-    follow(("member", "this member"), running, move || reloaded.reload(), state)
+    follow("member", "this member", running, move || reloaded.reload(), state)
 }
 
 /// Watches the certificate files of the listener called `listener`.
@@ -37,7 +37,7 @@ pub(super) fn follow_served(
         let faults = shown.fault(now()).into_iter().chain(shown.directory_faults(now()));
         (shown.lifetime(), faults.collect())
     };
-    follow((listener, listener), running, move || reloaded.reload(), state)
+    follow(listener, listener, running, move || reloaded.reload(), state)
 }
 
 /// While `is_alone`, probes the configured super-nodes, and reports when either side refuses the
@@ -72,7 +72,8 @@ fn now() -> Duration {
 /// Periodically reloads a certificate's files, and reports the state of the certificate in use.
 /// `reload` returns whether the files have changed. Each problem is logged once while it lasts.
 fn follow<R, E, S>(
-    (label, whose): (&'static str, &'static str),
+    label: &'static str,
+    whose: &'static str,
     running: &RunningMember,
     reload: R,
     state: S,

@@ -96,7 +96,7 @@ impl PrefetchCalls {
         let mut requests = requests.collect::<Result<Vec<_>, ControlError>>()?;
         let nodes = to.select(&self.content.directory.view(), &key)?;
         let expansions =
-            self.content.expand_names((&names, &requests), login.as_mut(), &call).await?;
+            self.content.expand_names(&names, &requests, login.as_mut(), &call).await?;
         let name = expansions.first();
         let name = name.map(|it| redact_name(&it.name, &it.site.rights.credential_parameters));
         let name = name.or_else(|| requests.first().map(|it| format_url(&it.url)));

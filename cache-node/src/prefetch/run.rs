@@ -152,7 +152,7 @@ impl PrefetchCalls {
                 let fetch = Box::pin(self.content.fetcher.fetch_named(&request.url, Some(login)));
                 let view = self.content.directory.view();
                 let own = view.member(self.content.directory.node_id());
-                let (fetched, counted) = self.with_progress(plan, (request, own), fetch).await;
+                let (fetched, counted) = self.with_progress(plan, request, own, fetch).await;
                 (Some(fetched), counted)
             }
             None => (None, 0),
@@ -169,7 +169,7 @@ impl PrefetchCalls {
                     Some(Err(why)) => Err(why.clone()),
                 }
             };
-            let (outcome, counted) = self.with_progress(plan, (request, Some(node)), fetch).await;
+            let (outcome, counted) = self.with_progress(plan, request, Some(node), fetch).await;
             let ready = request.bytes.filter(|_| outcome.is_ok()).unwrap_or(0);
             let outcome = outcome.map_err(|why| {
                 let secrets = &request.url.site.rights.credential_parameters;
@@ -190,7 +190,8 @@ impl PrefetchCalls {
     async fn with_progress<T>(
         &self,
         plan: &PlannedPrefetch,
-        (request, node): (&NamedRequest, Option<&Member>),
+        request: &NamedRequest,
+        node: Option<&Member>,
         fetch: impl Future<Output = T>,
     ) -> (T, u64) {
         let (Some(bytes), Some(node)) = (request.bytes, node) else { return (fetch.await, 0) };

@@ -182,7 +182,7 @@ pub(super) fn run(args: SiteArgs) -> Result<(), CliError> {
                     confirm(&question, "nothing was deleted")?;
                 }
                 let expect = expect.map(|expect| expect.to_string());
-                change(&control, Method::DELETE, (&name, expect), Value::Null).await
+                change(&control, Method::DELETE, &name, expect, Value::Null).await
             }
         }
     })
@@ -217,7 +217,7 @@ impl SetArgs {
         for key in ["access", "preset"] {
             given.extend(keys.get(key).map(|value| (key.to_owned(), value.clone())));
         }
-        change(control, Method::PUT, (name, Some(expect)), keys.into()).await?;
+        change(control, Method::PUT, name, Some(expect), keys.into()).await?;
         self.warn(&[given.into()]).await;
         Ok(())
     }
@@ -258,14 +258,14 @@ impl SetArgs {
         }
         if sites.len() == 1 {
             let ((name, site), expect) = (sites.remove(0), self.expect.map(|it| it.to_string()));
-            return change(&self.control, Method::PUT, (&name, expect), site).await;
+            return change(&self.control, Method::PUT, &name, expect, site).await;
         }
         let with_name = |(name, mut keys): (String, Value)| {
             keys["name"] = name.into();
             keys
         };
         let body = json!({ "sites": sites.into_iter().map(with_name).collect::<Vec<_>>() });
-        change(&self.control, Method::PUT, ("", None), body).await
+        change(&self.control, Method::PUT, "", None, body).await
     }
 }
 
@@ -273,10 +273,11 @@ impl SetArgs {
 async fn change(
     control: &ControlArgs,
     method: Method,
-    site: (&str, Option<String>),
+    name: &str,
+    expect: Option<String>,
     body: Value,
 ) -> Result<(), CliError> {
-    let report = apply(control, method, site, body).await?;
+    let report = apply(control, method, name, expect, body).await?;
     print_as(control.json, &report, || text::format_changes(&report))
 }
 
@@ -284,7 +285,8 @@ async fn change(
 async fn apply(
     control: &ControlArgs,
     method: Method,
-    (name, expect): (&str, Option<String>),
+    name: &str,
+    expect: Option<String>,
     body: Value,
 ) -> Result<SiteReport, CliError> {
     let is_deleted = method == Method::DELETE;

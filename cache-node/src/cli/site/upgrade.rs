@@ -62,7 +62,7 @@ impl UpgradeArgs {
             for difference in differences.into_iter().filter(|it| !it.is_user_set) {
                 assignment::insert(&mut keys, &difference.key, difference.preset);
             }
-            let changed = apply(control, Method::PUT, (&name, Some(revision)), keys.into()).await?;
+            let changed = apply(control, Method::PUT, &name, Some(revision), keys.into()).await?;
             report.sites.extend(changed.sites);
         }
         print_as(control.json, &report, || text::format_changes(&report))
@@ -85,9 +85,11 @@ impl OutdatedSite {
 
     fn describe(&self) -> String {
         let mut text = format!("site {}:\n", self.name);
-        for PresetDifference { key, current, preset, is_user_set: is_own } in &self.differences {
+        for PresetDifference { key, current, preset, is_user_set } in &self.differences {
             let _ = match current {
-                _ if *is_own => writeln!(text, "  {key} keeps your value; the preset has {preset}"),
+                _ if *is_user_set => {
+                    writeln!(text, "  {key} keeps your value; the preset has {preset}")
+                }
                 Value::Null => writeln!(text, "+ {key} = {preset}"),
                 _ => writeln!(text, "- {key} = {current}\n+ {key} = {preset}"),
             };

@@ -88,10 +88,10 @@ pub(super) fn draw(frame: &mut Frame<'_>, tracker: &RateTracker, state: &ScreenS
     ])
     .areas(frame.area());
     let now = tracker.history.last().cloned().unwrap_or_default();
-    draw_head(frame, head, (report, &now, state.error.as_deref()));
+    draw_head(frame, head, report, &now, state.error.as_deref());
     draw_charts(frame, charts, &tracker.history);
     frame.render_widget(Paragraph::new(sites), sites_area);
-    frame.render_widget(members_table(report, tracker, (state, members.width)), members);
+    frame.render_widget(members_table(report, tracker, state, members.width), members);
     frame.render_widget(recent_events(report, events.height), events);
     frame.render_widget(Paragraph::new(help(report, state, members.height)).dim(), keys);
 }
@@ -165,7 +165,9 @@ fn health(report: &ClusterReport) -> Line<'static> {
 fn draw_head(
     frame: &mut Frame<'_>,
     area: Rect,
-    (report, now, error): (&ClusterReport, &TrafficRates, Option<&str>),
+    report: &ClusterReport,
+    now: &TrafficRates,
+    error: Option<&str>,
 ) {
     let (totals, recent) = (&report.totals, &report.totals.last_minute);
     let (of_requests, of_bytes) = match recent.counts.requests {
@@ -258,7 +260,8 @@ fn is_up(member: &MemberReport) -> bool {
 fn members_table(
     report: &ClusterReport,
     tracker: &RateTracker,
-    (state, width): (&ScreenState, u16),
+    state: &ScreenState,
+    width: u16,
 ) -> Table<'static> {
     let longest = report.members.iter().map(|member| member.seen.name.chars().count()).max();
     let name = longest.unwrap_or(0).clamp(NAME_WIDTH.0, NAME_WIDTH.1) as u16 + 1;

@@ -157,7 +157,7 @@ async fn serve(
     ready::wait(plan, children).await?;
     let token_file = layout.token_file();
     let mut summary =
-        LocalClusterSummary::new(plan, (&layout.folder, &token_file), |name| children.pid(name));
+        LocalClusterSummary::new(plan, &layout.folder, &token_file, |name| children.pid(name));
     if let Some((message, origin)) = reconcile::reconcile_site(plan, layout, is_existing).await? {
         print_note(&format!("shoal up: {message}"));
         summary.origin = origin;

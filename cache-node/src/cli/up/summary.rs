@@ -53,7 +53,8 @@ impl LocalClusterSummary {
     /// Summarises `plan`; `pid` finds processes by name.
     pub(super) fn new(
         plan: &LocalClusterPlan,
-        (data_dir, token_file): (&Path, &Path),
+        data_dir: &Path,
+        token_file: &Path,
         pid: impl Fn(&str) -> Option<u32>,
     ) -> Self {
         let facts = |member: &MemberPlan| LocalMember {
@@ -128,7 +129,7 @@ mod tests {
     fn facts(options: &UpArgs) -> LocalClusterSummary {
         let plan = LocalClusterPlan::new(options, None).unwrap();
         let (data_dir, token_file) = (Path::new("/data"), Path::new("/data/admin-token"));
-        LocalClusterSummary::new(&plan, (data_dir, token_file), |name| Some(name.len() as u32))
+        LocalClusterSummary::new(&plan, data_dir, token_file, |name| Some(name.len() as u32))
     }
 
     #[test]
