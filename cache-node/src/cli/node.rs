@@ -25,10 +25,6 @@ use crate::text::suggest::nearest;
 use crate::text::units::format_size;
 use crate::tls::{Security, format_validity};
 
-/// Stack size of each worker thread. A request to an origin nests futures too deeply for the
-/// default of 2 MiB in unoptimized builds. Unused stack takes no memory.
-const WORKER_STACK_BYTES: usize = 8 << 20;
-
 /// `shoal node`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct NodeArgs {
@@ -139,11 +135,8 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
         tracing::warn!("{warning}");
     }
     let start_error = |error: io::Error| CliError::run(format!("cannot start: {error}"));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_stack_size(WORKER_STACK_BYTES)
-        .enable_all()
-        .build()
-        .map_err(start_error)?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(start_error)?;
     runtime.block_on(async {
         let tasks = Tasks::new();
         let signals = listen_for_signals(exit_with_parent).map_err(start_error)?;

@@ -185,7 +185,7 @@ impl AutoRole {
             if stop.run_until_cancelled(chosen).await != Some(true) {
                 return;
             }
-            let active = match self.start(&view).await {
+            let active = match Box::pin(self.start(&view)).await {
                 Ok(active) => active,
                 Err(error) => {
                     tracing::error!(%error, "the super-node of this node cannot start");

@@ -201,7 +201,8 @@ impl PinKeeper {
     ) -> Result<CapturedRequest, String> {
         let failed = |cause: &str| format!("{}: {cause}", request.url.path());
         for _ in 0..CAPTURE_ATTEMPTS_MAX {
-            let captured = self.parts.fetcher.capture_for_pin(request, resolved, login).await;
+            let captured =
+                Box::pin(self.parts.fetcher.capture_for_pin(request, resolved, login)).await;
             let CapturedRequest { objects, is_public } =
                 captured.map_err(|cause| failed(&cause))?;
             // Nothing releases a captured object, so the lock is not needed for its protection.

@@ -9,7 +9,7 @@ use crate::calls::CallResult;
 
 impl PinCalls {
     pub(crate) async fn create_and_record(self, call: ControlCall) -> CallResult {
-        let result = self.clone().create(call.clone()).await;
+        let result = Box::pin(self.clone().create(call.clone())).await;
         let requested = json!({ "name": call.body["name"].as_str().map(redact_message) });
         self.record_pin(&call, "pin", result.as_ref().unwrap_or(&requested), &result).await;
         result

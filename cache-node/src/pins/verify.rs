@@ -36,7 +36,7 @@ impl PinKeeper {
             tokio::time::sleep(pauses.next_pause()).await;
             let mut is_mended = true;
             for key in self.parts.store.list_damaged() {
-                self.parts.fetcher.mend(&key).await;
+                Box::pin(self.parts.fetcher.mend(&key)).await;
                 is_mended &= !self.parts.store.is_damaged(&key);
             }
             if is_mended {

@@ -158,7 +158,7 @@ impl PrefetchCalls {
     async fn run_prefetch(self, plan: PlannedPrefetch, cancellation: CancellationToken) {
         let run = async {
             let _turn = self.jobs.turns.acquire().await;
-            self.fetch_all(&plan).await;
+            Box::pin(self.fetch_all(&plan)).await;
         };
         cancellation.run_until_cancelled(run).await;
         if let Some(status) = self.jobs.end(clock::unix_ms(), &plan.id) {
