@@ -1,6 +1,7 @@
 //! `shoal members`: lists and changes the members of the super-node tier. Each change names the
 //! membership that it is based on.
 
+mod earlier_releases;
 mod find;
 mod text;
 
@@ -198,10 +199,9 @@ impl ChangeOptions {
                 Ok(changed) => return Ok(changed),
                 Err(refused) => refused,
             };
-            // If another change came first, reread the membership and retry. Members of release 0.1
-            // send no rule.
+            // If another change came first, reread the membership and retry.
             let is_stale = refused.rule.as_ref().map_or_else(
-                || refused.message.starts_with("the membership is "),
+                || earlier_releases::is_stale_refusal(&refused.message),
                 |rule| rule == STALE,
             );
             let should_retry = self.expect.is_none() && is_stale;
