@@ -1,6 +1,5 @@
 //! Fetches the status of every member, for the cluster's report.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -9,7 +8,6 @@ use serde::de::DeserializeOwned;
 
 use super::Trust;
 use super::client::{self, AdminTarget};
-use super::history::{FiguresSample, NEWEST, WITH_COPIES};
 use super::status::{MemberStatus, StatusDocument};
 use crate::clock;
 
@@ -33,7 +31,7 @@ pub async fn fetch_status(
     Ok(status)
 }
 
-async fn fetch<T: DeserializeOwned>(
+pub(super) async fn fetch<T: DeserializeOwned>(
     listener: AdminTarget<'_>,
     path: &str,
     deadline: Duration,
@@ -62,43 +60,16 @@ pub async fn fetch_member_statuses(
     answers
 }
 
-/// The newest sample that `node` has taken of its figures.
-pub(super) async fn fetch_newest_sample(
-    node: &MemberStatus,
-    trust: &Trust,
-    deadline: Duration,
-) -> Option<FiguresSample> {
-    let path = format!("/history?{NEWEST}");
-    let mut samples: Vec<FiguresSample> =
-        fetch((&node.admin_address, trust), &path, deadline).await.ok()?;
-    samples.pop().filter(|sample| sample.node_id == node.node_id)
-}
-
-/// The samples that the other members keep of the nodes in `first`'s view.
-pub(super) async fn fetch_histories(
-    first: &StatusDocument,
-    trust: &Trust,
-    deadline: Duration,
-) -> Vec<FiguresSample> {
-    let queries = other_members(first).map(|member| async move {
-        let path = format!("/history?{WITH_COPIES}");
-        fetch::<Vec<FiguresSample>>((&member.admin_address, trust), &path, deadline).await.ok()
-    });
-    let answers = collect_answers(queries.collect()).await;
-    let known: HashSet<&str> = first.members.iter().map(|it| it.node_id.as_str()).collect();
-    answers.into_iter().flatten().filter(|it| known.contains(it.node_id.as_str())).collect()
-}
-
 /// The other members in `first`'s view. Another member, or one of another cluster, may have taken over
 /// an address, so callers must check whose answer they get.
-fn other_members(first: &StatusDocument) -> impl Iterator<Item = &MemberStatus> {
+pub(super) fn other_members(first: &StatusDocument) -> impl Iterator<Item = &MemberStatus> {
     let members = first.members.iter();
     members
         .filter(|it| it.node_id != first.node_id && !it.admin_address.is_empty())
         .take(MEMBERS_QUERIED_MAX)
 }
 
-async fn collect_answers<T>(queries: Vec<impl Future<Output = Option<T>>>) -> Vec<T> {
+pub(super) async fn collect_answers<T>(queries: Vec<impl Future<Output = Option<T>>>) -> Vec<T> {
     let answers = futures::stream::iter(queries).buffer_unordered(CONCURRENT_QUERIES_MAX);
     answers.filter_map(std::future::ready).collect().await
 }

@@ -7,13 +7,14 @@
 //! Decision: each member also copies the samples of its *neighbour*, the next node by id, at one small
 //! request per step. The charts then keep the traffic of a node that has died or restarted.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{AdminState, Figures, MemberStatus, StatusDocument, gather};
+use super::gather::{collect_answers, fetch, other_members};
+use super::{AdminState, Figures, MemberStatus, StatusDocument, Trust};
 use crate::clock;
 
 /// Interval between two samples in milliseconds.
@@ -65,7 +66,7 @@ impl FiguresHistory {
             self.add(clock::unix_ms(), status);
             tokio::time::sleep(NEIGHBOUR_WAIT).await;
             let copy = match &neighbour {
-                Some(node) => gather::fetch_newest_sample(node, &state.trust, NEIGHBOUR_WAIT).await,
+                Some(node) => fetch_newest_sample(node, &state.trust, NEIGHBOUR_WAIT).await,
                 None => None,
             };
             push_bounded(&self.copies, copy);
@@ -116,6 +117,33 @@ pub(super) fn group_by_time(
         .into_iter()
         .map(|(at_ms, by_id)| ClusterSample { at_ms, members: by_id.into_values().collect() })
         .collect()
+}
+
+/// The newest sample that `node` has taken of its figures.
+async fn fetch_newest_sample(
+    node: &MemberStatus,
+    trust: &Trust,
+    deadline: Duration,
+) -> Option<FiguresSample> {
+    let path = format!("/history?{NEWEST}");
+    let mut samples: Vec<FiguresSample> =
+        fetch((&node.admin_address, trust), &path, deadline).await.ok()?;
+    samples.pop().filter(|sample| sample.node_id == node.node_id)
+}
+
+/// The samples that the other members keep of the nodes in `first`'s view.
+pub(super) async fn fetch_histories(
+    first: &StatusDocument,
+    trust: &Trust,
+    deadline: Duration,
+) -> Vec<FiguresSample> {
+    let queries = other_members(first).map(|member| async move {
+        let path = format!("/history?{WITH_COPIES}");
+        fetch::<Vec<FiguresSample>>((&member.admin_address, trust), &path, deadline).await.ok()
+    });
+    let answers = collect_answers(queries.collect()).await;
+    let known: HashSet<&str> = first.members.iter().map(|it| it.node_id.as_str()).collect();
+    answers.into_iter().flatten().filter(|it| known.contains(it.node_id.as_str())).collect()
 }
 
 #[cfg(test)]

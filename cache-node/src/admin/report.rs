@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::pins::PinCounts;
-use super::sites::{SiteSummary, TrafficCounts, TrafficSummary, summarize_sites};
+use super::sites::{SiteSummary, TrafficCounts, TrafficSummary, offload_percent, summarize_sites};
 use super::status::{
     DrainStatus, Figures, Hits, LogDiskStatus, MemberStatus, ModeStatus, SelectionStatus,
     StatusDocument,
@@ -263,16 +263,6 @@ impl Totals {
         }
         totals
     }
-}
-
-/// Rounds to two decimals. Below zero if origins sent more than clients received: aborted
-/// downloads.
-pub(crate) fn offload_percent(response_bytes: u64, origin_bytes: u64) -> Option<f64> {
-    if response_bytes == 0 {
-        return None;
-    }
-    let share = 1.0 - origin_bytes as f64 / response_bytes as f64;
-    Some((share * 10_000.0).round() / 100.0)
 }
 
 #[cfg(test)]

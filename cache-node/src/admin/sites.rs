@@ -6,8 +6,6 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::report::offload_percent;
-
 /// A larger share of 5xx responses is a problem, as in the alert `ShoalErrors`.
 const SERVER_ERRORS_PERCENT_MAX: u64 = 1;
 
@@ -226,6 +224,16 @@ pub(super) fn summarize_sites<'a>(
         std::cmp::Reverse((it.problem.is_some(), is_waiting, it.total.counts.requests))
     });
     sites
+}
+
+/// Rounds to two decimals. Below zero if origins sent more than clients received: aborted
+/// downloads.
+pub(crate) fn offload_percent(response_bytes: u64, origin_bytes: u64) -> Option<f64> {
+    if response_bytes == 0 {
+        return None;
+    }
+    let share = 1.0 - origin_bytes as f64 / response_bytes as f64;
+    Some((share * 10_000.0).round() / 100.0)
 }
 
 #[cfg(test)]

@@ -17,13 +17,11 @@ use super::exit::CliError;
 use super::list::{UrlEntry, UrlList, find_url_fault, split};
 use super::names::{ExpansionReport, NameArgs, check_list, has_names};
 use super::output::{draw_bar, print_as, progress_bar, show_progress};
-use super::prefetch_jobs::{parse_id, run_cancel, run_list};
+use super::prefetch_jobs::{PATH, parse_id, run_cancel, run_list};
 use crate::admin::prefetches::PrefetchFailure;
 use crate::clock;
 use crate::text::units::format_size;
 
-/// Path of the control call.
-pub(super) const PATH: &str = "/v1/prefetch";
 /// Path of the call that only checks.
 const CHECK_PATH: &str = "/v1/prefetch/check";
 /// Path of the call that lists the requests of names.

@@ -6,9 +6,11 @@ use serde_json::Value;
 use super::control::ControlArgs;
 use super::exit::CliError;
 use super::output::{Column, format_table, print_as};
-use super::prefetch::PATH;
 use crate::admin::prefetches::{PrefetchList, PrefetchStatus};
 use crate::text::units::format_size;
+
+/// Path of the control call.
+pub(super) const PATH: &str = "/v1/prefetch";
 
 /// Lists the prefetches that the token may cancel.
 pub(super) fn run_list(control: &ControlArgs) -> Result<(), CliError> {

@@ -12,8 +12,7 @@ use shoal_proto::limits::OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1;
 
 use crate::admin::listing::{ListedName, ListedSite, ListingOrder};
-use crate::admin::report::offload_percent;
-use crate::admin::sites::SiteFigures;
+use crate::admin::sites::{SiteFigures, offload_percent};
 use crate::usage::VERSIONS_MAX;
 
 /// Most names that are ranked; further names are ignored.

@@ -102,7 +102,7 @@ impl ClusterReportCache {
         // Only one page at a time queries the members.
         let _turn = self.0.lock().await;
         let status = (state.status)();
-        let others = gather::fetch_histories(&status, &state.trust, MEMBER_DEADLINE).await;
+        let others = history::fetch_histories(&status, &state.trust, MEMBER_DEADLINE).await;
         history::group_by_time(local.select(Some(history::WITH_COPIES)).into_iter().chain(others))
     }
 }

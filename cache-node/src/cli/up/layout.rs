@@ -13,10 +13,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::plan::{LocalClusterPlan, MemberPlan};
+use super::record::{ClusterRecord, FORMAT};
 use crate::admin::tokens::TokenScope;
 use crate::ca::{CaError, CertificateAuthority, ensure_secret};
 use crate::cli::exit::CliError;
@@ -28,26 +28,6 @@ use crate::tls::TlsFiles;
 const RECORD_FILE: &str = "cluster.json";
 /// The token's name in the members' logs.
 const TOKEN_NAME: &str = "up";
-/// Version of the layout described above.
-const FORMAT: u32 = 1;
-
-/// The content of `cluster.json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ClusterRecord {
-    format: u32,
-    pub(super) cluster_id: String,
-    pub(super) base_port: u16,
-    /// 0 if the nodes choose the super-nodes among themselves.
-    pub(super) super_nodes: u16,
-    pub(super) nodes: u16,
-}
-
-impl ClusterRecord {
-    pub(super) fn new(cluster_id: String, base_port: u16, super_nodes: u16, nodes: u16) -> Self {
-        Self { format: FORMAT, cluster_id, base_port, super_nodes, nodes }
-    }
-}
 
 /// The cluster that `folder` holds; `None` if the folder is empty or missing.
 ///

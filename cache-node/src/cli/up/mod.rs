@@ -11,6 +11,7 @@ mod plan;
 mod ports;
 mod ready;
 mod reconcile;
+mod record;
 mod summary;
 
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ use shoal_http::config::presets::SitePreset;
 use shoal_http::site::{SiteConfig, host_of};
 
 use super::UpArgs;
-use super::layout::ClusterRecord;
+use super::record::ClusterRecord;
 use crate::cli::exit::CliError;
 use crate::config::definition::{self, SiteFault};
 use crate::config::{self, Setting, SettingSource, SettingValue, Settings, assignment, keys};
