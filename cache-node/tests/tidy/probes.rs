@@ -5,71 +5,60 @@
 mod library;
 
 use library::{PROBES, run};
+use shoal_origin::rng::Xoshiro256;
 
 /// Cases per probe, unless `SHOAL_PROBE_CASES` overrides the number.
 const CASES: u64 = 3_000;
 
-/// A small local generator, so that a seed always gives the same result.
-struct XorShift(u64);
-
-impl XorShift {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % end.max(1) as u64) as usize
-    }
-
-    /// Returns a randomly mutated seed input.
-    fn mutate(&mut self, seeds: &[&[u8]]) -> Vec<u8> {
-        const PIECES: [&[u8]; 14] = [
-            b",",
-            b";",
-            b"=",
-            b"\"",
-            b"\\",
-            b"\n",
-            b"*",
-            b"/",
-            b"%",
-            b"\xff",
-            b"\0",
-            b"18446744073709551616",
-            b"-1",
-            b"bytes=",
-        ];
-        let mut bytes = seeds[self.below(seeds.len())].to_vec();
-        for _ in 0..=self.below(5) {
-            let at = self.below(bytes.len() + 1);
-            match self.below(5) {
-                0 => drop(bytes.drain(at..(at + self.below(9)).min(bytes.len()))),
-                1 => drop(bytes.splice(at..at, PIECES[self.below(PIECES.len())].to_vec())),
-                2 if at < bytes.len() => bytes[at] ^= 1 << self.below(8),
-                3 => {
-                    let other = seeds[self.below(seeds.len())];
-                    let from = self.below(other.len() + 1);
-                    bytes.truncate(at);
-                    bytes.extend_from_slice(&other[from..]);
-                }
-                _ => {
-                    let twice = bytes[at..].to_vec();
-                    bytes.extend(twice);
-                }
+/// Returns a randomly mutated seed input.
+fn mutate(rng: &mut Xoshiro256, seeds: &[&[u8]]) -> Vec<u8> {
+    const PIECES: [&[u8]; 14] = [
+        b",",
+        b";",
+        b"=",
+        b"\"",
+        b"\\",
+        b"\n",
+        b"*",
+        b"/",
+        b"%",
+        b"\xff",
+        b"\0",
+        b"18446744073709551616",
+        b"-1",
+        b"bytes=",
+    ];
+    let mut bytes = seeds[rng.below(seeds.len())].to_vec();
+    for _ in 0..=rng.below(5) {
+        let at = rng.below(bytes.len() + 1);
+        match rng.below(5) {
+            0 => drop(bytes.drain(at..(at + rng.below(9)).min(bytes.len()))),
+            1 => drop(bytes.splice(at..at, PIECES[rng.below(PIECES.len())].to_vec())),
+            2 if at < bytes.len() => bytes[at] ^= 1 << rng.below(8),
+            3 => {
+                let other = seeds[rng.below(seeds.len())];
+                let from = rng.below(other.len() + 1);
+                bytes.truncate(at);
+                bytes.extend_from_slice(&other[from..]);
             }
-            bytes.truncate(4_096);
+            _ => {
+                let twice = bytes[at..].to_vec();
+                bytes.extend(twice);
+            }
         }
-        bytes
+        bytes.truncate(4_096);
     }
+    bytes
 }
 
 #[test]
 fn parsers_do_not_panic_on_mutated_input() {
     let cases = std::env::var("SHOAL_PROBE_CASES").ok().and_then(|cases| cases.parse().ok());
     for (number, probe) in PROBES.iter().enumerate() {
-        let mut rng = XorShift(0x9e37_79b9_7f4a_7c15 ^ number as u64);
+        let mut rng = Xoshiro256::new(0, number as u64);
         probe.seeds.iter().for_each(|seed| (probe.run)(seed));
         for case in 0..cases.unwrap_or(CASES) {
-            let bytes = rng.mutate(probe.seeds);
+            let bytes = mutate(&mut rng, probe.seeds);
             let ran = std::panic::catch_unwind(|| run(probe.name, &bytes));
             let shown = String::from_utf8_lossy(&bytes);
             assert!(ran.is_ok(), "{} case {case}: {shown:?}", probe.name);
