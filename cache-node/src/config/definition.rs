@@ -6,41 +6,16 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use shoal_http::config::errors::SiteError;
 use shoal_http::config::void_patterns::find_void_patterns;
 use shoal_http::site::{SiteConfig, Sites, lint_site};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
-use super::file::display_key;
+use super::file::{display_key, take_key_at};
 use super::presets;
-use super::problem::without_password;
-use super::sites::take_key_at;
+pub use super::problem::SiteFault;
 use super::wording::expected;
 use crate::text::suggest::nearest;
-
-/// An error in a site's definition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SiteFault {
-    /// The key.
-    pub field: String,
-    /// Its value, or the part of it that is wrong.
-    pub value: String,
-    /// What to write instead.
-    pub remedy: String,
-}
-
-impl SiteFault {
-    pub(super) fn new(field: &str, value: impl ToString, remedy: impl Into<String>) -> Self {
-        Self { field: field.to_owned(), value: value.to_string(), remedy: remedy.into() }
-    }
-}
-
-impl From<SiteError> for SiteFault {
-    fn from(error: SiteError) -> Self {
-        Self::new(error.field, without_password(&error.value), error.remedy)
-    }
-}
 
 /// Parses and validates the definition of the site called `name`, without regard to other sites. A
 /// preset fills in what the definition leaves out. Settings that can never work are refused.

@@ -169,3 +169,33 @@ pub(super) fn to_setting_value(value: &DeValue<'_>) -> SettingValue {
         DeValue::Table(_) => SettingValue::Table,
     }
 }
+
+/// Removes the key whose entry covers position `at`. Returns the path to the innermost key at that
+/// position, and its value.
+pub(super) fn take_key_at<'a>(
+    table: &mut ListTable<'a>,
+    at: usize,
+) -> Option<(Vec<String>, ListTable<'a>)> {
+    let covers = |start: usize, end: usize| (start..end.max(start + 1)).contains(&at);
+    let (mut path, mut value) = (Vec::new(), &*table);
+    loop {
+        let inner = match value.get_ref() {
+            DeValue::Table(entries) => {
+                let mut entries = entries.iter();
+                let found = entries.find(|(key, value)| covers(key.span().start, value.span().end));
+                path.extend(found.map(|(key, _)| key.get_ref().to_string()));
+                found.map(|(_, value)| value)
+            }
+            DeValue::Array(items) => {
+                items.iter().find(|item| covers(item.span().start, item.span().end))
+            }
+            _ => None,
+        };
+        let Some(inner) = inner else { break };
+        value = inner;
+    }
+    let value = value.clone();
+    let DeValue::Table(entries) = table.get_mut() else { return None };
+    entries.remove(path.first()?.as_str());
+    Some((path, value))
+}

@@ -14,6 +14,7 @@ mod identity;
 pub mod keys;
 pub(crate) mod machine;
 pub(crate) mod memory;
+pub mod preset_differences;
 pub mod presets;
 mod problem;
 mod settings;

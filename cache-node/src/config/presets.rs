@@ -9,9 +9,8 @@ use shoal_http::config::presets::{MERGED_TABLES, SitePreset, default_hosts};
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
-use super::assignment;
-use super::definition::{self, SiteFault};
 use super::file::ListTable;
+use super::problem::SiteFault;
 
 /// The span of entries that are not in the file: after all real ones.
 const SYNTHETIC_SPAN: Range<usize> = usize::MAX - 1..usize::MAX - 1;
@@ -85,11 +84,11 @@ fn insert_missing<'a>(table: &mut DeTable<'a>, key: Cow<'a, str>, value: DeValue
     }
 }
 
-fn read_keys(preset: &SitePreset) -> Map<String, Value> {
+pub(super) fn read_keys(preset: &SitePreset) -> Map<String, Value> {
     toml::from_str(preset.keys).unwrap_or_default()
 }
 
-fn is_merged(key: &str) -> bool {
+pub(super) fn is_merged(key: &str) -> bool {
     MERGED_TABLES.contains(&key)
 }
 
@@ -99,81 +98,13 @@ fn is_complete(has_key: impl Fn(&str) -> bool) -> bool {
     ["health", "key", "path", "rights", "targeted", "ttl"].into_iter().all(has_key)
 }
 
-/// A key whose value is not what the site's preset fills in today.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PresetDifference {
-    /// The key, such as `path` or `ttl.max_s`.
-    pub key: String,
-    /// The site's value; `Null` if it has none.
-    pub current: Value,
-    /// The preset's value.
-    pub preset: Value,
-    /// The user has set the value: it is neither the default nor that of an earlier release's preset.
-    pub is_user_set: bool,
-}
-
-/// Compares all keys of a site with its preset, except for the origin.
-pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<PresetDifference> {
-    let named = keys.get("preset").and_then(Value::as_str);
-    let Some(preset) = named.and_then(|name| SitePreset::find(name).ok()) else {
-        return Vec::new();
-    };
-    // With all defaults, as the cluster prints them.
-    let expand = |keys: Map<String, Value>| {
-        let mut site = definition::minimal_site(name);
-        keys.into_iter().for_each(|(key, value)| site[key] = value);
-        let site = serde_json::from_value(site).map(|site| definition::all_keys(&site));
-        Value::Object(site.unwrap_or_default())
-    };
-    let earlier =
-        preset.earlier_versions().into_iter().filter_map(|keys| serde_json::to_value(keys).ok());
-    let earlier = earlier.filter_map(|keys| keys.as_object().cloned());
-    let mut earlier_defaults: Vec<Value> = earlier.map(expand).collect();
-    if earlier_defaults.is_empty() {
-        earlier_defaults.push(expand(Map::new()));
-    }
-    let (site, current_preset) = (Value::Object(keys.clone()), expand(read_keys(preset)));
-    let paths = read_keys(preset).into_iter().flat_map(|(key, value)| match value {
-        Value::Object(table) if is_merged(&key) => {
-            table.keys().map(|inner| format!("{key}.{inner}")).collect()
-        }
-        _ => vec![key],
-    });
-    let differences = paths.filter(|key| key != "origin").filter_map(|key| {
-        let at = |keys: &Value| key.split('.').fold(keys, |keys, part| &keys[part]).clone();
-        let (current, preset) = (at(&site), at(&current_preset));
-        let is_user_set = earlier_defaults.iter().all(|keys| at(keys) != current);
-        (current != preset).then_some(PresetDifference { key, current, preset, is_user_set })
-    });
-    differences.collect()
-}
-
-/// Keeps only the keys that the user has probably set: those that differ from the defaults and from
-/// the site's preset. This lets a site switch to another preset.
-pub fn user_keys(name: &str, mut keys: Map<String, Value>) -> Map<String, Value> {
-    for outdated in compare(name, &keys).into_iter().filter(|difference| !difference.is_user_set) {
-        assignment::insert(&mut keys, &outdated.key, outdated.preset);
-    }
-    let mut usual = definition::minimal_site(name);
-    if let (Some(preset), Value::Object(usual)) = (keys.remove("preset"), &mut usual) {
-        // Hosts and origin count as the preset's only if they equal what it fills in.
-        *usual = Map::from_iter([("preset".to_owned(), preset)]);
-        usual.extend(keys.get("origin").map(|origin| ("origin".to_owned(), origin.clone())));
-    }
-    let site = definition::read(name, &usual);
-    let mut usual = site.map(|site| definition::all_keys(&site)).unwrap_or_default();
-    if let Some(Ok(preset)) = usual.get("preset").and_then(Value::as_str).map(SitePreset::find) {
-        usual.insert("origin".to_owned(), preset.origin().unwrap_or_default().into());
-    }
-    keys.retain(|key, value| usual.get(key) != Some(value));
-    keys
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::config::definition;
+    use crate::config::preset_differences::{compare, user_keys};
 
     fn read(definition: Value) -> Map<String, Value> {
         definition::all_keys(&definition::read("index", &definition).unwrap())

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use shoal_http::config::errors::SiteError;
+
 /// Most errors that are printed.
 const PROBLEMS_SHOWN_MAX: usize = 50;
 /// Longest value that is quoted back, in characters.
@@ -88,5 +90,28 @@ impl fmt::Display for ConfigErrors {
             writeln!(f, "  and {more} more")?;
         }
         Ok(())
+    }
+}
+
+/// An error in a site's definition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SiteFault {
+    /// The key.
+    pub field: String,
+    /// Its value, or the part of it that is wrong.
+    pub value: String,
+    /// What to write instead.
+    pub remedy: String,
+}
+
+impl SiteFault {
+    pub(super) fn new(field: &str, value: impl ToString, remedy: impl Into<String>) -> Self {
+        Self { field: field.to_owned(), value: value.to_string(), remedy: remedy.into() }
+    }
+}
+
+impl From<SiteError> for SiteFault {
+    fn from(error: SiteError) -> Self {
+        Self::new(error.field, without_password(&error.value), error.remedy)
     }
 }

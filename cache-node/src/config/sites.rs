@@ -7,10 +7,12 @@ use serde::de::DeserializeOwned;
 use shoal_http::config::errors::SiteError;
 use shoal_http::site::{SiteConfig, Sites, lint_site};
 use shoal_proto::limits::{SITE_BYTES_MAX, SITES_MAX};
-use toml::de::{DeValue, ValueDeserializer};
+use toml::de::ValueDeserializer;
 
 use super::definition::{self, SiteFault};
-use super::file::{ConfigDocument, ListTable, SITE, TOKENS, display_key, to_setting_value};
+use super::file::{
+    ConfigDocument, ListTable, SITE, TOKENS, display_key, take_key_at, to_setting_value,
+};
 use super::presets;
 use super::problem::without_password;
 use super::wording::expected;
@@ -98,36 +100,6 @@ pub(super) fn read_one<T: DeserializeOwned>(
         );
         refused.extend(path.into_iter().next());
     }
-}
-
-/// Removes the key whose entry covers position `at`. Returns the path to the innermost key at that
-/// position, and its value.
-pub(super) fn take_key_at<'a>(
-    table: &mut ListTable<'a>,
-    at: usize,
-) -> Option<(Vec<String>, ListTable<'a>)> {
-    let covers = |start: usize, end: usize| (start..end.max(start + 1)).contains(&at);
-    let (mut path, mut value) = (Vec::new(), &*table);
-    loop {
-        let inner = match value.get_ref() {
-            DeValue::Table(entries) => {
-                let mut entries = entries.iter();
-                let found = entries.find(|(key, value)| covers(key.span().start, value.span().end));
-                path.extend(found.map(|(key, _)| key.get_ref().to_string()));
-                found.map(|(_, value)| value)
-            }
-            DeValue::Array(items) => {
-                items.iter().find(|item| covers(item.span().start, item.span().end))
-            }
-            _ => None,
-        };
-        let Some(inner) = inner else { break };
-        value = inner;
-    }
-    let value = value.clone();
-    let DeValue::Table(entries) = table.get_mut() else { return None };
-    entries.remove(path.first()?.as_str());
-    Some((path, value))
 }
 
 /// What is wrong with the key at `path`, whose value is `shown`.

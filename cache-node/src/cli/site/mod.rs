@@ -18,7 +18,7 @@ use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
 use super::origin_check::OriginCheck;
 use super::output::{confirm, json_line, print, print_as, print_note};
-use crate::config::{assignment, presets};
+use crate::config::{assignment, preset_differences};
 
 /// Path of the control calls.
 const PATH: &str = "/v1/sites";
@@ -201,7 +201,7 @@ impl SetArgs {
         let revision = found.get("revision").and_then(Value::as_str).unwrap_or("0").to_owned();
         let mut keys = without_metadata(found);
         if self.keys.iter().any(|key| key.starts_with("preset=")) {
-            keys = presets::user_keys(name, keys);
+            keys = preset_differences::user_keys(name, keys);
         }
         for key in &self.unset {
             site_file::remove(&mut keys, key)?;

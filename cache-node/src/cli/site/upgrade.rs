@@ -14,7 +14,7 @@ use crate::cli::control::ControlArgs;
 use crate::cli::exit::CliError;
 use crate::cli::output::{confirm, print, print_as};
 use crate::config::assignment;
-use crate::config::presets::{PresetDifference, compare};
+use crate::config::preset_differences::{PresetDifference, compare};
 
 #[derive(Debug, Args)]
 pub(super) struct UpgradeArgs {
