@@ -25,10 +25,6 @@ use crate::text::suggest::nearest;
 use crate::text::units::format_size;
 use crate::tls::{Security, format_validity};
 
-/// Stack size of each worker thread. A request to an origin nests futures too deeply for the
-/// default of 2 MiB in unoptimized builds. Unused stack takes no memory.
-const WORKER_STACK_BYTES: usize = 8 << 20;
-
 /// `shoal node`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct NodeArgs {
@@ -139,16 +135,13 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
         tracing::warn!("{warning}");
     }
     let start_error = |error: io::Error| CliError::run(format!("cannot start: {error}"));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .thread_stack_size(WORKER_STACK_BYTES)
-        .enable_all()
-        .build()
-        .map_err(start_error)?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(start_error)?;
     runtime.block_on(async {
         let tasks = Tasks::new();
         let signals = listen_for_signals(exit_with_parent).map_err(start_error)?;
         let tokens = Arc::new(Current::new(config.admin.tokens.clone()));
-        let reload = follow_reloads(signals.clone(), (file, settings), level, tokens.clone());
+        let reload = follow_reloads(signals.clone(), file, settings, level, tokens.clone());
         tasks.spawn_until_stopped("reload", reload);
         node::run(config, tokens, signals).await.map_err(|error| match error.is_configuration() {
             true => CliError::usage(error),
@@ -162,7 +155,8 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
 /// changes nothing, and every error is logged.
 async fn follow_reloads(
     signals: Signals,
-    (file, settings): (Option<PathBuf>, Settings),
+    file: Option<PathBuf>,
+    settings: Settings,
     level: logging::LogLevelHandle,
     tokens: Arc<Current<Tokens>>,
 ) {
@@ -321,7 +315,7 @@ fn format_summary(heading: &str, config: &Config) -> String {
     }
     rows.extend(list_tls_rows(config));
     let warnings = warnings.iter().map(|warning| format!("warning: {warning}\n"));
-    key_value_table((heading, ""), &rows) + &warnings.collect::<String>()
+    key_value_table(heading, "", &rows) + &warnings.collect::<String>()
 }
 
 /// The summary's rows for the edge's TLS listener and for all certificates in use.

@@ -6,41 +6,16 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use shoal_http::config::errors::SiteError;
 use shoal_http::config::void_patterns::find_void_patterns;
 use shoal_http::site::{SiteConfig, Sites, lint_site};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
-use super::file::display_key;
+use super::file::{display_key, take_key_at};
 use super::presets;
-use super::problem::without_password;
-use super::sites::take_key_at;
+pub use super::problem::SiteFault;
 use super::wording::expected;
 use crate::text::suggest::nearest;
-
-/// An error in a site's definition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SiteFault {
-    /// The key.
-    pub field: String,
-    /// Its value, or the part of it that is wrong.
-    pub value: String,
-    /// What to write instead.
-    pub remedy: String,
-}
-
-impl SiteFault {
-    pub(super) fn new(field: &str, value: impl ToString, remedy: impl Into<String>) -> Self {
-        Self { field: field.to_owned(), value: value.to_string(), remedy: remedy.into() }
-    }
-}
-
-impl From<SiteError> for SiteFault {
-    fn from(error: SiteError) -> Self {
-        Self::new(error.field, without_password(&error.value), error.remedy)
-    }
-}
 
 /// Parses and validates the definition of the site called `name`, without regard to other sites. A
 /// preset fills in what the definition leaves out. Settings that can never work are refused.
@@ -108,7 +83,7 @@ fn check_key(key: &str, value: &Value) -> Option<SiteFault> {
     let (table, leaf_key) = path.rsplit_once('.').unwrap_or(("", &path));
     let table = if table.is_empty() { String::new() } else { format!("{table}.") };
     let remedy =
-        unknown_field((&table, leaf_key), &error).or_else(|| expected(&error)).unwrap_or(error);
+        unknown_field(&table, leaf_key, &error).or_else(|| expected(&error)).unwrap_or(error);
     Some(SiteFault::new(&path, part, remedy))
 }
 
@@ -129,7 +104,7 @@ fn locate_invalid_part(key: &str, value: &Value) -> Option<(String, Value)> {
 
 /// Rewords serde's unknown-field `error` for the setting `own`, and suggests the nearest key in
 /// `table`. The unknown key is named unless it is `own` itself. Returns `None` for any other error.
-pub(super) fn unknown_field((table, own): (&str, &str), error: &str) -> Option<String> {
+pub(super) fn unknown_field(table: &str, own: &str, error: &str) -> Option<String> {
     let mut words = backticked_words(error.strip_prefix("unknown field ")?);
     let key = words.next()?;
     let known: Vec<&str> = words.collect();
@@ -143,7 +118,7 @@ pub(super) fn unknown_field((table, own): (&str, &str), error: &str) -> Option<S
 /// Describes what is wrong with a key such as `ttl.default_s`; `None` if it is a valid site key.
 pub fn unknown_key(path: &str) -> Option<String> {
     // No setting accepts null, so a known key fails with a different error.
-    unknown_field(("", path), &read_key(path, Value::Null).err()?.to_string())
+    unknown_field("", path, &read_key(path, Value::Null).err()?.to_string())
 }
 
 /// Whether a key such as `key.headers` accepts only a list, not a string or a table.

@@ -1,0 +1,230 @@
+//! Places the objects that this node keeps: sends copies to the targets that lack them, and
+//! releases this node's copy once the targets keep all of them. New pins, repairs, drains and new
+//! nodes all use this one procedure.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use shoal_base::backoff::Backoff;
+use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
+use shoal_proto::wire::v1::KeepPurpose;
+use shoal_proto::{NodeId, ObjectKey};
+use shoal_tier::pins::PinnedObject;
+use shoal_tier::pins::copies::{CopySurvey, KeeperCandidate, SurveyOutcome};
+use shoal_tier::pins::mirror::{PinDemand, PinMirror};
+
+use super::{PinKeeper, StoredVersion, TICK};
+use crate::clock;
+use crate::copies::placing::{CopyWait, WantedCopy, request_copies};
+use crate::fetch::HandoffResult;
+use crate::membership::owners::CopyTarget;
+
+/// Interval between two passes over all kept objects while the nodes do not change.
+const PASS_INTERVAL: Duration = Duration::from_secs(600);
+/// That interval while this node drains, and some object has no other keeper.
+const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// After an unpin, the pause before a pass is this many times as long as the last pass took.
+const PASS_PAUSE_FACTOR: u32 = 20;
+/// First pause between two surveys of objects whose copies are under way; doubled up to [`TICK`].
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+/// How long targets may make no progress before others replace them, besides the transfer's time.
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(30);
+/// Slowest expected transfer, in bytes per second.
+pub(super) const SLOWEST_BYTES_S: u64 = 2 * 1024 * 1024;
+/// A request for a copy is repeated after this time. The target ignores it while it still copies.
+const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
+
+type SurveyedObject = (PinDemand, SurveyOutcome);
+
+impl PinKeeper {
+    /// Places all kept objects whenever the candidates change, and `unplaced` ones at once.
+    /// The removal of a pin also starts a pass, since the remaining pins may want fewer copies.
+    pub(super) async fn keep_placing(self: Arc<Self>) {
+        let (mut known, mut due_after, mut last_pass) = (None, PASS_INTERVAL, clock::monotonic());
+        let (mut known_removals, mut pass_time) = (0, Duration::ZERO);
+        loop {
+            tokio::time::sleep(TICK).await;
+            let directory = &self.parts.directory;
+            if !directory.has_pins()
+                || !directory.has_session_lease()
+                || !directory.read_pins(PinMirror::is_consistent)
+            {
+                continue;
+            }
+            let unplaced: Vec<_> = self.unplaced.lock().drain().collect();
+            self.place_all(&unplaced).await;
+            let (is_draining, candidates) = (self.is_draining(), Some(self.list_candidates()));
+            let removals = directory.read_pins(PinMirror::removals);
+            if std::mem::replace(&mut known_removals, removals) != removals {
+                due_after = due_after.min(pass_time * PASS_PAUSE_FACTOR);
+            }
+            if candidates == known && clock::since(last_pass) < due_after {
+                continue;
+            }
+            self.is_handed_off.store(false, Ordering::Relaxed);
+            let begun = clock::monotonic();
+            let fewest_elsewhere = self.place_all(&self.parts.store.list_protected()).await;
+            pass_time = clock::since(begun);
+            let is_handed_off = is_draining && fewest_elsewhere != Some(0);
+            self.is_handed_off.store(is_handed_off, Ordering::Relaxed);
+            due_after = match is_draining && !is_handed_off {
+                true => DRAIN_RETRY_INTERVAL,
+                false => PASS_INTERVAL,
+            };
+            (known, last_pass) = (candidates, clock::monotonic());
+        }
+    }
+
+    /// Waits until no copy of the objects is under way any more. Returns the fewest copies that
+    /// other nodes keep of an object that this node cannot release, if there is one.
+    pub(super) async fn place_all(&self, objects: &[StoredVersion]) -> Option<usize> {
+        let (mut fewest, mut stalled) = (None, HashSet::new());
+        for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
+            fewest =
+                self.place_page(page.to_vec(), &mut stalled).await.into_iter().chain(fewest).min();
+        }
+        fewest
+    }
+
+    /// `stalled` collects the nodes that make no progress; they are skipped from then on.
+    async fn place_page(
+        &self,
+        mut objects: Vec<StoredVersion>,
+        stalled: &mut HashSet<NodeId>,
+    ) -> Option<usize> {
+        let mut wait = CopyWait::begin(Backoff::new(FIRST_PAUSE, TICK));
+        let (mut requested, mut fewest) = (HashMap::new(), None);
+        loop {
+            let surveyed = self.survey_and_release(&objects, stalled).await;
+            let (settled, open): (Vec<_>, Vec<_>) =
+                surveyed.into_iter().partition(|(_, outcome)| outcome.is_settled());
+            let kept = settled.iter().filter(|(_, outcome)| !outcome.is_surplus);
+            let elsewhere = kept.map(|(_, outcome)| outcome.kept_by.len());
+            fewest = elsewhere.chain(fewest).min();
+            if open.is_empty() {
+                return fewest;
+            }
+            if open.len() < objects.len() {
+                wait.record_progress();
+            } else if wait.is_stalled(estimate_patience(&open)) {
+                let waited_for =
+                    open.iter().map(|(_, it)| it.wanted_by.iter().chain(&it.pending_at));
+                stalled.extend(waited_for.flatten());
+                wait.record_progress();
+                tracing::warn!(nodes = ?stalled, "nodes take no copies of pinned objects");
+            }
+            self.request_due_copies(&open, &mut requested).await;
+            objects = open.iter().map(|(it, _)| (it.pinned.key, it.pinned.object)).collect();
+            wait.pause().await;
+        }
+    }
+
+    /// Surveys those of the objects that are pinned and kept here, and releases the surplus ones.
+    async fn survey_and_release(
+        &self,
+        objects: &[StoredVersion],
+        stalled: &HashSet<NodeId>,
+    ) -> Vec<SurveyedObject> {
+        let (directory, store) = (&self.parts.directory, &self.parts.store);
+        let demands: Vec<PinDemand> = {
+            let kept = objects.iter().filter(|(key, object)| store.is_protected(key, *object));
+            let find = |(key, it): &StoredVersion| directory.read_pins(|p| p.find_demand(key, *it));
+            kept.filter_map(find).collect()
+        };
+        let (me, is_draining) = (directory.node_id(), self.is_draining());
+        let has_room = self.has_room_for_own_copies().await;
+        let mut candidates = self.list_candidates();
+        candidates.retain(|node| !stalled.contains(&node.id) && (node.id != me || has_room));
+        let begin = |PinDemand { pinned, copies, is_building }: &PinDemand| {
+            (*pinned, CopySurvey::new(pinned.key, *copies, *is_building || is_draining, Some(me)))
+        };
+        let surveys: Vec<_> = demands.iter().map(begin).collect();
+        let keys: Vec<_> = demands.iter().map(|demand| demand.pinned.key).collect();
+        let ticket = self.protection.lock().await.ledger.begin_survey(keys);
+        let outcomes = self.run_surveys(surveys, &candidates, KeepPurpose::Place).await;
+        let (mut protection, mut surplus) = (self.protection.lock().await, Vec::new());
+        for (PinDemand { pinned, .. }, outcome) in demands.iter().zip(&outcomes) {
+            let is_valid = protection.ledger.end_survey(&pinned.key, ticket);
+            if is_valid && outcome.is_surplus && !protection.is_captured(&pinned.key) {
+                surplus.push((pinned.key, pinned.object));
+            } else if outcome.is_surplus && !is_valid {
+                self.unplaced.lock().insert((pinned.key, pinned.object));
+            }
+        }
+        self.release(surplus).await;
+        demands.into_iter().zip(outcomes).collect()
+    }
+
+    /// Whether the kept objects fit into this node's quota, except those that builds are fetching.
+    pub(super) async fn has_room_for_own_copies(&self) -> bool {
+        let protection = self.protection.lock().await;
+        let (mut bytes, mut objects) = self.parts.store.protected_usage();
+        for length in protection.captured.values().flat_map(HashMap::values) {
+            (bytes, objects) = (bytes.saturating_sub(*length), objects.saturating_sub(1));
+        }
+        self.is_within_quota(bytes, objects)
+    }
+
+    /// Runs the surveys of at most one page of objects to their end.
+    pub(super) async fn run_surveys(
+        &self,
+        mut surveys: Vec<(PinnedObject, CopySurvey)>,
+        candidates: &[KeeperCandidate],
+        purpose: KeepPurpose,
+    ) -> Vec<SurveyOutcome> {
+        loop {
+            let mut queries: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+            for (index, (_, survey)) in surveys.iter().enumerate() {
+                for node in survey.next_queries(candidates) {
+                    queries.entry(node).or_default().push(index);
+                }
+            }
+            if queries.is_empty() {
+                return surveys.iter().map(|(_, survey)| survey.outcome(candidates)).collect();
+            }
+            let mut calls = Vec::new();
+            for (node, indexes) in &queries {
+                let objects = indexes.iter().map(|index| surveys[*index].0).collect();
+                calls.push(self.query_keeper(*node, objects, purpose));
+            }
+            for (answers, (node, indexes)) in join_all(calls).await.into_iter().zip(queries) {
+                for (index, answer) in indexes.into_iter().zip(answers) {
+                    surveys[index].1.record(node, answer);
+                }
+            }
+        }
+    }
+
+    async fn request_due_copies(
+        &self,
+        open: &[SurveyedObject],
+        requested: &mut HashMap<(ObjectKey, NodeId), Instant>,
+    ) {
+        let mut due = Vec::new();
+        for (PinDemand { pinned, .. }, outcome) in open {
+            for node in &outcome.wanted_by {
+                let last = requested.get(&(pinned.key, *node));
+                if last.is_none_or(|at| clock::since(*at) >= REQUEST_AGAIN_AFTER) {
+                    let target = CopyTarget::required(*node);
+                    due.push(WantedCopy { key: pinned.key, object: pinned.object, target });
+                }
+            }
+        }
+        // A node whose queue is full is asked again after the next survey.
+        for (copy, result) in request_copies(&self.parts.fetcher, due).await {
+            if result != HandoffResult::Refused {
+                requested.insert((copy.key, copy.target.node), clock::monotonic());
+            }
+        }
+    }
+}
+
+/// PURE. How long the open objects may take before their targets count as stalled.
+fn estimate_patience(open: &[SurveyedObject]) -> Duration {
+    let transfers =
+        open.iter().map(|(it, outcome)| it.pinned.bytes * outcome.wanted_by.len() as u64);
+    STALLED_AFTER + Duration::from_secs(transfers.sum::<u64>() / SLOWEST_BYTES_S)
+}
