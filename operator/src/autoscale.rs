@@ -117,9 +117,10 @@ pub fn decide_size(
     if for_s >= after_s {
         return ScaleDecision { nodes: wish, limited, ..keep(reason) };
     }
-    let pending = match wish > current {
-        true => PendingScale { more_since_s: Some(since_s), fewer_since_s: None },
-        false => PendingScale { more_since_s: None, fewer_since_s: Some(since_s) },
+    let pending = if wish > current {
+        PendingScale { more_since_s: Some(since_s), fewer_since_s: None }
+    } else {
+        PendingScale { more_since_s: None, fewer_since_s: Some(since_s) }
     };
     let reason = format!("{reason}; {wish} wanted for {for_s} s of {after_s} s");
     ScaleDecision { limited, pending, ..keep(reason) }

@@ -130,9 +130,10 @@ impl OperatorMetrics {
     /// Stores the gates for which the steps of an object wait; none for a deleted object.
     pub fn set_waiting(&self, kind: &'static str, namespace: &str, name: &str, gates: Vec<String>) {
         let (mut objects, key) = (self.objects.lock(), (kind, format!("{namespace}/{name}")));
-        match gates.is_empty() {
-            true => objects.gates.remove(&key),
-            false => objects.gates.insert(key, gates),
+        if gates.is_empty() {
+            objects.gates.remove(&key)
+        } else {
+            objects.gates.insert(key, gates)
         };
     }
 

@@ -48,9 +48,10 @@ impl SteadyClock {
 pub fn estimate_offset_ms(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> i64 {
     let agreed =
         asked_ms.saturating_sub(SKEW_TOLERANCE_MS_MAX)..=answered_ms + SKEW_TOLERANCE_MS_MAX;
-    match agreed.contains(&theirs_ms) {
-        true => 0,
-        false => asked_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN),
+    if agreed.contains(&theirs_ms) {
+        0
+    } else {
+        asked_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN)
     }
 }
 

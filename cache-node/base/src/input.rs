@@ -81,9 +81,8 @@ fn read_limited(reader: impl Read, bytes_max: u64) -> Result<Vec<u8>, InputError
 pub fn decode(mut bytes: Vec<u8>) -> Result<Vec<u8>, InputError> {
     if let Some(is_little) = utf16_order(&bytes) {
         let (units, rest) = bytes.as_chunks::<2>();
-        let unit = |pair: &[u8; 2]| match is_little {
-            true => u16::from_le_bytes(*pair),
-            false => u16::from_be_bytes(*pair),
+        let unit = |pair: &[u8; 2]| {
+            if is_little { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) }
         };
         let text = char::decode_utf16(units.iter().map(unit)).collect::<Result<String, _>>();
         // UTF-32 looks like UTF-16 with zeros.

@@ -329,9 +329,10 @@ impl ControlRouter {
             Ok(Err(_)) => format!("no result within {} s", CALL_DEADLINE.as_secs()),
             Err(lost) => lost.to_string(),
         };
-        let remedy = match endpoint.method == "GET" || endpoint.verb == Verb::Read {
-            true => "check `shoal status`",
-            false => "the call may still take effect; check `shoal status`",
+        let remedy = if endpoint.method == "GET" || endpoint.verb == Verb::Read {
+            "check `shoal status`"
+        } else {
+            "the call may still take effect; check `shoal status`"
         };
         Err(ControlError::unavailable(message, remedy))
     }

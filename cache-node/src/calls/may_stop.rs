@@ -86,9 +86,10 @@ fn tier_gates(tier: Result<v1::MembersReply, RpcError>, me: NodeId) -> Vec<StopC
                 .into();
         }
     };
-    let change = match tier.joint {
-        true => StopCondition::new("change", false, "a membership change is in progress"),
-        false => StopCondition::new("change", true, "no membership change is in progress"),
+    let change = if tier.joint {
+        StopCondition::new("change", false, "a membership change is in progress")
+    } else {
+        StopCondition::new("change", true, "no membership change is in progress")
     };
     let voters = || tier.members.iter().filter(|member| member.voter);
     if !voters().any(|member| member.node_id == me.0) {
@@ -102,9 +103,10 @@ fn tier_gates(tier: Result<v1::MembersReply, RpcError>, me: NodeId) -> Vec<StopC
     let all = voters().count();
     let left = voters().filter(|member| member.node_id != me.0).filter(is_healthy).count();
     let without = format!("without it {left} of {all} voters are up and caught up");
-    let lead = match tier.leader_node_id == me.0 {
-        true => StopCondition::new("lead", false, "it is the leader: transfer leadership first"),
-        false => StopCondition::new("lead", true, "another member is the leader"),
+    let lead = if tier.leader_node_id == me.0 {
+        StopCondition::new("lead", false, "it is the leader: transfer leadership first")
+    } else {
+        StopCondition::new("lead", true, "another member is the leader")
     };
     let successors = format!("{left} other voters could lead");
     vec![

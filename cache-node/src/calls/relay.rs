@@ -78,9 +78,10 @@ impl Relay {
         let view = self.view.borrow().clone();
         let mut nodes: Vec<_> = view.members.iter().filter(|it| self.may_call(it)).collect();
         nodes.sort_by_key(|node| (!knows_pins(&node.version), node.draining));
-        let mut why = match self.is_secure {
-            true => "no node with an HTTPS admin listener is up".to_owned(),
-            false => "no node is up".to_owned(),
+        let mut why = if self.is_secure {
+            "no node with an HTTPS admin listener is up".to_owned()
+        } else {
+            "no node is up".to_owned()
         };
         for node in nodes.into_iter().take(NODES_TRIED_MAX) {
             let address = &node.admin_address;

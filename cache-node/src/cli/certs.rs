@@ -66,13 +66,14 @@ fn issue(authority: &CertificateAuthority, folder: &Path, name: &str) -> Result<
     // A CA created by another tool may have a subject that differs from the certificates' issuer.
     let security = Security::from_files(&files)?;
     let faults = security.faults(name, Duration::from_millis(clock::unix_ms()));
-    match faults.is_empty() {
-        true => Ok(()),
-        false => Err(CliError::run(format!(
+    if faults.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::run(format!(
             "members would refuse the certificate of {name}: {}; use another --dir, so that a new \
              CA is created",
             faults.join("; ")
-        ))),
+        )))
     }
 }
 

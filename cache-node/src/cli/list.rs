@@ -200,9 +200,10 @@ pub(super) fn find_url_fault(url: &str) -> Option<String> {
         // The parser accepts any port, such as the tag in `nginx:1.27`.
         let has_valid_port =
             uri.port().is_some() || uri.authority().map(http::uri::Authority::as_str) == uri.host();
-        return match has_valid_port {
-            true => wrong(&format!("has no scheme; write http://{shown}")),
-            false => wrong(&format!("is not a URL; {WRITE}")),
+        return if has_valid_port {
+            wrong(&format!("has no scheme; write http://{shown}"))
+        } else {
+            wrong(&format!("is not a URL; {WRITE}"))
         };
     }
     let Ok(uri) = url.parse::<Uri>() else { return wrong(&format!("is not a URL; {WRITE}")) };

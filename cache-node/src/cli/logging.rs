@@ -49,9 +49,12 @@ fn expand_crate_directives(directives: &str) -> String {
 fn quiet_consensus(directives: &str) -> String {
     let all = || directives.split(',').map(str::trim);
     let is_library = |directive: &str| directive.starts_with("openraft");
-    let requests_details = |directive: &str| match is_library(directive) {
-        true => !["=warn", "=error", "=off"].iter().any(|level| directive.ends_with(level)),
-        false => ["debug", "trace"].contains(&directive),
+    let requests_details = |directive: &str| {
+        if is_library(directive) {
+            !["=warn", "=error", "=off"].iter().any(|level| directive.ends_with(level))
+        } else {
+            ["debug", "trace"].contains(&directive)
+        }
     };
     if all().any(requests_details) {
         return directives.to_owned();

@@ -77,9 +77,12 @@ fn format_listing(listing: &ContentListing) -> String {
         (">requests", &|row| row.requests.to_string()),
         (">hits", &|row| row.hits.to_string()),
         (">saved", &|row| format_size(row.saved_bytes)),
-        ("name", &|row| match row.versions.is_empty() {
-            true => row.name.clone(),
-            false => format!("{} ({})", row.name, row.versions.join(", ")),
+        ("name", &|row| {
+            if row.versions.is_empty() {
+                row.name.clone()
+            } else {
+                format!("{} ({})", row.name, row.versions.join(", "))
+            }
         }),
     ];
     format!("{sites}\n{}", format_table(&listing.names, columns))

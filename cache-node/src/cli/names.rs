@@ -101,12 +101,15 @@ pub(super) fn check_list(
             "the list has {count} entries, and a list with names may have {NAMES_MAX}; divide it"
         )));
     }
-    list.check(|text| match is_name(text) {
-        true => ContentName::parse(text).err().map(|error| error.to_string()),
-        false => find_url_fault(text).map(|fault| match guess_name(text) {
-            Some(name) => format!("{fault}; did you mean {name}?"),
-            None => fault,
-        }),
+    list.check(|text| {
+        if is_name(text) {
+            ContentName::parse(text).err().map(|error| error.to_string())
+        } else {
+            find_url_fault(text).map(|fault| match guess_name(text) {
+                Some(name) => format!("{fault}; did you mean {name}?"),
+                None => fault,
+            })
+        }
     })
 }
 

@@ -143,9 +143,8 @@ pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
         let tokens = Arc::new(Current::new(config.admin.tokens.clone()));
         let reload = follow_reloads(signals.clone(), file, settings, level, tokens.clone());
         tasks.spawn_until_stopped("reload", reload);
-        node::run(config, tokens, signals).await.map_err(|error| match error.is_configuration() {
-            true => CliError::usage(error),
-            false => CliError::run(error),
+        node::run(config, tokens, signals).await.map_err(|error| {
+            if error.is_configuration() { CliError::usage(error) } else { CliError::run(error) }
         })
     })
 }
@@ -204,12 +203,13 @@ fn check_certificates(config: &Config) -> Result<(), CliError> {
     }
     let admin = config.admin.tls.as_ref().and_then(|shown| shown.fault(now));
     faults.extend(admin.map(|at| format!("admin.tls.cert {at}")));
-    match faults.is_empty() {
-        true => Ok(()),
-        false => Err(CliError::usage(format!(
+    if faults.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::usage(format!(
             "these certificates and keys cannot be used:\n  {}",
             faults.join("\n  ")
-        ))),
+        )))
     }
 }
 
@@ -278,9 +278,8 @@ fn misspelt_variables(names: impl Iterator<Item = OsString>) -> Vec<String> {
 /// Summarises the configuration for `--check`.
 fn format_summary(heading: &str, config: &Config) -> String {
     let Config { node, cluster, admin, cache, log: _, otlp, warnings } = config;
-    let list = |names: Vec<&str>, none: &str| match names.is_empty() {
-        true => none.to_owned(),
-        false => names.join(", "),
+    let list = |names: Vec<&str>, none: &str| {
+        if names.is_empty() { none.to_owned() } else { names.join(", ") }
     };
     let tokens = admin.tokens.iter().map(|token| token.name.as_str()).collect();
     let tls = if matches!(cluster.security, Security::Mutual(_)) {

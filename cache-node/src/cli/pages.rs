@@ -54,10 +54,10 @@ fn add_examples(command: Command, path: &str, examples: &[(&str, &str)]) -> Comm
 /// Expands `~` in an argument that is a path.
 fn with_home_expansion(argument: Arg) -> Arg {
     let is_path = argument.get_value_parser().type_id() == TypeId::of::<PathBuf>();
-    match is_path {
-        true => argument
-            .value_parser(PathBufValueParser::new().try_map(|path| input::expand_home(&path))),
-        false => argument,
+    if is_path {
+        argument.value_parser(PathBufValueParser::new().try_map(|path| input::expand_home(&path)))
+    } else {
+        argument
     }
 }
 

@@ -180,9 +180,12 @@ impl PrefetchArgs {
     }
 
     async fn expand(&self, list: &UrlList) -> Result<ExpansionReport, CliError> {
-        let spec = |entry: &UrlEntry| match is_name(&entry.url) {
-            true => self.selection.spec(&entry.url, self.site.as_deref()),
-            false => json!({ "name": entry.url }),
+        let spec = |entry: &UrlEntry| {
+            if is_name(&entry.url) {
+                self.selection.spec(&entry.url, self.site.as_deref())
+            } else {
+                json!({ "name": entry.url })
+            }
         };
         let (login, mut report) = (self.selection.login()?, ExpansionReport::default());
         for part in list.entries.chunks(NAMES_MAX) {

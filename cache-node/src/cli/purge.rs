@@ -127,9 +127,12 @@ impl PurgeArgs {
     fn purge_items(&self, list: &UrlList) -> Vec<PendingPurge> {
         let item =
             |target: &String, body| PendingPurge { target: target.clone(), line: None, body };
-        let body = |text: &str| match is_name(text) {
-            true => self.selection.spec(text, self.from.as_deref()),
-            false => json!({ "url": text }),
+        let body = |text: &str| {
+            if is_name(text) {
+                self.selection.spec(text, self.from.as_deref())
+            } else {
+                json!({ "url": text })
+            }
         };
         let urls = list
             .entries

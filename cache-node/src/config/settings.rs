@@ -99,9 +99,10 @@ impl<'a> SettingsReader<'a> {
             let lacks_unit = by_path(path).is_some_and(|key| key.value == "DURATION")
                 && text.parse::<u64>().is_ok_and(|number| number > 0);
             let unit = if lacks_unit { format!(", with a unit: {text}s") } else { String::new() };
-            match is_file {
-                true => self.report(path, &format!("is invalid; expected {expected}")),
-                false => self.report_invalid(path, &text, &format!("{expected}{unit}")),
+            if is_file {
+                self.report(path, &format!("is invalid; expected {expected}"))
+            } else {
+                self.report_invalid(path, &text, &format!("{expected}{unit}"))
             }
         }
         value

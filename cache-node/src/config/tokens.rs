@@ -46,9 +46,10 @@ pub(super) fn read(document: &mut ConfigDocument<'_>, folder: &Path) -> Tokens {
         let at = table.span().start;
         let Some(written) = read_one::<TokenConfig>(document, TOKENS, table) else { continue };
         let source = |key: &str| document.source(at, &format!("{TOKENS}.{key}"));
-        let token = match names.insert(written.name.clone()) {
-            true => check(written, folder, &source),
-            false => Err(source("name").invalid_value(&written.name, "a unique name")),
+        let token = if names.insert(written.name.clone()) {
+            check(written, folder, &source)
+        } else {
+            Err(source("name").invalid_value(&written.name, "a unique name"))
         };
         match token {
             Ok(token) => tokens.push(token),

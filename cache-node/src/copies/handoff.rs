@@ -177,9 +177,10 @@ impl HandoffRunner {
                 page.push((key, object));
             }
             requested = !no_target;
-            let why = match no_target {
-                true => "there is nobody to give copies to: all other nodes are down or draining",
-                false => "copies are being given away",
+            let why = if no_target {
+                "there is nobody to give copies to: all other nodes are down or draining"
+            } else {
+                "copies are being given away"
             };
             report(self, HandoffProgress::At { safe: safe(&page), why });
             let answers = request_copies(&self.fetcher, requests).await;

@@ -103,9 +103,10 @@ impl QueriedNodes {
     fn new(view: &ClusterView, channels: Channels, sealer: Sealer) -> Self {
         let mut nodes = Self { channels, sealer, answering: Vec::new(), unanswered: Vec::new() };
         for node in view.members.iter().filter(|member| member.caches()) {
-            match node.up && nodes.answering.len() < NODES_QUERIED_MAX {
-                true => nodes.answering.push(node.clone()),
-                false => nodes.unanswered.push(node.name.clone()),
+            if node.up && nodes.answering.len() < NODES_QUERIED_MAX {
+                nodes.answering.push(node.clone())
+            } else {
+                nodes.unanswered.push(node.name.clone())
             }
         }
         nodes

@@ -71,7 +71,7 @@ struct CacheNode {
     directory: Arc<Directory>,
     peers: Peers,
     fetcher: Fetcher,
-    edge: Arc<Edge<Fetcher>>,
+    edge: Arc<Edge>,
     drain: DrainHandle,
     pins: Arc<PinKeeper>,
 }
@@ -364,7 +364,7 @@ fn start_pins(
 fn start_drain(
     running: &RunningMember,
     handoff: HandoffRunner,
-    edge: &Edge<Fetcher>,
+    edge: &Edge,
     pins: &Arc<PinKeeper>,
     auto: Option<Arc<AutoRole>>,
     session: &Tasks,
@@ -461,7 +461,7 @@ async fn open_edge(
     fetcher: &Fetcher,
     counters: &NodeCounters,
     session: &Tasks,
-) -> Result<Edge<Fetcher>, NodeError> {
+) -> Result<Edge, NodeError> {
     let config = edge::EdgeConfig {
         unknown_host: cache.edge.unknown_host,
         connections_max: cache.edge.connections_max,

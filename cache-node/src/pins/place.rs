@@ -70,10 +70,8 @@ impl PinKeeper {
             pass_time = clock::since(begun);
             let is_handed_off = is_draining && fewest_elsewhere != Some(0);
             self.is_handed_off.store(is_handed_off, Ordering::Relaxed);
-            due_after = match is_draining && !is_handed_off {
-                true => DRAIN_RETRY_INTERVAL,
-                false => PASS_INTERVAL,
-            };
+            due_after =
+                if is_draining && !is_handed_off { DRAIN_RETRY_INTERVAL } else { PASS_INTERVAL };
             (known, last_pass) = (candidates, clock::monotonic());
         }
     }

@@ -55,9 +55,10 @@ impl PrefetchBody {
         if !self.names.is_empty() {
             check_count(self.names.len(), NAMES_MAX, "names")?;
         }
-        match self.urls.is_empty() && !self.names.is_empty() {
-            true => Ok(()),
-            false => check_count(self.urls.len(), URLS_MAX, "URLs"),
+        if self.urls.is_empty() && !self.names.is_empty() {
+            Ok(())
+        } else {
+            check_count(self.urls.len(), URLS_MAX, "URLs")
         }
     }
 

@@ -61,13 +61,10 @@ impl SiteWindow {
     fn judge_origin(&self, period: TrafficCounts, has_new_errors: bool) -> OriginCondition {
         let (errors, results) = (period.origin_errors, period.origin_results());
         let exceeds = |percent: u64| errors * 100 > results * percent;
-        let is_failing = match self.is_failing {
-            true => exceeds(RECOVERED_PERCENT),
-            false => {
-                has_new_errors
-                    && exceeds(FAILING_PERCENT)
-                    && errors >= FAILING_ERRORS_MIN.min(results)
-            }
+        let is_failing = if self.is_failing {
+            exceeds(RECOVERED_PERCENT)
+        } else {
+            has_new_errors && exceeds(FAILING_PERCENT) && errors >= FAILING_ERRORS_MIN.min(results)
         };
         match (results, is_failing) {
             (0, _) if period.origin_requests > 0 => OriginCondition::Waiting,

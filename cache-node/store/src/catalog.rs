@@ -461,9 +461,10 @@ fn is_damage(error: &rocksdb::Error) -> bool {
 }
 
 fn fault(path: &Path, error: &rocksdb::Error) -> Fault {
-    match is_damage(error) {
-        true => Fault::Damaged(error.to_string()),
-        false => Fault::Failed(StoreError::catalog(path, error)),
+    if is_damage(error) {
+        Fault::Damaged(error.to_string())
+    } else {
+        Fault::Failed(StoreError::catalog(path, error))
     }
 }
 

@@ -211,9 +211,10 @@ fn recover(
         _ => unusable.push(RemovedRecord { key, body: None, unused: true }),
     })?;
     catalog.delete(&unusable)?;
-    let leftover_bodies = match catalog.is_new {
-        true => remove_all(bodies)?,
-        false => free_leftovers(&records, catalog, bodies)?,
+    let leftover_bodies = if catalog.is_new {
+        remove_all(bodies)?
+    } else {
+        free_leftovers(&records, catalog, bodies)?
     };
     Ok((records, leftover_bodies, unusable.len()))
 }
@@ -265,9 +266,10 @@ fn restore(
     let mut objects = Vec::with_capacity(records.len().min(objects_max));
     for (key, record) in records {
         let fits = objects.len() < objects_max;
-        let reservation = match record.is_protected {
-            true => Some(budget.reserve_protected(record.charge_bytes)),
-            false => fits.then(|| budget.reserve(record.charge_bytes)).flatten(),
+        let reservation = if record.is_protected {
+            Some(budget.reserve_protected(record.charge_bytes))
+        } else {
+            fits.then(|| budget.reserve(record.charge_bytes)).flatten()
         };
         if let Some(reservation) = reservation {
             objects.push((key, TableEntry::new(&record, reservation, Weak::new())));

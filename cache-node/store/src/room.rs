@@ -177,10 +177,8 @@ impl StoreState {
     fn evict_next(&self, victims: Victims, bytes: u64) -> Result<Option<(u64, bool)>> {
         let turn = self.commit_turn();
         self.note_full(bytes);
-        let cut_from_bytes = match self.cannot_cut.load(Ordering::Relaxed) {
-            true => u64::MAX,
-            false => self.cut_from_bytes,
-        };
+        let cut_from_bytes =
+            if self.cannot_cut.load(Ordering::Relaxed) { u64::MAX } else { self.cut_from_bytes };
         let mut table = write(&self.table);
         match table.take_part(victims, bytes, cut_from_bytes) {
             None => Ok(None),

@@ -341,9 +341,10 @@ impl ObjectTable {
             let growth_bytes = growth.bytes();
             entry.reservation.merge(growth);
             self.written_bytes += growth_bytes;
-            match entry.is_protected {
-                true => self.protected_bytes += growth_bytes,
-                false => self.eviction.on_insert(key_prefix(key), entry.bytes()),
+            if entry.is_protected {
+                self.protected_bytes += growth_bytes
+            } else {
+                self.eviction.on_insert(key_prefix(key), entry.bytes())
             }
         }
     }

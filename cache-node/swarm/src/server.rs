@@ -122,7 +122,17 @@ impl PeerService {
     ) -> Self {
         let uploads = Arc::new(Semaphore::new(UPLOADS_MAX));
         let (slots, swarms) = (UploadSlots::with_gauge(metrics.waiting.clone()), Arc::default());
-        Self { me, store, fills, copies, uploads, slots, swarms, lent: LentObjects::default(), metrics }
+        Self {
+            me,
+            store,
+            fills,
+            copies,
+            uploads,
+            slots,
+            swarms,
+            lent: LentObjects::default(),
+            metrics,
+        }
     }
 
     /// Creates the gRPC service with its message limits, and the service for lanes.
@@ -224,9 +234,10 @@ impl Peer for PeerService {
         let manifest = stored.manifest();
         let inline_max = u64::from(request.inline_body_max.min(CHUNK_BYTES_MIN));
         let has_body = manifest.length() <= inline_max;
-        let body = match has_body && manifest.length() > 0 {
-            true => stored.read_chunk(0).await.map_err(store_error)?.0,
-            false => Bytes::new(),
+        let body = if has_body && manifest.length() > 0 {
+            stored.read_chunk(0).await.map_err(store_error)?.0
+        } else {
+            Bytes::new()
         };
         self.metrics.bytes_out.inc_by(body.len() as u64);
         let manifest = Some(manifest.as_ref().into());
@@ -290,7 +301,10 @@ impl Peer for PeerService {
         Ok(timestamped(follow::stream(find, membership, parts)))
     }
 
-    async fn lend(&self, request: Request<v1::LendRequest>) -> Result<Response<Self::LendStream>, Status> {
+    async fn lend(
+        &self,
+        request: Request<v1::LendRequest>,
+    ) -> Result<Response<Self::LendStream>, Status> {
         let request = request.into_inner();
         let key = id_from("key", &request.key)?;
         let stored = self.stored(key, id_from("object_id", &request.object_id)?).await?;
@@ -303,9 +317,10 @@ impl Peer for PeerService {
     ) -> Result<Response<v1::TakeCopyReply>, Status> {
         let request = request.into_inner();
         let key: ObjectKey = id_from("key", &request.key)?;
-        let object = match request.object_id.is_empty() {
-            true => None,
-            false => Some(id_from("object_id", &request.object_id)?),
+        let object = if request.object_id.is_empty() {
+            None
+        } else {
+            Some(id_from("object_id", &request.object_id)?)
         };
         let held = object.is_some_and(|object| self.store.holding(&key) == Some((object, None)));
         let lease = Some(LeaseId(request.lease_id)).filter(|lease| lease.0 != 0);
@@ -318,10 +333,12 @@ impl Peer for PeerService {
             lease,
             source,
             is_spare: request.is_spare,
-            is_popular: request.is_popular, filled_bytes: request.filled_bytes,
+            is_popular: request.is_popular,
+            filled_bytes: request.filled_bytes,
         };
         let taken = !held
-            && (!request.is_spare || self.store.has_spare_room(request.filled_bytes)) && !self.store.should_decline_copy(request.filled_bytes)
+            && (!request.is_spare || self.store.has_spare_room(request.filled_bytes))
+            && !self.store.should_decline_copy(request.filled_bytes)
             && self.copies.queue.try_send(copy).is_ok();
         Ok(Response::new(v1::TakeCopyReply { taken }))
     }

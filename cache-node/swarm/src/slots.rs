@@ -167,9 +167,10 @@ fn hold_slots_until_sent(body: Body, leaving: PendingSlots) -> Body {
     Body::new(body.map_frame(move |frame| {
         frame.map_data(|bytes| {
             let slots = std::mem::take(&mut *leaving.0.lock());
-            match slots.is_empty() {
-                true => bytes,
-                false => Bytes::from_owner(BytesWithSlots { bytes, _slots: slots }),
+            if slots.is_empty() {
+                bytes
+            } else {
+                Bytes::from_owner(BytesWithSlots { bytes, _slots: slots })
             }
         })
     }))

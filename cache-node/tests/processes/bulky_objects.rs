@@ -27,7 +27,9 @@ impl BulkyFixture {
             assert_eq!(reply.head.status, 200);
         }
         let sum_metric = |name| (0..3).map(|it| fixture.metric(it, name)).sum::<f64>();
-        until("the first fills have their copies", || (sum_metric("shoal_peer_copies_taken_total") == 2.0).then_some(()));
+        until("the first fills have their copies", || {
+            (sum_metric("shoal_peer_copies_taken_total") == 2.0).then_some(())
+        });
         fixture.download(0, || {});
         until("the fill is published", || {
             (fixture.cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())

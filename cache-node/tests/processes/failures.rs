@@ -202,9 +202,10 @@ fn a_client_without_a_condition_never_gets_304() {
             "Cache-Control: {control}\r\nETag: W/\"{version}\"\r\n\
              Last-Modified: Thu, 01 Jan 2026 00:00:00 GMT"
         );
-        match request.head.contains("if-modified-since") || request.target == "/broken" {
-            true => write_response(out, 304, &lines, ""),
-            false => write_response(out, 200, &lines, version),
+        if request.head.contains("if-modified-since") || request.target == "/broken" {
+            write_response(out, 304, &lines, "")
+        } else {
+            write_response(out, 200, &lines, version)
         }
     });
     for target in ["/validated", "/fresh"] {

@@ -56,9 +56,10 @@ fn start_pausing_origin(gates: [OriginGate; 6]) -> ScriptedOrigin {
     let content = generate_bytes(1, LENGTH);
     ScriptedOrigin::start(move |request, out| {
         let is_chunked = request.target == "/chunked";
-        match is_chunked {
-            true => write!(out, "{HEAD}\r\nTransfer-Encoding: chunked\r\n\r\n")?,
-            false => write!(out, "{HEAD}\r\nContent-Length: {LENGTH}\r\n\r\n")?,
+        if is_chunked {
+            write!(out, "{HEAD}\r\nTransfer-Encoding: chunked\r\n\r\n")?
+        } else {
+            write!(out, "{HEAD}\r\nContent-Length: {LENGTH}\r\n\r\n")?
         }
         let mut send = |bytes: &[u8]| {
             if is_chunked { write_chunked(out, bytes) } else { out.write_all(bytes) }

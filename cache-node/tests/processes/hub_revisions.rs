@@ -84,9 +84,10 @@ fn weights_are_downloaded_once_for_all_revisions() {
 fn listing_of_a_renamed_repository_links_its_next_page() {
     let cluster = share_cluster(2);
     let hub = ScriptedOrigin::start(|request, out| {
-        let head = match request.target.contains("/old/") {
-            true => "307 Moved\r\nLocation: /api/models/org/new/tree/main",
-            false => "200 OK\r\nETag: W/\"1\"\r\nLink: <?cursor=2>; rel=\"next\"",
+        let head = if request.target.contains("/old/") {
+            "307 Moved\r\nLocation: /api/models/org/new/tree/main"
+        } else {
+            "200 OK\r\nETag: W/\"1\"\r\nLink: <?cursor=2>; rel=\"next\""
         };
         send(request, out, head, b"[]")
     });

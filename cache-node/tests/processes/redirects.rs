@@ -121,9 +121,10 @@ fn send_checked(cluster: &Cluster, node: usize, method: &str, target: &str) -> R
 pub(crate) fn any_file_contains(folder: &Path, text: &str) -> bool {
     fs::read_dir(folder).unwrap().any(|entry| {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => any_file_contains(&path, text),
-            false => fs::read(&path).is_ok_and(|bytes| crate::common::contains_bytes(&bytes, text)),
+        if path.is_dir() {
+            any_file_contains(&path, text)
+        } else {
+            fs::read(&path).is_ok_and(|bytes| crate::common::contains_bytes(&bytes, text))
         }
     })
 }

@@ -20,9 +20,10 @@ fn answer(
     lines: &str,
     body: &str,
 ) -> std::io::Result<AfterReply> {
-    let length = match status.starts_with("304") {
-        true => String::new(),
-        false => format!("content-length: {}\r\n", body.len()),
+    let length = if status.starts_with("304") {
+        String::new()
+    } else {
+        format!("content-length: {}\r\n", body.len())
     };
     out.write_all(format!("HTTP/1.1 {status}\r\n{length}{lines}\r\n{body}").as_bytes())?;
     Ok(AfterReply::Keep)
@@ -85,9 +86,10 @@ fn serve_account_page(
         Some(control) => format!("cache-control: {}\r\n", control.replace('+', ", ")),
     };
     let lines = format!("etag: {tag}\r\n{control}");
-    match header(request, "if-none-match").is_some_and(|known| known.contains(&tag)) {
-        true => answer(out, "304 Not Modified", &lines, ""),
-        false => answer(out, "200 OK", &lines, &page),
+    if header(request, "if-none-match").is_some_and(|known| known.contains(&tag)) {
+        answer(out, "304 Not Modified", &lines, "")
+    } else {
+        answer(out, "200 OK", &lines, &page)
     }
 }
 
@@ -251,9 +253,10 @@ fn in_an_outage_all_nodes_serve_stale_if_error() {
         }
         // Slow enough for one node to wait for another's request.
         std::thread::sleep(Duration::from_millis(300));
-        match request.target.starts_with("/reset") {
-            true => Ok(AfterReply::Reset),
-            false => answer(out, "503 Service Unavailable", "", "busy"),
+        if request.target.starts_with("/reset") {
+            Ok(AfterReply::Reset)
+        } else {
+            answer(out, "503 Service Unavailable", "", "busy")
         }
     });
     let site = cluster.add_site(origin.url());

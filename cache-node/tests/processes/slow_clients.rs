@@ -113,13 +113,11 @@ async fn download(
     }
     let head = response.windows(4).position(|four| four == b"\r\n\r\n").unwrap_or_default();
     let body = response.split_off(head + 4);
-    let is_right = match bodies.in_part {
-        true => !body.is_empty(),
-        false => body.len() == bodies.length,
-    };
-    match response.starts_with(b"HTTP/1.1 200 ") && is_right {
-        true => Ok(body),
-        false => Err(format!("{target}: {} bytes after {}", body.len(), response.escape_ascii())),
+    let is_right = if bodies.in_part { !body.is_empty() } else { body.len() == bodies.length };
+    if response.starts_with(b"HTTP/1.1 200 ") && is_right {
+        Ok(body)
+    } else {
+        Err(format!("{target}: {} bytes after {}", body.len(), response.escape_ascii()))
     }
 }
 

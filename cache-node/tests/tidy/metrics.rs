@@ -93,9 +93,10 @@ fn parse_documented_metric(
 ) -> Option<Metric> {
     let help = comment(above);
     let (name, rest) = parse_literal(text.trim_start())?;
-    let label = match labelled {
-        true => parse_literal(rest.trim_start().strip_prefix(',')?.trim_start())?.0,
-        false => String::new(),
+    let label = if labelled {
+        parse_literal(rest.trim_start().strip_prefix(',')?.trim_start())?.0
+    } else {
+        String::new()
     };
     (!help.is_empty()).then_some(Metric { name, kind, label, help })
 }

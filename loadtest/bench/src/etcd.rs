@@ -185,9 +185,10 @@ impl EtcdClient {
             request: Some(wire::request_op::Request::RequestPut(put_request(key))),
         };
         let request = wire::TxnRequest { success: keys.map(op).collect() };
-        match with_deadline(self.api.clone().txn(request)).await?.succeeded {
-            true => Ok(()),
-            false => Err("the transaction failed".to_owned()),
+        if with_deadline(self.api.clone().txn(request)).await?.succeeded {
+            Ok(())
+        } else {
+            Err("the transaction failed".to_owned())
         }
     }
 

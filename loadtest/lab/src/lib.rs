@@ -125,9 +125,10 @@ impl NetworkLab {
     /// host does not exist.
     pub fn link_args(&self, from: &str, to: &str, cut: bool) -> Option<Vec<String>> {
         let (namespace, address) = (&self.host(from).ok()?.namespace, self.host(to).ok()?.address);
-        let what = match cut {
-            true => format!("replace {address} lladdr {UNUSED_MAC} nud permanent dev eth0"),
-            false => format!("delete {address} dev eth0"),
+        let what = if cut {
+            format!("replace {address} lladdr {UNUSED_MAC} nud permanent dev eth0")
+        } else {
+            format!("delete {address} dev eth0")
         };
         let line = format!("-n {namespace} neighbour {what}");
         Some(line.split(' ').map(str::to_owned).collect())

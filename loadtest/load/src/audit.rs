@@ -255,9 +255,10 @@ fn check_thresholds(
     ];
     let check = |(flag, unit, limit, value): (&'static str, _, Option<f64>, Option<f64>)| {
         let limit = limit?;
-        let (bound, met) = match flag.starts_with("min-") {
-            true => (Bound::Min, value.is_some_and(|value| value >= limit)),
-            false => (Bound::Max, value.is_some_and(|value| value <= limit)),
+        let (bound, met) = if flag.starts_with("min-") {
+            (Bound::Min, value.is_some_and(|value| value >= limit))
+        } else {
+            (Bound::Max, value.is_some_and(|value| value <= limit))
         };
         Some(ThresholdCheck { flag, bound, limit, value, unit, met })
     };

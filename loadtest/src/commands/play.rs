@@ -28,9 +28,10 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
     };
     let text = read_scenario_text(name_or_path)?;
     let is_running = !args.running.edge.is_empty();
-    let mut scenario = match is_running {
-        false => PlayScenario::read(name_or_path, &text, &args.set)?,
-        true => PlayScenario::read_for_load(name_or_path, &text, &args.set)?,
+    let mut scenario = if is_running {
+        PlayScenario::read_for_load(name_or_path, &text, &args.set)?
+    } else {
+        PlayScenario::read(name_or_path, &text, &args.set)?
     };
     let mut baseline = read_baseline(args.baseline.as_deref())?;
     output::check_writable(&args.outputs)?;

@@ -231,9 +231,10 @@ fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan)
             delete_if_lost(observed, node, since_s, wanted, plan);
         } else if node.ended && !node.terminating {
             let why = "its pod ended and will not run again";
-            match node.volume {
-                true => plan.push_ready(Op::DeletePod { member: name }, why),
-                false => plan.push_ready(Op::DeleteNode { node: name }, why),
+            if node.volume {
+                plan.push_ready(Op::DeletePod { member: name }, why)
+            } else {
+                plan.push_ready(Op::DeleteNode { node: name }, why)
             }
         } else if node.is_stuck() {
             plan.push_ready(Op::DeletePod { member: name }, super::roll::STUCK);
@@ -345,9 +346,10 @@ fn drain_next(observed: &ObservedPool, wanted: &DesiredPool, replaced: &[String]
     if replaced.contains(&node.name) || node.will_restart() || (!surplus && node.current) {
         return None;
     }
-    let why = match node.current {
-        true => format!("{staying} nodes, {} are wanted", wanted.size),
-        false => "its settings are outdated".to_owned(),
+    let why = if node.current {
+        format!("{staying} nodes, {} are wanted", wanted.size)
+    } else {
+        "its settings are outdated".to_owned()
     };
     // A node that does not run has nothing to hand over.
     let draining = observed.nodes.iter().filter(|node| node.leaving).count();

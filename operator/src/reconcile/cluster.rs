@@ -264,14 +264,15 @@ fn conditions(
             if quorum { "Quorum" } else { "NoQuorum" },
             summary.clone(),
         ),
-        match facts.tier.is_none() && plan.is_done() {
-            true => condition_update(
+        if facts.tier.is_none() && plan.is_done() {
+            condition_update(
                 "Progressing",
                 true,
                 "Waiting",
                 "no super-node reports the tier's members",
-            ),
-            false => status::progress(plan),
+            )
+        } else {
+            status::progress(plan)
         },
         status::degraded(degraded),
         condition_update("QuorumAtRisk", at_risk, "Voters", summary),

@@ -65,10 +65,8 @@ fn name_from(namespace: &str, name: &str, cluster_namespace: &str) -> String {
 impl ListedSite {
     pub(super) fn new(site: &CacheSite, hosts: impl IntoIterator<Item = String>) -> Self {
         let own = names::namespace(site);
-        let (namespace, name) = match cluster_ref(site).0 == own {
-            true => Default::default(),
-            false => (own, site.name_any()),
-        };
+        let (namespace, name) =
+            if cluster_ref(site).0 == own { Default::default() } else { (own, site.name_any()) };
         Self {
             namespace,
             name,

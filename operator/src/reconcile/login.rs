@@ -71,9 +71,10 @@ fn read_plain_login(data: &SecretData) -> Result<Value, &'static str> {
         Some(((*field).to_owned(), json!(text.trim_end_matches(['\r', '\n']))))
     };
     let login: Map<String, Value> = LOGIN_KEYS.iter().filter_map(field).collect();
-    match login.contains_key("token") || login.contains_key("password") {
-        true => Ok(Value::Object(login)),
-        false => Err("has no login; add the key token, or username and password"),
+    if login.contains_key("token") || login.contains_key("password") {
+        Ok(Value::Object(login))
+    } else {
+        Err("has no login; add the key token, or username and password")
     }
 }
 

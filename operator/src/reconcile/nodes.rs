@@ -83,9 +83,10 @@ impl NodeSteps<'_> {
         let (pool, name, target) = (self.pool.name_any(), step.op.name(), step.op.target());
         tracing::info!(pool, step = name, target, why = step.why, "step");
         self.execute(&step.op).await?;
-        match with_event {
-            true => self.context.record_step(self.pool, step).await,
-            false => self.context.metrics.steps.with_label_values(&[name]).inc(),
+        if with_event {
+            self.context.record_step(self.pool, step).await
+        } else {
+            self.context.metrics.steps.with_label_values(&[name]).inc()
         }
         Ok(())
     }

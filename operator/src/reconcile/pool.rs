@@ -378,9 +378,10 @@ fn pool_status(
     let reason = if is_ready { "AsWanted" } else { not_yet };
     let mut conditions = vec![
         condition_update("Ready", is_ready, reason, summary.clone()),
-        match plan.is_done() && !is_ready {
-            true => condition_update("Progressing", true, "Waiting", summary),
-            false => status::progress(plan),
+        if plan.is_done() && !is_ready {
+            condition_update("Progressing", true, "Waiting", summary)
+        } else {
+            status::progress(plan)
         },
         status::degraded(stalled.or(problem).or(overdue)),
     ];

@@ -124,9 +124,10 @@ pub(super) async fn desired_size(
     let unchanged = decision.nodes == now;
     let status = before.filter(|_| unchanged).unwrap_or_else(|| AutoscalingStatus {
         desired_replicas: count(decision.nodes),
-        reason: match unchanged {
-            true => "set by spec.replicas until the load needs more or fewer nodes".to_owned(),
-            false => decision.reason,
+        reason: if unchanged {
+            "set by spec.replicas until the load needs more or fewer nodes".to_owned()
+        } else {
+            decision.reason
         },
         changed_at: now_s,
     });

@@ -63,11 +63,10 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
                 waiting_for: answer.waiting_for,
                 conditions: Vec::new(),
             };
-            match waiting == 0 && status.applied_on > 0 {
-                true => (status, condition_update("Ready", true, "Served", message), IDLE_WAIT),
-                false => {
-                    (status, condition_update("Ready", false, "Spreading", message), BUSY_WAIT)
-                }
+            if waiting == 0 && status.applied_on > 0 {
+                (status, condition_update("Ready", true, "Served", message), IDLE_WAIT)
+            } else {
+                (status, condition_update("Ready", false, "Spreading", message), BUSY_WAIT)
             }
         }
         // The previous revision is still served.

@@ -41,9 +41,10 @@ pub(crate) fn plugin(kube: &Kube) -> StepOutcome {
         kube.is_ready("cachepool", POOL)
     })?;
     kube.wait_ready(120.0)?;
-    match planned {
-        true => Ok(format!("{} nodes restarted; `plan` showed the steps", before.len())),
-        false => Err("`plan` never showed a step while nodes were replaced".to_owned()),
+    if planned {
+        Ok(format!("{} nodes restarted; `plan` showed the steps", before.len()))
+    } else {
+        Err("`plan` never showed a step while nodes were replaced".to_owned())
     }
 }
 
@@ -115,9 +116,10 @@ fn wait_for_releases(kube: &Kube, version: &str, nodes: u64) -> Result<(), Strin
                 cluster["status"]["version"].as_str().and_then(|it| it.split('+').next()),
                 pool["spec"]["replicas"].as_u64(),
             );
-            match found == (Some(version), Some(nodes)) {
-                true => Ok(()),
-                false => Err(format!("version and nodes are {found:?}, not {version}, {nodes}")),
+            if found == (Some(version), Some(nodes)) {
+                Ok(())
+            } else {
+                Err(format!("version and nodes are {found:?}, not {version}, {nodes}"))
             }
         })?;
     }

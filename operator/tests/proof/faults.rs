@@ -131,9 +131,10 @@ pub(crate) fn rotate_certificates(kube: &Kube) -> StepOutcome {
     kube.wait(180.0, "reload of the certificates", || {
         let members = [pods(kube, "super"), pods(kube, "node")].concat();
         let read = members.iter().filter(|pod| has_loaded_certificate(kube, &name(pod))).count();
-        match read == members.len() {
-            true => Ok(()),
-            false => Err(format!("{read} of {} members have loaded theirs", members.len())),
+        if read == members.len() {
+            Ok(())
+        } else {
+            Err(format!("{read} of {} members have loaded theirs", members.len()))
         }
     })?;
     kube.wait_ready(60.0)?;

@@ -36,9 +36,12 @@ impl<'a> BackgroundLoad<'a> {
     pub(crate) fn start(kube: &'a Kube) -> Self {
         let _ = kube.kubectl(&["delete", "pod", NAME, "--ignore-not-found", "--wait"]);
         kube.apply(&[objects::load(kube, NAME)]).unwrap();
-        let running = || match kube.get("pod", NAME)["status"]["phase"] == "Running" {
-            true => Ok(()),
-            false => Err("it does not run".to_owned()),
+        let running = || {
+            if kube.get("pod", NAME)["status"]["phase"] == "Running" {
+                Ok(())
+            } else {
+                Err("it does not run".to_owned())
+            }
         };
         kube.wait(60.0, "the load", running).unwrap();
         let file = kube.settings.out.join("load.log");
@@ -80,9 +83,12 @@ impl<'a> BackgroundLoad<'a> {
     /// Waits for the next line, and returns its totals.
     pub(crate) fn totals(&self) -> LoadTotals {
         let seen = self.lines().len();
-        let more = || match self.lines().len() > seen {
-            true => Ok(()),
-            false => Err("it has stopped logging".to_owned()),
+        let more = || {
+            if self.lines().len() > seen {
+                Ok(())
+            } else {
+                Err("it has stopped logging".to_owned())
+            }
         };
         self.kube.wait(LINE_WITHIN_S, "the load", more).unwrap();
         self.last().unwrap_or_default()

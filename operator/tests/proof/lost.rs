@@ -62,9 +62,10 @@ pub(crate) fn destroy(kube: &Kube, lost: &str) -> Result<f64, String> {
     kube.wait(NOTICED_WITHIN_S, &format!("the loss of {lost}"), || {
         let node = kube.get("node", lost);
         let conditions = node["status"]["conditions"].as_array().cloned().unwrap_or_default();
-        match conditions.iter().any(|it| it["type"] == "Ready" && it["status"] != "True") {
-            true => Ok(()),
-            false => Err("it is still Ready".to_owned()),
+        if conditions.iter().any(|it| it["type"] == "Ready" && it["status"] != "True") {
+            Ok(())
+        } else {
+            Err("it is still Ready".to_owned())
         }
     })?;
     let noticed_s = watch.seconds();
@@ -128,8 +129,9 @@ fn number(machine: &str) -> &str {
 pub(crate) fn cluster(args: &[&str]) -> Result<(), String> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/cluster.sh");
     let status = Command::new(script).args(args).status();
-    match status.map_err(|error| format!("{script}: {error}"))?.success() {
-        true => Ok(()),
-        false => Err(format!("{script} {} failed", args.join(" "))),
+    if status.map_err(|error| format!("{script}: {error}"))?.success() {
+        Ok(())
+    } else {
+        Err(format!("{script} {} failed", args.join(" ")))
     }
 }

@@ -186,9 +186,10 @@ fn run_local_load(kube: &Kube, machine: &str) -> Result<Value, String> {
     kube.apply(&[objects::local_load(kube, &name, machine, LOCAL_RATE, LOCAL_S)])?;
     kube.wait(60.0, "the local load", || {
         let phase = kube.get("pod", &name)["status"]["phase"].clone();
-        match phase == "Succeeded" || phase == "Failed" {
-            true => Ok(()),
-            false => Err(format!("it is {phase}")),
+        if phase == "Succeeded" || phase == "Failed" {
+            Ok(())
+        } else {
+            Err(format!("it is {phase}"))
         }
     })?;
     let log = kube.kubectl(&["logs", &name])?;

@@ -91,9 +91,10 @@ pub(crate) fn run(
     kube.apply(&[objects::pulled(&pod, machine, image, secret)])?;
     kube.wait(60.0, &format!("a pulled image on {machine}"), || {
         let status = kube.get("pod", &pod)["status"].clone();
-        match status["phase"] == "Running" {
-            true => Ok(()),
-            false => Err(status["containerStatuses"][0]["state"].to_string()),
+        if status["phase"] == "Running" {
+            Ok(())
+        } else {
+            Err(status["containerStatuses"][0]["state"].to_string())
         }
     })?;
     kube.kubectl(&["delete", "pod", &pod, "--wait=false"]).map(|_| ())

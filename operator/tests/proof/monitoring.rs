@@ -49,9 +49,10 @@ pub(crate) fn scrape(kube: &Kube) -> StepOutcome {
         let operators = pods(&kube.within(OPERATOR), "app.kubernetes.io/component=operator");
         let scraped = (up(kube, &format!("cluster=\"{CLUSTER}\""))?, up(kube, "cluster=\"\"")?);
         found = (members.len(), operators.len());
-        match (members, operators) == scraped {
-            true => Ok(()),
-            false => Err(format!("{found:?} pods serve, but Prometheus reports {scraped:?} as up")),
+        if (members, operators) == scraped {
+            Ok(())
+        } else {
+            Err(format!("{found:?} pods serve, but Prometheus reports {scraped:?} as up"))
         }
     })?;
     Ok(format!("{} members and {} operators are up in Prometheus", found.0, found.1))

@@ -83,9 +83,10 @@ fn prefetch_and_purge(kube: &Kube) -> Result<(), String> {
         let spec = json!({ "names": names, "to": { "pool": POOL, "count": 1 } });
         let status = runs::complete(kube, "cacheprefetch", "CachePrefetch", spec)?;
         let has_image = |key: &str| status[key].as_u64() >= Some(mirror::IMAGE_BYTES);
-        match has_image("readyBytes") && has_image("bytes") == is_missing {
-            true => Ok(()),
-            false => Err(format!("the image was missing: {is_missing}; its prefetch: {status}")),
+        if has_image("readyBytes") && has_image("bytes") == is_missing {
+            Ok(())
+        } else {
+            Err(format!("the image was missing: {is_missing}; its prefetch: {status}"))
         }
     };
     expect_fetch(true)?;

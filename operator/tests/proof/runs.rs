@@ -117,9 +117,10 @@ pub(crate) fn load_test(kube: &Kube) -> StepOutcome {
         return Err(format!("{scenario}: {summary}, thresholds {}", report["thresholds"]));
     }
     kube.wait(60.0, "removal of its site", || {
-        match kube.get("cachesite", &format!("{CLUSTER}-load-test")).is_null() {
-            true => kube.is_ready("cachesite", "files"),
-            false => Err("it is still there".to_owned()),
+        if kube.get("cachesite", &format!("{CLUSTER}-load-test")).is_null() {
+            kube.is_ready("cachesite", "files")
+        } else {
+            Err("it is still there".to_owned())
         }
     })?;
     Ok(format!("{scenario}: {summary}"))

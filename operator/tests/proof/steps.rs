@@ -70,14 +70,18 @@ pub(crate) fn install(kube: &Kube) -> Result<(f64, String), String> {
         kube.kubectl(&["wait", "--for=condition=Established", "-f", &definitions])?;
     }
     kube.apply(&objects::origin(kube))?;
-    kube.wait(90.0, "the origin is not ready", || match serves(&kube.get("pod", ORIGIN)) {
-        true => Ok(()),
-        false => Err("its pod is not ready".to_owned()),
+    kube.wait(90.0, "the origin is not ready", || {
+        if serves(&kube.get("pod", ORIGIN)) {
+            Ok(())
+        } else {
+            Err("its pod is not ready".to_owned())
+        }
     })?;
     let [old, new] = &kube.settings.versions;
-    let (chart, version) = match kube.settings.wants(crate::upgrade::OPERATOR_STEP) {
-        true => (kube.settings.release_chart.clone(), old),
-        false => (chart(), new),
+    let (chart, version) = if kube.settings.wants(crate::upgrade::OPERATOR_STEP) {
+        (kube.settings.release_chart.clone(), old)
+    } else {
+        (chart(), new)
     };
     let watch = ProofStopwatch::start();
     operator(kube, &chart, version)?;

@@ -90,9 +90,10 @@ fn wait_for_rollout(kube: &Kube) -> StepOutcome {
     kube.wait(60.0, "the version that members report", || {
         let version = kube.get("cachecluster", CLUSTER)["status"]["version"].clone();
         // A release build appends its commit.
-        match version.as_str().and_then(|it| it.split('+').next()) == Some(new) {
-            true => Ok(()),
-            false => Err(format!("they report version {version}, not {new}")),
+        if version.as_str().and_then(|it| it.split('+').next()) == Some(new) {
+            Ok(())
+        } else {
+            Err(format!("they report version {version}, not {new}"))
         }
     })?;
     if mixed.contains(&0) {

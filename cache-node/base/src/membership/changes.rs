@@ -62,19 +62,21 @@ impl ViewChanges {
         let Some(last) = parts.last() else { return Ok(view.clone()) };
         let (position, count) = (last.members_position, last.members_count as usize);
         let newer = last.epoch >= view.epoch;
-        let voters: BTreeSet<NodeId> = match newer {
-            true => last.voter_node_ids.iter().copied().map(NodeId).collect(),
-            false => view.voters().map(|member| member.id).collect(),
+        let voters: BTreeSet<NodeId> = if newer {
+            last.voter_node_ids.iter().copied().map(NodeId).collect()
+        } else {
+            view.voters().map(|member| member.id).collect()
         };
         let mut next = view.clone();
         if newer {
             next.leader = Some(NodeId(last.leader_node_id)).filter(|id| id.0 != 0);
             (next.epoch, next.term) = (last.epoch, last.term);
         }
-        let mut members = match position >= self.position {
-            true => merge(&view.members, parts)?,
+        let mut members = if position >= self.position {
+            merge(&view.members, parts)?
+        } else {
             // The change comes from a super-node that is lagging: keep the known members.
-            false => view.members.to_vec(),
+            view.members.to_vec()
         };
         if position >= self.position && members.len() != count {
             let expected = format!("{count}, as the super-node counts");
@@ -117,9 +119,10 @@ fn merge(known: &[Member], parts: Vec<v1::ViewChange>) -> Result<Vec<Member>, Wi
     let mut members: Vec<Member> = kept.collect();
     members.extend(changed.into_values().flatten());
     members.sort_by_key(|member| member.id);
-    match members.len() <= MEMBERS_MAX {
-        true => Ok(members),
-        false => Err(WireError::field("members", members.len(), format!("at most {MEMBERS_MAX}"))),
+    if members.len() <= MEMBERS_MAX {
+        Ok(members)
+    } else {
+        Err(WireError::field("members", members.len(), format!("at most {MEMBERS_MAX}")))
     }
 }
 

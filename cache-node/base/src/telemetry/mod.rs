@@ -112,8 +112,9 @@ fn endpoint(text: &str) -> Result<Endpoint, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(text.to_owned())?
         .connect_timeout(Duration::from_millis(CONNECT_MS))
         .timeout(Duration::from_millis(EXPORT_MS));
-    match text.starts_with("https:") {
-        true => endpoint.tls_config(ClientTlsConfig::new().with_native_roots()),
-        false => Ok(endpoint),
+    if text.starts_with("https:") {
+        endpoint.tls_config(ClientTlsConfig::new().with_native_roots())
+    } else {
+        Ok(endpoint)
     }
 }

@@ -103,13 +103,12 @@ impl CertificateRefusal {
     pub fn describe(self, files: &TlsFiles) -> String {
         let (cert, ca) = (files.cert.display(), files.ca.display());
         let (words, remedy) = self.reason.explain();
-        match self.is_ours {
-            true => format!(
-                "cluster.tls.cert {cert} is refused there: the certificate {words}; {remedy}"
-            ),
-            false => format!(
+        if self.is_ours {
+            format!("cluster.tls.cert {cert} is refused there: the certificate {words}; {remedy}")
+        } else {
+            format!(
                 "refused here, by cluster.tls.ca {ca}: the other side's certificate {words}; {remedy}"
-            ),
+            )
         }
     }
 

@@ -34,9 +34,10 @@ fn start_span(
     name: Cow<'static, str>,
     kind: SpanKind,
 ) -> SdkSpan {
-    let parent = match parent.is_valid() {
-        true => Context::new().with_remote_span_context(parent),
-        false => Context::new(),
+    let parent = if parent.is_valid() {
+        Context::new().with_remote_span_context(parent)
+    } else {
+        Context::new()
     };
     SpanBuilder::from_name(name).with_kind(kind).start_with_context(tracer, &parent)
 }

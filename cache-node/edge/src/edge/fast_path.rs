@@ -237,9 +237,10 @@ impl PlainClient {
             let head = self.out.get(self.sent..).unwrap_or_default();
             let body = &body[self.sent.saturating_sub(self.out.len())..];
             let socket = Pin::new(&mut self.socket);
-            let polled = match body.is_empty() {
-                true => socket.poll_write(cx, head),
-                false => socket.poll_write_vectored(cx, &[IoSlice::new(head), IoSlice::new(body)]),
+            let polled = if body.is_empty() {
+                socket.poll_write(cx, head)
+            } else {
+                socket.poll_write_vectored(cx, &[IoSlice::new(head), IoSlice::new(body)])
             };
             match ready!(self.stall.watch(polled, cx)) {
                 Some(Ok(0)) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
@@ -336,9 +337,10 @@ impl ParsedHeaders {
             let colon = line.iter().position(|byte| *byte == b':')?;
             let name = HeaderName::from_bytes(&line[..colon]).ok()?;
             let value = HeaderValue::from_bytes(trimmed(&line[colon + 1..])).ok()?;
-            let is_plain = match name == CONNECTION {
-                true => value.as_bytes().eq_ignore_ascii_case(b"keep-alive"),
-                false => !FRAMING.contains(&name) && !CONDITIONS.contains(&name),
+            let is_plain = if name == CONNECTION {
+                value.as_bytes().eq_ignore_ascii_case(b"keep-alive")
+            } else {
+                !FRAMING.contains(&name) && !CONDITIONS.contains(&name)
             };
             if !is_plain || headers.len() >= HEADERS_MAX {
                 return None;

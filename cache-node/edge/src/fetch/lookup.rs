@@ -221,9 +221,10 @@ impl Fetcher {
                 if found.lookup == Lookup::Miss {
                     found.lookup = Lookup::Collapsed;
                 }
-                match found.may_serve_other_requests(waited) {
-                    true => ReadState::Check(found),
-                    false => ReadState::Validate(Some(found)),
+                if found.may_serve_other_requests(waited) {
+                    ReadState::Check(found)
+                } else {
+                    ReadState::Validate(Some(found))
                 }
             }
             FlightOutcome::Failed(error) => return Err(error),

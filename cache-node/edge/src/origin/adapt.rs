@@ -102,9 +102,10 @@ impl OriginClient {
                 return Ok(not_modified);
             }
         }
-        let response = match follows && follow::is_enabled(site) {
-            true => self.send_following(site, request).await?,
-            false => self.send(site, request).await?,
+        let response = if follows && follow::is_enabled(site) {
+            self.send_following(site, request).await?
+        } else {
+            self.send(site, request).await?
         };
         if follows && is_get {
             self.report_bypass(site, &response);

@@ -256,9 +256,10 @@ pub(crate) fn remove_signature_cookies(headers: &mut Cow<'_, HeaderMap>) {
 
 /// Players that add a parameter encode the whole query again, and so turn `=` into `%3D`.
 fn restore_padding(text: &str) -> Cow<'_, str> {
-    match text.contains('%') {
-        true => Cow::Owned(text.replace("%3D", "=").replace("%3d", "=")),
-        false => Cow::Borrowed(text),
+    if text.contains('%') {
+        Cow::Owned(text.replace("%3D", "=").replace("%3d", "="))
+    } else {
+        Cow::Borrowed(text)
     }
 }
 

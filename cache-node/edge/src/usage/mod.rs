@@ -120,9 +120,10 @@ fn derive_name(url: RoutedUrl<'_>, is_stored: bool) -> Option<String> {
 /// The redacted target as it is cached, after the host if the site caches each host separately.
 fn format_url((site, authority, target): RoutedUrl<'_>) -> String {
     let target = redact_target(&site.key.target(target), &site.rights.credential_parameters);
-    match site.host_header() == HostHeader::Client || site.forwarded.is_enabled() {
-        true => authority.to_ascii_lowercase() + &target,
-        false => target,
+    if site.host_header() == HostHeader::Client || site.forwarded.is_enabled() {
+        authority.to_ascii_lowercase() + &target
+    } else {
+        target
     }
 }
 

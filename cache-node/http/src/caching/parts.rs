@@ -115,9 +115,10 @@ impl ObjectPart {
 
 /// The parts that contain the bytes `range`.
 pub fn covering(range: &Range<u64>) -> Range<u32> {
-    match range.is_empty() {
-        true => 0..0,
-        false => number(range.start / PART_BYTES)..number(range.end.div_ceil(PART_BYTES)),
+    if range.is_empty() {
+        0..0
+    } else {
+        number(range.start / PART_BYTES)..number(range.end.div_ceil(PART_BYTES))
     }
 }
 
@@ -212,9 +213,10 @@ pub fn received_range(headers: &HeaderMap, length: Option<u64>) -> Option<(Range
 /// The parts that lie completely within `range` of a body of `total` bytes.
 pub fn within(range: &Range<u64>, total: u64) -> Range<u32> {
     let first = number(range.start.div_ceil(PART_BYTES));
-    let end = match range.end >= total {
-        true => number(total.div_ceil(PART_BYTES)),
-        false => number(range.end / PART_BYTES),
+    let end = if range.end >= total {
+        number(total.div_ceil(PART_BYTES))
+    } else {
+        number(range.end / PART_BYTES)
     };
     first..end.max(first)
 }

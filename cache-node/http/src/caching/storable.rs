@@ -57,9 +57,10 @@ pub fn is_for_all_spellings(
         };
         path != target && target::normalize(path) == target::normalize(target)
     });
-    match to_another_spelling || target::is_unusual(target) {
-        true => Err(NotStorable::Spelling),
-        false => Ok(()),
+    if to_another_spelling || target::is_unusual(target) {
+        Err(NotStorable::Spelling)
+    } else {
+        Ok(())
     }
 }
 

@@ -39,12 +39,11 @@ pub(crate) fn directives(headers: &HeaderMap) -> Option<ResponseDirectives> {
     if found == ResponseDirectives::default() {
         return None;
     }
-    let stated = match found.no_store || found.max_age.is_some() {
-        true => ResponseDirectives { targeted: true, ..found },
-        false => {
-            let untargeted = CachingRules { targeted: Vec::new(), ..CachingRules::default() };
-            ResponseDirectives::from_headers(headers, &untargeted)
-        }
+    let stated = if found.no_store || found.max_age.is_some() {
+        ResponseDirectives { targeted: true, ..found }
+    } else {
+        let untargeted = CachingRules { targeted: Vec::new(), ..CachingRules::default() };
+        ResponseDirectives::from_headers(headers, &untargeted)
     };
     let window = |own: Option<u64>, stated| own.or(extension).or(stated);
     Some(ResponseDirectives {

@@ -89,9 +89,10 @@ fn add_stored_validator(
         (Some(named), _) => match tag {
             Some(_) if lists_stored_tag(client, &IF_NONE_MATCH, stored) => {
                 // `*` or a list of several tags may match another version.
-                match Some(named) == tag && client.get_all(IF_NONE_MATCH).iter().count() == 1 {
-                    true => ValidatedCopies::Stored,
-                    false => ValidatedCopies::Both,
+                if Some(named) == tag && client.get_all(IF_NONE_MATCH).iter().count() == 1 {
+                    ValidatedCopies::Stored
+                } else {
+                    ValidatedCopies::Both
                 }
             }
             Some(tag) => {

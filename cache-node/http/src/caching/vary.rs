@@ -210,9 +210,10 @@ fn mark(secret: &[u8; 32], names: &[HeaderName], request: &HeaderMap) -> blake3:
     hasher.update(b"shoal selected v1");
     for name in names {
         add_part(&mut hasher, name.as_str().as_bytes());
-        match request.contains_key(name) {
-            true => add_part(&mut hasher, &normalised(name, request)),
-            false => add_part(&mut hasher, b"\0absent"),
+        if request.contains_key(name) {
+            add_part(&mut hasher, &normalised(name, request))
+        } else {
+            add_part(&mut hasher, b"\0absent")
         }
         for alias in request.keys().filter(|other| is_alias(other.as_str(), name.as_str())) {
             add_part(&mut hasher, alias.as_ref());

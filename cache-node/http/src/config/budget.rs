@@ -113,9 +113,10 @@ impl BudgetConfig {
             return None;
         }
         let value = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-        let requested_ms = match !value.is_empty() && value.bytes().all(|b| b.is_ascii_digit()) {
-            true => value.parse().unwrap_or(u64::MAX).saturating_mul(1_000),
-            false => date::parse(value.as_bytes())?.saturating_sub(now_ms),
+        let requested_ms = if !value.is_empty() && value.bytes().all(|b| b.is_ascii_digit()) {
+            value.parse().unwrap_or(u64::MAX).saturating_mul(1_000)
+        } else {
+            date::parse(value.as_bytes())?.saturating_sub(now_ms)
         };
         let longest_ms = self.max_pause_s.unwrap_or(PAUSE_S_DEFAULT).saturating_mul(1_000);
         Some(requested_ms.min(longest_ms)).filter(|pause_ms| *pause_ms > 0)

@@ -157,10 +157,8 @@ const CONTEXT: [&str; 5] =
     ["forwarded", "origin", "referer", "x-forwarded-for", "x-requested-with"];
 
 fn is_listed(list: &[&str], name: &str) -> bool {
-    list.iter().any(|known| match known.ends_with('-') {
-        true => name.starts_with(known),
-        false => *known == name,
-    })
+    list.iter()
+        .any(|known| if known.ends_with('-') { name.starts_with(known) } else { *known == name })
 }
 
 /// Some of AWS's SDKs add this parameter to every download, and stores ignore it.
@@ -275,9 +273,10 @@ impl IdentityRules {
         let Some((path, query)) = target.split_once('?') else { return Cow::Borrowed(target) };
         let kept = self.parameters(query).filter(|(_, kind)| is_kept(*kind));
         let kept: Vec<&str> = kept.map(|(pair, _)| pair).collect();
-        match kept.len() == query.split('&').count() {
-            true => Cow::Borrowed(target),
-            false => target::with_parameters(path, &kept),
+        if kept.len() == query.split('&').count() {
+            Cow::Borrowed(target)
+        } else {
+            target::with_parameters(path, &kept)
         }
     }
 

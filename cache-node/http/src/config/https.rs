@@ -61,9 +61,10 @@ impl HttpsConfig {
             Some((host, port)) if !port.contains(']') => host,
             _ => authority,
         };
-        let status = match is_read(method) {
-            true => StatusCode::MOVED_PERMANENTLY,
-            false => StatusCode::PERMANENT_REDIRECT,
+        let status = if is_read(method) {
+            StatusCode::MOVED_PERMANENTLY
+        } else {
+            StatusCode::PERMANENT_REDIRECT
         };
         let location = match self.port {
             HTTPS_PORT => format!("https://{host}{target}"),

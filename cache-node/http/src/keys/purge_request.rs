@@ -206,11 +206,10 @@ impl PurgeRequest<'_> {
                 _ => return Err(refuse(name, "send default, exact or regex, or tags with tags")),
             }
         }
-        match is_pattern || is_regex {
-            true => self
-                .read_path(path, is_regex)
-                .ok_or_else(|| refuse("the request's path", PATH_REMEDY)),
-            false => Ok(PurgeTarget::Url(self.target.to_owned())),
+        if is_pattern || is_regex {
+            self.read_path(path, is_regex).ok_or_else(|| refuse("the request's path", PATH_REMEDY))
+        } else {
+            Ok(PurgeTarget::Url(self.target.to_owned()))
         }
     }
 
@@ -231,15 +230,14 @@ fn read_tags(name: &HeaderName, text: &str) -> Option<Vec<PurgeTarget>> {
     if purge_pattern::matches_everything(text) {
         return Some(vec![PurgeTarget::Prefix("/".to_owned())]);
     }
-    let lists = match text.contains(['(', '[', '*', '\\', '^', '$']) {
-        true => {
-            let mut lists = purge_pattern::read_alternatives(text)?;
-            // A tag such as `price$` or `(a)` only looks like a pattern.
-            lists.extend((!text.contains(['[', '*', '\\', '^', '|'])).then(|| text.to_owned()));
-            lists
-        }
+    let lists = if text.contains(['(', '[', '*', '\\', '^', '$']) {
+        let mut lists = purge_pattern::read_alternatives(text)?;
+        // A tag such as `price$` or `(a)` only looks like a pattern.
+        lists.extend((!text.contains(['[', '*', '\\', '^', '|'])).then(|| text.to_owned()));
+        lists
+    } else {
         // Drupal separates tags with `|`, which elsewhere may be a part of a tag.
-        false => vec![text.replace('|', " "), text.to_owned()],
+        vec![text.replace('|', " "), text.to_owned()]
     };
     let whole = compound_tags(name, text).filter(|_| lists.iter().any(|list| list == text));
     let tags = lists.iter().flat_map(|list| split_tags(list)).chain(whole);

@@ -21,11 +21,13 @@ pub fn parse(value: &[u8]) -> Option<u64> {
 /// Turns `sUN, 06 NOV 1994 08:49:37 gmt` into `Sun, 06 Nov 1994 08:49:37 GMT`.
 fn fix_letter_case(text: &str) -> String {
     let mut before = ' ';
-    let usual =
-        text.chars().map(|c| match std::mem::replace(&mut before, c).is_ascii_alphabetic() {
-            true => c.to_ascii_lowercase(),
-            false => c.to_ascii_uppercase(),
-        });
+    let usual = text.chars().map(|c| {
+        if std::mem::replace(&mut before, c).is_ascii_alphabetic() {
+            c.to_ascii_lowercase()
+        } else {
+            c.to_ascii_uppercase()
+        }
+    });
     usual.collect::<String>().replace(" Gmt", " GMT")
 }
 

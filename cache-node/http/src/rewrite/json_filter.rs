@@ -163,15 +163,16 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn the_rest_of_any_document_stays(value in documents(), piece in 1_usize..40, pretty: bool) {
-            let text = match pretty {
-                true => serde_json::to_string_pretty(&value).unwrap(),
-                false => value.to_string(),
-            };
-            let out = blanked(&text, piece);
-            prop_assert_eq!(out.len(), text.len());
-            prop_assert_eq!(serde_json::from_str::<Value>(&out).unwrap(), removed(value));
+            #[test]
+            fn the_rest_of_any_document_stays(value in documents(), piece in 1_usize..40, pretty: bool) {
+                let text = if pretty {
+    serde_json::to_string_pretty(&value).unwrap()
+    } else {
+    value.to_string()
+    };
+                let out = blanked(&text, piece);
+                prop_assert_eq!(out.len(), text.len());
+                prop_assert_eq!(serde_json::from_str::<Value>(&out).unwrap(), removed(value));
+            }
         }
-    }
 }

@@ -82,9 +82,10 @@ fn rewrite_url(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Opti
     let text = String::from_utf8_lossy(led.as_deref().unwrap_or(reference)).into_owned();
     let (_, authority, path) = split_reference(&text);
     let is_cache = authority.is_none_or(|named| named.eq_ignore_ascii_case(front.authority));
-    match is_cache && link_routes::route(site, path).is_none() {
-        true => Some(upstream::keep_route(site, &text).into_bytes()),
-        false => led,
+    if is_cache && link_routes::route(site, path).is_none() {
+        Some(upstream::keep_route(site, &text).into_bytes())
+    } else {
+        led
     }
 }
 

@@ -269,9 +269,10 @@ impl Site {
 
     /// The host in cache keys: the client's host if that is sent to the origin.
     pub(crate) fn host_in_keys<'a>(&'a self, client_authority: &'a str) -> Cow<'a, str> {
-        match self.forwarded.is_enabled() {
-            true => canonical(client_authority),
-            false => self.host_for(client_authority),
+        if self.forwarded.is_enabled() {
+            canonical(client_authority)
+        } else {
+            self.host_for(client_authority)
         }
     }
 

@@ -53,9 +53,10 @@ impl Site {
 
     /// The path and query that the origin gets for `target`.
     pub fn sent_target<'a>(&self, target: &'a str) -> Cow<'a, str> {
-        match self.registry.is_some() && !self.is_other_host {
-            true => registry_routes::without_selection(target),
-            false => self.routing.map_to_origin(target),
+        if self.registry.is_some() && !self.is_other_host {
+            registry_routes::without_selection(target)
+        } else {
+            self.routing.map_to_origin(target)
         }
     }
 

@@ -87,9 +87,10 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         is_signed: s3::is_signed(headers) || site.identity.is_signed(target),
         conditions: s3::conditions(&normal, headers),
         // Any kind of site may be backed by an object store.
-        write_headers: match s3::is_signed(headers) {
-            true => s3::ObjectStore.write_headers(),
-            false => upstream.write_headers(),
+        write_headers: if s3::is_signed(headers) {
+            s3::ObjectStore.write_headers()
+        } else {
+            upstream.write_headers()
         },
         range_wait: if digest.is_some() { DIGEST_RANGE_WAIT } else { RANGE_WAIT },
         reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },

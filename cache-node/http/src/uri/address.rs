@@ -59,9 +59,10 @@ pub(crate) fn canonical(authority: &str) -> Cow<'_, str> {
     {
         return Cow::Owned(format!("[{address}]{port}"));
     }
-    match authority.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        true => Cow::Owned(authority.to_ascii_lowercase()),
-        false => Cow::Borrowed(authority),
+    if authority.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        Cow::Owned(authority.to_ascii_lowercase())
+    } else {
+        Cow::Borrowed(authority)
     }
 }
 

@@ -63,9 +63,10 @@ pub(crate) fn with_slash<'a>(target: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
 
 /// A path with these query parameters.
 pub(crate) fn with_parameters<'a>(path: &'a str, parameters: &[&str]) -> Cow<'a, str> {
-    match parameters.is_empty() {
-        true => Cow::Borrowed(path),
-        false => Cow::Owned(format!("{path}?{}", parameters.join("&"))),
+    if parameters.is_empty() {
+        Cow::Borrowed(path)
+    } else {
+        Cow::Owned(format!("{path}?{}", parameters.join("&")))
     }
 }
 

@@ -69,9 +69,10 @@ pub(super) async fn send(
         .map_err(|_| CliError::run(timeout_error(&args.url, limit).text() + ADDRESS_REMEDY))?;
     response.map_err(|error| {
         let why = format!("{}: {}", args.url, error_chain(&error));
-        CliError::run(match error.is_connect() {
-            true => format!("{why}\n{}", choose_remedy(&error)),
-            false => why,
+        CliError::run(if error.is_connect() {
+            format!("{why}\n{}", choose_remedy(&error))
+        } else {
+            why
         })
     })
 }

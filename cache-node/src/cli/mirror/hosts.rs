@@ -201,9 +201,10 @@ mod tests {
     fn tree(folder: &Path) -> Vec<String> {
         let mut found = Vec::new();
         for registry in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-            let entries: Vec<_> = match registry.is_dir() {
-                true => fs::read_dir(&registry).unwrap().map(|it| it.unwrap().path()).collect(),
-                false => Vec::new(),
+            let entries: Vec<_> = if registry.is_dir() {
+                fs::read_dir(&registry).unwrap().map(|it| it.unwrap().path()).collect()
+            } else {
+                Vec::new()
             };
             found.extend(if entries.is_empty() { vec![registry] } else { entries });
         }

@@ -47,9 +47,10 @@ impl MirrorArgs {
     /// Writes the runtime's files if the node is `ready`, and removes them otherwise. Returns the
     /// problems.
     fn apply(&self, ready: bool) -> Vec<String> {
-        match self.cri_o {
-            true => drop_in::apply(&self.hosts, ready).err().into_iter().collect(),
-            false => self.hosts.apply(ready),
+        if self.cri_o {
+            drop_in::apply(&self.hosts, ready).err().into_iter().collect()
+        } else {
+            self.hosts.apply(ready)
         }
     }
 }

@@ -38,9 +38,10 @@ pub(super) fn read_sites(file: &str) -> Result<SiteFile, CliError> {
 }
 
 fn parse_file(text: &str) -> Result<SiteFile, String> {
-    let document: Value = match is_json(text) {
-        true => parse_json(text)?,
-        false => match toml::from_str::<toml::Table>(text) {
+    let document: Value = if is_json(text) {
+        parse_json(text)?
+    } else {
+        match toml::from_str::<toml::Table>(text) {
             Ok(table) if table.is_empty() => return Err("no site in it".to_owned()),
             Ok(table) => serde_json::to_value(table).map_err(|error| error.to_string())?,
             // The error's `Display` quotes the line, and a configuration file may hold secrets.
@@ -49,7 +50,7 @@ fn parse_file(text: &str) -> Result<SiteFile, String> {
                 let line = before.unwrap_or_default().matches('\n').count() + 1;
                 return Err(format!("line {line}: not TOML: {}", error.message()));
             }
-        },
+        }
     };
     let mut beside = Map::new();
     let found = match document {

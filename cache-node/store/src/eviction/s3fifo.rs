@@ -165,10 +165,11 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
     /// the cache except for held entries.
     pub fn victim(&mut self, mut held: impl FnMut(&K) -> bool) -> Option<K> {
         self.full = true;
-        let order: &[usize] = match self.bytes[SMALL] > self.small_bytes {
-            true => &[SMALL, MAIN],
+        let order: &[usize] = if self.bytes[SMALL] > self.small_bytes {
+            &[SMALL, MAIN]
+        } else {
             // Small may contain all entries, or all of its entries may move to main.
-            false => &[MAIN, SMALL, MAIN],
+            &[MAIN, SMALL, MAIN]
         };
         order.iter().find_map(|queue| self.victim_in(*queue, &mut held))
     }

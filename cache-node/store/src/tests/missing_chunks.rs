@@ -223,11 +223,10 @@ async fn unrecorded_chunks_are_freed_at_the_next_start() {
         add_chunks(&object, 1, &[0, 7]).await.unwrap();
         let file = object.file_number();
         // Earlier versions noted each chunk.
-        match is_old {
-            true => {
-                [0, 3].iter().for_each(|chunk| store.shared.disk.catalog.note_hole(file, *chunk))
-            }
-            false => store.shared.disk.catalog.note_change(file).unwrap(),
+        if is_old {
+            [0, 3].iter().for_each(|chunk| store.shared.disk.catalog.note_hole(file, *chunk))
+        } else {
+            store.shared.disk.catalog.note_change(file).unwrap()
         }
         object.body.file.write_at(&body(9, CHUNK), 3 * CHUNK as u64).unwrap();
         drop((object, store));

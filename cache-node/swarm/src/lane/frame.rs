@@ -86,9 +86,10 @@ impl Header {
         let kind = FrameKind::ALL.iter().find(|(_, known, _)| *known == code);
         let (kind, _, most) = *kind.ok_or(BadFrame::Kind(code))?;
         let (number, index, length) = (numbers.get_u32(), numbers.get_u32(), numbers.get_u32());
-        match length > most {
-            true => Err(BadFrame::Length { length, most }),
-            false => Ok(Self { kind, number, index, length }),
+        if length > most {
+            Err(BadFrame::Length { length, most })
+        } else {
+            Ok(Self { kind, number, index, length })
         }
     }
 }

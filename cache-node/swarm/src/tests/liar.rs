@@ -80,7 +80,10 @@ impl Peer for Liar {
     type FollowStream = Events;
     type LendStream = futures::stream::Pending<Result<v1::LendEvent, Status>>;
 
-    async fn lend(&self, _: Request<v1::LendRequest>) -> Result<Response<Self::LendStream>, Status> {
+    async fn lend(
+        &self,
+        _: Request<v1::LendRequest>,
+    ) -> Result<Response<Self::LendStream>, Status> {
         Ok(Response::new(futures::stream::pending()))
     }
 

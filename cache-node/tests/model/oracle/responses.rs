@@ -217,9 +217,10 @@ impl ResponseCase<'_> {
         let verified = whole_body && self.site.has_digests() && !response.is_passed();
         let direct = self.past_states().iter().any(|past| {
             self.matching_outcomes(past.state, &self.request).iter().any(|ending| {
-                match ending.whole.damaged {
-                    true => !verified && self.is_within(past, damage_window.unwrap_or_default()),
-                    false => self.is_within(past, Duration::ZERO),
+                if ending.whole.damaged {
+                    !verified && self.is_within(past, damage_window.unwrap_or_default())
+                } else {
+                    self.is_within(past, Duration::ZERO)
                 }
             })
         });
@@ -284,9 +285,10 @@ impl ResponseCase<'_> {
     /// Whether some client's request could have stored an answer that is still usable.
     fn is_reusable(&self) -> bool {
         let world = &self.history.world;
-        let same_key = |other: &&ClientExchange| match self.site.origin_authorises() {
-            true => other.request.path() == self.request.path(),
-            false => {
+        let same_key = |other: &&ClientExchange| {
+            if self.site.origin_authorises() {
+                other.request.path() == self.request.path()
+            } else {
                 self.site.keyed_target(&other.request) == self.site.keyed_target(&self.request)
             }
         };

@@ -92,13 +92,12 @@ fn three_of_five_nodes_vote_and_a_lost_voter_is_replaced() {
 
     for i in 0..5 {
         let name = format!("node-{i}");
-        match name == victim {
-            true => {
-                let mut process = revived.remove(0);
-                process.terminate();
-                process.wait(SETTLE_DEADLINE);
-            }
-            false => cluster.stop_member(&name),
+        if name == victim {
+            let mut process = revived.remove(0);
+            process.terminate();
+            process.wait(SETTLE_DEADLINE);
+        } else {
+            cluster.stop_member(&name)
         }
         revived.push(cluster.revive(&name));
     }

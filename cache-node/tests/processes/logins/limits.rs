@@ -151,11 +151,13 @@ fn the_password_reaches_only_servers_that_site_and_owner_list() {
     let _turn = turn();
     let other = ScriptedOrigin::start(serve_plain);
     let elsewhere = format!("location: {}/stolen\r\n", other.url());
-    let tokens =
-        ScriptedOrigin::start(move |request, out| match request.target.contains("moved") {
-            true => write_response(out, "307 Temporary Redirect", &elsewhere, b""),
-            false => write_response(out, "200 OK", "", b"{\"token\":\"issued\"}"),
-        });
+    let tokens = ScriptedOrigin::start(move |request, out| {
+        if request.target.contains("moved") {
+            write_response(out, "307 Temporary Redirect", &elsewhere, b"")
+        } else {
+            write_response(out, "200 OK", "", b"{\"token\":\"issued\"}")
+        }
+    });
     let challenge = format!(
         "www-authenticate: Bearer realm=\"{}/token\",scope=\"repository:all:pull,push\"\r\n",
         tokens.url()

@@ -102,10 +102,11 @@ impl LoginFixture {
 fn read_all(folder: &Path, texts: &mut Vec<(PathBuf, Vec<u8>)>) {
     for entry in fs::read_dir(folder).unwrap().map_while(Result::ok) {
         let path = entry.path();
-        match path.is_dir() {
-            true => read_all(&path, texts),
+        if path.is_dir() {
+            read_all(&path, texts)
+        } else {
             // A database may remove its files at any time.
-            false => texts.extend(fs::read(&path).map(|text| (path, text))),
+            texts.extend(fs::read(&path).map(|text| (path, text)))
         }
     }
 }
@@ -118,10 +119,11 @@ fn serve_guarded(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Res
         Some("bearer") => authorization == "bearer hf_4711token",
         _ => signature::is_valid(request),
     };
-    match is_allowed {
-        true => write_response(out, "200 OK", "cache-control: max-age=600\r\n", b"private"),
+    if is_allowed {
+        write_response(out, "200 OK", "cache-control: max-age=600\r\n", b"private")
+    } else {
         // A cache must not store a refusal, even if the origin marks it as cacheable.
-        false => write_response(out, "403 Forbidden", "cache-control: max-age=600\r\n", b"refused"),
+        write_response(out, "403 Forbidden", "cache-control: max-age=600\r\n", b"refused")
     }
 }
 

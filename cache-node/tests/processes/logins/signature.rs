@@ -42,9 +42,12 @@ fn reencode(text: &str, kept: char) -> String {
         });
     }
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || "-_.~".contains(char::from(byte));
-    let encode = |byte: u8| match plain(byte) || char::from(byte) == kept {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let encode = |byte: u8| {
+        if plain(byte) || char::from(byte) == kept {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
     };
     bytes.into_iter().map(encode).collect()
 }

@@ -156,9 +156,10 @@ impl SuperNode {
     }
 
     fn check_not_leaving(&self) -> Result<(), RpcError> {
-        match self.leaving.load(Ordering::Relaxed) {
-            true => Err(RpcError::retry("this super-node is leaving")),
-            false => Ok(()),
+        if self.leaving.load(Ordering::Relaxed) {
+            Err(RpcError::retry("this super-node is leaving"))
+        } else {
+            Ok(())
         }
     }
 

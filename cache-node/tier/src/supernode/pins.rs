@@ -67,9 +67,10 @@ impl SuperNode {
         self.raft.read_barrier(ms(RPC_DEADLINE_MS)).await?;
         let (pins, after) = (self.index.pins(), (request.after_position, request.after_serial));
         let (records, has_more) = pins.list_after(after, PIN_RECORDS_PER_READ_MAX);
-        let serials = match request.wants_serials && !has_more {
-            true => pins.iter().map(|record| record.serial).collect(),
-            false => Vec::new(),
+        let serials = if request.wants_serials && !has_more {
+            pins.iter().map(|record| record.serial).collect()
+        } else {
+            Vec::new()
         };
         let (fingerprint, history) = (pins.fingerprint(), self.tier_id().map(crate::pins::history));
         Ok(v1::ListPinsReply { records, has_more, fingerprint, serials, history })

@@ -92,9 +92,8 @@ impl IndexService {
         let id = home::validate_lease(request.lease_id, request.lease_ms)?;
         let claim = LeaseClaim { key: id_from("key", &request.key)?, id, node: caller.id };
         let began = Some(request.fence_position).filter(|position| *position > 0);
-        node.leases(|now_ms, leases| match request.ended {
-            true => leases.end(claim),
-            false => leases.shadow(now_ms, claim, began),
+        node.leases(|now_ms, leases| {
+            if request.ended { leases.end(claim) } else { leases.shadow(now_ms, claim, began) }
         });
         Ok(())
     }
@@ -123,10 +122,7 @@ impl SuperNode {
         let ask = KeyQuery::try_from(request)?;
         // A super-node that is out of touch may still list purged objects.
         self.wait_in_touch().await?;
-        match only_look {
-            true => home::peek(self, &ask).await,
-            false => home::acquire(self, &ask).await,
-        }
+        if only_look { home::peek(self, &ask).await } else { home::acquire(self, &ask).await }
     }
 
     async fn publish_head(

@@ -227,9 +227,10 @@ async fn wait_for_permit<'a>(
     let members = if knows_members { 0 } else { node.view.borrow().members.len() };
     let busy =
         || RpcError::new(ErrorKind::Busy, "too many members are starting sessions here: try again");
-    let permit = match opened.is_super_node {
-        true => None,
-        false => Some(node.session_gate.acquire(members).await.ok_or_else(busy)?),
+    let permit = if opened.is_super_node {
+        None
+    } else {
+        Some(node.session_gate.acquire(members).await.ok_or_else(busy)?)
     };
     node.wait_in_touch().await?;
     if !node.ledger(|ledger| ledger.has_room()) {
@@ -265,13 +266,12 @@ async fn serve(
     let end = node.sessions.begin(node.now_ms(), opened);
     update_session_gauge(node);
     let served = async {
-        let announce_all = match opened.is_super_node {
-            true => check_super_node(node, &info, sites_revision).await?,
-            false => {
-                let announce_all = register_or_refuse(node, &info, id).await?;
-                node.sessions.with_open(|open| open.entry(id).or_default().assigned = true);
-                announce_all
-            }
+        let announce_all = if opened.is_super_node {
+            check_super_node(node, &info, sites_revision).await?
+        } else {
+            let announce_all = register_or_refuse(node, &info, id).await?;
+            node.sessions.with_open(|open| open.entry(id).or_default().assigned = true);
+            announce_all
         };
         if !fingerprint.is_empty() {
             let since_position = node.index.record(opened.node).map_or(0, |record| record.position);

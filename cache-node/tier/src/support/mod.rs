@@ -46,9 +46,10 @@ pub(crate) async fn check_members(
         by_version.entry(&member.version).or_default().push(member.clone());
     }
     for (version, members) in by_version {
-        let reply = match version.starts_with(RELEASED) {
-            true => None,
-            false => query_any(channels, &members, sites).await?,
+        let reply = if version.starts_with(RELEASED) {
+            None
+        } else {
+            query_any(channels, &members, sites).await?
         };
         match reply.map(|reply| reply.unreadable.into_iter().next()) {
             Some(Some(setting)) => return Err(refuse_setting(&setting, &members)),

@@ -100,11 +100,10 @@ impl Benchmark for ClusterScenario {
 
     fn check(&mut self) -> Result<(), UsageError> {
         UsageError::check_super_nodes(self.super_nodes)?;
-        match self.nodes.is_sorted_by(|a, b| a < b) {
-            true => Ok(()),
-            false => {
-                Err(UsageError::new("--nodes expects sizes, each larger than the one before it"))
-            }
+        if self.nodes.is_sorted_by(|a, b| a < b) {
+            Ok(())
+        } else {
+            Err(UsageError::new("--nodes expects sizes, each larger than the one before it"))
         }
     }
 

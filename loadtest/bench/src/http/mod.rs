@@ -115,9 +115,10 @@ async fn measure_hot_objects(
         servers.push(server);
     }
     measure_misses(scenario, lab, &servers, &mut results.misses).await?;
-    let protocols = match scenario.tls {
-        true => &[Protocol::Http1, Protocol::Http2, Protocol::Http1Tls, Protocol::Http2Tls][..],
-        false => &[Protocol::Http1, Protocol::Http2],
+    let protocols = if scenario.tls {
+        &[Protocol::Http1, Protocol::Http2, Protocol::Http1Tls, Protocol::Http2Tls][..]
+    } else {
+        &[Protocol::Http1, Protocol::Http2]
     };
     let mut paced = Vec::new();
     for round in 1..=scenario.rounds {

@@ -257,9 +257,10 @@ fn summary_sentences(ratios: &[HttpRatio]) -> Vec<String> {
     };
     let sentence = |(_, ratio): (usize, &HttpRatio)| {
         // A very large object may not complete even once during a run.
-        let (verb, times, what) = match ratio.requests_per_core_s > 0.0 {
-            true => ("answers", ratio.requests_per_core_s, "requests"),
-            false => ("sends", ratio.gb_per_core_s, "bytes"),
+        let (verb, times, what) = if ratio.requests_per_core_s > 0.0 {
+            ("answers", ratio.requests_per_core_s, "requests")
+        } else {
+            ("sends", ratio.gb_per_core_s, "bytes")
         };
         format!(
             "For objects of {} over {}, a core of Shoal {verb} {times:.2} times as many {what} as one of {}.",

@@ -109,11 +109,10 @@ impl IndexBench<'_> {
             let located = async move {
                 let found = wire::locate(member.channel_to(at), &objects).await;
                 let found = found.map_err(|error| error.to_string())?;
-                match found.len() == objects.len() && found.iter().all(|count| *count == wanted) {
-                    true => Ok(objects.len() as u64),
-                    false => {
-                        Err(format!("{found:?} holders, {wanted} were announced for each object"))
-                    }
+                if found.len() == objects.len() && found.iter().all(|count| *count == wanted) {
+                    Ok(objects.len() as u64)
+                } else {
+                    Err(format!("{found:?} holders, {wanted} were announced for each object"))
                 }
             };
             Some(located.boxed())

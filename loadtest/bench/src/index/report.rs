@@ -178,11 +178,12 @@ impl Benchmark for IndexScenario {
     fn check(&mut self) -> Result<(), UsageError> {
         UsageError::check_super_nodes(self.super_nodes)?;
         check_range("holders", self.holders_per_object, 1..=self.members)?;
-        match self.records.len() <= SIZES_MAX && self.records.is_sorted_by(|a, b| a < b) {
-            true => Ok(()),
-            false => Err(UsageError::new(format!(
+        if self.records.len() <= SIZES_MAX && self.records.is_sorted_by(|a, b| a < b) {
+            Ok(())
+        } else {
+            Err(UsageError::new(format!(
                 "--records expects up to {SIZES_MAX} sizes, each larger than the one before it"
-            ))),
+            )))
         }
     }
 

@@ -158,10 +158,8 @@ impl NodeFleet {
     /// # Errors
     /// When the cluster's CA cannot be read.
     pub fn new(tier: &LocalTier, seed: u64) -> Result<Self> {
-        let folder = match Path::new(TMPFS_DIR).is_dir() {
-            true => TempDir::new_in(TMPFS_DIR),
-            false => TempDir::new(),
-        };
+        let folder =
+            if Path::new(TMPFS_DIR).is_dir() { TempDir::new_in(TMPFS_DIR) } else { TempDir::new() };
         let folder = folder?;
         let facts = tier.super_nodes.iter().map(|one| &one.facts);
         let shared = Arc::new(FleetShared {

@@ -332,9 +332,10 @@ impl FaultInjector<'_> {
                 Some((_, version)) => format!("upgraded {name}{led} to {version}"),
                 None => format!("restarted {name}{led}"),
             };
-            let done = match self.load_finished.is_cancelled() {
-                true => Err(anyhow!("the load had finished")),
-                false => self.cluster.upgrade(&name).await,
+            let done = if self.load_finished.is_cancelled() {
+                Err(anyhow!("the load had finished"))
+            } else {
+                self.cluster.upgrade(&name).await
             };
             let done = done.with_context(|| format!("{name} was not restarted"));
             self.mark(at, Some(self.clock.now()), done.map(|()| what));

@@ -22,10 +22,8 @@ impl Sheet<'_> {
             .iter()
             .map(|(met, line)| paragraph(if *met { "dim" } else { "missed" }, line))
             .collect();
-        let thresholds = match thresholds.is_empty() {
-            true => thresholds,
-            false => titled("Thresholds", &thresholds),
-        };
+        let thresholds =
+            if thresholds.is_empty() { thresholds } else { titled("Thresholds", &thresholds) };
         format!(
             "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
              content=\"width=device-width,initial-scale=1\"><title>{title}</title><style>{STYLE}</style>\
@@ -37,9 +35,12 @@ impl Sheet<'_> {
     }
 
     fn summary(&self) -> String {
-        let verdict = self.verdict.map(|(good, label)| match good {
-            true => paragraph("verdict good", &format!("\u{2713} {label}")),
-            false => paragraph("verdict missed", &format!("\u{2717} {label}")),
+        let verdict = self.verdict.map(|(good, label)| {
+            if good {
+                paragraph("verdict good", &format!("\u{2713} {label}"))
+            } else {
+                paragraph("verdict missed", &format!("\u{2717} {label}"))
+            }
         });
         let ended = "The run ended early, so figures are missing.";
         let debug = "From a development build: a release build is faster.";

@@ -227,9 +227,10 @@ impl ScenarioCluster {
         if ![1, 3, 5, 7].contains(super_nodes) {
             return Err(format!("cluster.super_nodes is {super_nodes}; expected 1, 3, 5 or 7"));
         }
-        match (1..=NODES_MAX).contains(nodes) {
-            true => Ok(()),
-            false => Err(format!("cluster.nodes is {nodes}; expected 1 to {NODES_MAX}")),
+        if (1..=NODES_MAX).contains(nodes) {
+            Ok(())
+        } else {
+            Err(format!("cluster.nodes is {nodes}; expected 1 to {NODES_MAX}"))
         }
     }
 }

@@ -86,9 +86,10 @@ fn parse_rates(texts: &[&str]) -> Result<Vec<f64>, String> {
         rate.ok_or_else(|| format!("`{text}` is not a rate; {remedy}"))
     };
     let rates = texts.iter().map(rate).collect::<Result<Vec<f64>, _>>()?;
-    match rates.iter().all(|rate| *rate == 0.0) {
-        true => Err("all its rates are zero; give at least one that is not".to_owned()),
-        false => Ok(rates),
+    if rates.iter().all(|rate| *rate == 0.0) {
+        Err("all its rates are zero; give at least one that is not".to_owned())
+    } else {
+        Ok(rates)
     }
 }
 

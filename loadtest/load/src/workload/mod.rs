@@ -98,9 +98,10 @@ impl Workload {
         };
         let by_object = scenario.purges.purge_every.is_some();
         let has_none = |share: Share| share.index >= catalog.count() as u64;
-        let objects = match by_object && load.share.is_some_and(has_none) {
-            true => Box::new(iter::empty()),
-            false => objects,
+        let objects = if by_object && load.share.is_some_and(has_none) {
+            Box::new(iter::empty())
+        } else {
+            objects
         };
         let rng = stream(scenario, RngStream::Specs);
         let sampler = RequestSpecSampler::new(load.ranges_pct, load.conditionals_pct, rng);

@@ -40,8 +40,11 @@ pub(crate) fn reply<B>(edge: &Edge, request: &Request<B>) -> Option<Reply> {
     let health = edge.health.as_ref().filter(|health| request.uri().path() == health.path)?;
     // RFC 9112 section 3.2 requires a 400, which is sent elsewhere.
     let unnamed = request.version() == Version::HTTP_11 && !request.headers().contains_key(HOST);
-    (!unnamed).then(|| match METHODS.contains(request.method()) {
-        true => Reply::health((health.serves)()),
-        false => Reply::not_allowed(&METHODS),
+    (!unnamed).then(|| {
+        if METHODS.contains(request.method()) {
+            Reply::health((health.serves)())
+        } else {
+            Reply::not_allowed(&METHODS)
+        }
     })
 }

@@ -66,12 +66,13 @@ impl ClientLimiter {
 
     /// Takes a token for a request that does not use the cache, or refuses it.
     pub(crate) fn charge_pass(&self, request: &RequestParts<'_>) -> Result<(), Refusal> {
-        match self
+        if self
             .find_bucket(request, ClientLimit::Misses)
             .is_none_or(|bucket| self.take_token(bucket))
         {
-            true => Ok(()),
-            false => self.count_excess(&request.site, ClientLimit::Misses),
+            Ok(())
+        } else {
+            self.count_excess(&request.site, ClientLimit::Misses)
         }
     }
 

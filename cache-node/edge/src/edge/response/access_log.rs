@@ -189,9 +189,10 @@ fn escape(text: &str) -> Cow<'_, str> {
     }
     let mut escaped = String::with_capacity(2 * text.len());
     for byte in text.bytes() {
-        match is_plain(byte) {
-            true => escaped.push(char::from(byte)),
-            false => escaped += &format!("\\x{byte:02x}"),
+        if is_plain(byte) {
+            escaped.push(char::from(byte))
+        } else {
+            escaped += &format!("\\x{byte:02x}")
         }
     }
     Cow::Owned(escaped)

@@ -120,9 +120,10 @@ impl Reply {
 
     /// The answer to a health check.
     pub(crate) fn health(is_ready: bool) -> Self {
-        let (status, detail) = match is_ready {
-            true => (StatusCode::OK, "ready"),
-            false => (StatusCode::SERVICE_UNAVAILABLE, "not ready"),
+        let (status, detail) = if is_ready {
+            (StatusCode::OK, "ready")
+        } else {
+            (StatusCode::SERVICE_UNAVAILABLE, "not ready")
         };
         // Not a failed request, whatever the status.
         Self { failed: false, ..Self::local(status, "detail=health", detail) }
@@ -308,9 +309,10 @@ pub(crate) fn serialize_hit_head(
 /// The response for a whole object in memory, with prepared `headers`.
 pub(crate) fn whole(method: &Method, hit: &Hit, headers: HeaderMap) -> Reply {
     let status = object_status(hit.manifest().head());
-    let body = match is_bodyless(method, status) {
-        true => ClientBody::empty(),
-        false => ClientBody::whole(hit.body().clone()),
+    let body = if is_bodyless(method, status) {
+        ClientBody::empty()
+    } else {
+        ClientBody::whole(hit.body().clone())
     };
     Reply::new(status, headers, body, hit.source())
 }
@@ -364,9 +366,10 @@ pub(crate) fn object(
         (_, length) => {
             let status = object_status(&head);
             set_content_length(&mut headers, status, length);
-            let body = match is_bodyless(method, status) {
-                true => ClientBody::empty(),
-                false => ClientBody::stream(object.body(None), length),
+            let body = if is_bodyless(method, status) {
+                ClientBody::empty()
+            } else {
+                ClientBody::stream(object.body(None), length)
             };
             return Reply::new(status, headers, body, tier);
         }

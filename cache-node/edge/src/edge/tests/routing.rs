@@ -9,9 +9,10 @@ use super::rig::*;
 async fn echo_origin(request: Request<Incoming>) -> Response<TestBody> {
     let header = |name| request.headers().get(name).map_or("-", |value| value.to_str().unwrap());
     let body = format!("{} {} {}", header("host"), request.uri(), header("x-key"));
-    let response = match request.uri().path().ends_with("/old") {
-        true => Response::builder().status(302).header("location", "http://api.internal/v2/new"),
-        false => Response::builder().header("cache-control", "max-age=600"),
+    let response = if request.uri().path().ends_with("/old") {
+        Response::builder().status(302).header("location", "http://api.internal/v2/new")
+    } else {
+        Response::builder().header("cache-control", "max-age=600")
     };
     response.body(text(body)).unwrap()
 }

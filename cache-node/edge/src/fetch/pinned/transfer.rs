@@ -72,7 +72,8 @@ impl FlightJob {
             lease: None,
             source,
             is_spare: false,
-            is_popular: false, filled_bytes: 0,
+            is_popular: false,
+            filled_bytes: 0,
         };
         self.purpose = FlightPurpose::Copy(Box::new(copy));
         self.vouch_for(object).await;

@@ -115,9 +115,10 @@ impl FlightJob {
         let other_version = FetchError::OtherVersion { origin: self.request.site.origin() };
         if !is_requested_range || classified.headers_of_whole(&self.request, head.length).is_none()
         {
-            let error = match resume::is_transient(status) {
-                true => self.unreachable(format!("status {status}")),
-                false => other_version,
+            let error = if resume::is_transient(status) {
+                self.unreachable(format!("status {status}"))
+            } else {
+                other_version
             };
             let message = error.to_string();
             return FlightEnd::failed(error).notify_followers(Reason::Origin, message).into_step();

@@ -200,11 +200,12 @@ impl Assembly {
             let (whole, reads, range) = (self.clone(), reads.clone(), range.clone());
             async move { whole.part_body(number, reads, range).await }
         };
-        let bodies: BoxStream<'static, _> = match together {
-            true => stream::iter(numbers).map(body_of).buffered(PARTS_AHEAD).boxed(),
+        let bodies: BoxStream<'static, _> = if together {
+            stream::iter(numbers).map(body_of).buffered(PARTS_AHEAD).boxed()
+        } else {
             // Sequential, because the request for the first missing part also fetches the following
             // ones.
-            false => stream::iter(numbers).then(body_of).map(ready).buffered(2).boxed(),
+            stream::iter(numbers).then(body_of).map(ready).buffered(2).boxed()
         };
         rest.resumable(Box::pin(bodies.try_flatten()), None)
     }

@@ -260,9 +260,10 @@ impl RangeFill {
     fn is_redundant(&self) -> bool {
         let elsewhere = |feed: &Option<Feed>| feed.as_ref().is_none_or(Feed::is_closed);
         let left = self.rest.range.start / PART_BYTES..u64::from(self.parts.end);
-        let enough = match self.rest.request.signed_range.is_some() {
-            true => self.borders.is_empty() && self.reserved.len() as u64 >= left.end - left.start,
-            false => self.reserved.len() == RESERVED_PARTS,
+        let enough = if self.rest.request.signed_range.is_some() {
+            self.borders.is_empty() && self.reserved.len() as u64 >= left.end - left.start
+        } else {
+            self.reserved.len() == RESERVED_PARTS
         };
         enough && self.reserved.iter().all(elsewhere)
     }

@@ -110,9 +110,10 @@ impl FetchRequest {
         times: ExchangeTimes,
         position: u64,
     ) -> ClassifiedResponse {
-        let (storable, sharing) = match self.matches_locator(&response) {
-            true => self.classify_sharing(&response, times),
-            false => (Err(NotStorable::Refused), None),
+        let (storable, sharing) = if self.matches_locator(&response) {
+            self.classify_sharing(&response, times)
+        } else {
+            (Err(NotStorable::Refused), None)
         };
         ClassifiedResponse { response, times, position, storable, sharing }
     }

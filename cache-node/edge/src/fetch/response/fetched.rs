@@ -106,7 +106,11 @@ impl BodySource {
     }
 }
 
-pub(super) fn continue_after_error(first: BodyStream, range: Range<u64>, rest: BodyRest) -> BodyStream {
+pub(super) fn continue_after_error(
+    first: BodyStream,
+    range: Range<u64>,
+    rest: BodyRest,
+) -> BodyStream {
     Box::pin(stream::unfold((first, range, Some(rest)), |(mut body, mut range, mut rest)| async {
         let mut piece = body.next().await?;
         if let Err(error) = &piece

@@ -102,7 +102,7 @@ impl FoundObject {
             (Some(head), _) => head,
             (None, ObjectState::Stored(object)) => object.manifest().head(),
             (None, ObjectState::Growing(live)) => live.head(),
-(None, ObjectState::Lent(loan)) => loan.manifest.head(),
+            (None, ObjectState::Lent(loan)) => loan.manifest.head(),
         }
     }
 
@@ -153,7 +153,7 @@ impl FoundObject {
         let live = match &self.object {
             ObjectState::Stored(object) => return Ok(Arc::clone(object)),
             ObjectState::Growing(live) => live,
-ObjectState::Lent(_) => return Err(FetchError::NotCached),
+            ObjectState::Lent(_) => return Err(FetchError::NotCached),
         };
         let mut watched = live.watch();
         let ended = watched.wait_for(|progress| progress.end.is_some()).await;
@@ -175,14 +175,18 @@ ObjectState::Lent(_) => return Err(FetchError::NotCached),
         match object {
             ObjectState::Stored(object) => {
                 let head = confirmed.unwrap_or_else(|| object.manifest().shared_head());
-let request = request_for_chunks(request);
+                let request = request_for_chunks(request);
                 let chunk_fetcher = ChunkFetcher::new(inner.clone(), request, repairs_damage);
                 let body = BodySource::Stored(Arc::new(StoredBody { object, chunk_fetcher }));
                 FetchedObject { head, tier, lookup, body, parts: None, grown_range: None }
             }
             ObjectState::Lent(loan) => {
                 let head = confirmed.unwrap_or_else(|| loan.manifest.shared_head());
-                let body = Arc::new(LentBody { inner: Arc::clone(inner), request: request_for_chunks(request), loan });
+                let body = Arc::new(LentBody {
+                    inner: Arc::clone(inner),
+                    request: request_for_chunks(request),
+                    loan,
+                });
                 FetchedObject::new(head, tier, lookup, move |range| Arc::clone(&body).stream(range))
             }
             ObjectState::Growing(live) => {

@@ -47,7 +47,9 @@ impl LentBody {
         };
         let chunks = continue_after_error(Box::pin(lent), whole_chunks, Arc::new(read_rest));
         let numbered = stream::iter(indexes).zip(chunks);
-        Box::pin(numbered.map(move |(index, chunk)| Ok(slice_to_range(&chunk?, index * size, &range))))
+        Box::pin(
+            numbered.map(move |(index, chunk)| Ok(slice_to_range(&chunk?, index * size, &range))),
+        )
     }
 
     /// Fetches a chunk in a task, so that a client's pause neither blocks the lane nor counts as a slow
@@ -74,7 +76,8 @@ impl LentBody {
         let copy = fetcher.read_for_repair(request, rest.clone()).await.ok().flatten();
         let copy = copy.unwrap_or_else(|| Box::pin(stream::iter([Err(error)])));
         let first = rest.start / u64::from(manifest.head().chunk_size);
-        let at_origin = RemainingRange::new(&self.inner, &self.request, manifest.head().clone(), rest);
+        let at_origin =
+            RemainingRange::new(&self.inner, &self.request, manifest.head().clone(), rest);
         verify_chunks(at_origin.resumable(copy, None), manifest, first as u32)
     }
 }
@@ -93,7 +96,9 @@ fn verify_chunks(body: BodyStream, manifest: Arc<Manifest>, first: u32) -> BodyS
             }
             let chunk = received.split_to(length.min(received.len())).freeze();
             if Some(ChunkHash::from_chunk(&chunk)) != hash {
-                return Err(BodyError::new("the object's holder is gone, and the origin has changed it"));
+                return Err(BodyError::new(
+                    "the object's holder is gone, and the origin has changed it",
+                ));
             }
             Ok(Some((chunk, (body, received, index + 1))))
         }

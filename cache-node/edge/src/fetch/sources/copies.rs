@@ -113,7 +113,16 @@ impl FetcherState {
         let source = Source { site, authority, target, part: None, secure: false };
         let (key, object, holder) = (head.key, Some(stored.object_id()), self.directory.node_id());
         let (is_spare, is_popular) = (to.is_spare, !to.is_spare && self.store.is_popular(&key));
-        let copy = CopyRequest { key, object, holder, lease: None, source, is_spare, is_popular, filled_bytes: 0 };
+        let copy = CopyRequest {
+            key,
+            object,
+            holder,
+            lease: None,
+            source,
+            is_spare,
+            is_popular,
+            filled_bytes: 0,
+        };
         match self.peers.take_copy(member, copy).await {
             Ok(true) => HandoffResult::Taken(stored.manifest().length()),
             Ok(false) => HandoffResult::Refused,
@@ -252,7 +261,7 @@ impl FlightJob {
             source,
             is_spare: false,
             is_popular: false,
-filled_bytes: self.live.as_ref().and_then(|live| live.head().length).unwrap_or(0),
+            filled_bytes: self.live.as_ref().and_then(|live| live.head().length).unwrap_or(0),
         }
     }
 }

@@ -160,9 +160,10 @@ impl FlightJob {
         // Content with a digest is fetched whole, whatever range or version the client wants.
         let shared = self.request.policy.digest.is_some()
             || self.inner.recent.lock().is_shared(clock::unix_ms(), &self.request.key);
-        match shared || self.request.conditions.is_empty() {
-            true => self.choose_range(),
-            false => self.request.conditions.clone(),
+        if shared || self.request.conditions.is_empty() {
+            self.choose_range()
+        } else {
+            self.request.conditions.clone()
         }
     }
 

@@ -100,7 +100,11 @@ impl FlightJob {
 
     /// Requests the loan of an object that is too bulky to store. The holder must be in this zone, so
     /// that the object enters the zone once.
-    async fn request_loan(&self, manifest: &Arc<Manifest>, holders: &ObjectHolders) -> Option<Loan> {
+    async fn request_loan(
+        &self,
+        manifest: &Arc<Manifest>,
+        holders: &ObjectHolders,
+    ) -> Option<Loan> {
         let is_plain_download = self.reads_through()
             && self.serves_client()
             && !self.request.refuses_loan

@@ -83,9 +83,10 @@ impl FlightJob {
             return InlineBody::Unneeded;
         }
         let one_chunk = u64::from(INLINE_BODY_BYTES_MAX) + 1..=u64::from(CHUNK_BYTES_MIN);
-        match holders.length.is_none_or(|length| one_chunk.contains(&length)) {
-            true => InlineBody::OneChunk,
-            false => InlineBody::Small,
+        if holders.length.is_none_or(|length| one_chunk.contains(&length)) {
+            InlineBody::OneChunk
+        } else {
+            InlineBody::Small
         }
     }
 

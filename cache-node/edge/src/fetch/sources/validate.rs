@@ -236,9 +236,10 @@ impl FlightJob {
     /// Continues when responses for this key are currently not stored. This node contacts the
     /// origin itself if that can complete a growing object or confirm a stale one.
     pub(crate) fn pass_or_fill(&mut self) -> FlightStep {
-        match self.live.is_some() || self.stale.is_some() {
-            true => FlightStep::Fill(None),
-            false => self.pass_through(),
+        if self.live.is_some() || self.stale.is_some() {
+            FlightStep::Fill(None)
+        } else {
+            self.pass_through()
         }
     }
 

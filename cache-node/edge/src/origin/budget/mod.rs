@@ -136,9 +136,10 @@ struct BudgetEntry {
 impl Drop for BudgetEntry {
     fn drop(&mut self) {
         let mut state = self.budget.state.lock();
-        match self.is_running {
-            true => state.queue.finish(self.ticket),
-            false => drop(state.queue.waiting.remove(&self.ticket)),
+        if self.is_running {
+            state.queue.finish(self.ticket)
+        } else {
+            drop(state.queue.waiting.remove(&self.ticket))
         }
         state.requests -= 1;
         state.wake_next();

@@ -70,9 +70,10 @@ impl RateBucket {
     /// budget if the share was too small.
     fn demand(&mut self, now_ms: u64, budget: u64) -> u64 {
         self.advance_window(now_ms);
-        match now_ms < self.starved_until_ms {
-            true => budget,
-            false => 2 * self.used[0].max(self.used[1]) * (1_000 / WINDOW_MS),
+        if now_ms < self.starved_until_ms {
+            budget
+        } else {
+            2 * self.used[0].max(self.used[1]) * (1_000 / WINDOW_MS)
         }
     }
 }

@@ -126,9 +126,10 @@ impl SentSecret {
             return Err("the origin redirects to a URL that contains the site's secret");
         }
         let is_content = status.is_success() || status == StatusCode::NOT_MODIFIED;
-        let is_needed = |name: &HeaderName| match status.is_redirection() {
-            true => !is_listed(BODY_HEADERS, name),
-            false => {
+        let is_needed = |name: &HeaderName| {
+            if status.is_redirection() {
+                !is_listed(BODY_HEADERS, name)
+            } else {
                 is_listed(ERROR_HEADERS, name)
                     || site.rules.targeted.contains(name)
                     || site.rules.tags.contains(name)

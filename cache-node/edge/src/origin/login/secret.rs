@@ -232,9 +232,10 @@ fn check_listed(recipients: &Recipients, secret: &str, server: &OriginUrl) -> Re
 fn read(path: &Path, scheme: Scheme) -> Result<LoadedSecret, String> {
     let file = SecretFile::read(path).map_err(|error| error.reason())?;
     let is_json = file.bytes().trim_ascii().starts_with(b"{");
-    let content = match is_json && matches!(scheme, Scheme::Basic | Scheme::Registry) {
-        true => SecretContent::ByRegistry(Arc::new(PullSecret::parse(file.bytes())?)),
-        false => SecretContent::One(parse_login(&file, scheme)?),
+    let content = if is_json && matches!(scheme, Scheme::Basic | Scheme::Registry) {
+        SecretContent::ByRegistry(Arc::new(PullSecret::parse(file.bytes())?))
+    } else {
+        SecretContent::One(parse_login(&file, scheme)?)
     };
     Ok((content, read_recipients(path)?))
 }
@@ -276,9 +277,10 @@ fn parse_login(file: &SecretFile, scheme: Scheme) -> Result<Login, String> {
     };
     let password = || {
         let line = std::str::from_utf8(file.bytes().trim_ascii()).unwrap_or_default();
-        match line.contains(':') && !line.contains(char::is_control) {
-            true => value(format!("Basic {}", BASE64.encode(line.as_bytes()))),
-            false => Err("it does not hold one line USER:PASSWORD".to_owned()),
+        if line.contains(':') && !line.contains(char::is_control) {
+            value(format!("Basic {}", BASE64.encode(line.as_bytes())))
+        } else {
+            Err("it does not hold one line USER:PASSWORD".to_owned())
         }
     };
     match scheme {

@@ -32,9 +32,10 @@ impl OriginClient {
         }
         reported.insert(pair, ());
         let host = origin.authority.host();
-        let remedy = match site.follow.contains(host) {
-            true => "a redirect from https to http is never followed".to_owned(),
-            false => format!("to cache this content, add {host:?} to the site's `follow`"),
+        let remedy = if site.follow.contains(host) {
+            "a redirect from https to http is never followed".to_owned()
+        } else {
+            format!("to cache this content, add {host:?} to the site's `follow`")
         };
         tracing::warn!(site = site.name(), "redirects to {origin} bypass the cache; {remedy}");
     }

@@ -63,9 +63,10 @@ impl OriginClient {
                 Ok(checked) => {
                     permit.apply_retry_after(to, &checked.parts);
                     let is_unavailable = UNAVAILABLE.contains(&checked.parts.status);
-                    match is_unavailable {
-                        true => self.health.record_failures(clock::monotonic(), to, 1),
-                        false => self.health.record_success(clock::monotonic(), to),
+                    if is_unavailable {
+                        self.health.record_failures(clock::monotonic(), to, 1)
+                    } else {
+                        self.health.record_success(clock::monotonic(), to)
                     };
                     outcome = Ok((checked, upload, span));
                     is_unavailable && is_idempotent

@@ -148,9 +148,10 @@ impl OriginClient {
             first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
             return Ok(to_head_response(self.send(other_host, first_byte).await?));
         }
-        Ok(match is_error(status) {
-            true => replace_error(other_host, &request.method, &response),
-            false => response,
+        Ok(if is_error(status) {
+            replace_error(other_host, &request.method, &response)
+        } else {
+            response
         })
     }
 }

@@ -259,10 +259,7 @@ impl Credentials {
             && !request::impersonates(login.target);
         let presigned = without_credentials(login.target).len() < login.target.len();
         let has_own = login.headers.contains_key(AUTHORIZATION) || presigned;
-        let allowed = match self.replaces_client_credentials() {
-            true => login.confirmed,
-            false => !has_own,
-        };
+        let allowed = if self.replaces_client_credentials() { login.confirmed } else { !has_own };
         reads && allowed
     }
 }

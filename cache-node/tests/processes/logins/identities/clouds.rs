@@ -243,9 +243,10 @@ fn succeed(body: impl ToString) -> Option<CloudResponse> {
 }
 
 fn serve_object(request: &CloudRequest) -> CloudResponse {
-    match request.target.contains("denied") {
-        true => (403, String::new(), String::new()),
-        false => (200, "etag: \"1\"\r\n".to_owned(), CONTENT.to_owned()),
+    if request.target.contains("denied") {
+        (403, String::new(), String::new())
+    } else {
+        (200, "etag: \"1\"\r\n".to_owned(), CONTENT.to_owned())
     }
 }
 

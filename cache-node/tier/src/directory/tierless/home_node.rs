@@ -79,10 +79,11 @@ impl Directory {
         let v1::ShadowRequest { key, lease_id, node_id, lease_ms, ended, .. } = request;
         let id = home::validate_lease(lease_id, lease_ms)?;
         let claim = LeaseClaim { key: id_from("key", &key)?, id, node: NodeId(node_id) };
-        self.leases(|now_ms, leases| match ended {
-            true => leases.end(claim),
-            false => leases.shadow(now_ms, claim, None),
-        });
+        self.leases(
+            |now_ms, leases| {
+                if ended { leases.end(claim) } else { leases.shadow(now_ms, claim, None) }
+            },
+        );
         Ok(v1::ShadowReply {})
     }
 
@@ -123,9 +124,10 @@ impl Directory {
         let (node, holdings) = (NodeId(request.node_id), parse_holdings(request)?);
         self.table(|now_ms, table| {
             for ((key, object), held) in holdings {
-                match held {
-                    true => table.insert_holder(now_ms, key, object, node, Acquisition::Earlier),
-                    false => table.remove_holder(&key, &object, node),
+                if held {
+                    table.insert_holder(now_ms, key, object, node, Acquisition::Earlier)
+                } else {
+                    table.remove_holder(&key, &object, node)
                 }
             }
         });

@@ -83,9 +83,10 @@ impl Directory {
         remote: impl AsyncFn(&mut HomeNodeClient, R) -> Result<Response<T>, Status> + Copy,
     ) {
         let notified = self.home_nodes(key).into_iter().take(HOMES_NOTIFIED).map(async |home| {
-            let told = match home == self.node_id() {
-                true => local(self, request.clone()),
-                false => self.call_home(home, request.clone(), remote).await,
+            let told = if home == self.node_id() {
+                local(self, request.clone())
+            } else {
+                self.call_home(home, request.clone(), remote).await
             };
             if let Err(error) = told {
                 tracing::debug!(%home, %error, "a lease was not reported to a home node");
@@ -102,9 +103,10 @@ impl Directory {
         let ask = KeyQuery::try_from(request.clone())?;
         let mut last_error = RpcError::retry("no home node");
         for home in self.home_nodes(&ask.key).into_iter().take(HOMES_ASKED_MAX) {
-            let answer = match home == self.node_id() {
-                true => home::acquire(self, &ask).await,
-                false => self.call_home(home, request.clone(), HomeNodeClient::acquire).await,
+            let answer = if home == self.node_id() {
+                home::acquire(self, &ask).await
+            } else {
+                self.call_home(home, request.clone(), HomeNodeClient::acquire).await
             };
             match answer {
                 Ok(answer) => return Ok(answer),

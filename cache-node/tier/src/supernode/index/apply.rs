@@ -208,9 +208,10 @@ impl<'a> GroupApplier<'a> {
     /// partial holdings of them.
     fn set_complete(&mut self, slot: Slot, holds: bool, packed: &[u8]) -> Result<(), IndexError> {
         self.staging.set_complete(slot, holds, packed);
-        match self.tables.slots.has_partials(slot) {
-            true => self.staging.drop_partials(slot, packed),
-            false => Ok(()),
+        if self.tables.slots.has_partials(slot) {
+            self.staging.drop_partials(slot, packed)
+        } else {
+            Ok(())
         }
     }
 

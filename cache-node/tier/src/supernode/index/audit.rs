@@ -65,9 +65,10 @@ impl Audits {
                 return;
             }
             let busy = all.iter().any(|(_, state)| *state == AuditResult::Pending(v1::Blank {}));
-            let state = match busy {
-                true => AuditResult::Failure("another audit is under way".into()),
-                false => AuditResult::Pending(v1::Blank {}),
+            let state = if busy {
+                AuditResult::Failure("another audit is under way".into())
+            } else {
+                AuditResult::Pending(v1::Blank {})
             };
             all.push_back((id, state));
             if all.len() > AUDITS_MAX {

@@ -144,9 +144,10 @@ pub(super) fn set_merge_options(options: &mut Options) {
     );
     // Readers treat an empty value as absent, so replicas may differ here.
     options.set_compaction_filter(FILTER, |_: u32, _: &[u8], value: &[u8]| {
-        match value.is_empty() {
-            true => rocksdb::CompactionDecision::Remove,
-            false => rocksdb::CompactionDecision::Keep,
+        if value.is_empty() {
+            rocksdb::CompactionDecision::Remove
+        } else {
+            rocksdb::CompactionDecision::Keep
         }
     });
 }

@@ -63,10 +63,8 @@ pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
 
 /// Removes a file, or a directory with its contents. Does nothing if the path does not exist.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
-    let removed = match path.is_dir() {
-        true => std::fs::remove_dir_all(path),
-        false => std::fs::remove_file(path),
-    };
+    let removed =
+        if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),

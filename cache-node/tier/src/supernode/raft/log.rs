@@ -111,9 +111,10 @@ impl LogStore {
         // The note is created after the database. So a missing database with a note is an error.
         let db = TrackedDb::new(open_db(path, noted.is_none()).map_err(|error| {
             let is_missing = error.kind() == ErrorKind::InvalidArgument;
-            match is_missing || disk::is_damage(&error) {
-                true => damaged(error.to_string()),
-                false => error.into(),
+            if is_missing || disk::is_damage(&error) {
+                damaged(error.to_string())
+            } else {
+                error.into()
             }
         })?);
         let reader = LogReader { db: Arc::clone(&db) };
@@ -162,13 +163,14 @@ impl LogStore {
         }
         let last = self.reader.state()?.last_log_id;
         if last.map(|id| id.index) < Some(applied.index) {
-            return match Some(applied) == installed {
-                true => Ok(()),
-                false => Err(RaftError::Truncated {
+            return if Some(applied) == installed {
+                Ok(())
+            } else {
+                Err(RaftError::Truncated {
                     path: path.to_owned(),
                     committed: Some(applied.index),
                     last: last.map(|id| id.index),
-                }),
+                })
             };
         }
         let stored_entries = self.reader.read(applied.index, applied.index + 1, 0)?;
@@ -356,11 +358,10 @@ fn corrupt(what: String) -> io::Error {
 fn decode(at: &[u8], value: &[u8]) -> io::Result<RaftEntry> {
     let wire = v1::LogEntry::decode(value).map_err(to_io_error)?;
     let entry = entry_from_wire(wire).map_err(to_io_error)?;
-    match entry_key(entry.log_id.index) == at {
-        true => Ok(entry),
-        false => {
-            Err(corrupt(format!("entry {} is stored under the wrong key", entry.log_id.index)))
-        }
+    if entry_key(entry.log_id.index) == at {
+        Ok(entry)
+    } else {
+        Err(corrupt(format!("entry {} is stored under the wrong key", entry.log_id.index)))
     }
 }
 

@@ -201,9 +201,10 @@ impl Raft {
             MembershipStep::Transfer(to) => {
                 let leader = self.transfer_leadership(to).await?;
                 // Unless this completes the change, the new leader plans it again.
-                match change == RequestedChange::Transfer(leader) {
-                    true => Ok(seen.facts.position),
-                    false => Err(self.redirect(Some(leader.0)).into()),
+                if change == RequestedChange::Transfer(leader) {
+                    Ok(seen.facts.position)
+                } else {
+                    Err(self.redirect(Some(leader.0)).into())
                 }
             }
             MembershipStep::Reconfigure(target) => {
@@ -333,9 +334,10 @@ impl Raft {
                 joint_since = seen.since;
                 continue;
             }
-            let result = match is_joint {
-                true => self.finish_joint_change(&seen).await,
-                false => self.update_addresses(&seen).await,
+            let result = if is_joint {
+                self.finish_joint_change(&seen).await
+            } else {
+                self.update_addresses(&seen).await
             };
             if let Err(error) = result {
                 tracing::debug!(%error, "cannot update the membership yet");

@@ -304,9 +304,10 @@ impl<C: WireConfig, L: Link<C>> RaftNetworkV2<C> for RaftPeer<L> {
         };
         let reply = self.link.transfer(message, option.soft_ttl()).await?;
         let expected = request.last_log_id().copied();
-        Ok(match reply.accepted {
-            true => Ok(()),
-            false => Err(TransferLeaderError::LogNotFlushed { expected, actual: None }),
+        Ok(if reply.accepted {
+            Ok(())
+        } else {
+            Err(TransferLeaderError::LogNotFlushed { expected, actual: None })
         })
     }
 }
@@ -375,9 +376,10 @@ impl Link<Types> for RpcLink {
         is_pre_vote: bool,
         ttl: Duration,
     ) -> LinkResult<v1::VoteReply> {
-        match is_pre_vote {
-            true => self.call(RPCTypes::Vote, ttl, request, RaftClient::pre_vote).await,
-            false => self.call(RPCTypes::Vote, ttl, request, RaftClient::vote).await,
+        if is_pre_vote {
+            self.call(RPCTypes::Vote, ttl, request, RaftClient::pre_vote).await
+        } else {
+            self.call(RPCTypes::Vote, ttl, request, RaftClient::vote).await
         }
     }
 

@@ -315,9 +315,10 @@ impl ChangePlanner<'_> {
     fn leave(&self, id: NodeId, stays: bool) -> Result<MembershipStep, RefusalReason> {
         let mut target = self.now.clone();
         if let Some(held) = target.learners.get_mut(&id) {
-            match stays {
-                true => *held = true,
-                false => drop(target.learners.remove(&id)),
+            if stays {
+                *held = true
+            } else {
+                drop(target.learners.remove(&id))
             }
             return Ok(MembershipStep::Reconfigure(target));
         }

@@ -140,9 +140,10 @@ impl SnapshotDir {
         std::fs::create_dir(directory)?;
         for (from, file) in self.files() {
             let to = directory.join(&file.name);
-            match is_table(&file.name) {
-                true => std::fs::hard_link(from, to)?,
-                false => disk::copy(&from, &to)?,
+            if is_table(&file.name) {
+                std::fs::hard_link(from, to)?
+            } else {
+                disk::copy(&from, &to)?
             }
         }
         disk::sync_directory(directory)
@@ -191,10 +192,7 @@ pub(super) fn check_manifest(manifest: &v1::SnapshotManifest) -> Result<u64, Wir
 
 /// Checks a file's length and hash.
 pub(super) fn verify(path: &Path, file: &v1::SnapshotFile) -> io::Result<()> {
-    match hash(path)? == file.hash {
-        true => Ok(()),
-        false => Err(corrupt(path, "its hash does not match")),
-    }
+    if hash(path)? == file.hash { Ok(()) } else { Err(corrupt(path, "its hash does not match")) }
 }
 
 fn hash(path: &Path) -> io::Result<Bytes> {

@@ -137,9 +137,10 @@ impl StateStore {
         meta: &Meta,
     ) -> io::Result<Vec<Vec<v1::CommandReply>>> {
         let (db, mut batch) = (self.index.db(), WriteBatch::default());
-        let replies = match group.is_empty() {
-            true => Vec::new(),
-            false => self.index.apply(group, &mut batch).map_err(|e| self.index_failed(e))?,
+        let replies = if group.is_empty() {
+            Vec::new()
+        } else {
+            self.index.apply(group, &mut batch).map_err(|e| self.index_failed(e))?
         };
         if replies.len() != group.len() {
             return Err(io::Error::other("the index did not answer every batch"));

@@ -65,9 +65,10 @@ pub(super) fn vote_to_wire(vote: &Vote) -> v1::Vote {
 }
 
 pub(super) fn vote_from_wire(vote: v1::Vote) -> Vote {
-    match vote.committed {
-        true => Vote::new_committed(vote.term, vote.node_id),
-        false => Vote::new(vote.term, vote.node_id),
+    if vote.committed {
+        Vote::new_committed(vote.term, vote.node_id)
+    } else {
+        Vote::new(vote.term, vote.node_id)
     }
 }
 

@@ -333,9 +333,10 @@ impl SimNode {
             self.publish(owner, &object, held).await;
         } else if !failed && self.try_admit(&object, 0) {
             self.write_to_disk(&object);
-            match self.lease_holds() {
-                true => self.publish(self.me(), &object, held).await,
-                false => drop(self.process().spawn(Arc::clone(self).publish_later(object.clone()))),
+            if self.lease_holds() {
+                self.publish(self.me(), &object, held).await
+            } else {
+                drop(self.process().spawn(Arc::clone(self).publish_later(object.clone())))
             }
         }
         if let Some((id, _)) = lease {

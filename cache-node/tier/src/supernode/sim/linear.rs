@@ -99,9 +99,10 @@ impl<M: Model> OrderSearch<'_, M> {
     }
 
     fn mark(&mut self, at: usize, done: bool) {
-        match done {
-            true => self.done[at / 64] |= 1 << (at % 64),
-            false => self.done[at / 64] &= !(1 << (at % 64)),
+        if done {
+            self.done[at / 64] |= 1 << (at % 64)
+        } else {
+            self.done[at / 64] &= !(1 << (at % 64))
         }
     }
 

@@ -79,9 +79,10 @@ impl Net {
     /// Sets whether many messages from and to a process are lost.
     pub(super) fn set_lossy(&self, host: u64, bad: bool) {
         let mut state = self.0.lock();
-        match bad {
-            true => state.lossy.insert(host),
-            false => state.lossy.remove(&host),
+        if bad {
+            state.lossy.insert(host)
+        } else {
+            state.lossy.remove(&host)
         };
     }
 

@@ -56,10 +56,7 @@ fn retry(what: &str) -> RpcError {
 
 impl Outbox for StreamEnd<Down, Up> {
     async fn send(&self, event: Down) -> Result<(), RpcError> {
-        match Self::send(self, event).await {
-            true => Ok(()),
-            false => Err(retry("the member is gone")),
-        }
+        if Self::send(self, event).await { Ok(()) } else { Err(retry("the member is gone")) }
     }
 }
 
@@ -177,9 +174,12 @@ impl SimSuperNode {
     /// Handles a filler's report or renewal of a lease.
     pub(super) fn shadow(&self, lease: LeaseClaim, began: Option<u64>) {
         let forgets = self.world.is_planted(PlantedBug::ShadowForgotten);
-        let noted = self.leases(|now_ms, leases| match forgets {
-            true => leases.renew(now_ms, lease) && leases.shadow(now_ms, lease, began),
-            false => leases.shadow(now_ms, lease, began),
+        let noted = self.leases(|now_ms, leases| {
+            if forgets {
+                leases.renew(now_ms, lease) && leases.shadow(now_ms, lease, began)
+            } else {
+                leases.shadow(now_ms, lease, began)
+            }
         });
         if noted || forgets {
             self.world.fills.record_shadow(self, lease, began);

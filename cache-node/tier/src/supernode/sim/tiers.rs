@@ -24,10 +24,11 @@ impl SimFaultInjector {
         }
         sleep_ms(for_ms).await;
         let from_zero = self.world.is_planted(PlantedBug::NewLogFromZero);
-        let tier = match from_zero {
+        let tier = if from_zero {
             // The new tier is indistinguishable from the lost one.
-            true => TierId::default(),
-            false => TierId { founded_us: now_us(), replaces_lost: true, ..TierId::default() },
+            TierId::default()
+        } else {
+            TierId { founded_us: now_us(), replaces_lost: true, ..TierId::default() }
         };
         self.state.lock().tier = tier;
         self.world.check.refounded(&[by]);

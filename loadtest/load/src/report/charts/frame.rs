@@ -165,9 +165,10 @@ pub(super) fn format_axis_value(value: f64, scale: Scale) -> String {
 /// Removes trailing zeros from a formatted number.
 fn trim_zeros(text: &str) -> String {
     let Some((number, unit)) = text.split_once(' ') else { return text.to_owned() };
-    let number = match number.contains('.') {
-        true => number.trim_end_matches('0').trim_end_matches('.'),
-        false => number,
+    let number = if number.contains('.') {
+        number.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        number
     };
     format!("{number} {unit}")
 }

@@ -233,9 +233,10 @@ pub(super) fn stacked_bars(
 /// Wraps a chart in a figure with a title and a legend.
 fn figure(title: &str, keys: &[(&str, &str)], filled: bool, body: &str) -> String {
     let key = |(class, name): &(&str, &str)| {
-        let sample = match filled {
-            false => format!("<polyline class=\"line {class}\" points=\"0,6 40,6\"/>"),
-            true => format!("<rect class=\"area {class}\" width=\"40\" height=\"12\"/>"),
+        let sample = if filled {
+            format!("<rect class=\"area {class}\" width=\"40\" height=\"12\"/>")
+        } else {
+            format!("<polyline class=\"line {class}\" points=\"0,6 40,6\"/>")
         };
         format!(
             "<li><svg class=\"key\" viewBox=\"0 0 40 12\" aria-hidden=\"true\">{sample}</svg>{name}</li>"

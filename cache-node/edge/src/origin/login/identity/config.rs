@@ -144,9 +144,10 @@ pub(super) fn format_aws_endpoint(service: &str, region: &str) -> String {
 fn read_google_url(variables: VariableReader<'_>) -> Result<String, String> {
     let host = variables("GCE_METADATA_HOST").unwrap_or_else(|| GOOGLE_METADATA_HOST.to_owned());
     let url = format!("http://{host}{GOOGLE_TOKEN_PATH}");
-    match url.parse::<Uri>().is_ok() && !host.contains(['/', '@', '?', '#']) {
-        true => Ok(url),
-        false => Err("GCE_METADATA_HOST is invalid; expected HOST or HOST:PORT".to_owned()),
+    if url.parse::<Uri>().is_ok() && !host.contains(['/', '@', '?', '#']) {
+        Ok(url)
+    } else {
+        Err("GCE_METADATA_HOST is invalid; expected HOST or HOST:PORT".to_owned())
     }
 }
 

@@ -66,9 +66,10 @@ impl HttpSend for EndpointClient {
 /// PURE. The message for an endpoint's error response.
 pub(super) fn describe_refusal(host: &str, status: StatusCode, body: &[u8]) -> String {
     let code = find_error_code(body).map(|code| format!(" ({code})")).unwrap_or_default();
-    let remedy = match status.is_client_error() {
-        true => "; check that the cloud trusts this ServiceAccount, and what its role allows",
-        false => "",
+    let remedy = if status.is_client_error() {
+        "; check that the cloud trusts this ServiceAccount, and what its role allows"
+    } else {
+        ""
     };
     format!("the identity endpoint {host} answers {status}{code}{remedy}")
 }

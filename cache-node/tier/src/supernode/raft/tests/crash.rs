@@ -229,9 +229,12 @@ async fn after_a_failed_sync_all_later_writes_fail() {
     let switch = Arc::clone(&broken);
     let path = directory.path().join("log");
     let store = LogStore::open_with(&path, &identity(1), metrics(), |db| {
-        Box::new(move || match switch.load(Ordering::Relaxed) {
-            true => Err("input/output error".into()),
-            false => db.flush_wal(true).map_err(|error| error.to_string()),
+        Box::new(move || {
+            if switch.load(Ordering::Relaxed) {
+                Err("input/output error".into())
+            } else {
+                db.flush_wal(true).map_err(|error| error.to_string())
+            }
         })
     });
     let mut store = store.unwrap();

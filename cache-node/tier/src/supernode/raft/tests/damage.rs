@@ -26,10 +26,7 @@ pub(super) fn copy_directory(from: &Path, to: &Path) {
             let entry = entry.unwrap();
             (entry.path(), to.join(entry.file_name()))
         };
-        match path.is_dir() {
-            true => copy_directory(&path, &to),
-            false => drop(fs::copy(&path, to).unwrap()),
-        }
+        if path.is_dir() { copy_directory(&path, &to) } else { drop(fs::copy(&path, to).unwrap()) }
     }
 }
 
