@@ -1,11 +1,14 @@
 //! Tests objects that are too large for a second copy: other nodes read them without storing them.
 
+use std::time::Duration;
+
 use tempfile::TempDir;
 
 use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
 
 /// Fits into a store, but leaves no spare room. Socket buffers hold less than half of it.
 const BULKY: &str = "/o/32000000/bulky";
+const DEADLINE: Duration = Duration::from_secs(30);
 
 struct BulkyFixture {
     cluster: Cluster,
@@ -27,11 +30,11 @@ impl BulkyFixture {
             assert_eq!(reply.head.status, 200);
         }
         let sum_metric = |name| (0..3).map(|it| fixture.metric(it, name)).sum::<f64>();
-        until("the first fills have their copies", || {
+        until("the first fills have their copies", DEADLINE, || {
             (sum_metric("shoal_peer_copies_taken_total") == 2.0).then_some(())
         });
         fixture.download(0, || {});
-        until("the fill is published", || {
+        until("the fill is published", DEADLINE, || {
             (fixture.cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
         });
         fixture
