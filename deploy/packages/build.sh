@@ -47,7 +47,7 @@ install -m 644 "$here/shoal.logrotate" "$root/etc/logrotate.d/shoal"
 install -m 640 "$here/shoal.toml" "$root/etc/shoal/shoal.toml"
 install -m 644 LICENSE "$share/doc/shoal/copyright"
 # The manual, with the files that it links to.
-cp -RL --parents --no-preserve=mode README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE docs \
+cp -RL --parents --no-preserve=mode README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs \
     deploy/examples deploy/helm/shoal/values.yaml "$share/doc/shoal"
 # Not under doc, which minimal systems leave out.
 install -D -m 644 -t "$share/shoal" deploy/alerts.yaml
