@@ -36,8 +36,8 @@ pub const PATH_LEVELS_MAX: usize = 16;
 /// Maximum number of tags of an object that purges can match. An object with more tags matches
 /// every tag purge.
 pub const TAGS_MAX: usize = 1_024;
-/// Maximum number of labels that every version reads. The labels of an object's path and URL are
-/// among its first so many.
+/// Maximum number of labels that every version reads. The labels of an object's path and URL come
+/// first, within this limit.
 pub const PORTABLE_LABELS_MAX: usize = 49;
 /// Maximum number of labels of an object: those of its path and URL, and then its tags.
 pub const LABELS_MAX: usize = PORTABLE_LABELS_MAX + TAGS_MAX;
@@ -93,11 +93,11 @@ pub const SITES_REMOVED_MAX: usize = 1_024;
 pub const PINS_MAX: usize = 10_000;
 /// Maximum number of objects in all pins together. Every node keeps their list in memory.
 pub const PINNED_OBJECTS_MAX: u64 = 500_000;
-/// The remedy for a pin that does not fit. The operator recognises that failure by it, also at members of
-/// release 0.2, so it must not change.
+/// The remedy for a pin that does not fit. The operator recognises that failure by this text, which
+/// members of release 0.2 send too, so the text must not change.
 pub const PIN_QUOTA_REMEDY: &str =
     "pin less or with fewer copies, unpin other content, add nodes, or raise store.pin_percent";
-/// Maximum number of copies that a pin may want.
+/// Maximum number of copies that a pin may request.
 pub const PIN_COPIES_MAX: u32 = 16;
 /// Maximum number of objects in one page of a pin, and in one query between their keepers.
 pub const PIN_PAGE_OBJECTS_MAX: usize = 256;

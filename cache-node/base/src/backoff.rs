@@ -21,7 +21,8 @@ impl Backoff {
         Self::new(Duration::from_millis(first), Duration::from_millis(longest))
     }
 
-    /// Returns the pause that follows `retries` earlier pauses, for callers that count themselves.
+    /// Returns the pause that follows `retries` earlier pauses, for callers that count their own
+    /// retries.
     pub fn pause_after(self, retries: u32) -> Duration {
         self.first.saturating_mul(2_u32.saturating_pow(retries)).min(self.longest)
     }

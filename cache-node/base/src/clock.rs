@@ -13,7 +13,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 const SKEW_TOLERANCE_MS_MAX: u64 = 1_000;
 
 /// Milliseconds since the Unix epoch, for lifetimes. Follows the system's clock forwards, but never
-/// backwards: after that clock is set back, this one stays ahead of it until the process ends.
+/// backwards: after that clock is set back, the result stays ahead of it until the process ends.
 pub fn unix_ms() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     static STEADY: SteadyClock = SteadyClock(AtomicU64::new(0));

@@ -21,7 +21,7 @@ impl<T> Current<T> {
         Arc::clone(&self.0.read())
     }
 
-    /// Runs `read` on the current value. It must be short, since it blocks writers.
+    /// Runs `read` on the current value. `read` must be quick, since it blocks writers.
     pub fn with<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         read(&self.0.read())
     }

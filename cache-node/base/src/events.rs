@@ -109,7 +109,7 @@ impl LineVisitor {
 
 impl Visit for LineVisitor {
     fn record_str(&mut self, field: &Field, value: &str) {
-        // The message is recorded first. A name that it quotes is not repeated after it.
+        // The message is recorded first. A field whose value the message quotes is not repeated.
         if !self.message.contains(&format!("{value:?}")) {
             self.record_debug(field, &format_args!("{value}"));
         }

@@ -1,8 +1,8 @@
 //! Remembers which refusals were logged: the first refusal of a kind to a peer is worth a log line,
 //! the thousandth is not. Metrics count all of them.
 //!
-//! Invariant: memory is bounded whatever peers do. The full set is cleared, so a flood of peers can
-//! only repeat log lines.
+//! Invariant: memory is bounded whatever peers do. The set is cleared when it is full, so a flood of
+//! peers can only repeat log lines.
 
 use std::collections::HashSet;
 use std::hash::Hash;

@@ -17,7 +17,7 @@
 //! | `refused` | PURE: explains why one side of a connection refused the other's certificate |
 //! | `served` | TLS for clients without certificates |
 //! | `served_files` | finds and reads the certificates that such clients get |
-//! | `sni` | PURE: selects one of them by host name |
+//! | `sni` | PURE: selects a certificate by host name |
 
 mod chain;
 mod check;

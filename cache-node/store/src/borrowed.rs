@@ -1,8 +1,8 @@
 //! *Borrowed* objects: small objects that this node has only in memory, because another node has them on
 //! disk. They compete with chunks for the memory cache, so only popular ones stay.
 //!
-//! Invariants: lookups and removals by key treat them like other objects. Lists, holdings and the budget
-//! do not know them. A key is never borrowed while the disk has it.
+//! Invariants: lookups and removals by key treat them like other objects. Lists, holdings and the
+//! budget do not include them. A key is never borrowed while the disk has it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -17,7 +17,7 @@ use super::shared::StoreState;
 use super::{FileId, Hit, Result, Store, StoredObject, read};
 use crate::metrics::ResponseSource;
 
-/// More uses per report would not change what the owner evicts.
+/// Cap on the uses per report. A higher count would not change what the owner evicts.
 const REPORTED_USES_MAX: u8 = 2;
 
 /// A borrowed object with all its chunks.
@@ -81,7 +81,7 @@ impl StoreState {
     }
 }
 
-/// The same manifest, whose headers hold no larger buffer.
+/// Copies a manifest, so that its headers do not keep a larger buffer alive.
 pub(super) fn detach_headers(manifest: &Manifest) -> Manifest {
     let ObjectHead { mut headers, freshness, fence_position, labels, .. } = manifest.head().clone();
     copy_header_values(&mut headers);
@@ -89,8 +89,9 @@ pub(super) fn detach_headers(manifest: &Manifest) -> Manifest {
 }
 
 impl Store {
-    /// Whether an object that another node keeps should stay off this node's disk. It earns spare room
-    /// if it returns after the memory cache has dropped it, or cannot fit there.
+    /// Whether an object that another node keeps should stay off this node's disk. If the disk has
+    /// spare room, the object is stored when it is too large for the memory cache, or is requested
+    /// again after its eviction from memory.
     pub fn should_borrow(&self, head: &ObjectHead) -> bool {
         let Some(length) = head.length.filter(|it| *it <= SMALL_OBJECT_BYTES_MAX) else {
             return false;

@@ -13,21 +13,22 @@ use super::{Store, lock};
 const UNSTORED_READS_MAX: u8 = 2;
 /// Most keys whose reads are counted.
 const COUNTED_KEYS_MAX: usize = 4_096;
-/// Copies that a node declines after a bulky fill of its own. It then takes copies again, so that the
-/// disks of nodes without clients are used too.
+/// Number of copies that a node declines after it has filled a bulky object. It then takes copies
+/// again, so that the disks of nodes without clients are used too.
 const DECLINES_PER_FILL: u32 = 8;
 
 /// Recent reads and fills of bulky objects.
 #[derive(Debug, Default)]
 pub(super) struct BulkyHistory {
     reads: HashMap<ObjectKey, u8>,
-    /// The value of [`Store::written_bytes`] at which the reads are forgotten.
+    /// The value of [`Store::written_bytes`] at which the read counts are reset.
     reads_expire_at_bytes: u64,
     declines_left: u32,
 }
 
 impl Store {
-    /// The bytes after which an unused duplicate is cold. Larger objects are bulky.
+    /// An unused duplicate becomes cold after the store has written this many bytes. Objects above this
+    /// size are bulky.
     fn bulky_above_bytes(&self) -> u64 {
         (self.shared.budget.limit() / COLD_AFTER_PART).max(SMALL_OBJECT_BYTES_MAX)
     }

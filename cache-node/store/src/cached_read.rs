@@ -1,9 +1,9 @@
 //! Reads objects of one chunk on the caller's thread, if the kernel and RocksDB have them cached.
 //! Handing such a read to the blocking pool and back costs more than the read itself.
 //!
-//! Invariants: nothing here waits for a disk or a network. Bytes are verified as in any other read.
-//! Every obstacle, including damage, yields `None`; the caller then reads on the blocking pool, which
-//! reports errors.
+//! Invariants: nothing here waits for a disk or a network. Bytes are verified as in any other read. Any
+//! failure, including damage, yields `None`; the caller then reads on the blocking pool, which reports
+//! errors.
 //!
 //! Decided: larger objects always use the blocking pool, where their chunks are hashed in parallel
 //! and delay no other connection. So do bodies in the catalog, because RocksDB cannot read from the
@@ -128,7 +128,7 @@ impl StoreState {
 impl Catalog {
     /// Reads a manifest from RocksDB's write buffers or block cache.
     fn read_cached_manifest(&self, key: &ObjectKey) -> Option<Manifest> {
-        // The lock is taken for long while the database is reopened.
+        // The lock is held for a long time while the database is reopened.
         let guard = self.db.try_read().ok()?;
         let db = guard.as_ref()?;
         let mut options = ReadOptions::default();

@@ -32,7 +32,7 @@ use super::{FileId, lock, read, write};
 
 /// The key of the catalog's format version, in the default column family.
 const FORMAT_KEY: &[u8] = b"format";
-/// The key of the owner's mark.
+/// The key of the mark, a number that the store's caller chooses; see `Store::set_mark`.
 const MARK_KEY: &[u8] = b"mark";
 /// Key prefix of a file in which chunks are being added or evicted, followed by its number. Earlier
 /// versions also appended the chunk number.
@@ -327,8 +327,8 @@ impl Catalog {
         })
     }
 
-    /// Stores the owner's mark. It is durable only after all earlier writes, so it is refused while
-    /// a failed write may have left removals incomplete.
+    /// Stores the caller's mark. It is durable only after all earlier writes, so it is refused while a
+    /// failed write may have left removals incomplete.
     pub(super) fn set_mark(&self, mark: u64) -> Result<()> {
         match self.health.reason() {
             Some(reason) => Err(self.unusable(reason)),
@@ -340,13 +340,13 @@ impl Catalog {
         self.write(|_, batch| batch.put(MARK_KEY, mark.to_be_bytes()))
     }
 
-    /// Lowers the owner's mark to `upto` if it is higher.
+    /// Lowers the caller's mark to `upto` if it is higher.
     pub(super) fn lower_mark(&self, upto: u64) -> Result<()> {
         let _turn = lock(&self.marking);
         if self.mark()? > upto { self.put_mark(upto) } else { Ok(()) }
     }
 
-    /// The owner's mark; 0 if there is none.
+    /// The caller's mark; 0 if there is none.
     pub(super) fn mark(&self) -> Result<u64> {
         let found = self.run(|db, _| db.get(MARK_KEY))?.map_err(|error| self.error(&error))?;
         let mark = found.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
@@ -428,7 +428,8 @@ impl Catalog {
         self.write(|to, batch| batch.put_cf(to.bodies, file.0.to_be_bytes(), body)).unwrap();
     }
 
-    /// Leaves the catalog as a failed [`Catalog::reopen`] does: every write fails until the next one.
+    /// Leaves the catalog as a failed [`Catalog::reopen`] does: every write fails until the next
+    /// reopen.
     #[cfg(test)]
     pub(super) fn refuse_writes(&self) {
         *write(&self.db) = None;

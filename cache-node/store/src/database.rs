@@ -30,13 +30,14 @@ const WRITE_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
 const WRITE_BUFFERS_MAX: usize = 3;
 /// The largest write-ahead log, as a multiple of one write buffer.
 const LOG_BUFFERS_MAX: u64 = 2;
-/// Flushed write buffers that start a compaction. Each compaction rewrites most small bodies of a full
-/// store, so fewer of them save writes, and keep evicted bodies on disk for longer.
+/// Number of flushed write buffers that triggers a compaction. Each compaction rewrites most small
+/// bodies of a full store, so compacting less often saves writes, but keeps evicted bodies on disk
+/// longer.
 const COMPACT_AFTER_BUFFERS: i32 = 6;
 const TABLE_FILES_OPEN_MAX: i32 = 128;
 const BACKGROUND_JOBS_MAX: i32 = 2;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The share of a write buffer for its Bloom filter, which saves most lookups the search of the buffer.
+/// The share of a write buffer for its Bloom filter, which lets most lookups skip the buffer.
 const WRITE_BUFFER_FILTER_SHARE: f64 = 0.02;
 const INFO_LOG_BYTES_MAX: usize = 1024 * 1024;
 const INFO_LOGS_MAX: usize = 2;

@@ -21,7 +21,7 @@ const GATHER_TIME: Duration = Duration::from_millis(10);
 
 type Finished = Result<Arc<StoredObject>>;
 
-/// The objects of the next batch. A task that finishes them was spawned unless it is empty.
+/// The objects of the next batch. If the queue is not empty, a task to finish them has been spawned.
 #[derive(Debug, Default)]
 pub(super) struct FinishQueue(Mutex<Vec<QueuedObject>>);
 
@@ -70,7 +70,8 @@ impl StoreState {
         }
     }
 
-    /// Blocks. If the disk lacks space for the whole batch, each object checks it again.
+    /// Blocks. If the disk lacks space for the whole batch, each object checks the free space
+    /// separately.
     fn finish_batch(&self, batch: Vec<QueuedObject>) -> Vec<(oneshot::Sender<Finished>, Finished)> {
         let bytes = batch.iter().map(|queued| queued.length).sum();
         let space = self.check_disk(bytes).map_or(DiskSpace::Unknown, |()| DiskSpace::Sufficient);

@@ -195,7 +195,7 @@ impl Store {
     /// manifest is not in memory. A damaged object is dropped and not returned.
     pub async fn get(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
         for _ in 0..LOOKUPS_MAX {
-            let Some(found) = self.shared.find_wanted(key) else { return self.find_borrowed(key) };
+            let Some(found) = self.shared.find_or_count_miss(key) else { return self.find_borrowed(key) };
             let mut described = self.shared.find_cached_manifest(key, &found);
             if described.is_none() {
                 let (key, found) = (*key, found.clone());
@@ -224,7 +224,7 @@ impl Store {
             return None;
         }
         table.on_use(key);
-        memory.on_use_of_whole(file);
+        memory.count_whole_use(file);
         Some(Hit { described, body, source: metrics::ResponseSource::Memory })
     }
 
@@ -351,7 +351,8 @@ impl Store {
         read(&self.shared.table).is_popular(key)
     }
 
-    /// Treats an object as popular, and as no duplicate until a whole budget of others was stored.
+    /// Marks an object as popular. It is not evicted as a duplicate until the store has written as many
+    /// further bytes as its budget.
     pub fn expect_use(&self, key: &ObjectKey) {
         read(&self.shared.table).expect_use(key, self.shared.budget.limit());
     }

@@ -77,7 +77,7 @@ pub(super) fn copy_header_values(headers: &mut [Header]) {
 enum CachePart {
     Manifest,
     Chunk(u32),
-    /// A whole borrowed object. The beginning of its key stands in for the file number.
+    /// A whole borrowed object. A prefix of its key serves as the file number.
     Borrowed,
 }
 
@@ -236,7 +236,7 @@ impl MemoryCache {
     }
 
     /// Counts a use of the manifest and chunk that [`MemoryCache::whole`] returned.
-    pub(super) fn on_use_of_whole(&self, file: FileId) {
+    pub(super) fn count_whole_use(&self, file: FileId) {
         let state = read(&self.state);
         state.eviction.on_use(&(file, CachePart::Manifest));
         state.eviction.on_use(&(file, CachePart::Chunk(0)));

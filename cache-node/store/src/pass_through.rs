@@ -271,7 +271,7 @@ impl PartialObject {
 
     /// Returns the manifest of a complete object that was not stored because the disk failed with
     /// `error`; `None` if there was another reason.
-    pub fn passed_whole(&self, length: u64, error: &StoreError) -> Option<Manifest> {
+    pub fn unstored_manifest(&self, length: u64, error: &StoreError) -> Option<Manifest> {
         error.is_disk_error().then(|| self.manifest(length).ok()).flatten()
     }
 

@@ -25,7 +25,7 @@ impl Store {
             objects.iter().try_for_each(|(key, _)| shared.sync_file(key))?;
             let set = |(key, object): &(_, _)| shared.set_protected(key, *object, true);
             let protected = objects.iter().map(set).collect::<Result<Vec<_>>>()?;
-            // Other nodes give up their copies once this node confirms its own.
+            // Other nodes release their copies once this node confirms its copy.
             shared.disk.catalog.sync()?;
             Ok(protected)
         };
@@ -92,7 +92,7 @@ impl Store {
     /// as for any reader. Returns the number of intact bytes read. Does not count as a use.
     pub async fn verify(&self, key: &ObjectKey) -> u64 {
         let wanted = *key;
-        let open = move |shared: &Arc<StoreState>| shared.open_unused(&wanted);
+        let open = move |shared: &Arc<StoreState>| shared.open_uncounted(&wanted);
         let Ok(Some(object)) = self.shared.run("store-verify", open).await else { return 0 };
         let mut verified_bytes = 0;
         for index in object.held().into_iter().flatten() {
@@ -120,7 +120,7 @@ impl Store {
 }
 
 impl StoreState {
-    /// Syncs an object's file, which a fill of a small object leaves to the kernel. Blocks.
+    /// Syncs an object's file, since fills of small objects do not sync it. Blocks.
     fn sync_file(&self, key: &ObjectKey) -> Result<()> {
         let found = read(&self.table)
             .get(key)
@@ -130,7 +130,7 @@ impl StoreState {
     }
 
     /// Opens an object with the manifest from disk, without counting a use. Blocks.
-    fn open_unused(self: &Arc<Self>, key: &ObjectKey) -> Result<Option<Arc<StoredObject>>> {
+    fn open_uncounted(self: &Arc<Self>, key: &ObjectKey) -> Result<Option<Arc<StoredObject>>> {
         let found = read(&self.table).get(key).map(|entry| entry.open(&self.disk, &self.budget));
         let Some(found) = found else { return Ok(None) };
         let described = self.load(key, &found)?;

@@ -82,7 +82,7 @@ impl StoreState {
     }
 
     /// Like [`StoreState::find`], but also counts misses that a larger store would have avoided.
-    pub(super) fn find_wanted(&self, key: &ObjectKey) -> Option<ObjectLookup> {
+    pub(super) fn find_or_count_miss(&self, key: &ObjectKey) -> Option<ObjectLookup> {
         let found = self.find(key);
         if found.is_none() {
             write(&self.table).on_miss(key);

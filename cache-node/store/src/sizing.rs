@@ -20,9 +20,10 @@ const FREE_PART: u64 = 10;
 const MEAN_OBJECT_BYTES: u64 = 32 * 1024;
 /// The entries of objects may use at most the memory divided by this number.
 const MEMORY_PART: u64 = 4;
-/// Not even [`FORMER_OBJECTS`] may take more than half of the memory beyond this, in bytes.
+/// Memory that is set aside, in bytes. Object entries may use at most half of the rest, even if that
+/// allows fewer than [`FORMER_OBJECTS`].
 const RESERVED_MEMORY_BYTES: u64 = 192 * 1024 * 1024;
-/// The default with the least memory.
+/// Lower bound of the default object limit, for machines with little memory.
 const FEWEST_OBJECTS: u64 = 16 * 1024;
 /// A store may keep the file system's size divided by this number, however much should stay free.
 /// Otherwise it would store nothing on a disk that other programs have filled.

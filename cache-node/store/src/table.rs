@@ -25,7 +25,7 @@ use crate::metrics::StoreMetrics;
 /// Most small objects that are skipped in one search for a file.
 const PASSED_MAX: usize = 10_000;
 
-/// A duplicate is cold once the budget divided by this number was stored since its last use.
+/// A duplicate is cold once the store has written `budget / COLD_AFTER_PART` bytes since its last use.
 pub(super) const COLD_AFTER_PART: u64 = 32;
 /// Most duplicates that are skipped in one search for a cold one.
 const WARM_DUPLICATES_MAX: usize = 16;
@@ -358,7 +358,7 @@ impl ObjectTable {
         Some(self.get(key)?.used_at_bytes.load(Ordering::Relaxed))
     }
 
-    /// Keeps an object warm until `bytes` more were stored.
+    /// Keeps an object warm until the store has written another `bytes`.
     pub(super) fn expect_use(&self, key: &ObjectKey, bytes: u64) {
         if let Some(entry) = self.get(key) {
             self.eviction.mark_popular(&key_prefix(key));
@@ -379,7 +379,8 @@ impl ObjectTable {
         self.duplicates = duplicates.into();
     }
 
-    /// Adds a new duplicate. It leaves the small queue, where it would shorten the stay of last copies.
+    /// Adds a new duplicate. It leaves the small queue, where it would cause last copies to be evicted
+    /// sooner.
     pub(super) fn add_duplicate(&mut self, key: ObjectKey, object: ObjectId) {
         if let Some(bytes) = self.get(&key).filter(|it| !it.is_protected).map(TableEntry::bytes) {
             self.eviction.on_remove(&key_prefix(&key));

@@ -43,12 +43,12 @@ pub(super) enum FollowTarget {
     Stored,
 }
 
-/// What a follower has stated about itself.
+/// The options in a follower's request.
 #[derive(Clone, Copy)]
 pub(super) struct FollowerNeeds {
-    /// It has no reader.
+    /// The follower only takes a copy and has no reader.
     pub(super) copy: bool,
-    /// It accepts pieces, unlike members of earlier versions.
+    /// The follower accepts pieces, unlike members of earlier versions.
     pub(super) pieces: bool,
 }
 
@@ -146,7 +146,7 @@ fn is_result(fills: &Fills, lease: LeaseId, stored: &StoredObject) -> bool {
         || fills.grown_object(&head.key, lease.0) == Some(stored.object_id())
 }
 
-/// Waits until `due`; forever without it.
+/// Waits until `due`; forever if it is `None`.
 async fn sleep_until(due: Option<Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due.into()).await,
@@ -179,7 +179,8 @@ impl FollowerStream {
         self.send_members().await;
         let manifest = match source {
             FollowSource::Growing(live) => {
-                // A copy of unknown length follows again when it gains a reader.
+                // A node that only copies an object of unknown length opens a new follow stream when it
+                // gains a reader.
                 let is_live = needs.pieces && !needs.copy && live.head().length.is_none();
                 let permit = is_live.then(|| live.admit_direct_follower()).flatten();
                 self.schedule = match permit {

@@ -272,7 +272,7 @@ impl Live {
         let finished = self.partial.finish(length).await;
         match &finished {
             Ok(stored) => self.close(LiveEnd::Done(stored.clone())),
-            Err(error) => match self.passed_whole(length, error) {
+            Err(error) => match self.unstored_manifest(length, error) {
                 Some(manifest) => {
                     self.stop_storing(error);
                     self.close(LiveEnd::Passed(Arc::new(manifest)));

@@ -25,7 +25,7 @@ use crate::store::StoredObject;
 
 /// Most loans of one object. A further request recalls them.
 const LOANS_PER_OBJECT_MAX: usize = 3;
-/// How long an object is not lent after a recall, so that the rest of a crowd joins the swarm.
+/// How long an object is not lent after a recall, so that further readers join the swarm.
 const RECALL_PAUSE: Duration = Duration::from_secs(3);
 /// How long a caller waits for a loan. The holder may be lost while others have the object too.
 const LEND_DEADLINE: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ impl LentObjects {
 pub struct Loan {
     /// The node that has the object.
     pub holder: Member,
-    /// Every chunk is verified against it.
+    /// Every chunk is verified against this manifest.
     pub manifest: Arc<Manifest>,
     object: ObjectId,
     peers: Peers,

@@ -58,7 +58,7 @@ impl Sealer {
         self.seal_message(key, &source)
     }
 
-    /// Encrypts any message. It opens only with the same `key`, which thus states its purpose.
+    /// Encrypts any message. Decryption needs the same `key`, which binds the message to its purpose.
     ///
     /// # Errors
     /// `Bug` when the operating system provides no randomness.

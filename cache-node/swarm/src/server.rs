@@ -164,7 +164,7 @@ impl PeerService {
     }
 
     /// Describes what this node has of an object, and where it came from.
-    pub(super) fn surveyed(&self, key: &ObjectKey) -> v1::SurveyReply {
+    pub(super) fn build_survey(&self, key: &ObjectKey) -> v1::SurveyReply {
         survey::build_reply(&self.store, self.fills.growing(key), &self.fills.remembered, key)
     }
 
@@ -369,7 +369,7 @@ impl Peer for PeerService {
         let (budget, pinned) = (self.store.usage().budget_bytes, self.store.protected_usage().0);
         // Zero would mean that the size is unknown.
         let budget_bytes = budget.saturating_sub(pinned).max(1);
-        Ok(Response::new(v1::SurveyReply { budget_bytes, ..self.surveyed(&key) }))
+        Ok(Response::new(v1::SurveyReply { budget_bytes, ..self.build_survey(&key) }))
     }
 }
 

@@ -39,7 +39,7 @@ impl ChunkSource {
         match read {
             Ok(data) => Ok(Some(data)),
             Err(StoreError::NoChunk { .. }) => Ok(None),
-            // An error would make the peer give up the object's intact chunks too.
+            // An error would make the peer stop requesting the object's intact chunks too.
             Err(_) if matches!(self, Self::Stored(it) if it.is_chunk_damaged(index)) => Ok(None),
             Err(error) => Err(store_error(error)),
         }

@@ -16,12 +16,12 @@ use super::{ClusterView, Member};
 pub struct CopyTarget {
     /// The node.
     pub node: NodeId,
-    /// It takes the copy only if it has spare room.
+    /// The node takes the copy only if it has spare room.
     pub is_spare: bool,
 }
 
 impl CopyTarget {
-    /// A node that makes room for the copy.
+    /// A target that must take the copy, even if it has to evict other objects.
     pub fn required(node: NodeId) -> Self {
         Self { node, is_spare: false }
     }
@@ -49,8 +49,8 @@ pub fn find_owner<'a>(view: &'a ClusterView, key: &ObjectKey) -> Option<&'a Memb
     view.nodes_staying().max_by_key(|node| score(key, node.id))
 }
 
-/// The node from which `me` reads a key's small object; `None` if `me` owns it. Each zone reads
-/// through its own first node, so that popular content enters the zone once.
+/// The node from which `me` reads a key's small object; `None` if `me` owns it. Each zone reads through
+/// its highest-ranked node, so that popular content enters the zone once.
 pub fn find_source<'a>(view: &'a ClusterView, key: &ObjectKey, me: NodeId) -> Option<&'a Member> {
     let zone = &view.member(me)?.zone;
     let near = view.nodes_staying().filter(|node| node.zone == *zone);
@@ -58,8 +58,8 @@ pub fn find_source<'a>(view: &'a ClusterView, key: &ObjectKey, me: NodeId) -> Op
     first.or_else(|| find_owner(view, key)).filter(|node| node.id != me)
 }
 
-/// The nodes that should copy an object that `me` has filled. Without spare room on `me`, that is
-/// only the owner.
+/// The nodes that should copy an object that `me` has filled. If `me` has no spare room, only the owner
+/// is selected.
 pub fn select_copy_targets(
     view: &ClusterView,
     key: &ObjectKey,
@@ -77,7 +77,7 @@ pub fn select_copy_targets(
     others.map(|node| CopyTarget { node, is_spare: Some(node) != owner }).collect()
 }
 
-/// The holder because of which the copy of `me` is a duplicate, if there is one.
+/// Returns the holder that outranks `me`, if any. The copy on `me` is then a duplicate.
 pub fn find_better_holder(
     view: &ClusterView,
     key: &ObjectKey,

@@ -50,7 +50,7 @@ pub struct SiteCounters {
 struct UncachedCounters {
     all_sites: IntCounterVec,
     site: String,
-    /// `None` once the site is removed, so that a running request brings no series back.
+    /// `None` once the site is removed, so that a running request cannot re-create a series.
     by_reason: Mutex<Option<BTreeMap<&'static str, IntCounter>>>,
 }
 

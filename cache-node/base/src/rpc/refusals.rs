@@ -20,7 +20,7 @@ const CALLER_DISCONNECTED: &str = "Missing request message.";
 
 /// Why a call was refused, as in labels and logs; `None` for successes and for errors that are not the
 /// caller's fault.
-fn kind_of(status: &Status) -> Option<&'static str> {
+fn classify_refusal(status: &Status) -> Option<&'static str> {
     let ours = prost::Message::decode(status.details());
     let detail: v1::ErrorDetail = ours.unwrap_or_default();
     match (status.code(), detail.kind.is_empty()) {
@@ -65,7 +65,7 @@ impl RefusalRecorder {
 
     /// Records the status of a call by `peer`, if it is a refusal.
     pub(super) fn record(&self, peer: &str, method: &str, status: &Status) {
-        let Some(kind) = kind_of(status) else { return };
+        let Some(kind) = classify_refusal(status) else { return };
         if let Some(metrics) = &self.metrics {
             metrics.refused(kind).inc();
         }
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn only_errors_of_the_caller_count_as_refusals() {
-        let refusal_kind = |kind| kind_of(&RpcError::new(kind, "why").into());
+        let refusal_kind = |kind| classify_refusal(&RpcError::new(kind, "why").into());
         assert_eq!(refusal_kind(ErrorKind::Invalid), Some("invalid"));
         assert_eq!(refusal_kind(ErrorKind::Denied), Some("denied"));
         assert_eq!(refusal_kind(ErrorKind::Corrupt), Some("corrupt"));
@@ -103,10 +103,10 @@ mod tests {
         ] {
             assert_eq!(refusal_kind(kind), None, "{kind:?}");
         }
-        assert_eq!(kind_of(&Status::internal("cannot decode")), Some("malformed"));
-        assert_eq!(kind_of(&Status::internal(CALLER_DISCONNECTED)), None);
-        assert_eq!(kind_of(&Status::out_of_range("too large")), Some("oversized"));
-        assert_eq!(kind_of(&Status::unimplemented("")), Some("unknown"));
-        assert_eq!(kind_of(&Status::ok("")), None);
+        assert_eq!(classify_refusal(&Status::internal("cannot decode")), Some("malformed"));
+        assert_eq!(classify_refusal(&Status::internal(CALLER_DISCONNECTED)), None);
+        assert_eq!(classify_refusal(&Status::out_of_range("too large")), Some("oversized"));
+        assert_eq!(classify_refusal(&Status::unimplemented("")), Some("unknown"));
+        assert_eq!(classify_refusal(&Status::ok("")), None);
     }
 }

@@ -1,6 +1,6 @@
 //! PURE. Joins a private key with its certificate chain.
 //!
-//! Decided: the public key identifies the own certificate, so a chain may have any order. The
+//! Decided: the public key identifies the leaf certificate, so a chain may have any order. The
 //! certificate's version and extensions are left to the other side, which verifies it.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub enum ChainFault {
     /// The chain is empty, or has a section that is not X.509.
     #[error("cannot be used: a certificate is damaged")]
     Damaged,
-    /// No certificate of the chain is for the key.
+    /// No certificate of the chain matches the key.
     #[error("do not belong together")]
     Mismatch,
 }
@@ -32,7 +32,7 @@ const ORDERED_ISSUERS_MAX: usize = 8;
 /// Returns the key with its certificate, followed by the issuers and any other certificates.
 ///
 /// # Errors
-/// When the key is not supported, or no certificate is for it.
+/// When the key is not supported, or no certificate matches it.
 pub fn certify_key(
     mut chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -77,7 +77,7 @@ pub(super) fn read_issued_names(certificate: &[u8]) -> Option<(Vec<u8>, Vec<u8>)
     (names.0 != names.1).then_some(names)
 }
 
-/// Returns a supported key, and its public half in the form of [`read_public_key`].
+/// Returns a supported key, and its public key in the form of [`read_public_key`].
 pub(super) fn load_key(key: PrivateKeyDer<'static>) -> Option<(Arc<dyn SigningKey>, Vec<u8>)> {
     let key = provider().key_provider.load_private_key(key).ok()?;
     let public = key.public_key()?.to_vec();

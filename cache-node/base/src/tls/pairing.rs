@@ -1,6 +1,6 @@
 //! PURE. Pairs the certificates and private keys of a directory.
 //!
-//! Decided: public keys pair them, not file names, so that the layout of any tool works.
+//! Decided: files are paired by public key, not by name, so that the layout of any tool works.
 //!
 //! Invariant: a certificate with a DNS name is served or reported. Tools also keep CAs and account
 //! keys in their directories; these are not errors.
@@ -26,9 +26,9 @@ pub(super) type ListedCertificates = BTreeMap<PathBuf, Arc<ServedCertificate>>;
 #[derive(Default)]
 pub(super) struct PairedFiles {
     pub(super) listed: ListedCertificates,
-    /// Why files that are meant to be served cannot be.
+    /// Errors: why files that are meant to be served are unusable.
     pub(super) errors: Vec<String>,
-    /// Why files that may have another purpose are not served.
+    /// Warnings: why files that may have another purpose are not served.
     pub(super) warnings: Vec<String>,
 }
 
@@ -103,7 +103,7 @@ impl PairedFiles {
         parsed.ok()
     }
 
-    /// Returns the public half of the file's private key.
+    /// Returns the public key that matches the file's private key.
     fn read_key(&mut self, file: &SecretFile) -> Option<Vec<u8>> {
         let loaded = load_key(self.report_damage(file, file.private_key())?);
         if loaded.is_none() {
@@ -154,7 +154,7 @@ impl PairedFiles {
         if self.listed.contains_key(previous.cert.path()) {
             return;
         }
-        // The error of an unreadable directory stands for all files below it.
+        // The error of an unreadable directory applies to all files below it.
         let find = |file: &SecretFile| file.path().ancestors().find_map(|path| files.get(path));
         let (Some(cert), Some(key)) = (find(&previous.cert), find(&previous.key)) else { return };
         if let (Ok(cert), Ok(key)) = (cert, key) {
@@ -183,7 +183,7 @@ impl PairedFiles {
         }
     }
 
-    /// Keeps the chain of each certificate that lasts longest, and applies [`CERTIFICATES_MAX`].
+    /// Keeps the longest-valid chain of each certificate, and applies [`CERTIFICATES_MAX`].
     fn drop_surplus(&mut self, directory: &Path) {
         let mut all: Vec<_> = std::mem::take(&mut self.listed).into_iter().collect();
         let expiry = |it: &ServedCertificate| it.lifetime.map(|(_, to_s)| to_s);

@@ -31,7 +31,8 @@ pub const HTTP1: &[u8] = b"http/1.1";
 const PROTOCOLS: &[&[u8]] = &[HTTP2, HTTP1];
 /// Most unusable certificates that one error describes.
 const DESCRIBED_ERRORS_MAX: usize = 8;
-/// The alert `ShoalCertificateEnding` fires in this last share of a validity, up to this long.
+/// The alert `ShoalCertificateEnding` fires when this percentage of the validity period remains, but at
+/// most `ENDING_SECONDS_MAX` before expiry.
 const ENDING_PERCENT: i64 = 20;
 const ENDING_SECONDS_MAX: i64 = 14 * 86_400;
 
@@ -187,7 +188,7 @@ impl ServedTls {
     }
 }
 
-/// Orders validities: expired ones first, then by when their alert begins.
+/// Orders validity periods: expired ones first, then by when their alert begins.
 fn rank_renewal((from_s, to_s): (i64, i64), now_s: i64) -> (bool, i64) {
     (to_s >= now_s, to_s - ((to_s - from_s) * ENDING_PERCENT / 100).min(ENDING_SECONDS_MAX))
 }

@@ -16,9 +16,9 @@ use super::chain::{certify_key, read_chain_lifetime};
 use super::check::{describe_wrong_dates, format_validity};
 use crate::secrets::{SecretError, SecretFile, display_path};
 
-/// The endings of files that are read. Others are backups, requests or settings.
+/// The extensions of files that are read. Other files are backups, signing requests or settings.
 const EXTENSIONS: [&str; 5] = ["pem", "crt", "cer", "cert", "key"];
-/// Most levels of subdirectories. This also ends loops of links.
+/// Most levels of subdirectories. This also bounds symlink loops.
 const LEVELS_MAX: usize = 4;
 /// Most entries of a directory and its subdirectories, including those that are not read.
 const ENTRIES_MAX: usize = 16_384;
@@ -116,7 +116,7 @@ pub(super) struct ServedCertificate {
     pub(super) certified: Arc<CertifiedKey>,
     /// The DNS names in lower case, including wildcards.
     pub(super) names: Vec<String>,
-    /// When it and its direct issuer are valid, in Unix seconds.
+    /// The period in which both the certificate and its direct issuer are valid, in Unix seconds.
     pub(super) lifetime: Option<(i64, i64)>,
 }
 
@@ -155,7 +155,7 @@ impl ServedCertificate {
         Ok(Self { cert, key, certified: Arc::new(certified), names, lifetime })
     }
 
-    /// The certificate of the key, DER.
+    /// The leaf certificate, DER.
     pub(super) fn leaf(&self) -> &[u8] {
         self.certified.cert.first().map(|leaf| &leaf[..]).unwrap_or_default()
     }

@@ -1,7 +1,7 @@
 //! PURE. Selects a certificate by the host name in a client's handshake (SNI).
 //!
-//! Decided: the names inside the certificates decide, so that no list of hosts can disagree with
-//! them. A host without a certificate gets the default one, never that of another host.
+//! Decided: selection uses the names inside the certificates, so that no list of hosts can disagree
+//! with them. A host without a certificate gets the default one, never that of another host.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -60,7 +60,7 @@ impl CertificateSet {
         let [all, _] = self.find_named(name);
         let Some(rank) = all.iter().position(|it| Arc::ptr_eq(it, own)) else { return true };
         all[..rank].iter().any(|other| {
-            // Some clients need the other kind of key.
+            // A replacement must have the same key algorithm: some clients support only one.
             let is_alike = other.certified.key.algorithm() == own.certified.key.algorithm();
             other.is_valid_at(now) && is_alike
         })

@@ -125,7 +125,7 @@ impl Trace {
 
     /// Runs `work` on behalf of this request.
     pub fn carry<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        carried_by(Some(self), work)
+        run_with_trace(Some(self), work)
     }
 
     /// Runs synchronous `work` on behalf of this request.
@@ -157,10 +157,10 @@ pub fn current() -> Option<Trace> {
 
 /// Wraps `work` so that it keeps the current request's trace when it runs in another task.
 pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    carried_by(current(), work)
+    run_with_trace(current(), work)
 }
 
-fn carried_by<F: Future>(trace: Option<Trace>, work: F) -> impl Future<Output = F::Output> {
+fn run_with_trace<F: Future>(trace: Option<Trace>, work: F) -> impl Future<Output = F::Output> {
     let log_span =
         trace.as_ref().map_or_else(tracing::Span::none, |trace| trace.0.log_span.clone());
     CURRENT.scope(trace, work.instrument(log_span))

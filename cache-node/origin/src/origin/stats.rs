@@ -72,7 +72,7 @@ pub struct Stats {
 #[derive(Debug)]
 struct OpenRequest {
     open: Arc<AtomicU64>,
-    /// The number of open requests when it arrived.
+    /// The number of open requests when this request arrived.
     concurrency: u64,
 }
 

@@ -37,7 +37,7 @@ async fn removals_and_new_versions_drop_borrowed_objects() {
 }
 
 #[tokio::test]
-async fn an_object_that_returns_earns_only_spare_room() {
+async fn object_requested_again_is_stored_only_with_spare_room() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 10 * cost(LENGTH), 10 * LENGTH).await;
     let first = head(0, Some(LENGTH));

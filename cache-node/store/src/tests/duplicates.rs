@@ -48,7 +48,7 @@ async fn duplicates_stay_while_they_are_read_or_expected() {
     }
     mark(&store, &[0, 1, 2]);
     store.expect_use(&key(1));
-    // A copy that replaces the object is expected too.
+    // `expect_use` also applies to a copy that replaces the object.
     put(&store, 1, SMALL).await;
     for number in 100..110 {
         drop(store.get(&key(0)).await.unwrap());

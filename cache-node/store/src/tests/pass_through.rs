@@ -44,7 +44,7 @@ async fn a_refused_object_passes_through_memory_as_fast_as_it_is_read() {
     );
     let error = partial.finish(body.len() as u64).await.unwrap_err();
     assert!(matches!(error, StoreError::NotStored { .. }), "{error}");
-    let manifest = partial.passed_whole(body.len() as u64, &error).unwrap();
+    let manifest = partial.unstored_manifest(body.len() as u64, &error).unwrap();
     assert_eq!(manifest.length(), body.len() as u64);
     assert!(store.get(&key(1)).await.is_none());
 
@@ -76,7 +76,7 @@ async fn a_small_object_that_cannot_be_stored_is_whole_in_memory() {
     pass(&partial, &body).await.unwrap();
     fail_next(&store, FileOperation::Sync, Errno::IO);
     let error = partial.finish(body.len() as u64).await.unwrap_err();
-    assert!(partial.passed_whole(body.len() as u64, &error).is_some(), "{error}");
+    assert!(partial.unstored_manifest(body.len() as u64, &error).is_some(), "{error}");
     for (index, chunk) in chunks(&body) {
         assert_eq!(partial.read_chunk(index).await.unwrap(), chunk);
     }

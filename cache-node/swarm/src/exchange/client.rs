@@ -24,18 +24,20 @@ use crate::{Peers, clock, trace};
 const READ_DEADLINE: Duration = Duration::from_millis(500);
 /// How long the called node may take to store an object.
 const STORE_DEADLINE: Duration = Duration::from_secs(3);
-/// How long a node is not called after a failure, and after it has shown an earlier release.
+/// How long calls to a node are suspended after a failure, and after the node turns out to run an
+/// earlier release.
 const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
 /// Most lanes to one node.
 const LANES_PER_NODE_MAX: usize = 16;
-/// Most lanes to all nodes, and thus from all nodes: half of what a listener accepts.
+/// Maximum number of outgoing lanes in total. This also bounds the incoming lanes, to half of what a
+/// listener accepts.
 const LANES_MAX: usize = 512;
 
 /// The lanes to one node.
 #[derive(Default)]
 struct NodeLanes {
-    /// The most recently used one is last.
+    /// Idle lanes, the most recently used last.
     idle: Vec<(Instant, Box<LaneEnd>)>,
     /// Each call that uses a lane holds a clone.
     in_use: Arc<()>,

@@ -1,8 +1,8 @@
 //! Moves a small object between two nodes in one message, with head and body. A node reads it from its
 //! key's owner, or stores it there.
 //!
-//! A call has a lane of its own while it runs, in the caller's task. On such a lane, each message
-//! follows its length as four big-endian bytes. Without a free lane, or without TLS, it uses gRPC.
+//! A call has a lane of its own while it runs, in the caller's task. On such a lane, each message has a
+//! four-byte big-endian length prefix. Without a free lane, or without TLS, the call uses gRPC.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -43,7 +43,7 @@ pub struct SmallObject {
 }
 
 impl SmallObject {
-    /// Whether it has its chunks.
+    /// Whether the chunks are included.
     pub fn has_body(&self) -> bool {
         self.chunks.len() == self.manifest.hashes().len()
     }

@@ -82,7 +82,7 @@ impl ExchangeService {
         let (key, kind, metrics) =
             (id_from("key", &request.key)?, request.kind(), self.peers.metrics());
         let now_ms = clock::unix_ms();
-        // Two relays that wait for each other's reads must not hold the permits for them.
+        // Relays take no permit: two nodes that relay reads to each other could deadlock.
         let _permit = self.calls.acquire_many(u32::from(kind != ExchangeKind::Relay)).await;
         let Some(wire) = request.object else {
             let object = self.owner.read_small(key, kind).await;
@@ -92,7 +92,8 @@ impl ExchangeService {
                 ..Default::default()
             });
         };
-        // A late message looks like a wrong clock, and a conversion would make the object younger.
+        // Reject the object if the clocks seem to differ. A delayed message looks like clock skew, and
+        // correcting for that would lower the object's age.
         if Skew::between(now_ms, now_ms, wire.time_ms) != Skew::default() {
             return Ok(ExchangeReply::default());
         }

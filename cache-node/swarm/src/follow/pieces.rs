@@ -37,7 +37,8 @@ impl PieceSchedule {
         self.sent
     }
 
-    /// From when on the next chunk may be sent directly. A chunk that has begun is completed.
+    /// The earliest time at which the next chunk may be sent directly. A chunk that has begun is
+    /// completed.
     fn allowed_ms(&self) -> u64 {
         let paced_ms = self.paced_ms.filter(|_| self.sent == 0).unwrap_or(0);
         (paced_ms + CHUNK_INTERVAL_MS).saturating_sub(BURST_MS)
@@ -59,8 +60,8 @@ impl PieceSchedule {
     /// directly; `None` if the follower has to request it.
     pub(super) fn complete_chunk(&mut self, now_ms: u64) -> Option<usize> {
         let from = (self.allowed_ms() <= now_ms).then_some(self.sent);
-        // Requested chunks count too, so that a fast response is not sent twice in part. The upper
-        // bound lets pieces resume as soon as it slows down.
+        // Requested chunks count too, so that no part of a fast response is sent twice. The upper bound
+        // lets pieces resume as soon as the response slows down.
         let next =
             |paced_ms: u64| (paced_ms.max(now_ms) + CHUNK_INTERVAL_MS).min(now_ms + BURST_MS);
         *self = Self { paced_ms: self.paced_ms.map(next), ..Self::default() };

@@ -56,7 +56,7 @@ fn chunk(body: &Bytes, index: u32) -> Bytes {
 }
 
 /// A member without gRPC services, so that everything is transferred on lanes.
-async fn lanes_alone(lanes: impl ServesLanes, id: u64, tasks: &Tasks) -> Member {
+async fn serve_only_lanes(lanes: impl ServesLanes, id: u64, tasks: &Tasks) -> Member {
     serve(Arc::new(lanes), RefusalRecorder::default(), id, tasks).await
 }
 
@@ -81,7 +81,7 @@ async fn serve(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lane_delivers_chunks_in_request_order_and_survives_a_refusal() {
     let (holder, taker, manifest, body) = holder_and_taker().await;
-    let lanes = lanes_alone(holder.lanes(), 1, &holder.tasks).await;
+    let lanes = serve_only_lanes(holder.lanes(), 1, &holder.tasks).await;
     let last = manifest.chunk_count() - 1;
     let got = take(&taker.peers, &lanes, wanted(&manifest), &[3, last, 0]).await.unwrap();
     let expected = [3, last, 0].map(|index| (index, chunk(&body, index)));
@@ -253,12 +253,12 @@ async fn protocol_violation_by_a_holder_yields_only_an_error() {
         ("a frame that only callers send", raw(2, 1, 0)),
     ];
     for (id, (what, reply)) in (10..).zip(cases) {
-        let liar = lanes_alone(FixedReplyHolder(reply), id, tasks).await;
+        let liar = serve_only_lanes(FixedReplyHolder(reply), id, tasks).await;
         let ended = take(&taker.peers, &liar, wanted(&manifest), &[0]).await;
         let error = ended.expect_err(what);
         assert!(matches!(error.kind, ErrorKind::Corrupt | ErrorKind::Retry), "{what}: {error}");
     }
-    let silent = lanes_alone(FixedReplyHolder(raw(3, 1, 100)), 20, tasks).await;
+    let silent = serve_only_lanes(FixedReplyHolder(raw(3, 1, 100)), 20, tasks).await;
     let mut pieces = taker.peers.chunks(&silent, wanted(&manifest), &[0]).await.unwrap();
     let waited = tokio::time::timeout(Duration::from_millis(200), pieces.next()).await;
     assert!(waited.is_err(), "an incomplete chunk is not delivered");

@@ -31,8 +31,8 @@ pub struct FillPiece {
 /// The leading bytes of chunks, by index.
 pub(super) type ChunkStarts = BTreeMap<u32, Vec<u8>>;
 
-/// Whether two byte strings are equal as far as both go.
-fn is_same_start(one: &[u8], other: &[u8]) -> bool {
+/// Whether one byte string is a prefix of the other.
+fn prefixes_match(one: &[u8], other: &[u8]) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
 
@@ -59,7 +59,7 @@ impl Live {
             let Some(start) = starts.get_mut(index) else { return true };
             // A new follow stream repeats the pieces from the beginning of the chunk.
             let Some(repeated) = start.get(*offset..) else { return true };
-            if !is_same_start(repeated, data) {
+            if !prefixes_match(repeated, data) {
                 return false;
             }
             let new = data.get(repeated.len()..).unwrap_or_default();
@@ -77,7 +77,7 @@ impl Live {
 
     /// Whether these leading bytes of a chunk agree with its pieces.
     pub(super) fn agrees_with_pieces(&self, index: u32, leading: &[u8]) -> bool {
-        self.chunk_starts.lock().get(&index).is_none_or(|start| is_same_start(start, leading))
+        self.chunk_starts.lock().get(&index).is_none_or(|start| prefixes_match(start, leading))
     }
 
     /// Fails the object unless the complete chunk begins with its pieces.

@@ -62,11 +62,11 @@ impl Swarm {
         missing.remove(&self.asked);
         let mut eligible = missing;
         eligible.keep(&self.eligible, self.reader);
-        // For peers outside the circle, `is_mine` decides. It allows only eligible chunks until
-        // this node has been idle for one period.
+        // For peers outside the circle, `should_fetch_from_outside` decides. It allows only
+        // eligible chunks until this node has been idle for one period.
         let from = |outside: bool| match outside {
             false if self.in_flight < IN_FLIGHT_FEW => &missing,
-            true if self.ranks_passed(now_ms) > 0 => &missing,
+            true if self.skipped_ranks(now_ms) > 0 => &missing,
             _ => &eligible,
         };
         let may_repeat = !self.slow.is_empty() || self.is_endgame();
@@ -88,7 +88,7 @@ impl Swarm {
         ordered.into_iter().find_map(|((_, outside, _), peer)| {
             let room = (peer.room(now_ms).min(left) as usize).min(REQUEST_CHUNKS_MAX);
             let offered = from(outside).common(&peer.has);
-            let allowed = offered.filter(|chunk| !outside || self.is_mine(now_ms, *chunk, peer));
+            let allowed = offered.filter(|chunk| !outside || self.should_fetch_from_outside(now_ms, *chunk, peer));
             let chunks = self.best(allowed, room);
             let chunks =
                 if chunks.is_empty() { self.hedge_candidates(now_ms, peer, room) } else { chunks };
@@ -208,15 +208,15 @@ impl Swarm {
     /// Whether this node should fetch the chunk from outside the circle, because of its rank, or
     /// because it is idle and members with lower ranks have not fetched it. Holders and the filling
     /// node serve their own zone first if it has mates, from which other zones then fetch.
-    fn is_mine(&self, now_ms: u64, chunk: u32, peer: &PeerState) -> bool {
+    fn should_fetch_from_outside(&self, now_ms: u64, chunk: u32, peer: &PeerState) -> bool {
         let ChunkSpread { inside, rank, .. } = self.spread[chunk as usize];
         let elsewhere =
             !peer.facts.mate && peer.facts.zone != self.zone && self.mates_in(peer.facts.zone) > 0;
-        inside == 0 && u64::from(rank + u32::from(elsewhere)) <= self.ranks_passed(now_ms)
+        inside == 0 && u64::from(rank + u32::from(elsewhere)) <= self.skipped_ranks(now_ms)
     }
 
     /// The number of ranks that this node no longer waits for, because it has been idle so long.
-    fn ranks_passed(&self, now_ms: u64) -> u64 {
+    fn skipped_ranks(&self, now_ms: u64) -> u64 {
         let patience_ms = PATIENCE_MS.max(self.chunks_ms(PATIENCE_CHUNKS));
         self.idle_since_ms.map_or(0, |since| now_ms.saturating_sub(since) / patience_ms)
     }

@@ -1,4 +1,4 @@
-//! Pieces of incomplete chunks: who gets them, and what may follow them.
+//! Pieces of incomplete chunks: which followers receive them, and how later data must match them.
 
 use futures::stream::BoxStream;
 use shoal_proto::RpcError;
