@@ -8,26 +8,25 @@ use serde::Serialize;
 const MEMBERS_MAX: usize = 32;
 const PARAMETERS_MAX: usize = 32;
 
-/// One cache's entry in the header.
+/// What one cache says of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "CacheStatus")]
 pub struct CacheStatusEntry {
     /// The cache's name.
     pub cache: String,
-    /// The cache served a stored response.
+    /// It served a stored response.
     pub hit: bool,
     /// Why the request was forwarded, such as `uri-miss`; null when it was not.
     pub fwd: Option<String>,
-    /// The status of the response to the forwarded request.
+    /// The status of the response to that.
     pub fwd_status: Option<u16>,
     /// Seconds of freshness left; negative when stale.
     pub ttl: Option<i64>,
-    /// The cache stored the response to the forwarded request.
+    /// That response was stored.
     pub stored: bool,
-    /// The request waited for a fetch that another request had started.
+    /// It waited for a fetch that another request had started.
     pub collapsed: bool,
-    /// Shoal: the source (`memory`, `disk`, `peer`, `origin`, `pass`), or why Shoal generated the
-    /// response.
+    /// Shoal: the source (`memory`, `disk`, `peer`, `origin`, `pass`), or why it answered itself.
     pub detail: Option<String>,
 }
 
