@@ -10,7 +10,7 @@
 //! | [`fences`] | PURE: matches objects against purges |
 //! | [`pins`] | PURE: pins, and the placement of their copies |
 //! | [`facts`] | what every member reports about its own process |
-//! | `support` | whether members of other versions can read a site, or know pins |
+//! | `support` | whether members of other versions can read a site, or support pins |
 //! | `reminder` | PURE: rate-limits log lines about a lasting failure |
 //!
 //! `supernode` and `directory` do not import each other. A super-node queries its own index through

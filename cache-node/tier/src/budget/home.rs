@@ -49,8 +49,8 @@ impl BudgetHome {
         Self { settled_at_ms: now_ms + SHARE_LEASE_MS, budgets: HashMap::new() }
     }
 
-    /// Decides on a node's share of the budget `name`. Returns `None` for a request that a later one has
-    /// overtaken, or if there are too many budgets.
+    /// Decides on a node's share of the budget `name`. Returns `None` for a request that a later request
+    /// has superseded, or if there are too many budgets.
     pub fn lease(
         &mut self,
         now_ms: u64,

@@ -18,7 +18,7 @@ use crate::ms;
 pub(super) const QUEUE_MAX: usize = 4_096;
 /// How long changes are collected for one batch, in milliseconds.
 const GATHER_MS: u64 = 10;
-/// The same for a busy node.
+/// How long a busy node collects changes per period, in milliseconds.
 const BUSY_GATHER_MS: u64 = 100;
 /// How many periods a busy node collects changes of whole objects. A log entry costs the tier more CPU
 /// time than the few calls for an object that was just evicted.

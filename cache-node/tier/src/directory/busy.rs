@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::ms;
 
-/// What one miss adds to the level, in milliseconds. The level rises above 10 misses per second.
+/// What one miss adds to the level, in milliseconds. The level rises when there are more than 10 misses
+/// per second.
 const MISS_MS: u64 = 100;
 /// Misses that may arrive at once before the node is busy.
 const BURST_MISSES: u64 = 64;

@@ -20,8 +20,8 @@ pub struct FollowedTier {
     /// `None` if the node has no data directory.
     path: Option<PathBuf>,
     known: RwLock<Option<TierId>>,
-    /// See [`FollowedTier::unnamed_since_us`].
-    unnamed_since_us: AtomicU64,
+    /// See [`FollowedTier::sites_stored_at_us`].
+    sites_stored_at_us: AtomicU64,
 }
 
 impl FollowedTier {
@@ -41,18 +41,18 @@ impl FollowedTier {
             })
         });
         let known = read.or(sites_stored_us.map(|_| TierId::default()));
-        let unnamed_since_us = sites_stored_us.filter(|_| read.is_none()).map_or(0, |us| us.max(1));
+        let sites_stored_at_us = sites_stored_us.filter(|_| read.is_none()).map_or(0, |us| us.max(1));
         Ok(Self {
             path: Some(path),
             known: known.into(),
-            unnamed_since_us: unnamed_since_us.into(),
+            sites_stored_at_us: sites_stored_at_us.into(),
         })
     }
 
     /// When the node last stored a tier's sites, if its data belongs to an unnamed tier;
     /// otherwise 0.
-    pub(super) fn unnamed_since_us(&self) -> u64 {
-        self.unnamed_since_us.load(Ordering::Relaxed)
+    pub(super) fn sites_stored_at_us(&self) -> u64 {
+        self.sites_stored_at_us.load(Ordering::Relaxed)
     }
 
     /// The path of another file in the data directory, if there is one.
@@ -75,7 +75,7 @@ impl FollowedTier {
             written.map_err(RpcError::retry)?.map_err(RpcError::retry)?;
         }
         *self.known.write() = Some(tier);
-        self.unnamed_since_us.store(0, Ordering::Relaxed);
+        self.sites_stored_at_us.store(0, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -89,7 +89,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let open = |stored_us| {
             let followed = FollowedTier::open(folder.path(), stored_us).unwrap();
-            (followed.get(), followed.unnamed_since_us())
+            (followed.get(), followed.sites_stored_at_us())
         };
         assert_eq!((open(None), open(Some(5))), ((None, 0), (Some(TierId::default()), 5)));
         let tier = TierId { founded_us: 7, generation: 1, replaces_lost: true, lost_us: 3 };

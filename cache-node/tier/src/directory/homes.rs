@@ -122,7 +122,8 @@ impl Directory {
         while clock::since(start) < total {
             for member in self.homes(key) {
                 let left = total.saturating_sub(clock::since(start)).min(per_attempt);
-                // An attempt without time would blame this member, and hide the real error.
+                // An attempt with no time left would mark this member as failed, and hide the real
+                // error.
                 if left.is_zero() {
                     return Err(last);
                 }

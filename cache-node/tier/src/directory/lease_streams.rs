@@ -22,7 +22,7 @@ use super::Directory;
 use crate::membership::Member;
 use crate::{clock, ms};
 
-/// How long a stream takes requests, in milliseconds. A failed one is not replaced earlier.
+/// How long a stream takes requests, in milliseconds. A failed stream is not replaced earlier.
 const OPEN_MS: u64 = 1_000;
 /// Most streams that wait to be opened.
 const OPENING_MAX: usize = 16;
@@ -48,7 +48,7 @@ impl LeaseStreams {
         open.retain(|_, (until, _)| *until > now);
         let (_, stream) = open.entry(home.id).or_insert_with(|| {
             let (stream, requests) = mpsc::channel(LEASE_CALLS_AT_ONCE_MAX);
-            // Otherwise the stream is closed.
+            // If the queue is full, `requests` is dropped, which closes the stream.
             let _ = self.opening.try_send((home.clone(), requests));
             (now + ms(OPEN_MS), stream)
         });

@@ -11,7 +11,7 @@ use crate::membership::placement;
 pub type LocalReplica = Box<dyn Fn(&v1::AcquireRequest) -> Option<v1::Have> + Send + Sync>;
 
 impl Directory {
-    /// Returns `None` if the key's home must answer. It does so after any failure or revalidation,
+    /// Returns `None` if the key's home must answer. The home answers after any failure or revalidation,
     /// because it is the first to know the key's newest object.
     pub(super) fn find_in_local_replica(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! An update reads the records that have changed since the last one. The index keeps no trace of a
 //! removed pin: if the fingerprints differ afterwards, the update also reads the list of all
-//! serials, and at last all records.
+//! serials, and as a last resort all records.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -176,7 +176,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether a super-node has reported other pins than the mirror has, or missed purges may have
+    /// Whether a super-node has reported pins that differ from the mirror's, or missed purges may have
     /// marked some.
     pub fn are_pins_outdated(&self) -> bool {
         self.pins.announced.load(Ordering::Relaxed) != self.pins_fingerprint()
@@ -189,7 +189,7 @@ impl Directory {
         self.fences(|fences| fences.has_gap_after(checked))
     }
 
-    /// Checks that all members that may apply the tier's log know pins. The super-node checks this
+    /// Checks that all members that may apply the tier's log support pins. The super-node checks this
     /// too, but it may be of an earlier version.
     ///
     /// # Errors

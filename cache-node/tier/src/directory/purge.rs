@@ -118,8 +118,8 @@ impl Directory {
             })
     }
 
-    /// Whether a purge is known to cover a pinned object. An object that counts as gone only until
-    /// the mirror is updated is not.
+    /// Whether a purge is known to cover a pinned object. False for an object that is treated as gone
+    /// only until the mirror is updated.
     pub fn is_pin_purged(&self, head: &ObjectHead) -> bool {
         let checked = self.pins_checked_position();
         let is_decided = self.fences(|fences| {

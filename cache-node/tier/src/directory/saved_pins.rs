@@ -33,7 +33,7 @@ pub(super) struct PinsFile {
 }
 
 impl PinsFile {
-    /// Reads the file. Without a usable one, the mirror is empty until a super-node answers.
+    /// Reads the file. If it is missing or invalid, the mirror is empty until a super-node answers.
     pub(super) fn open(path: Option<PathBuf>) -> (PinMirror, Self) {
         let read = path.as_ref().and_then(|path| {
             let file = std::fs::read(path);
@@ -53,7 +53,7 @@ impl Directory {
     /// Writes the mirror to disk, if its complete pins or the nodes have changed.
     ///
     /// # Errors
-    /// When the disk refuses it.
+    /// When the write fails.
     pub async fn save_pins(&self) -> Result<(), RpcError> {
         let file = &self.pins.file;
         let Some(path) = file.path.clone() else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! The newest mark of the tier's log that this node has seen, also across restarts. By it, a
-//! super-node recognises that its log was restored from a snapshot.
+//! The newest mark of the tier's log that this node has seen, also across restarts. A super-node uses
+//! the mark to detect that its log was restored from a snapshot.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const SAVE_INTERVAL_MS: u64 = 1_000;
 pub(super) struct SeenMark(Mutex<Option<(TierId, LogMark)>>);
 
 impl SeenMark {
-    /// Reads the file. Without a usable one, super-nodes check only the position of the fences.
+    /// Reads the file. If it is missing or invalid, super-nodes check only the position of the fences.
     pub(super) fn open(path: Option<PathBuf>) -> Self {
         let read = || {
             let text = files::read_small(&path?).ok()??;

@@ -119,7 +119,7 @@ impl Directory {
             instance: self.config.instance,
             mark: self.find_mark(),
             last_session_id: self.last_session_id.load(Ordering::Relaxed),
-            unnamed_since_us: self.config.followed.unnamed_since_us(),
+            unnamed_since_us: self.config.followed.sites_stored_at_us(),
         }
     }
 
@@ -264,7 +264,7 @@ impl Directory {
     async fn follow(&self, tier: TierId) -> Result<(), RpcError> {
         let known = self.config.followed.get();
         // If the data names no tier, only the super-node can check it, and it has already done so.
-        if self.config.followed.unnamed_since_us() == 0 {
+        if self.config.followed.sites_stored_at_us() == 0 {
             if known == Some(tier) {
                 return Ok(());
             }

@@ -39,7 +39,7 @@ pub struct FenceTable {
     tier_start: u64,
 }
 
-/// A pass over the store, which removes what the fences up to a position cover.
+/// A sweep of the store for purged objects: those that the fences up to a position cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PurgePass {
     /// The pass applies all fences up to this position.
@@ -125,7 +125,7 @@ impl FenceTable {
         position < self.gone_before
     }
 
-    fn by_fences(&self, subject: &FenceSubject<'_>) -> FenceVerdict {
+    fn known_fences_verdict(&self, subject: &FenceSubject<'_>) -> FenceVerdict {
         if subject.fence_position < self.gone_before {
             return FenceVerdict::Gone;
         }
@@ -186,7 +186,7 @@ impl FenceTable {
 
     /// Whether a pass removes an object. A soft fence acts like a hard one when it is forgotten.
     pub fn should_remove(&self, subject: &FenceSubject<'_>) -> bool {
-        match self.by_fences(subject) {
+        match self.known_fences_verdict(subject) {
             FenceVerdict::Gone => true,
             FenceVerdict::Stale => subject.fence_position < self.floor,
             FenceVerdict::Clear => false,

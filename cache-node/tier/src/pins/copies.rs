@@ -1,7 +1,7 @@
 //! PURE. Decides which nodes keep a pinned object, and when a node may release its copy.
 //!
 //! A node *keeps* an object by protecting it from eviction. Each keeper surveys the object's
-//! targets, sends copies to those that lack it, and releases its own copy if it is no target and
+//! targets, sends copies to those that lack it, and releases its own copy if it is not a target and
 //! all targets have confirmed theirs.
 //!
 //! Invariant: the last keeper never releases, however the nodes' views differ and their messages
@@ -134,8 +134,8 @@ impl CopySurvey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SurveyTicket(u64);
 
-/// The copies that this node has confirmed to nobody since it began to survey them. The caller must
-/// change the ledger and the store's protection under one lock.
+/// The copies that this node has not confirmed to any peer since it began to survey them. The caller
+/// must change the ledger and the store's protection under one lock.
 #[derive(Debug, Default)]
 pub struct ReleaseLedger {
     last_ticket: u64,

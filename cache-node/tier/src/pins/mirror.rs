@@ -28,11 +28,11 @@ pub struct PinnedMatch {
 /// Whether the origin shows a pin's content to *guests*: clients without credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GuestAccess {
-    /// It did not when the content was pinned, or it does not authorise clients.
+    /// The origin refused guests when the content was pinned, or it does not authorise clients.
     Never,
-    /// It did then, and has not refused a guest since.
+    /// The origin served guests when the content was pinned, and has not refused a guest since.
     Allowed,
-    /// It did then, but has refused a guest since.
+    /// The origin served guests when the content was pinned, but has refused a guest since.
     Withdrawn,
 }
 
@@ -198,7 +198,7 @@ impl PinMirror {
         self.find_entries(&key).filter(move |(_, it)| (it.key, it.object) == (key, object))
     }
 
-    /// Returns the entries whose key or lookup key begins like `key`.
+    /// Returns the entries whose key or lookup key has the same prefix as `key`.
     fn find_entries(
         &self,
         key: &ObjectKey,

@@ -42,7 +42,7 @@ pub enum PinRefusal {
     Quota {
         /// The pin's size times its copies.
         needed_bytes: u64,
-        /// The quota less all other pins.
+        /// The quota minus the bytes of all other pins.
         free_bytes: u64,
         /// The sum of all nodes' shares.
         quota_bytes: u64,
@@ -255,7 +255,7 @@ impl PinRecords {
         }
     }
 
-    /// Returns an id's complete record, or its other one.
+    /// Returns an id's complete record, or its incomplete record.
     fn find_by_id(&self, id_hash: &[u8], is_complete: bool) -> Option<Arc<PinRecord>> {
         let mut records = self.iter().filter(|record| record.id_hash == id_hash);
         records.find(|record| (record.phase() == PinPhase::Complete) == is_complete).cloned()

@@ -24,11 +24,11 @@ pub struct MirroredPin {
 /// What a node does with the pins of an earlier history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InheritanceStep {
-    /// It adds them to the index.
+    /// The node adds the pins to the index.
     Restore,
-    /// It waits for a node with a newer mirror.
+    /// The node waits for a peer with a newer mirror.
     Wait,
-    /// It drops them, since the index has received the same pins or newer ones.
+    /// The node drops the pins, since the index has received the same pins or newer ones.
     Adopt,
 }
 

@@ -15,7 +15,7 @@ use super::key_prefix;
 use super::records::PinRecords;
 use crate::fences::Matcher;
 
-/// Stand for the labels of objects that every tag, or every prefix, matches.
+/// Placeholders for the labels of objects that every tag, or every prefix, matches.
 const EVERY_TAG: u64 = 0;
 const EVERY_PREFIX: u64 = 1;
 

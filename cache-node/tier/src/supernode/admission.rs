@@ -55,7 +55,7 @@ pub(super) struct NodeHistory {
 /// PURE. Whether data without a tier id belongs to `ours`. The first builds of release 0.1 joined
 /// any tier without recording which. The index forgets a member after ten minutes, so sites that
 /// the node stored after the tier's founding also count as evidence.
-fn has_followed(ours: &TierId, history: NodeHistory, hello: &v1::Hello) -> bool {
+fn belongs_to_tier(ours: &TierId, history: NodeHistory, hello: &v1::Hello) -> bool {
     let has_our_sites =
         hello.unnamed_since_us > ours.founded_us && hello.sites_revision <= history.sites_revision;
     hello.unnamed_since_us > 0 && (history.is_member || has_our_sites)
@@ -73,7 +73,7 @@ pub(super) fn check_tier(
 ) -> Result<(), RpcError> {
     // A super-node that is still joining has no index yet.
     let Some(ours) = ours else { return Ok(()) };
-    let known = hello.tier.map(TierId::from).filter(|_| !has_followed(&ours, history, hello));
+    let known = hello.tier.map(TierId::from).filter(|_| !belongs_to_tier(&ours, history, hello));
     let admitted = ours.admits(known.as_ref(), hello.fence_position);
     admitted.map_err(|why| RpcError::denied(format!("{name} is refused: {why}")))
 }

@@ -142,7 +142,7 @@ impl IndexCleanup {
             index.find_obsolete_heads(&from, HEADS_PER_SCAN).map_err(RpcError::bug)
         };
         let ScanPage { mut found, next } = node.read(scan).await?;
-        node.spare_pinned(&mut found).await?;
+        node.exclude_pinned(&mut found).await?;
         for keys in found.chunks(CLEAR_HEADS_MAX) {
             let heads: Vec<u8> = keys.iter().flat_map(ObjectKey::as_bytes).copied().collect();
             submit(node, v1::Clear { heads: heads.into(), ..Default::default() }).await?;

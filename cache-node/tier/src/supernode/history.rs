@@ -1,5 +1,5 @@
-//! Records, reads and verifies the history. The leader begins it once every super-node can keep it,
-//! and again if one has lost a part by running an earlier version.
+//! Records, reads and verifies the history. The leader starts the history once every super-node can keep
+//! it, and again if a super-node has lost entries by running an earlier version.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::{clock, ms};
 
 /// Interval between the leader's checks of all histories, in milliseconds.
 const CHECK_INTERVAL_MS: u64 = 5_000;
-/// The same while it has none.
+/// Interval between checks while this replica has no history, in milliseconds.
 const BEGIN_INTERVAL_MS: u64 = 250;
 
 /// Encodes an event that the tier itself has caused on `member`.

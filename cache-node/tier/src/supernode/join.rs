@@ -205,7 +205,7 @@ impl SuperNode {
     fn founded_second_tier(&self, reply: &v1::WhoisReply) -> bool {
         let is_alone = || self.raft.state().voters.len() == 1 && self.index.members().0.len() <= 1;
         let ours = self.raft.tier();
-        ours.is_some_and(|ours| follows_another(self.info.node_id, &ours, reply) && is_alone())
+        ours.is_some_and(|ours| must_abandon_tier(self.info.node_id, &ours, reply) && is_alone())
     }
 
     /// Asks one address after the other for admission, until the leader grants it.
@@ -252,7 +252,7 @@ impl SuperNode {
         rpc::check_caller(self.channels.security(), &request, &info.name)?;
         self.raft.expect_tier(tier.map(TierId::from))?;
         self.raft.expect_generation(*generation)?;
-        // Checked first, so that every super-node logs this reason rather than a passing one.
+        // Checked first, so that every super-node logs this reason rather than a transient error.
         crate::support::check_joining_tier(&info, self.index.has_used_pins())?;
         self.raft.join(info, ms(self.timing.lease_ms()), ms(WRITE_DEADLINE_MS)).await
     }
@@ -260,7 +260,7 @@ impl SuperNode {
 
 /// PURE. Whether the responder belongs to a different tier from `ours`, which `me` founded, and
 /// ours must be abandoned.
-fn follows_another(me: u64, ours: &TierId, reply: &v1::WhoisReply) -> bool {
+fn must_abandon_tier(me: u64, ours: &TierId, reply: &v1::WhoisReply) -> bool {
     // A super-node that is just joining our tier follows us before it knows the tier.
     let follows_us = reply.leader_node_id == me || reply.tier_node_ids.contains(&me);
     let is_theirs = reply.leader_node_id != 0 && !follows_us;
@@ -291,27 +291,27 @@ mod tests {
         for joining in
             [whois_reply(0, &[], 0), whois_reply(1, &[], 0), whois_reply(1, &[1, 2], 100)]
         {
-            assert!(!follows_another(1, &ours(), &joining), "{joining:?}");
+            assert!(!must_abandon_tier(1, &ours(), &joining), "{joining:?}");
         }
     }
 
     #[test]
     fn second_tier_yields_to_an_established_one() {
-        assert!(follows_another(1, &ours(), &whois_reply(2, &[2], 90)));
-        assert!(follows_another(1, &ours(), &whois_reply(2, &[2, 3], 110)), "it has members");
+        assert!(must_abandon_tier(1, &ours(), &whois_reply(2, &[2], 90)));
+        assert!(must_abandon_tier(1, &ours(), &whois_reply(2, &[2, 3], 110)), "it has members");
         assert!(
-            follows_another(1, &ours(), &whois_reply(2, &[2], 0)),
+            must_abandon_tier(1, &ours(), &whois_reply(2, &[2], 0)),
             "from before tiers had names"
         );
-        assert!(!follows_another(1, &ours(), &whois_reply(2, &[2], 110)), "the other one is later");
+        assert!(!must_abandon_tier(1, &ours(), &whois_reply(2, &[2], 110)), "the other one is later");
         let replaces = TierId { replaces_lost: true, ..ours() };
-        assert!(!follows_another(1, &replaces, &whois_reply(2, &[2, 3], 90)));
+        assert!(!must_abandon_tier(1, &replaces, &whois_reply(2, &[2, 3], 90)));
         let tier = Some(TierId { founded_us: 90, ..replaces }.into());
         let replacement = v1::WhoisReply { tier, ..whois_reply(2, &[2, 3], 90) };
         assert!(
-            follows_another(1, &replaces, &replacement),
+            must_abandon_tier(1, &replaces, &replacement),
             "the option was left in the configuration"
         );
-        assert!(!follows_another(1, &TierId { lost_us: 90, ..replaces }, &replacement));
+        assert!(!must_abandon_tier(1, &TierId { lost_us: 90, ..replaces }, &replacement));
     }
 }

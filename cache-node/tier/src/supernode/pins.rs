@@ -32,7 +32,7 @@ impl SuperNode {
         change: v1::ChangePin,
     ) -> Result<v1::ChangePinReply, RpcError> {
         self.raft.read_barrier(ms(RPC_DEADLINE_MS)).await?;
-        // Once pins are in use, members that do not know them cannot join.
+        // Once pins are in use, members that do not support pins cannot join.
         if !self.index.has_used_pins() {
             self.check_pin_support().await?;
         }
@@ -100,7 +100,7 @@ impl SuperNode {
 
     /// Removes from `keys` those of unpurged pins. Their heads stay in the index, also without
     /// holders, because they have the labels that purges match.
-    pub(super) async fn spare_pinned(&self, keys: &mut Vec<ObjectKey>) -> Result<(), RpcError> {
+    pub(super) async fn exclude_pinned(&self, keys: &mut Vec<ObjectKey>) -> Result<(), RpcError> {
         if !keys.is_empty() && self.index.has_used_pins() {
             let (targets, records) = (self.lock_pin_targets().await?, self.index.pins());
             keys.retain(|key| {

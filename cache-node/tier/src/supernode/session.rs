@@ -195,7 +195,7 @@ async fn receive_hello(
     node.wait_in_touch().await?;
     // A super-node that had no tier a moment ago has one now.
     check_tier()?;
-    // Refusing only this node would not do: its objects would reach the others as copies.
+    // Refusing only this node is not enough: its objects would reach the others as copies.
     if admission::is_log_restored(node, &hello).await? {
         tracing::error!(name = info.name, "a node has seen entries that the log lacks");
         node.raft.stop_permanently(StopReason::Restored);

@@ -22,13 +22,13 @@ pub(super) const PERMITS: u32 = 128;
 /// The number of permits for a session that needs the whole view. A member that only moves here
 /// from another super-node takes one permit: it mostly waits for a commit, and its lease is running
 /// out.
-const WHOLE_VIEW_PLACES: usize = 4;
+const WHOLE_VIEW_PERMITS: usize = 4;
 /// A session needs one more permit per this many members in its initial view.
 const MEMBERS_PER_PERMIT: usize = 250;
 /// How long a permit is held after the welcome if the member stays silent, in milliseconds.
 pub(super) const SILENT_PERMIT_MS: u64 = 2_000;
 
-const _: () = assert!(WHOLE_VIEW_PLACES + MEMBERS_MAX / MEMBERS_PER_PERMIT < PERMITS as usize);
+const _: () = assert!(WHOLE_VIEW_PERMITS + MEMBERS_MAX / MEMBERS_PER_PERMIT < PERMITS as usize);
 
 /// The right to begin a session, until it is dropped.
 pub(super) type SessionPermit<'a> = SemaphorePermit<'a>;
@@ -70,7 +70,7 @@ impl SessionGate {
         let _waiting =
             QueuedMember { _permit: self.queue.try_acquire().ok()?, count: &self.waiting };
         self.waiting.inc();
-        let for_view = WHOLE_VIEW_PLACES + members.min(MEMBERS_MAX) / MEMBERS_PER_PERMIT;
+        let for_view = WHOLE_VIEW_PERMITS + members.min(MEMBERS_MAX) / MEMBERS_PER_PERMIT;
         let permit_count = if members == 0 { 1 } else { u32::try_from(for_view).ok()? };
         tokio::time::timeout(ms(WELCOME_WAIT_MS), self.permits.acquire_many(permit_count))
             .await

@@ -34,13 +34,14 @@ use crate::{gauge, ms};
 
 /// The file in the data directory.
 pub(super) const FILE: &str = "invalidations";
-/// How long a caller waits for all nodes, in milliseconds. Its response then leaves within a second.
+/// How long a caller waits for all nodes, in milliseconds. Its response is then sent within a second.
 const WAIT_MS: u32 = 850;
-/// Interval between writes of the file, in milliseconds. A caller that waits in vain outlasts it.
+/// Interval between writes of the file, in milliseconds. It is shorter than [`WAIT_MS`], so an entry is
+/// saved before its caller times out.
 const SAVE_INTERVAL_MS: u64 = 200;
 /// Pause after a failure, and between checks for the session lease, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 100;
-/// Most queries that run at once. Further URLs collect for the next.
+/// Most queries that run at once. Further URLs are queued for the next query.
 const QUERIES_MAX: usize = 4;
 /// Most batches of fences that run at once, and their size.
 const FENCE_BATCHES_MAX: usize = 64;
@@ -56,7 +57,7 @@ pub(super) struct PendingInvalidations {
 }
 
 impl PendingInvalidations {
-    /// Reads what an earlier process has left.
+    /// Loads the invalidations that an earlier process saved.
     pub(super) fn open(path: Option<PathBuf>) -> Self {
         let queue = path.and_then(|path| {
             let file = std::fs::read(&path);

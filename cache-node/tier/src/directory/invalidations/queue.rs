@@ -1,8 +1,8 @@
 //! PURE. The invalidations that the tier has not committed yet.
 //!
-//! Invariants: an entry stays until its batch has ended well. A write never joins a batch that was
-//! already taken, since that batch's fence may be older than the write. The queue is bounded: beyond
-//! that, a whole site is purged softly.
+//! Invariants: an entry stays until its batch has succeeded. A write never joins a batch that was
+//! already taken, since that batch's fence may be older than the write. The queue is bounded: on
+//! overflow, the whole site gets a soft purge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,9 +43,9 @@ impl UrlPurge {
 pub enum Invalidation {
     /// Fences for the URL and its variants, unless the voters know of no copy.
     IfCached,
-    /// These fences in any case.
+    /// Fences for the URL and its variants, even if no copy is known.
     Hard,
-    /// Soft fences, which spare pins.
+    /// Soft fences, which do not affect pins.
     Soft,
     /// A fence for the key alone.
     KeyOnly,

@@ -30,7 +30,7 @@ pub struct ReportedFill<'a> {
     pub labels: &'a [u64],
     /// When it was requested from the origin, in Unix milliseconds.
     pub requested_ms: u64,
-    /// The tier worked at that time, so voters may have seen a write since.
+    /// The tier was available at that time, so voters may have seen a write since.
     pub began_with_tier: bool,
 }
 
@@ -68,7 +68,8 @@ impl Directory {
         Ok((0..urls.len()).map(is_found).collect())
     }
 
-    /// Lets later writes find a fill, and invalidates it if an earlier one may have overtaken it.
+    /// Reports a fill so that later writes find it. Invalidates the fill if an earlier write may have
+    /// overtaken it.
     pub async fn report_fill(&self, fill: ReportedFill<'_>) {
         let kind = match self.check_fill(fill).await {
             Overtaken::Yes => Invalidation::KeyOnly,
@@ -103,7 +104,8 @@ impl Directory {
             .await;
     }
 
-    /// Returns the replies of at least a majority. A voter of an earlier version gives the default.
+    /// Returns the replies of at least a majority. A voter of an earlier version counts as the default
+    /// reply.
     async fn call_voters<T: Default, F>(
         &self,
         call: impl Fn(SuperNodeClient) -> F,

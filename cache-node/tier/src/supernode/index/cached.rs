@@ -1,8 +1,8 @@
 //! Reads a key's head and holders on the caller's thread, if RocksDB has them in memory. Handing the
 //! lookup of a small object to the blocking pool and back costs more than the lookup itself.
 //!
-//! Invariant: nothing here waits for the disk, or merges long lists. Every obstacle yields `None`;
-//! the caller then reads on the blocking pool, which reports errors.
+//! Invariant: nothing here waits for the disk, or merges long lists. A read that cannot finish under
+//! these rules returns `None`; the caller then reads on the blocking pool, which reports errors.
 
 use rocksdb::{DB, DBPinnableSlice, ReadOptions, ReadTier};
 use shoal_proto::wire::v1;

@@ -68,7 +68,7 @@ impl HistoryChain {
         self.entries.back().map_or(0, |entry| entry.number)
     }
 
-    /// Returns the newest entry that is wanted.
+    /// Returns the newest entry that satisfies the predicate.
     pub fn find(&self, is_wanted: impl Fn(&HistoryEntry) -> bool) -> Option<&HistoryEntry> {
         self.entries.iter().rev().map(|entry| &**entry).find(|entry| is_wanted(entry))
     }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded_in_entries_and_bytes_and_stays_a_chain() {
+    fn chain_is_bounded_in_entries_and_bytes_and_stays_valid() {
         let mut many = build(HISTORY_ENTRIES_MAX + 5, 8);
         assert_eq!(many.append(b"one more").unwrap().1, 6..7);
         assert!(many.append(b"one more").is_none());
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn an_altered_or_removed_entry_breaks_it() {
+    fn an_altered_or_removed_entry_breaks_the_chain() {
         let mut altered = build(5, 8);
         Arc::make_mut(&mut altered.entries[2]).event = "nothing".into();
         assert_eq!(altered.find_break(), Some(3));

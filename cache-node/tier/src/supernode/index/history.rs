@@ -37,7 +37,7 @@ pub struct IndexedHistory {
     spans: Arc<v1::LogSpans>,
 }
 
-/// Applies what a command means for the history. `None` is a command that was lost.
+/// Applies a command to the history. `None` is a command that was lost.
 pub(super) fn apply(
     tables: &mut IndexTables,
     staging: &mut Staging<'_>,

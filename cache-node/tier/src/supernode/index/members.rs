@@ -6,7 +6,7 @@
 //! super-node again. Only the newest retired ids are kept; an older one is still refused by its own
 //! data directory, which records the removal.
 //!
-//! Each group of positions that changes a member copies this table. The copies share what has not
+//! Each batch of log entries that changes a member clones the table. The clones share what has not
 //! changed, so that a change costs little more in a large cluster than in a small one.
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ pub(in crate::supernode) struct MemberTable {
     names: MapS<Arc<str>, NodeId>,
     /// Retired super-nodes, with the positions of their removal.
     retired: BTreeMap<NodeId, u64>,
-    /// Members by the position of their last change that views show. Views do not show sessions.
+    /// Members, ordered by their last visible change. A change of session is not visible in views.
     changes: SetS<(u64, NodeId)>,
     /// A member's position in `changes`, if only its session has changed since then.
     listed_at: MapS<NodeId, u64>,

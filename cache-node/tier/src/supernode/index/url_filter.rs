@@ -1,15 +1,15 @@
 //! A Bloom filter of the keys and labels of all heads, which answers whether a URL may be cached in any
 //! variant. Each replica builds its own, in memory.
 //!
-//! Invariant: it never denies a head of the index. It also keeps removed heads until it is rebuilt,
-//! since an absent node may still have their objects.
+//! Invariant: the filter has no false negatives for indexed heads. It also keeps removed heads until it
+//! is rebuilt, since an absent node may still have their objects.
 
 use shoal_proto::wire::v1;
 
 use super::tables::HEADS;
 use super::{Index, IndexError, decode};
 
-/// The filter's size in words: 8 MiB. With 2 million hashes, 1 in 6,000 others is found by mistake.
+/// The filter's size in words: 8 MiB. With 2 million hashes, the false positive rate is 1 in 6,000.
 const WORDS: usize = 1 << 20;
 /// Bits per hash.
 const PROBES: u64 = 4;
@@ -73,7 +73,7 @@ impl UrlFilter {
         self.scanned_count.is_none_or(|scanned| self.count > CROWDED_HASHES.max(2 * scanned))
     }
 
-    /// Reads the stored heads again, and keeps what it has.
+    /// Restarts the scan of the stored heads without clearing the filter.
     pub(super) fn restart_scan(&mut self) {
         (self.scanned_count, self.scan_from) = (None, Vec::new());
         self.resets += 1;

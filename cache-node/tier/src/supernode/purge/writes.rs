@@ -1,5 +1,5 @@
-//! Decides whether a client's write needs a fence. Most go to URLs that nobody has cached, and their
-//! fences would displace those that absent nodes still need.
+//! Decides whether a client's write needs a fence. Most writes go to URLs that nobody has cached, and
+//! their fences would displace those that absent nodes still need.
 //!
 //! A write asks a majority of the voters. An object is then found in one of three ways:
 //!
@@ -56,7 +56,8 @@ pub(in super::super) async fn find_cached(
             WireError::field("urls", urls.len(), format!("at most {WRITTEN_URLS_MAX}")).into()
         );
     }
-    // Leases come first. One ends only after its object is published, so either is found.
+    // Check leases first. A lease ends only after its object is published, so either the lease or the
+    // object is found.
     let (mut found, arrived_ms) = (Vec::new(), env.now_ms());
     for url in urls {
         let key: ObjectKey = id_from("key", &url.key)?;
@@ -75,10 +76,11 @@ pub(in super::super) async fn find_cached(
     Ok(v1::FindCachedReply { found })
 }
 
-/// Makes later writes find an object, and returns the age of the last write that did not.
+/// Adds a fill to the URL filter, so that later writes find it. Returns the age of the last write to its
+/// URL that got no fence.
 ///
 /// # Errors
-/// `Invalid` when it has too many labels.
+/// `Invalid` when the fill has too many labels.
 pub(in super::super) fn record_fill(
     env: &impl SuperNodeEnv,
     fill: &v1::ReportFillRequest,

@@ -20,9 +20,9 @@ const PROBE_PAUSE_MS: u64 = 2_000;
 const CHECK_INTERVAL_MS: u64 = 250;
 
 impl Raft {
-    /// How the disk with the log responds now.
+    /// The current health of the log's disk.
     pub fn disk_health(&self) -> DiskHealth {
-        self.pacemaker.pace.with(|pace, now_ms| pace.judge_disk(now_ms))
+        self.pacemaker.pace.with(|pace, now_ms| pace.disk_health(now_ms))
     }
 
     /// Returns once the disk hangs.
@@ -49,7 +49,7 @@ impl Raft {
         }
     }
 
-    /// Exports the measurement, and logs when the disk hangs and when it returns.
+    /// Exports the measurement, and logs when the disk hangs and when it recovers.
     pub(super) async fn report_disk(self: Arc<Self>) {
         let mut was_hung = false;
         loop {

@@ -141,7 +141,7 @@ impl Raft {
 }
 
 impl RequestedChange {
-    /// Its action and its subject in the history. `name` returns a super-node's name.
+    /// Returns the change's action and subject for the history. `name` returns a super-node's name.
     pub fn describe(self, name: impl Fn(NodeId) -> String) -> (&'static str, String) {
         match self {
             Self::Add(id) => ("members add", name(id)),

@@ -167,7 +167,7 @@ impl Raft {
         })
     }
 
-    /// Lengthens a deadline, in milliseconds, by what slow disks and long links need now.
+    /// Extends a deadline, in milliseconds, to allow for the current disk and network latency.
     pub fn stretch(&self, deadline_ms: u64) -> Duration {
         ms(deadline_ms + self.pacemaker.pace.margin_ms())
     }

@@ -37,7 +37,7 @@ use crate::{clock, ms};
 /// The shortest and longest deadline of a heartbeat, in milliseconds. The next heartbeat waits for
 /// it, so the deadline grows only as far as the link needs.
 const HEARTBEAT_DEADLINE_MS: RangeInclusive<u64> = 150..=1_500;
-/// The same for an append with entries, which includes the follower's sync.
+/// The shortest and longest deadline of an append with entries, which includes the follower's sync.
 const APPEND_DEADLINE_MS: RangeInclusive<u64> = 1_000..=HUNG_MS;
 
 /// The other super-nodes, and how they are called.
@@ -201,7 +201,7 @@ impl<L> RaftPeer<L> {
     where
         L: Link<C>,
     {
-        // A leader that cannot write falls silent, so that the others elect a new one.
+        // A leader that cannot write stops sending, so that the others elect a new one.
         self.pace.check_disk().map_err(Unreachable::from_string)?;
         let (is_heartbeat, began_ms) = (request.entries.is_empty(), (self.pace.now_ms)());
         let limits = if is_heartbeat { HEARTBEAT_DEADLINE_MS } else { APPEND_DEADLINE_MS };

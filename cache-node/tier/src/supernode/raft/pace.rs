@@ -1,5 +1,5 @@
 //! PURE. The timing of consensus: how long this super-node waits for a leader, and when it withholds
-//! its vote. The waits follow what it measures on its disk and its links.
+//! its vote. The timeouts adapt to the measured disk and network latency.
 //!
 //! A disk may also have been restored from a snapshot, which a process cannot see. Such a
 //! super-node has forgotten entries that it acknowledged, and must not help a candidate that lacks
@@ -16,7 +16,7 @@ use super::wire::{LogId, Vote};
 pub(super) const HEARTBEAT_MS: u64 = 200;
 /// How long a leader's message keeps a follower from voting, in milliseconds.
 const LEADER_LEASE_MS: u64 = 600;
-/// The same for a vote that has not produced a leader yet.
+/// The lease of a vote that has not produced a leader yet, in milliseconds.
 const CANDIDATE_LEASE_MS: u64 = 300;
 /// The shortest silence of a leader before an election, in milliseconds. This is almost five
 /// heartbeats, since busy processors delay them, and a needless election costs more than it gains.
@@ -24,20 +24,21 @@ const CANDIDATE_LEASE_MS: u64 = 300;
 const LEADER_SILENCE_MS: u64 = 950;
 /// The shortest pause between two elections, in milliseconds.
 const ELECTION_PAUSE_MS: u64 = 350;
-/// Both grow by a random time up to this, in milliseconds, so that candidates rarely collide.
+/// Maximum jitter added to [`LEADER_SILENCE_MS`] and [`ELECTION_PAUSE_MS`], in milliseconds, so that
+/// candidates rarely collide.
 const SPREAD_MS: u64 = 250;
 /// How long a restarted super-node listens before it takes part in elections, in milliseconds. A leader
 /// needs this long to reconnect, if its first heartbeat is lost and takes the longest deadline.
 const LISTEN_MS: u64 = 3_500;
-/// How long after its start it waits for the longest log, in milliseconds. The owner of that log
-/// may be unable to win.
+/// How long after its start a super-node waits for the longest log, in milliseconds. The owner of that
+/// log may be unable to win.
 const PREFER_LONGEST_MS: u64 = 10_000;
 /// A disk that has not finished a sync after this time counts as hung, in milliseconds.
 pub(super) const HUNG_MS: u64 = 4_000;
 /// How long a measurement applies, in milliseconds.
 const MEASURED_FOR_MS: u64 = 10_000;
 
-/// A measured duration. It follows a rise at once, and a fall by halves.
+/// A measured duration. A longer sample replaces the estimate; a shorter sample is averaged with it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MeasuredDelay {
     ms: u64,
@@ -76,13 +77,13 @@ pub(super) struct Pace {
     vote: Option<Vote>,
     /// When the holder of the vote was last heard. On a leader: when a quorum last confirmed it.
     contact_ms: Option<u64>,
-    /// The lease from that contact is over, even if the margin grows. Otherwise a disk that turns
+    /// The lease from that contact has expired, even if the margin grows. Otherwise a disk that turns
     /// slow would take back a granted pre-vote.
     has_lease_ended: bool,
     campaigned_ms: u64,
-    /// When the process started with data, until it hears a leader.
+    /// The start time of a process with existing data. Cleared when it hears from a leader.
     restarted_ms: Option<u64>,
-    /// The newest entry that any leader has called committed.
+    /// The newest entry that any leader has reported as committed.
     committed: Option<LogId>,
     /// The end of the longest log in any election.
     longest: Option<LogId>,
@@ -114,7 +115,7 @@ impl Pace {
         self.sync.record(now_ms, began_ms);
     }
 
-    pub(super) fn judge_disk(&self, now_ms: u64) -> DiskHealth {
+    pub(super) fn disk_health(&self, now_ms: u64) -> DiskHealth {
         let running_ms = self.syncing_since_ms.first().map_or(0, |at| now_ms.saturating_sub(*at));
         DiskHealth {
             sync_ms: self.sync.read_ms(now_ms).max(running_ms),
@@ -122,10 +123,10 @@ impl Pace {
         }
     }
 
-    /// What slow disks and long links add to one step of the protocol. A step may have to wait for
-    /// the one before it.
+    /// The time that disk and network latency add to one step of the protocol. A step may have to wait
+    /// for the one before it.
     pub(super) fn margin_ms(&self, now_ms: u64) -> u64 {
-        2 * (self.judge_disk(now_ms).sync_ms.min(HUNG_MS) + self.round_trip.read_ms(now_ms))
+        2 * (self.disk_health(now_ms).sync_ms.min(HUNG_MS) + self.round_trip.read_ms(now_ms))
     }
 
     /// The deadline of an attempt at the leader, after `waited_ms` in earlier ones. It grows, since
@@ -191,7 +192,8 @@ impl Pace {
         self.confirmed.is_some_and(|(to, upto)| to == leader && last <= upto)
     }
 
-    /// Whether a candidate whose log ends at `last` may lead, be it this super-node or another.
+    /// Whether a candidate whose log ends at `last` may become the leader. The candidate may be this
+    /// super-node.
     pub(super) fn accepts_log(&self, now_ms: u64, last: Option<LogId>) -> bool {
         let uptime_ms = self.restarted_ms.map_or(u64::MAX, |at| now_ms.saturating_sub(at));
         last >= self.committed
@@ -203,7 +205,8 @@ impl Pace {
         self.vote.is_some_and(|vote| vote.committed)
     }
 
-    /// Whether a leader must not be disturbed, or, by a pre-vote, a running election.
+    /// Whether a lease forbids granting a vote. A leader's lease blocks votes and pre-votes; the lease
+    /// of a running election blocks only pre-votes.
     pub(super) fn is_leased(&self, now_ms: u64, is_pre_vote: bool) -> bool {
         let lease_ms = if self.has_leader() { LEADER_LEASE_MS } else { CANDIDATE_LEASE_MS };
         (self.has_leader() || is_pre_vote)
@@ -274,10 +277,10 @@ mod tests {
         let mut pace = Pace::default();
         let (log, probe) = (pace.begin_sync(0), pace.begin_sync(10));
         pace.end_sync(20, probe);
-        assert!(!pace.judge_disk(HUNG_MS).is_hung);
-        assert_eq!(pace.judge_disk(9_000), DiskHealth { sync_ms: 9_000, is_hung: true });
+        assert!(!pace.disk_health(HUNG_MS).is_hung);
+        assert_eq!(pace.disk_health(9_000), DiskHealth { sync_ms: 9_000, is_hung: true });
         pace.end_sync(9_000, log);
-        assert!(!pace.judge_disk(9_000).is_hung);
+        assert!(!pace.disk_health(9_000).is_hung);
     }
 
     #[test]

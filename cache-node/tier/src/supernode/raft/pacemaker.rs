@@ -68,7 +68,7 @@ impl SharedPace {
 
     /// Fails with `Retry` while the disk hangs.
     pub(super) fn check_disk(&self) -> Result<(), RpcError> {
-        let disk = self.with(|pace, now_ms| pace.judge_disk(now_ms));
+        let disk = self.with(|pace, now_ms| pace.disk_health(now_ms));
         if !disk.is_hung {
             return Ok(());
         }
@@ -82,7 +82,7 @@ pub(super) fn require_quorum() -> LinearizerOption {
     LinearizerOption::new(Some(ms(0)), true).with_wait_timeout(ms(QUORUM_WAIT_MS))
 }
 
-/// The library's core under our timing.
+/// Drives the consensus library's core with the timers of [`Pace`].
 pub(super) struct Pacemaker<C: WireConfig, M: RaftStateMachine<C>> {
     core: openraft::Raft<C, M>,
     pub(super) pace: SharedPace,
@@ -144,7 +144,7 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
         let (vote, last) = current.await.map_err(closed)?;
         let may_lead = self.pace.with(|pace, now_ms| {
             pace.record_campaign(now_ms);
-            pace.accepts_log(now_ms, last) && !pace.judge_disk(now_ms).is_hung
+            pace.accepts_log(now_ms, last) && !pace.disk_health(now_ms).is_hung
         });
         if vote > seen || !may_lead {
             return Ok(());

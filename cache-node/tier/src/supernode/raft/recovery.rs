@@ -6,8 +6,8 @@
 //! no position of the lost log is ever reused. The next generation distinguishes the recovered tier
 //! from the old one.
 //!
-//! A tier that was restored from a snapshot is recovered in the same way. It has lost the purges of
-//! an unknown time, so every site also gets a soft purge.
+//! A tier that was restored from a snapshot is recovered in the same way. It has lost the purges of an
+//! unknown period, so every site also gets a soft purge.
 //!
 //! Invariants: nothing is changed without the confirmation token of the current preview; an
 //! interrupted recovery is completed by running it again, and the super-node does not start until
@@ -36,12 +36,12 @@ use crate::{clock, files, tasks};
 
 /// How many positions lie between the survivor's last entry and the recovered log: more than the
 /// lost super-nodes can have written alone.
-const POSITIONS_BEYOND: u64 = 1_000_000_000;
+const POSITION_GAP: u64 = 1_000_000_000;
 /// The minimum of this gap when the clock limits it: no tier writes this many entries in a second.
-const LEAST_BEYOND: u64 = 1_000_000;
+const POSITION_GAP_MIN: u64 = 1_000_000;
 /// How far the recovered term lies beyond the survivor's: further than the lost super-nodes can
 /// have advanced alone.
-const TERMS_BEYOND: u64 = 1_000;
+const TERM_GAP: u64 = 1_000;
 /// The file that exists during a recovery.
 const RECOVERING_FILE: &str = "recovering";
 /// How many digits of the facts' hash are in a token.
@@ -223,7 +223,7 @@ pub async fn recover(survivor: &Survivor, token: &str) -> Result<RecoveryResult,
             let prospect = data.preview(survivor).await?;
             let (term, position) = prospect.last;
             let plan = RecoveryPlan {
-                term: term.max(data.voted_term().await?) + TERMS_BEYOND,
+                term: term.max(data.voted_term().await?) + TERM_GAP,
                 position: first_recovered_position(position, clock::unix_ms() * 1_000),
                 generation: prospect.generation + 1,
                 token: prospect.token,
@@ -251,8 +251,8 @@ pub async fn recover(survivor: &Survivor, token: &str) -> Result<RecoveryResult,
 /// founding, the position stays behind the clock, so that a tier that replaces this one can begin
 /// after it at any time.
 fn first_recovered_position(last: u64, now_us: u64) -> u64 {
-    let far = last + POSITIONS_BEYOND;
-    if last + LEAST_BEYOND < now_us { far.min(now_us) } else { far }
+    let far = last + POSITION_GAP;
+    if last + POSITION_GAP_MIN < now_us { far.min(now_us) } else { far }
 }
 
 /// The survivor's log and state, opened exclusively.
@@ -413,12 +413,12 @@ mod tests {
     #[test]
     fn a_recovered_log_begins_beyond_the_lost_ones_and_behind_the_clock() {
         let now_us = 1_800_000_000_000_000;
-        assert_eq!(first_recovered_position(5_000, now_us), 5_000 + POSITIONS_BEYOND);
+        assert_eq!(first_recovered_position(5_000, now_us), 5_000 + POSITION_GAP);
         let founded_us = now_us - 60_000_000;
         assert_eq!(first_recovered_position(founded_us + 700, now_us), now_us);
         assert_eq!(
             first_recovered_position(now_us, now_us),
-            now_us + POSITIONS_BEYOND,
+            now_us + POSITION_GAP,
             "the clock was set back"
         );
     }

@@ -35,7 +35,7 @@ use crate::membership::{ClusterView, Role};
 const UNANSWERED_MAX: usize = 4;
 /// Pause after every known super-node has failed, in milliseconds.
 const ROUND_PAUSE_MS: u64 = 200;
-/// Interval between passes of the fences over the store, in milliseconds.
+/// Interval between sweeps for purged objects, in milliseconds.
 const PASS_EVERY_MS: u64 = 1_000;
 
 /// A stored object.

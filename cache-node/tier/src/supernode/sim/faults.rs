@@ -225,8 +225,8 @@ impl SimFaultInjector {
             }
             SimAccident::HungDisk => self.hang_leaders_disk().await,
             SimAccident::LongLinks { round_trip_ms } => self.lengthen_links(round_trip_ms).await,
-            SimAccident::RestoredFollower { age_ms, tempts } => {
-                self.restore_follower(age_ms, tempts).await
+            SimAccident::RestoredFollower { age_ms, other_lags } => {
+                self.restore_follower(age_ms, other_lags).await
             }
         };
         self.state.lock().has_accident = false;

@@ -22,7 +22,7 @@ use crate::membership::placement;
 /// Attempts per request.
 const ATTEMPTS_MAX: u64 = 12;
 /// How long a node without a session waits for a super-node, in milliseconds.
-const ALONE_AFTER_MS: u64 = 500;
+const TIERLESS_AFTER_MS: u64 = 500;
 /// How long a fill waits for its second home, in milliseconds.
 const SHADOW_DEADLINE_MS: u64 = 250;
 /// Longest wait for another node's fill, in milliseconds.
@@ -217,7 +217,7 @@ impl SimNode {
 
     /// Asks the key's home, then the next.
     async fn acquire(&self, ask: &KeyQuery, known: u64) -> Option<AcquireOutcome> {
-        let timeout_ms = if self.lease_holds() { WRITE_DEADLINE_MS } else { ALONE_AFTER_MS };
+        let timeout_ms = if self.lease_holds() { WRITE_DEADLINE_MS } else { TIERLESS_AFTER_MS };
         let until_ms = self.clock.mono_ms() + timeout_ms;
         let key = number_of(&ask.key);
         loop {

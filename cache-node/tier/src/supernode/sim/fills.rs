@@ -20,11 +20,11 @@ use crate::fences::{FenceRule, Fences};
 use crate::home::{KeyQuery, LeaseClaim, LeaseDecision, LeaseRecord};
 
 /// How long a fault may cause a second fill, in microseconds.
-const AFTERMATH_US: u64 = 15_000_000;
+const FAULT_EFFECT_US: u64 = 15_000_000;
 
 /// How long after the start super-nodes are still registering and nodes disagree about the homes,
 /// in microseconds.
-const BEGINNING_US: u64 = 3_000_000;
+const STARTUP_US: u64 = 3_000_000;
 
 /// A lease that a home knows.
 struct KnownLease {
@@ -175,10 +175,10 @@ impl FillChecker {
         }
         state.doubled += 1;
         let now = now_us();
-        let is_recent = |at: &&u64| **at + AFTERMATH_US >= now;
+        let is_recent = |at: &&u64| **at + FAULT_EFFECT_US >= now;
         let lost = state.unanswered_us.range((key, 0)..=(key, u64::MAX)).map(|(_, at)| at);
         let disturbances = state.disturbed_us.iter().chain(lost).filter(is_recent).count();
-        if beside > disturbances && now > BEGINNING_US {
+        if beside > disturbances && now > STARTUP_US {
             let what = format!(
                 "{beside} other fills of key {key} when {node} begins, {disturbances} disturbances"
             );

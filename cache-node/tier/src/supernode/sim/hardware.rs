@@ -1,5 +1,5 @@
-//! Slow disks, a hung disk and long links. Unlike other faults, these must not stop the tier, so each
-//! lasts until the tier has shown that it works.
+//! Slow disks, a hung disk and high-latency links. Unlike other faults, these must not stop the tier, so
+//! each lasts until the tier has shown that it works.
 
 use shoal_proto::limits::WRITE_DEADLINE_MS;
 use shoal_proto::wire::v1::{self, command::Command};
@@ -11,7 +11,7 @@ use super::faults::SimFaultInjector;
 pub(super) const WORKS: &str = "the tier works on real disks and links";
 /// How long a failover and a write may take, besides syncs and round trips, in milliseconds.
 const FAILOVER_MS: u64 = 10_000;
-/// How many syncs or round trips they may take. This allows for split votes.
+/// How many syncs or round trips a failover and a write may take. This allows for split votes.
 const STEPS_MAX: u64 = 20;
 /// How long the tier runs on slow hardware before its leader dies, in milliseconds.
 const SETTLE_MS: u64 = 2_000;
@@ -28,7 +28,7 @@ impl SimFaultInjector {
         had_leader
     }
 
-    /// Moves the super-nodes apart, and kills the leader.
+    /// Adds latency between the super-nodes, and kills the leader.
     pub(super) async fn lengthen_links(&self, round_trip_ms: u64) -> bool {
         // Each end delays each direction.
         let hosts = self.super_ids();

@@ -57,7 +57,8 @@ impl SimNode {
         self.is_current(&object).then_some(object)
     }
 
-    /// Borrows a filled object and offers it to its owner. Returns the owner if that has stored it.
+    /// Borrows a filled object and offers it to its owner. Returns the owner if it has stored the
+    /// object.
     pub(super) async fn store_at_owner(&self, object: &SimObject) -> Option<NodeId> {
         let is_on_disk = self.disk(|disk| disk.objects.contains_key(&object.key));
         let owner = self.find_other_owner(object.key).filter(|_| !is_on_disk)?;
@@ -83,7 +84,7 @@ impl SimNode {
         self.disk(|disk| disk.objects.insert(object.key, object.clone()));
     }
 
-    /// The part of a pass of the fences that concerns borrowed objects.
+    /// Removes purged borrowed objects, as part of a sweep.
     pub(super) fn forget_purged_borrowed(&self) {
         self.memory(|soft| {
             soft.borrowed.retain(|_, it| !it.with_fence_subject(|of| soft.fences.should_remove(of)))

@@ -84,17 +84,17 @@ pub(super) enum SimFault {
     Accident(SimAccident),
 }
 
-/// What disks, distance and administrators do to a tier.
+/// A slow or hung disk, high network latency, or a restore from a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SimAccident {
     /// The leader dies while the disks of `hosts` are slow.
     SlowDisks { hosts: Vec<u64>, sync_ms: u64 },
     /// The leader's disk hangs.
     HungDisk,
-    /// The leader dies while the super-nodes are far apart.
+    /// The leader dies while the links between super-nodes have high latency.
     LongLinks { round_trip_ms: u64 },
     /// A follower is restored from a snapshot of this age.
-    RestoredFollower { age_ms: u64, tempts: bool },
+    RestoredFollower { age_ms: u64, other_lags: bool },
     /// All super-nodes are restored, and the nodes reach them after `away_ms`.
     RestoredTier { age_ms: u64, away_ms: u64 },
 }
@@ -245,7 +245,7 @@ impl SimPlan {
             2 => SimAccident::LongLinks { round_trip_ms: rng.pick(&[155, 300]) },
             _ => {
                 self.supers = 3;
-                SimAccident::RestoredFollower { age_ms, tempts: !rng.one_in(4) }
+                SimAccident::RestoredFollower { age_ms, other_lags: !rng.one_in(4) }
             }
         }
     }

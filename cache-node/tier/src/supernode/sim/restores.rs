@@ -11,16 +11,16 @@ use super::plan::{FAULTS_UNTIL_MS, FIRST_NEW_ID};
 use super::planted::PlantedBug;
 
 /// How long a lagging voter stays cut off from the leader after the restore, in milliseconds.
-const TEMPTED_MS: u64 = 4_000;
+const LAGGING_CUT_OFF_MS: u64 = 4_000;
 /// How long the restored voter then hears only the lagging one, in milliseconds. A leader needs about as
 /// long to reconnect to a restarted process.
-const UNHEARD_MS: u64 = 1_300;
+const RESTORED_CUT_OFF_MS: u64 = 1_300;
 
-/// How long a restored tier is down, in milliseconds. No message is under way for so long.
+/// How long a restored tier is down, in milliseconds. This is longer than any message is in flight.
 const DOWN_MS: u64 = 500;
-/// How long nodes that reach a restored tier have to reveal it, in milliseconds.
+/// Deadline for detecting a restore once nodes reach the tier, in milliseconds.
 const NOTICED_WITHIN_MS: u64 = 10_000;
-/// Interval between checks whether they have, and between attempts to begin the history.
+/// Interval between checks whether the restore was detected, and between attempts to begin the history.
 const POLL_MS: u64 = 100;
 /// The invariant that a tier stops if, and only if, it has lost entries.
 pub(super) const NOTICED: &str = "exactly the restored tiers are noticed";
@@ -36,7 +36,7 @@ pub(super) enum RestoreStage {
 
 impl SimSuperNode {
     /// Whether the log has everything that a node has seen.
-    pub(super) async fn has_nodes_entries(&self, hello: &v1::Hello) -> bool {
+    pub(super) async fn has_entries_seen_by(&self, hello: &v1::Hello) -> bool {
         let mark =
             hello.mark.filter(|_| !self.world.is_planted(PlantedBug::RestoreJudgedByPosition));
         let Ok(is_restored) = is_log_restored(self, &v1::Hello { mark, ..hello.clone() }).await
@@ -105,21 +105,21 @@ impl SimFaultInjector {
         self.lose_tier(FIRST_NEW_ID, DOWN_MS).await
     }
 
-    /// Restores one follower. If `tempts`, the other follower has been cut off since the snapshot,
+    /// Restores one follower. If `other_lags`, the other follower has been cut off since the snapshot,
     /// and then asks the restored one for its vote: neither has the entries committed meanwhile.
-    pub(super) async fn restore_follower(&self, age_ms: u64, tempts: bool) -> bool {
+    pub(super) async fn restore_follower(&self, age_ms: u64, other_lags: bool) -> bool {
         let Some(leader) = self.leader() else { return false };
         let followers: Vec<_> = self.super_ids().into_iter().filter(|id| *id != leader).collect();
         let [restored, lagging, ..] = followers[..] else { return false };
         let Some(snapshot) = self.copy_disks(restored) else { return false };
-        let links = if tempts { vec![(leader, lagging), (lagging, leader)] } else { Vec::new() };
+        let links = if other_lags { vec![(leader, lagging), (lagging, leader)] } else { Vec::new() };
         let restore = async {
             sleep_ms(age_ms).await;
             self.restore_disks(restored, snapshot);
-            let unheard = if tempts { vec![(leader, restored)] } else { Vec::new() };
-            futures::future::join(self.cut(unheard, UNHEARD_MS), self.restart(restored)).await;
+            let unheard = if other_lags { vec![(leader, restored)] } else { Vec::new() };
+            futures::future::join(self.cut(unheard, RESTORED_CUT_OFF_MS), self.restart(restored)).await;
         };
-        futures::future::join(self.cut(links, age_ms + TEMPTED_MS), restore).await;
+        futures::future::join(self.cut(links, age_ms + LAGGING_CUT_OFF_MS), restore).await;
         true
     }
 

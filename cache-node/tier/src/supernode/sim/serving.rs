@@ -72,7 +72,7 @@ impl SimSuperNode {
             self.world.trace_event(format_args!("{} refuses {}", self.id, info.node_id));
             return;
         }
-        if !self.until_in_touch().await || !self.has_nodes_entries(&hello).await {
+        if !self.until_in_touch().await || !self.has_entries_seen_by(&hello).await {
             return;
         }
         if !self.world.is_planted(PlantedBug::CloneAdmitted)

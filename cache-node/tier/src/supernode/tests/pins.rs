@@ -1,4 +1,4 @@
-//! Tests that members of release 0.1 never meet a command about pins.
+//! Tests that members of release 0.1 never receive a command about pins.
 
 use shoal_proto::ErrorKind;
 use shoal_proto::wire::v1;

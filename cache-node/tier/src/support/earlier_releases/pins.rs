@@ -19,11 +19,11 @@ pub fn knows_pins(version: &str) -> bool {
     !version.starts_with(RELEASED)
 }
 
-/// Checks that every member that applies the log, or may be selected to, knows pins. A super-node
+/// Checks that every member that applies the log, or may be selected to, supports pins. A super-node
 /// that is down counts too, since it applies the log when it returns.
 ///
 /// # Errors
-/// `Invalid` when a member does not know pins, or that cannot be confirmed.
+/// `Invalid` when a member does not support pins, or that cannot be confirmed.
 pub(crate) async fn check_pin_support(
     channels: &Channels,
     members: &[Member],
@@ -51,7 +51,7 @@ pub(crate) async fn check_pin_support(
 /// PURE. Checks a member that joins the tier, or that may be selected for it.
 ///
 /// # Errors
-/// `Denied` when the cluster has used pins, and the member does not know them.
+/// `Denied` when the cluster has used pins, and the member does not support them.
 pub(crate) fn check_joining_tier(info: &v1::NodeInfo, has_used_pins: bool) -> Result<(), RpcError> {
     let v1::NodeInfo { name, version, .. } = info;
     if !has_used_pins || knows_pins(version) {
