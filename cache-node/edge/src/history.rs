@@ -21,13 +21,13 @@ use crate::clock;
 const QUEUE_MAX: usize = 4_096;
 /// How long a call waits until its event is committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(1);
-/// How long a stop waits for running calls. A purge may wait 10 s for a silent member.
+/// How long shutdown waits for running calls. A purge may wait 10 s for an unresponsive member.
 const CALLS_WAIT: Duration = Duration::from_secs(12);
 /// Pause after a failed delivery.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// A longer target is cut, in bytes.
+/// Maximum length of a target in bytes; longer targets are truncated.
 const TARGET_BYTES_MAX: usize = 2_000;
-/// A longer caller or subject is cut, in bytes.
+/// Maximum length of a caller or subject in bytes; longer names are truncated.
 const NAME_BYTES_MAX: usize = 300;
 /// Binds the encryption to its purpose.
 const SEALING_KEY: ObjectKey = ObjectKey::new(*b"shoal.dev 2026-12 history target");
@@ -75,8 +75,8 @@ impl HistoryWriter {
         })
     }
 
-    /// Describes a call that begins now. `subject` names a site or a super-node, and `target`, which
-    /// must have no token, what the call covers there.
+    /// Describes a call that begins now. `subject` names a site or a super-node. `target` names
+    /// what the call affects there, and must not contain a token.
     pub fn describe(
         &self,
         caller: &str,

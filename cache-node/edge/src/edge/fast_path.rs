@@ -125,7 +125,8 @@ impl PlainClient {
                     return Some(ParkedConnection {
                         socket: self.socket,
                         client: self.client,
-                        // The time for a head does not include the pause before it.
+                        // The timeout for a request head does not include the idle time before the
+                        // request.
                         since: if self.is_idle { clock::monotonic() } else { self.since },
                         read: self.read,
                     });

@@ -114,7 +114,7 @@ fn admit_request(
     let charged = edge.limiter.charge_request(request);
     let refusal = charged.and_then(|()| admission::admit(edge, request, signed)).err()?;
     let mut reply = refusal.into_reply(&request.site, &edge.metrics);
-    // The filters would take it for the origin's, and could lead it back to HTTP.
+    // The filters would treat this `Location` as the origin's, and could rewrite it to HTTP.
     let location = reply.response.headers_mut().remove(LOCATION);
     let mut reply = reply.filtered(Arc::clone(&request.site), request.front());
     reply.response.headers_mut().extend(location.map(|location| (LOCATION, location)));

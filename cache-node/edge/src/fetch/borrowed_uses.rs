@@ -1,8 +1,9 @@
-//! Tells owners how often this node has served their objects from its memory. They would otherwise evict
-//! the most popular objects, for which nobody calls them.
+//! Reports to owners how often this node has served their objects from its memory. Owners receive
+//! no requests for the most popular objects, and would otherwise evict them.
 //!
-//! An object that its owner has evicted is dropped here too: the index no longer knows it, so a
-//! client's write might not invalidate it. After a change of the nodes, its new owner gets it instead.
+//! An object that its owner has evicted is dropped here too: the index no longer lists it, so a
+//! client's write might not invalidate it. After a membership change, the object is sent to its new
+//! owner instead.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,10 +19,10 @@ use crate::membership::owners::find_owner;
 
 /// Interval at which the store is checked.
 const TICK: Duration = Duration::from_millis(100);
-/// A report is due once the budget divided by this number was stored. The owners have stored as much,
-/// and evict an unused object after a tenth.
-const REPORT_AFTER_PART: u64 = 24;
-/// Otherwise the pause after a report is this many times as long as the report, within these bounds.
+/// A report is due once the store has written its budget divided by this number. Owners write at
+/// the same rate, and evict an unused object after writing a tenth of their budget.
+const REPORT_BUDGET_DIVISOR: u64 = 24;
+/// Otherwise the pause after a report is its duration times this factor, within the bounds below.
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -34,7 +35,7 @@ impl Fetcher {
     /// Reports the uses of borrowed objects, for as long as it is polled.
     pub async fn report_borrowed_uses(self) {
         let inner = &self.inner;
-        let step_bytes = inner.store.usage().budget_bytes / REPORT_AFTER_PART;
+        let step_bytes = inner.store.usage().budget_bytes / REPORT_BUDGET_DIVISOR;
         let (mut pause, mut epoch) = (PAUSE_MIN, inner.directory.view().epoch);
         loop {
             let (due_bytes, paused_at) =

@@ -1,9 +1,9 @@
 //! Moves a flight, which many requests may wait for, from source to source.
 //!
-//! A flight asks the key's owner. Otherwise it finds out which node holds or is filling the object,
-//! and then copies, pulls, follows or
-//! fills. If a source is lost, the next one continues from the received data if it has the same
-//! version; otherwise the object fails. Versions are never mixed.
+//! A flight queries the key's owner first. If that yields no object, the flight finds out which
+//! node holds or is filling the object, and then copies, pulls, follows or fills. If a source is
+//! lost, the next source continues from the received data if it has the same version; otherwise the
+//! object fails. Versions are never mixed.
 //!
 //! Each source returns the next [`FlightStep`]. Parts of large objects, cached errors and lost
 //! chunks have flights of their own.

@@ -128,7 +128,7 @@ pub(crate) struct FetcherState {
     parts: FetchParts,
     gatherer: Gatherer,
     exchange: ExchangeClient,
-    /// Locks that let one read per key leave this node's zone for other nodes.
+    /// Locks that allow one cross-zone read per key on behalf of other nodes.
     relay_locks: Locks<shoal_proto::ObjectKey>,
     flights: Arc<Flights>,
     recent: Mutex<SharingHistory>,
@@ -139,7 +139,7 @@ pub(crate) struct FetcherState {
     probes: Locks<PermissionKey, SharedProbe>,
     checks: PublicChecks,
     challenges: Challenges,
-    /// Locks that let one attempt per key go on without its client.
+    /// Locks that let one attempt per key continue in the background.
     late_attempts: Locks<shoal_proto::ObjectKey>,
     pending_copies: PendingCopies,
     names: Arc<NameRecords>,

@@ -1,4 +1,5 @@
-//! Sends the requests of a name through the read path, as the upstream's clients would.
+//! Sends the requests for a name, such as an image or a model, through the read path, as the
+//! upstream's clients would.
 //!
 //! A request with a caller's login, or with none, is authorised by the origin, and public content
 //! is recorded for outages. It gives clients no permission. A request with the site's own secret

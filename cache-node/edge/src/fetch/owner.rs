@@ -29,7 +29,8 @@ impl ObjectOwner for Fetcher {
             let stored = if kind == ExchangeKind::Relay {
                 on_heap(|| inner.relay(key)).await
             } else {
-                // Only what the index knows: a write may miss what this node has borrowed from a lost owner.
+                // Skip borrowed objects: the index does not list them, so a write may fail to
+                // invalidate an object whose owner was lost.
                 inner.store.get(&key).await.filter(|it| !it.is_borrowed())
             };
             inner.pack(&*stored?).await
@@ -42,7 +43,7 @@ impl ObjectOwner for Fetcher {
     }
 
     fn store_small(&self, object: SmallObject, kind: ExchangeKind) -> BoxFuture<'_, bool> {
-        // In a task, because a caller that leaves must not end the admission before the write.
+        // Runs in a task, so that a cancelled call cannot release the admission before the write.
         let (inner, (done, stored)) = (Arc::clone(&self.inner), oneshot::channel());
         self.inner.tasks.spawn("store-small", async move {
             let _ = done.send(inner.store_offered(object, kind).await.is_some());

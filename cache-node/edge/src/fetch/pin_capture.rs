@@ -242,7 +242,7 @@ impl Fetcher {
         }
         let mut body = std::mem::replace(&mut response.body, Box::pin(stream::empty()));
         let store = &self.inner.store;
-        // Reading a damaged object mends it.
+        // Reading a damaged object repairs it.
         if store.whole_length(&key).is_none() || store.is_damaged(&key) {
             while let Some(piece) = body.next().await {
                 piece.map_err(|error| error.to_string())?;
@@ -320,7 +320,8 @@ impl FetcherState {
     /// The entry of the object that has an answer's body, given its key, id and length.
     fn list_body(&self, request: &FetchRequest, body: (ObjectKey, ObjectId, u64)) -> PinnedObject {
         let (key, object, bytes) = body;
-        // A refusal of any of its tags must find the pins of a repository.
+        // List manifests under their repository, so that a refusal of any tag finds the
+        // repository's pins.
         let is_manifest = request.target.contains("/manifests/");
         let repository = self.repository_key(request).filter(|_| is_manifest);
         PinnedObject { lookup: repository.unwrap_or(key), key, object, bytes }
@@ -388,8 +389,8 @@ impl FetcherState {
     }
 }
 
-/// What tells an answer's own body from other versions: its strong entity-tag, which is among its
-/// headers, or else a random number.
+/// Identifies the version of an answer's own body: by the strong entity-tag in its headers, or else
+/// by a random number.
 fn identify_body(head: &ObjectHead, is_document: bool) -> Result<Vec<u8>, String> {
     if !is_document && resume::strong_tag(head).is_some() {
         return Ok(head.key.as_bytes().to_vec());

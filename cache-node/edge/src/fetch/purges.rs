@@ -5,7 +5,7 @@
 //! Invariants: no pass over the store begins between an object's admission check and its becoming
 //! visible in the store, so a fence is dropped only after every object it covers has been checked.
 //! Before a fenced object is admitted, the store's mark is lowered to before that fence. The mark
-//! never passes the purges whose marks the saved mirror of the pins has.
+//! never advances beyond the purges that the saved mirror of the pins reflects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -216,8 +216,8 @@ impl Fetcher {
 }
 
 impl FlightJob {
-    /// Lets writes to the URL find a response that is about to be stored, unless its lease does that.
-    /// Content with a digest cannot change.
+    /// Reports a response that is about to be stored, so that writes to its URL can invalidate it.
+    /// A fill with a lease needs no report, nor does content with a digest, which cannot change.
     pub(crate) async fn report_fill(
         &self,
         status: StatusCode,

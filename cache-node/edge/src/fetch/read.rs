@@ -3,12 +3,12 @@
 //! 1. The request makes its *attempt*: it is answered from a fresh public record, or obtains a
 //!    permission if the site needs one, and reads its key. `lookup` then tries the store, other
 //!    nodes and the origin.
-//! 2. One deadline ends the wait for that attempt.
-//! 3. One function classifies its result.
-//! 4. What the result says about guests is applied to records and pins.
-//! 5. If the origin has lapsed, one ordered list of fallbacks may replace the result.
+//! 2. A deadline limits the wait for that attempt.
+//! 3. The attempt's result is classified.
+//! 4. Records and pins are updated with what the result reveals about guest access.
+//! 5. After a *lapse*, such as an origin failure, the first applicable fallback replaces the result.
 //!
-//! Invariant: no module that this file calls comes back to it.
+//! Invariant: no module that this file calls may call back into it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,15 +104,15 @@ impl Fetcher {
             Ok(fetched) if has_guests && !lapse.is_some_and(OriginLapse::is_undecided) => {
                 self.inner.challenges.note(request, &fetched);
                 let (fetched, lapse) =
-                    on_heap(|| self.learn(request, arrival, fetched, lapse)).await;
+                    on_heap(|| self.update_guest_access(request, arrival, fetched, lapse)).await;
                 (Ok(fetched), lapse)
             }
             fetched => (fetched, lapse),
         }
     }
 
-    /// Continues an attempt whose client has got a fallback, one per key. Otherwise nobody would see
-    /// a slow origin's new version, or its refusal.
+    /// Continues an attempt after its client has received a fallback, at most one per key.
+    /// Otherwise the node would never see a slow origin's new version or refusal.
     fn finish_late(
         &self,
         request: FetchRequest,

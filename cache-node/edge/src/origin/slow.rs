@@ -23,9 +23,9 @@ const MARKS_MAX: usize = 2_048;
 /// How an origin has kept a request waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Slowness {
-    /// It missed `ttl.stale_after_ms`, and has not responded since.
+    /// The origin exceeded `ttl.stale_after_ms`, and has not responded since.
     Late(String),
-    /// A mirror's client got an error. A response does not end this, since its body may stall.
+    /// A mirror's client got an error. A response does not clear this mark, since its body may stall.
     GivenUp(String),
     /// The body of the URL with this key stopped arriving.
     Stalled(ObjectKey),

@@ -22,7 +22,7 @@ use shoal_http::uri::readings::PathReadings;
 
 use crate::secrets::SecretFile;
 
-/// How the cookie with a signature begins.
+/// The prefix of a signature cookie.
 const COOKIE_START: &str = "Cloud-CDN-Cookie=";
 /// Most cookies with a signature that are tried for a request.
 const COOKIES_MAX: usize = 8;

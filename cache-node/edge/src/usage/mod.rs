@@ -34,7 +34,7 @@ const NAME_BYTES_MAX: usize = 512;
 const VERSION_BYTES_MAX: usize = 64;
 /// Longest validators that are kept for finding an object's parts, in bytes.
 const VALIDATORS_BYTES_MAX: usize = 128;
-/// Ends a text that was cut.
+/// The suffix of a truncated text.
 const CUT_MARK: &str = "...";
 
 /// The site, authority and target of a routed request.
@@ -94,7 +94,7 @@ impl NameRecords {
         self.by_site.lock().retain(|name, _| sites.get(name).is_some_and(|site| site.record_names));
     }
 
-    /// The use of a site's names that contain `text`.
+    /// Usage statistics for a site's names that contain `text`.
     pub fn list_names(&self, site: &str, text: &str) -> Vec<v1::NameUse> {
         self.by_site.lock().get(site).map(|table| table.list_names(text)).unwrap_or_default()
     }

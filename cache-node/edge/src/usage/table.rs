@@ -149,7 +149,7 @@ impl NameTable {
         }
     }
 
-    /// The use of all names that contain `text`.
+    /// Usage statistics for all names that contain `text`.
     pub(super) fn list_names(&self, text: &str) -> Vec<v1::NameUse> {
         let matching = self.records.iter().filter(|(name, _)| name.contains(text));
         let uses = matching.map(|(name, record)| v1::NameUse {

@@ -62,7 +62,7 @@ pub(crate) fn serialized_response(
     edge: &Edge,
     request: &RequestParts<'_>,
 ) -> Option<(SerializedHead, Bytes)> {
-    // Settling may have turned another header into a range.
+    // `SettledRequest::new` may have turned another header into a range.
     if matches!(&request.headers, Cow::Owned(changed) if !wants_all(changed)) {
         return None;
     }

@@ -25,7 +25,7 @@ use crate::edge::transport::upload::ClientUpload;
 use crate::fetch::{BodyError, Fetched, OriginRequest, RequestBody};
 use crate::origin::{OriginError, OriginResult};
 
-/// How long a gRPC client may only listen. The site's timeouts end a call whose server is silent too.
+/// Idle timeout of a gRPC request body. The site's timeouts end a call whose server is idle too.
 const GRPC_SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// How long a refused upload is still read. Many clients see no response until they have sent all.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(3);
@@ -113,7 +113,7 @@ fn limit_upload(body: RequestBody, bytes_max: u64, is_too_large: &Arc<AtomicBool
 async fn invalidate(edge: &Edge, request: &ClientRequest, status: StatusCode, headers: &HeaderMap) {
     let RequestParts { site, method, authority, target, .. } = &**request;
     let write = ClientWrite { method, client_authority: authority, target };
-    // All at once, so that their waits do not add up.
+    // Invalidate concurrently, so that the waits do not add up.
     let mut invalidations = Vec::new();
     for target in invalidate::targets(site, write, status, headers) {
         let (keys, is_named) = (request.purged_keys(edge, &target), *target != *request.target);

@@ -44,7 +44,7 @@ struct StallGuardedBody {
     body: BodyStream,
     silence: IdleTimer,
     slow: Arc<SlowOrigins>,
-    /// What a stall proves.
+    /// The marks that are recorded in `slow` if the body stalls.
     marks: [Slowness; 2],
 }
 

@@ -42,7 +42,7 @@ const PURPOSE: [u8; 32] = *b"shoal explanation of a response.";
 /// Explanations are padded to this many characters, so that their length reveals no reason.
 const PADDED_CHARS: usize = 760;
 
-/// What a response tells its client about the decision.
+/// What a response reports to its client about the caching decision.
 #[derive(Default)]
 pub(crate) struct ResponseNotes {
     /// The response was passed only because its request is a `HEAD`.

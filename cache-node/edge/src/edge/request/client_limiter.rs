@@ -28,7 +28,7 @@ const BUCKETS_MAX: usize = 8_192;
 /// One client's bucket for one limit of one site.
 #[derive(Clone, Copy)]
 struct Bucket {
-    /// A keyed hash, so that clients cannot aim at the bucket of another.
+    /// A keyed hash, so that a client cannot force a collision with another client's bucket.
     id: u64,
     rate: TokenRate,
 }
@@ -102,7 +102,7 @@ impl ClientLimiter {
     ) -> Result<(), Refusal> {
         match (gate.map(MissGate::open), fetched) {
             (Some(MissCharge::Refused), None) => return Err(Refusal::Limited(ClientLimit::Misses)),
-            (Some(MissCharge::Paid), Some(fetched)) if spared_origin(&request.site, fetched) => {
+            (Some(MissCharge::Paid), Some(fetched)) if avoided_origin_request(&request.site, fetched) => {
                 if let Some(bucket) = self.find_bucket(request, ClientLimit::Misses) {
                     self.update(bucket, |full_ns, _| Some(bucket.rate.return_token(full_ns)));
                 }
@@ -119,7 +119,7 @@ impl ClientLimiter {
             ClientLimit::Requests => site.limits.requests?,
             ClientLimit::Misses => site.limits.misses?,
         };
-        // Clients without a valid address share a bucket per proxy. They are not exempt with it.
+        // Clients without a valid address share a bucket per proxy, even if that proxy is exempt.
         let client = match request.client_address {
             Some(client) => Some(site.limits.counted_address(client)?),
             None => request.connection_address,
@@ -134,7 +134,7 @@ impl ClientLimiter {
         self.update(bucket, |full_ns, now_ns| bucket.rate.take_token(full_ns, now_ns))
     }
 
-    /// Changes the time at which a bucket is full, and returns whether `change` returned one.
+    /// Updates the time at which a bucket is full. Returns whether `change` returned a new time.
     fn update(&self, bucket: Bucket, change: impl FnOnce(u64, u64) -> Option<u64>) -> bool {
         let mut shard = self.shards[bucket.id as usize % SHARDS].lock();
         let now_ns = u64::try_from(clock::since(self.start).as_nanos()).unwrap_or(u64::MAX);
@@ -154,7 +154,7 @@ impl ClientLimiter {
 
 /// Whether a response came from the cluster without an origin request of its own. For private
 /// content the read path does not report whether it sent a probe.
-fn spared_origin(site: &Site, fetched: &Fetched) -> bool {
+fn avoided_origin_request(site: &Site, fetched: &Fetched) -> bool {
     let Fetched::Object(object) = fetched else { return false };
     let is_from_cluster = matches!(
         (object.tier, object.lookup),

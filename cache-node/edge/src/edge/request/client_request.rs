@@ -65,7 +65,7 @@ impl ClientRequest {
 
     /// Waits for `response`, while informational responses go to the client.
     pub(crate) fn relay_interims<F: Future>(&self, response: F) -> impl Future<Output = F::Output> {
-        // An HTTP/2 stream sends its own.
+        // An HTTP/2 stream sends its informational responses itself.
         let interims = self.interims.clone().filter(|_| self.version < Version::HTTP_2);
         self.connection.interim_writer.relay(interims, response)
     }

@@ -64,7 +64,7 @@ impl<'a> ArrivedRequest<'a> {
     }
 }
 
-/// A request in its final form. It lends its parts only for reading.
+/// A request in its final form. Its parts are read-only.
 pub(crate) struct SettledRequest<'a>(RequestParts<'a>);
 
 /// The parts of a [`SettledRequest`].
@@ -147,7 +147,7 @@ impl<'a> SettledRequest<'a> {
         Ok((Self(parts), signed))
     }
 
-    /// The same request, which outlives hyper's.
+    /// Converts the request into an owned value that can outlive hyper's request.
     pub(crate) fn into_owned(self) -> SettledRequest<'static> {
         let RequestParts { site, method, authority, target, headers, .. } = self.0;
         SettledRequest(RequestParts {

@@ -59,7 +59,7 @@ impl AccessQueue {
     }
 }
 
-/// The requests' end of the queue. Dropping it closes the queue.
+/// The sending side of the queue. Dropping it closes the queue.
 pub(super) struct AccessLineSender {
     queue: Arc<AccessQueue>,
     lost: IntCounter,

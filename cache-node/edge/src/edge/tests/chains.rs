@@ -24,7 +24,7 @@ async fn start(cache_status: &'static str) -> (EdgeRig, Arc<Mutex<String>>) {
 }
 
 /// The head of the response to a request that may take the fast path.
-async fn get_plainly(rig: &EdgeRig, lines: &str) -> RawResponse {
+async fn get_via_fast_path(rig: &EdgeRig, lines: &str) -> RawResponse {
     let (mut stream, mut head) = (rig.connect().await, Vec::new());
     let request = format!("GET /x HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -59,7 +59,7 @@ async fn a_parent_names_itself_only_to_children() {
     store_page(&rig).await;
     let id = rig.edge.chain_id.unwrap().to_string();
     for (lines, name) in [("", "shoal"), ("CDN-Loop: shoal-0\r\n", &id), ("", "shoal")] {
-        for response in [get_plainly(&rig, lines).await, rig.get("/x", lines).await] {
+        for response in [get_via_fast_path(&rig, lines).await, rig.get("/x", lines).await] {
             let expected = format!("origin; hit, {name}; hit;");
             assert!(response.cache_status().starts_with(&expected), "{response:?}");
         }
@@ -70,7 +70,7 @@ async fn a_parent_names_itself_only_to_children() {
 async fn a_child_names_itself_after_its_parent() {
     let (rig, _) = start("shoal-0; hit").await;
     let expected = format!("shoal-0; hit, {}; ", rig.edge.chain_id.unwrap());
-    for response in [store_page(&rig).await, get_plainly(&rig, "").await, rig.get("/x", "").await] {
+    for response in [store_page(&rig).await, get_via_fast_path(&rig, "").await, rig.get("/x", "").await] {
         assert!(response.cache_status().starts_with(&expected), "{response:?}");
     }
 }
@@ -90,8 +90,8 @@ async fn tags_reach_only_listed_addresses() {
         });
         for (status, response) in [
             (200, store_page(&rig).await),
-            (200, get_plainly(&rig, "CDN-Loop: shoal-0\r\n").await),
-            (200, get_plainly(&rig, "").await),
+            (200, get_via_fast_path(&rig, "CDN-Loop: shoal-0\r\n").await),
+            (200, get_via_fast_path(&rig, "").await),
             (304, rig.get("/x", "If-None-Match: \"1\"\r\n").await),
         ] {
             assert_eq!((response.status(), response.header("surrogate-key")), (status, expected));

@@ -1,4 +1,4 @@
-//! Tests that the origin gets the request which the key and the rules have judged.
+//! Tests that the origin receives the same request that the cache key and the rules were applied to.
 
 use http::{Request, Response};
 use hyper::body::Incoming;

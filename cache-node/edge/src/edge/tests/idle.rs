@@ -49,7 +49,7 @@ async fn idle_connections_outlast_the_timeout_for_heads() {
         exchange(&mut client, request).await;
         clients.push(client);
     }
-    // Begins later than the others' pauses, and so ends after their timeouts for heads.
+    // This wait starts after the other connections became idle, so it outlasts their head timeouts.
     let mut unfinished = TcpStream::connect(address).await.unwrap();
     exchange(&mut unfinished, GET).await;
     tokio::time::sleep(Duration::from_millis(300)).await;

@@ -85,7 +85,8 @@ async fn proxied_address_lasts_through_parking_and_applies_to_http2() {
             response.push(stream.read_u8().await.unwrap());
         }
         until(|| rig.cluster.count_stored() > 0).await;
-        // Parking is not observable. This timer shares the edge's runtime, and fires after its own.
+        // Parking is not observable. This timer shares the edge's runtime, and fires after the
+        // parking timer.
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
     assert_eq!(exchange(&mut stream, PURGE).await.status(), 200);

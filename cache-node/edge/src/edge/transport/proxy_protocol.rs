@@ -38,7 +38,7 @@ pub(crate) struct ConnectionSource {
     pub(crate) had_tls: bool,
 }
 
-/// What the first bytes of a connection are.
+/// The result of parsing the first bytes of a connection.
 #[derive(Debug, PartialEq, Eq)]
 enum ParsedProxyHeader {
     /// The beginning of a header.

@@ -9,7 +9,7 @@ use flate2::write::GzEncoder;
 use shoal_http::config::compress::Coding;
 
 const BROTLI_QUALITY: i32 = 6;
-/// Its window is at most 4 MiB; clients need not accept more than 8 MB (RFC 9659).
+/// This level's window is at most 4 MiB; clients need not accept more than 8 MB (RFC 9659).
 const ZSTD_LEVEL: i32 = 9;
 const GZIP_LEVEL: u32 = 7;
 

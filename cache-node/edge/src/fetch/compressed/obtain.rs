@@ -101,7 +101,7 @@ impl FetcherState {
         }
         let key = compression::copy_key(&original.manifest().head().key, coding);
         let rules = (Arc::clone(&cause.site), Arc::clone(&cause.policy));
-        // It has no URL: nothing is requested from the origin.
+        // A copy has no URL: nothing is requested from the origin.
         let request = FetchRequest::new(rules, key, String::new(), String::new()).in_background();
         let inner = Arc::clone(self);
         self.tasks.spawn_until_stopped("compress", async move {
@@ -141,7 +141,7 @@ impl FetcherState {
             let mut next = CopyRound::Wait;
             if let (_, Some(flight)) = self.flights.join(request.key, true) {
                 let mut job = FlightJob::new(self, request.clone(), flight);
-                // The home grants the lease if the holders have this copy of another version.
+                // The home grants the lease if the holders' copy was made from another version.
                 job.known.stale = local.map(|outdated| outdated.manifest_id());
                 job.known.failed = failed_holders;
                 let result = job.pull_or_compress(original, coding).await;
@@ -176,7 +176,7 @@ impl FlightJob {
                 let Some(holders) = ObjectHolders::new(&head, holders) else {
                     return Ok(CopyRound::Wait);
                 };
-                // Whatever step it suggests, the next round begins with the store.
+                // The returned step is ignored: the next round checks the store first.
                 let _ = self.pull(holders).await;
             }
             AcquireOutcome::Fill(lease) => {

@@ -1,4 +1,4 @@
-//! Replaces an original that may be served by its compressed copy.
+//! Serves the compressed copy instead of an original that the client may read.
 //!
 //! The copy's own freshness and fences do not matter here: its bytes are those of the original,
 //! which the caller has just found servable.

@@ -134,8 +134,8 @@ impl FlightJob {
         matches!(self.purpose, FlightPurpose::Client(_))
     }
 
-    /// What the site's current settings make of an object. A copy is taken as it is: its request
-    /// may lack the URL that selects the settings.
+    /// Evaluates an object against the site's current settings. A copy is accepted unchecked,
+    /// because its request may lack the URL that selects the settings.
     pub(crate) fn judge(&self, head: &ObjectHead) -> SiteVerdict {
         if self.reads_response && !matches!(self.purpose, FlightPurpose::Copy(_)) {
             return self.request.judge(head);
@@ -164,7 +164,7 @@ impl FlightJob {
         None
     }
 
-    /// Makes an object that cannot be served as it is the one that the flight validates.
+    /// Sets an object that cannot be served yet as the stale copy that the flight validates.
     pub(crate) fn adopt_as_stale(&mut self, object: Arc<StoredObject>) {
         let head = object.manifest().head();
         // Another variant's validator says nothing about this one.

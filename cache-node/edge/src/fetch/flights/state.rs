@@ -43,14 +43,14 @@ pub(crate) struct PeerState {
     pub(crate) unshared_fill: Option<(LeaseId, u32)>,
 }
 
-/// How far a flight is with a stale copy of other nodes.
+/// A flight's progress in fetching a stale copy from other nodes.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum StaleCopy {
     /// The flight wants only fresh objects.
     #[default]
     Unwanted,
-    /// The flight looks for one before it tries any other source.
+    /// The flight looks for a stale copy before it tries any other source.
     Wanted,
-    /// The flight pulls one. It is stored, but does not answer the waiting requests.
+    /// The flight pulls a stale copy, which is stored but not served to the waiting requests.
     Arriving,
 }

@@ -1,5 +1,5 @@
-//! Asks for a password while the origin cannot. containerd sends its password only after a `401`
-//! for the URL, and podman and Docker only after one for `/v2/`.
+//! Sends authentication challenges while the origin is down. containerd sends its password only
+//! after a `401` for the URL, and podman and Docker only after a `401` for `/v2/`.
 //!
 //! Only `Basic` is repeated: a new token would have no earlier permission.
 
@@ -48,7 +48,7 @@ impl Challenges {
                 it.headers.get_all(WWW_AUTHENTICATE).iter().any(is_basic)
             }
             (None, _) if is_success => false,
-            // The client may have been asked on another node.
+            // The client may have received the challenge from another node.
             (Some(login), _) if is_success && is_basic(login) && request.policy.scope.is_some() => {
                 true
             }

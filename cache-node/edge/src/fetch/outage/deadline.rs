@@ -1,6 +1,6 @@
-//! The one deadline of a request. After `ttl.stale_after_ms`, the fallbacks are tried, again and
-//! again, while the attempt goes on. A mirror's client finally gets an error: containerd then goes
-//! to the registry itself, but it keeps waiting for a mirror that does not respond.
+//! The deadline of a request. After `ttl.stale_after_ms`, the fallbacks are tried repeatedly while
+//! the attempt continues. A mirror's client eventually gets an error: containerd then contacts the
+//! registry directly, whereas it keeps waiting for a mirror that does not respond.
 //!
 //! Invariant: a node without a session may have missed a purge, and the tier delays its attempts. It
 //! therefore falls back only once the origin is clearly unreachable too.
@@ -24,7 +24,7 @@ use crate::origin::{OriginError, Slowness};
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 /// How long a mirror's client waits after the mirror has recently failed a client.
 const WAIT_AFTER_FAILURE: Duration = Duration::from_millis(500);
-/// How long it waits for a later range of a layer, which may still be arriving.
+/// How long a mirror's client waits for a later range of a layer, which may still be arriving.
 const RANGE_WAIT: Duration = Duration::from_secs(25);
 
 /// How the wait for an attempt ends.

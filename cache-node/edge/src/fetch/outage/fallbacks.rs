@@ -1,7 +1,7 @@
 //! The ordered list of what may replace the origin's response.
 //!
-//! Invariants: a fallback never has a wider audience than its content. Only a pin replaces a
-//! response by which the origin has decided about the client.
+//! Invariants: a fallback is served only to clients that may read its content. Only a pin can
+//! override the origin's decision about a client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,13 +37,13 @@ pub(super) enum Fallback {
     Pin,
     /// This node's copy, within `stale-if-error`.
     StaleCopy,
-    /// What the origin has shown to a guest.
+    /// Content that the origin has served to a guest.
     PublicRecord,
-    /// What the origin has shown to this client, if the site accepts that.
+    /// Content that the origin has served to this client, if the site accepts earlier permissions.
     EarlierPermission,
-    /// A request for the password, with which the client may have an earlier permission.
+    /// A password challenge. The client may have an earlier permission under its password.
     Challenge,
-    /// The response to a client's test of its connection.
+    /// The response to a client's connectivity check.
     Ping,
 }
 
@@ -173,7 +173,7 @@ impl Fetcher {
                 return self.read_record(request, &record).await;
             }
             if let Some(document) = self.inner.find_earlier_document(request) {
-                // Purges do not reach this node's memory, so the pin stands in for the document.
+                // Purges do not cover remembered documents, so require that the pin is still readable.
                 on_heap(|| self.read_pinned_subject(request)).await?;
                 return self.read_record(request, &document).await;
             }
@@ -197,7 +197,7 @@ impl Fetcher {
     }
 }
 
-/// Whether a read has found something else than the origin's failure, passed on or cached.
+/// Whether a read returned anything other than a forwarded or cached origin failure.
 fn is_usable(read: &Fetched) -> bool {
     matches!(read, Fetched::Object(_)) && !is_transient(read_status(read))
 }

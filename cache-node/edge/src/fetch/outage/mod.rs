@@ -1,4 +1,4 @@
-//! The one rule for an origin that fails, hangs, or has deleted pinned content.
+//! Handles an origin that fails, hangs, or has deleted pinned content.
 //!
 //! | module | purpose |
 //! |---|---|

@@ -20,7 +20,7 @@ use crate::fetch::request::types::{BodyStream, FetchRequest};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::{Fetcher, FetcherState};
 
-/// How pins concern a request.
+/// How a request maps to pinned content.
 pub(crate) enum PinnedRoute {
     /// Its URL is pinned, or belongs to the repository of a public pin.
     Direct,
@@ -53,7 +53,7 @@ impl FetcherState {
         pinned::lookup_key(&self.secret, (site, policy), (key, client_authority, target))
     }
 
-    /// Whether pins may answer the request. A node's own requests build them.
+    /// Whether pins may answer the request. They do not answer a node's own requests, which build pins.
     pub(crate) fn uses_pins(&self, request: &FetchRequest) -> bool {
         self.directory.has_pins() && !request.is_from_node
     }
@@ -92,7 +92,8 @@ impl FetcherState {
     }
 
     /// Whether pins rule out another fallback with this head. Registries and hubs grant access per
-    /// repository, so a closed pin closes all of it. A model's branch must not mix two commits.
+    /// repository, so a pin that guests may not read blocks public fallbacks for its whole
+    /// repository. A model's branch must not mix two commits.
     pub(crate) async fn contradicts_pins(
         self: &Arc<Self>,
         request: &FetchRequest,

@@ -1,4 +1,4 @@
-//! What pins know about *guests*: clients without credentials.
+//! Tracks whether *guests*, meaning clients without credentials, may read a pin.
 //!
 //! A pin is public if a guest could read all of its content when it was built. Like a site's record
 //! of public content, that ends when the origin refuses a guest; but the index keeps the fact, so
@@ -37,7 +37,7 @@ impl FetcherState {
         Some(pinned::lookup_key(&self.secret, (site, policy), (key, client_authority, &tags)))
     }
 
-    /// The keys of the pins that a refusal of this request concerns: its own comes first.
+    /// The keys of the pins that a refusal of this request affects, starting with the request's own key.
     pub(crate) fn list_lookup_keys(&self, request: &FetchRequest) -> Vec<ObjectKey> {
         std::iter::once(self.lookup_key(request)).chain(self.repository_key(request)).collect()
     }

@@ -97,7 +97,7 @@ impl FlightJob {
         else {
             return;
         };
-        // The flight would take some chunks, or another version, for the complete copy.
+        // The flight would mistake a partial copy, or another version, for the complete copy.
         let is_in_the_way = |(id, held): (ObjectId, Option<Vec<u8>>)| {
             (id != object || held.is_some()) && !store.is_protected(&key, id)
         };

@@ -100,7 +100,7 @@ impl FetcherState {
                 OutagePolicy::Allow => remembered.max(OUTAGE_PERIOD),
                 OutagePolicy::Public | OutagePolicy::Refuse => remembered,
             };
-            let is_personal = request.is_only_audience(response);
+            let is_personal = request.is_private_to_client(response);
             if is_personal {
                 self.permissions.forget(&authorization.claim);
             } else {
@@ -217,7 +217,7 @@ impl FetcherState {
             .is_some_and(|it| self.permissions.is_reader(&it, OUTAGE_PERIOD, clock::monotonic()))
     }
 
-    /// What guests may read is in the records, which a refusal ends on all nodes.
+    /// Guests rely on public records instead, which a refusal revokes on all nodes.
     pub(crate) fn find_earlier_claim(&self, request: &FetchRequest) -> Option<AccessClaim> {
         let site = &request.site;
         let applies = site.rights.unreachable == OutagePolicy::Allow

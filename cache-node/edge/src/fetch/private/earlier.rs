@@ -1,4 +1,4 @@
-//! Reads what a public record, or the permission of an earlier request, identifies.
+//! Reads the content identified by a public record or by an earlier request's permission.
 
 use std::sync::Arc;
 

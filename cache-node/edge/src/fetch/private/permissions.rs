@@ -30,7 +30,8 @@ type PermissionEntry = (Instant, Arc<Permission>, Duration);
 #[derive(Default)]
 pub(crate) struct Permissions {
     granted: Mutex<Generations<PermissionKey, PermissionEntry, PERMISSIONS_MAX>>,
-    /// Responses that name no version, and so cannot permit a pin's copy. Each is its own client's.
+    /// Responses that identify no version, and so cannot authorise reading a pin's copy. Each is
+    /// served only to the client that received it.
     documents: Mutex<Generations<PermissionKey, Arc<PublicRecord>, DOCUMENTS_MAX>>,
 }
 
@@ -60,7 +61,7 @@ impl Permissions {
         other?.for_readers(policy).map(Arc::new)
     }
 
-    /// Like [`Permissions::find`], but without what only an anonymous client has shown.
+    /// Like [`Permissions::find`], but ignores permissions that only an anonymous client obtained.
     pub(crate) fn find_own(
         &self,
         claim: &AccessClaim,

@@ -1,5 +1,5 @@
-//! Applies what a client's response reveals to records and pins. If it raises a doubt, a guest's
-//! probe decides.
+//! Updates public records and pins from the origin's response to a client. If that response is
+//! inconclusive, the node probes the origin as a guest.
 //!
 //! Invariant: when the origin refuses a guest, the content's records, its pins' public access and
 //! this node's anonymous permissions all end. A login page instead of known content is a refusal,
@@ -104,8 +104,8 @@ pub(super) struct KnownRecords {
 }
 
 impl KnownRecords {
-    /// The keys of the URL's records that a refusal with this status ends.
-    fn list_ended(&self, status: StatusCode) -> Vec<ObjectKey> {
+    /// The keys of the URL's records that a refusal with this status revokes.
+    fn list_revoked(&self, status: StatusCode) -> Vec<ObjectKey> {
         let is_ended = |it: &PublicRecord| !(it.is_missing && status == StatusCode::NOT_FOUND);
         self.all_urls.iter().filter(|(_, it)| is_ended(it)).map(|(key, _)| *key).collect()
     }
@@ -226,10 +226,10 @@ impl PublicCheck {
         let Some(keys) = self.keys else { return false };
         match finding {
             Finding::Refusal(status) => {
-                !known.list_ended(status).is_empty() || !known.all_scopes.is_empty()
+                !known.list_revoked(status).is_empty() || !known.all_scopes.is_empty()
             }
             Finding::Unclear => !known.all_urls.is_empty(),
-            // The client's own headers may have caused it.
+            // The client's own headers may have caused the login page.
             Finding::Content(record) | Finding::Unstored(record)
                 if self.may_be_login_page(&record, known) =>
             {
@@ -284,7 +284,7 @@ impl PublicCheck {
             return result;
         }
         match self.probe_with(&plain, known).await {
-            // It may be another variant, so it must not be recorded.
+            // This response may be another variant, so it must not be recorded.
             GuestResult::Public(_) => GuestResult::Public(PublicRecord::default()),
             GuestResult::Unavailable(_) => result,
             refusal => refusal,
@@ -346,7 +346,7 @@ impl PublicCheck {
         GuestVerdict::Decided
     }
 
-    /// Ends the anonymous permissions and the records that a guest's refusal contradicts.
+    /// Revokes the anonymous permissions and the records after the origin has refused a guest.
     async fn end_records(&self, status: StatusCode, is_for_scope: bool, known: &KnownRecords) {
         let (inner, request) = (&self.fetcher.inner, &self.request);
         let revoking = if is_for_scope { StatusCode::FORBIDDEN } else { StatusCode::NOT_FOUND };
@@ -357,7 +357,7 @@ impl PublicCheck {
                 inner.checks.private_scopes.lock().insert(scope.readers[1], clock::monotonic());
             }
         }
-        let mut ended = known.list_ended(status);
+        let mut ended = known.list_revoked(status);
         ended.extend(known.all_scopes.iter().filter(|_| is_for_scope));
         join_all(ended.into_iter().map(|key| self.fetcher.invalidate(&request.site, key))).await;
     }

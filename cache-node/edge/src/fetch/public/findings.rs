@@ -33,7 +33,7 @@ const CHECK_WAIT: Duration = Duration::from_secs(2);
 impl Fetcher {
     /// Applies a response of the origin to records and pins. Returns the lapse that fallbacks
     /// should assume, which a guest's probe may have changed.
-    pub(crate) async fn learn(
+    pub(crate) async fn update_guest_access(
         &self,
         request: &FetchRequest,
         arrival: RequestArrival,
@@ -84,7 +84,7 @@ impl Fetcher {
         (fetched, lapse)
     }
 
-    /// Lets a guest's probe decide after the origin has not answered a client.
+    /// Probes the origin as a guest after a client's request has timed out.
     pub(crate) async fn check_after_timeout(
         &self,
         request: &FetchRequest,
@@ -105,7 +105,7 @@ impl Fetcher {
         self.inner.follow_route(request, &route?).await
     }
 
-    /// How pins concern the request, if the response gives a reason to check them.
+    /// The request's route to pinned content, if the response gives a reason to check the pins.
     fn find_route_to_check(
         &self,
         request: &FetchRequest,
@@ -138,7 +138,7 @@ impl Fetcher {
             Fetched::Pass(it) if has_no_version(it) && it.headers.is_json() => {
                 Some(GuestCheckReason::Document)
             }
-            // Both may be a login page, or lead to one.
+            // A redirect or a response without a version may be a login page, or lead to one.
             Fetched::Pass(it) if has_no_version(it) || is_redirect(it.status) => {
                 Some(GuestCheckReason::Refusal)
             }
@@ -225,12 +225,12 @@ fn read_finding(request: &FetchRequest, fetched: &Fetched) -> Option<Finding> {
         }
         Fetched::Pass(response) => match response.status {
             StatusCode::OK
-                if request.method == Method::HEAD && !request.is_only_audience(response) =>
+                if request.method == Method::HEAD && !request.is_private_to_client(response) =>
             {
                 PublicRecord::new(&response.headers, response.length, response.source)
             }
-            // It may be a login page, which ends a record. It must not replace one.
-            StatusCode::OK if request.is_only_audience(response) => return Some(Finding::Unclear),
+            // The response may be a login page, which revokes a record but must not replace it.
+            StatusCode::OK if request.is_private_to_client(response) => return Some(Finding::Unclear),
             StatusCode::OK if !is_public_document(request, response) => {
                 let passed = PublicRecord::new(&response.headers, response.length, response.source);
                 return Some(Finding::Unstored(passed));

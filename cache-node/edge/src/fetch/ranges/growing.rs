@@ -56,7 +56,8 @@ impl FetchRequest {
         })
     }
 
-    /// Asks the origin for one range instead of several, to which stores answer with the whole object.
+    /// Merges several ranges into one, because object stores answer a multi-range request with the
+    /// whole object.
     pub(crate) fn cover_ranges(&mut self, length: Option<u64>) {
         let is_list = self.range.as_ref().is_some_and(|it| it.as_bytes().contains(&b','));
         let wanted = length.and_then(|it| self.requested_ranges(it)).unwrap_or_default();

@@ -41,7 +41,7 @@ impl FetchRequest {
     }
 
     /// Whether nobody but this request's client may get the response, or rely on it.
-    pub(crate) fn is_only_audience(&self, response: &OriginResponse) -> bool {
+    pub(crate) fn is_private_to_client(&self, response: &OriginResponse) -> bool {
         let (status, headers, length) = response.head();
         let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
         let facts = ResponseFacts { status, headers, length, times };

@@ -1,5 +1,5 @@
-//! The one probe that shows what an origin gives to a *guest*: a client without credentials. A
-//! registry's guest has an anonymous token.
+//! Probes what an origin serves to a *guest*: a client without credentials. At a registry, a guest
+//! has an anonymous token.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::fetch::FetcherState;
 pub(crate) enum GuestResult {
     /// The content that this record describes. It may still be a login page.
     Public(PublicRecord),
-    /// A refusal with this status. A response for one client alone counts as one.
+    /// A refusal with this status. A private response counts as a refusal.
     Refused(StatusCode),
     /// `404` or `410`.
     Missing(StatusCode),
@@ -47,7 +47,7 @@ impl GuestResult {
         let (status, headers, length) = response.head();
         match ProbeResult::from_status(status) {
             ProbeResult::Unavailable => Self::Unavailable(format!("the origin answers {status}")),
-            ProbeResult::Allowed if !guest.is_only_audience(response) => {
+            ProbeResult::Allowed if !guest.is_private_to_client(response) => {
                 let total = match status {
                     StatusCode::PARTIAL_CONTENT => {
                         parts::received_range(headers, length).map(|(_, total)| total)

@@ -1,8 +1,8 @@
 //! Lets the edge refuse a client's request at the moment that it stops being a local hit.
 //!
-//! Invariants: a request pays at most once, however many parts, probes and variants it needs. Only
-//! the client's own request is refused, never a flight that others wait for. A body that has begun is
-//! never refused.
+//! Invariants: a request is charged at most once, however many parts, probes and variants it needs.
+//! Only the client's own request is refused, never a flight that others wait for. A body that has
+//! begun is never refused.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub(crate) enum MissCharge {
     Unused,
     Paid,
     Refused,
-    /// The request may proceed without paying.
+    /// The request may proceed without being charged.
     Free,
 }
 

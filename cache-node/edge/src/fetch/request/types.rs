@@ -76,8 +76,8 @@ pub struct FetchRequest {
     pub(crate) is_probe: bool,
     /// This node has removed the client's credentials, to get what a guest gets.
     pub(crate) is_as_guest: bool,
-    /// Why a fallback reads instead of the origin. It accepts a copy within `stale-if-error` at
-    /// once, and never passes the request on.
+    /// Why this request reads a fallback instead of contacting the origin. Such a request accepts a
+    /// copy within `stale-if-error` immediately, and is never forwarded.
     pub(crate) fallback: Option<StaleReason>,
     /// The client's range and conditions, if the origin accepts no others. In that case, bytes that
     /// the cluster lacks cannot be filled.

@@ -44,7 +44,7 @@ pub(crate) type BodyRest = Arc<dyn Fn(Range<u64>, BodyError) -> BodyStream + Sen
 pub(crate) enum BodySource {
     Whole(Bytes),
     Stored(Arc<StoredBody>),
-    /// A body with its length, and the source of its rest if it breaks.
+    /// A body with its length, and the source of the remaining bytes if the body fails.
     Continued(Box<Self>, u64, BodyRest),
     Streams(Box<dyn Fn(Option<Range<u64>>) -> BodyStream + Send + Sync>),
 }

@@ -45,7 +45,7 @@ impl FlightJob {
             Err(GatherError::FillFailed(reason, message)) => {
                 self.end_with_filler(&filler, reason, message)
             }
-            Err(error) => self.end_gathering(error),
+            Err(error) => self.handle_gather_error(error),
         }
     }
 

@@ -16,7 +16,7 @@ use shoal_proto::{Manifest, NodeId, ObjectHead};
 use shoal_swarm::Live;
 
 use super::fill_body::BodyEnd;
-use super::from_owner::is_exchanged;
+use super::from_owner::is_sent_inline;
 use crate::clock;
 use crate::directory::{FenceVerdict, GrantedLease};
 use crate::fetch::flights::end::FlightEnd;
@@ -62,14 +62,14 @@ impl FlightJob {
     async fn obtain_response(&mut self) -> Result<ClassifiedResponse, FlightStep> {
         // Keep the fence position from before its origin request, regardless of the lease.
         if let Some(pending) = self.pending_response().take() {
-            return self.replace_by_guests(pending).await;
+            return self.replace_with_guest_response(pending).await;
         }
         if self.request.own_url.is_some()
             && let Some(own) = on_heap(|| self.try_own_url()).await
         {
             let own = own.map_err(|error| self.end_with_origin_error(error))?;
             if own.sharing == Some(Sharing::GuestsOnly) {
-                return self.replace_by_guests(own).await;
+                return self.replace_with_guest_response(own).await;
             }
             self.inner.record_sharing(&self.request, own.response.status, own.sharing);
             let reason = "the response to the client's own URL is not shared";
@@ -80,7 +80,7 @@ impl FlightJob {
         }
         let own = self.request_first_response().await;
         let own = own.map_err(|error| self.end_with_origin_error(error))?;
-        self.replace_by_guests(own).await
+        self.replace_with_guest_response(own).await
     }
 
     /// Sends the flight's request to the origin.
@@ -195,7 +195,7 @@ impl FlightJob {
         // Other nodes follow the fill, so that no byte is lost with this node.
         if is_ever_fresh(&live.head().freshness)
             && live.lease().is_some()
-            && !is_exchanged(live.head())
+            && !is_sent_inline(live.head())
         {
             self.request_early_copies(&live);
         }

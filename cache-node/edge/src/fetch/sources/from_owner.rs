@@ -25,9 +25,9 @@ use crate::membership::owners::{find_owner, find_source};
 use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
 
-/// Whether an object travels in one message. Each node validates its own copy of one that is never
-/// fresh.
-pub(super) fn is_exchanged(head: &ObjectHead) -> bool {
+/// Whether an object is sent between nodes in a single message. Objects that are never fresh are
+/// excluded, because each node validates its own copy.
+pub(super) fn is_sent_inline(head: &ObjectHead) -> bool {
     head.length.is_some_and(|length| length <= SMALL_OBJECT_BYTES_MAX)
         && is_ever_fresh(&head.freshness)
         && parts::total(head).is_none()
@@ -45,7 +45,7 @@ impl FetcherState {
         let (manifest, directory) = (Arc::clone(stored.manifest()), &self.directory);
         let checked_position =
             directory.fences(|fences| fences.vouch_for(&manifest.head().into()))?;
-        (is_exchanged(manifest.head()) && directory.has_session_lease()).then_some(SmallObject {
+        (is_sent_inline(manifest.head()) && directory.has_session_lease()).then_some(SmallObject {
             manifest,
             chunks: Vec::new(),
             checked_position,
@@ -88,7 +88,7 @@ impl FlightJob {
     /// Whether an object that this flight receives stays off the disk.
     pub(super) fn should_borrow(&self, head: &ObjectHead) -> bool {
         self.reads_through()
-            && is_exchanged(head)
+            && is_sent_inline(head)
             && self.inner.store.should_borrow(head)
             && self.inner.find_other_owner(&head.key).is_some()
     }

@@ -94,7 +94,7 @@ impl FlightJob {
                 tracing::debug!(error = %last, "no holder sent the whole object");
                 self.exclude_holders(holders.ids())
             }
-            Err(error) => self.end_gathering(error),
+            Err(error) => self.handle_gather_error(error),
         }
     }
 
@@ -119,7 +119,7 @@ impl FlightJob {
         {
             return None;
         }
-        // All readers choose the same holder, which therefore notices a crowd.
+        // All readers choose the same holder, so that the holder can detect high demand.
         let zone = self.inner.gatherer.zone();
         let holder = holders.nodes.iter().filter(|it| it.zone == zone).min_by_key(|it| it.id)?;
         Loan::request(&self.inner.peers, holder, Arc::clone(manifest)).await.ok()
@@ -173,7 +173,7 @@ impl FlightJob {
 
     /// Handles a failed transfer. If the disk rejects writes, readers get the rest from the origin
     /// without storing it; any other error fails the growing object.
-    pub(super) fn end_gathering(&self, error: GatherError) -> FlightStep {
+    pub(super) fn handle_gather_error(&self, error: GatherError) -> FlightStep {
         match (&self.live, &error) {
             (Some(live), GatherError::Store(error))
                 if error.is_disk_error() && self.flight.has_growing_outcome() =>

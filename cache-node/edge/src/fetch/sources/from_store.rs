@@ -137,8 +137,8 @@ impl Fetcher {
 }
 
 impl FetchRequest {
-    /// What the site's current settings make of a stored response. A part is reached only through
-    /// its outline, which is judged instead.
+    /// Evaluates a stored response against the site's current settings. A part is reached only
+    /// through its outline, which is evaluated instead.
     pub(crate) fn judge(&self, head: &ObjectHead) -> SiteVerdict {
         match self.part() {
             Some(_) => SiteVerdict::Usable(head.freshness),

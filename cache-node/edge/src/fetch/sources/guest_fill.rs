@@ -31,10 +31,10 @@ use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{FetchError, OriginResponse};
 use crate::origin::OriginError;
 
-/// A client's own response of more bytes waits for the guest's, and is dropped if that is the same, so
-/// that the origin sends the body only once.
+/// A client's own response above this size is held until the guest's response arrives, and is
+/// dropped if both match, so that the origin sends the body only once.
 const OWN_BYTES_MAX: u64 = 1024 * 1024;
-/// How long it waits. Its unread body may block the origin's only worker.
+/// How long the client's response is held. Its unread body may block the origin's only worker.
 const OWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What a guest's response must have in common with the client's. A refusal or a login page must
@@ -46,10 +46,10 @@ struct ExpectedResponse {
     is_html: Option<bool>,
     location: Option<HeaderValue>,
     length: Option<u64>,
-    /// Compared unless both are pages, which may differ a little.
+    /// Compared unless both responses are HTML pages, which may differ slightly.
     tag: Option<HeaderValue>,
     modified: Option<HeaderValue>,
-    /// Nothing may differ.
+    /// Requires an exact match, even for HTML pages.
     is_exact: bool,
 }
 
@@ -95,7 +95,7 @@ impl FlightJob {
         let credentials = match stale {
             Some(stale) => request.list_unwanted_credentials(stale),
             None if request.site.rules.forced_ttl_s.is_some()
-                && !request.may_work_once()
+                && !request.may_be_single_use()
                 && !request.site.origin_authorizes() =>
             {
                 Some(request.credentials()).filter(|it| !it.has_authorization())?
@@ -110,8 +110,8 @@ impl FlightJob {
         Some(on_heap(|| self.fetch_as_guest(credentials, expected, None)).await)
     }
 
-    /// Replaces the client's own response by a guest's, if only that one could be shared.
-    pub(super) async fn replace_by_guests(
+    /// Replaces the client's own response with a guest's, if only the guest's response could be shared.
+    pub(super) async fn replace_with_guest_response(
         &mut self,
         own: ClassifiedResponse,
     ) -> Result<ClassifiedResponse, FlightStep> {

@@ -67,7 +67,7 @@ impl Fetcher {
                 {
                     return self.store(request, Some(known), classified, flight).await;
                 }
-                if request.user().is_none() && request.ends_outage_use(&head, &classified) {
+                if request.user().is_none() && request.forbids_use_in_outage(&head, &classified) {
                     on_heap(|| self.inner.remove_outdated(request, status, known.head())).await;
                 }
                 let head = confirmed_head(&known, head, &classified, request);
@@ -164,8 +164,8 @@ impl FetchRequest {
             && conditional::merge_not_modified(&stored.headers, headers).is_none()
     }
 
-    /// Whether a `304` forbids what the stored copy allows: to serve it in an outage.
-    fn ends_outage_use(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
+    /// Whether a `304` forbids serving the object in an outage, although the stored copy allows it.
+    fn forbids_use_in_outage(&self, stored: &ObjectHead, classified: &ClassifiedResponse) -> bool {
         let merged = conditional::merge_not_modified(&stored.headers, &classified.response.headers);
         merged.filter(|_| self.may_fall_back_to(stored, &stored.freshness)).is_some_and(|merged| {
             let headers = hop::from_stored(&merged);

@@ -1,5 +1,5 @@
-//! Fetches responses that are not shared with the client's own URL, including the parameters that
-//! the cache key ignores.
+//! Fetches unshared responses using the client's own URL, including the parameters that the cache
+//! key ignores.
 //!
 //! Only the response shows whether it can be shared, so the first request for a key may use the
 //! wrong URL, and is then repeated with the other one. Requests try the key's URL first, so that a
@@ -26,9 +26,9 @@ use crate::origin::OriginError;
 const TOKEN_CHARS_MIN: usize = 11;
 
 impl FetchRequest {
-    /// Whether a browser loads a page whose URL has room for a token that nobody can guess. The first
-    /// request for such a link must be the client's own.
-    pub(crate) fn may_work_once(&self) -> bool {
+    /// Whether a browser loads a page whose URL could contain a single-use token. The first request
+    /// for such a link must be the client's own.
+    pub(crate) fn may_be_single_use(&self) -> bool {
         let (accept, target) = (self.headers.get(ACCEPT), self.own_target());
         accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
             && (target.contains(|it: char| it == '?' || it.is_ascii_uppercase())
@@ -46,7 +46,7 @@ impl FetchRequest {
         {
             return;
         }
-        self.own_url = Some(Arc::new(OwnUrl::new(target, self.may_work_once())));
+        self.own_url = Some(Arc::new(OwnUrl::new(target, self.may_be_single_use())));
     }
 
     /// The client's own URL, if it may be requested now. While an origin authorises the client, its
@@ -101,7 +101,7 @@ impl Fetcher {
     pub(crate) fn prefers_own_url(&self, request: &FetchRequest, has_copy: bool) -> bool {
         request
             .usable_own_url()
-            .is_some_and(|own| (own.may_work_once && !has_copy) || self.inner.is_unshared(request))
+            .is_some_and(|own| (own.may_be_single_use && !has_copy) || self.inner.is_unshared(request))
     }
 }
 
@@ -112,12 +112,12 @@ impl FlightJob {
         let is_first =
             self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
         let own =
-            self.request.usable_own_url().filter(|own| is_first && own.may_work_once).cloned()?;
+            self.request.usable_own_url().filter(|own| is_first && own.may_be_single_use).cloned()?;
         let sent = self.prioritised_request().with_own_url(&own);
         let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
         let answer = match answer {
             Ok(answer) => answer,
-            // The parameters may have caused it, and other clients wait for this flight.
+            // The ignored parameters may have caused the error, and other clients wait for this flight.
             Err(FetchError::Origin(
                 OriginError::Unreachable { .. } | OriginError::Malformed { .. },
             )) => return None,

@@ -66,8 +66,8 @@ impl FlightJob {
         self.live.is_none() && (is_replaced || self.judge(head) == SiteVerdict::Unusable)
     }
 
-    /// Whether the index takes an object for fresh, although the site's current settings need a
-    /// validation. The flight stores it, and its requests then look in the store again.
+    /// Whether the index considers an object fresh, although the site's current settings require
+    /// validation. The flight stores the object, and its requests then look in the store again.
     pub(crate) fn is_stale_by_site(&self, head: &ObjectHead) -> bool {
         let now_ms = clock::unix_ms();
         !self.tierless

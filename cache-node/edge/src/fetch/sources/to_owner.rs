@@ -1,15 +1,15 @@
 //! Stores small objects on other nodes. A node without spare room keeps its fill in memory, and only the
 //! key's owner writes it. With spare room, the node writes it too, and others take further copies.
 //!
-//! Invariants: an object is published only once a disk has it. If the owner does not take it, that is
-//! this node's disk. Only the stored response travels, never a request.
+//! Invariants: an object is published only once it is on a disk. If the owner does not accept it,
+//! this node writes it to its own disk. Only the stored response is sent, never a request.
 
 use std::sync::Arc;
 
 use shoal_proto::wire::v1::ExchangeKind;
 use shoal_proto::{NodeId, ObjectHead, ObjectKey};
 
-use super::from_owner::is_exchanged;
+use super::from_owner::is_sent_inline;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::heap::on_heap;
@@ -25,7 +25,7 @@ impl FetcherState {
             .cloned()
     }
 
-    /// Writes a borrowed object to this node's disk, and announces it. Returns any other as it is.
+    /// Writes a borrowed object to this node's disk, and announces it. Returns other objects unchanged.
     pub(crate) async fn keep_on_disk(
         &self,
         object: Arc<StoredObject>,
@@ -80,7 +80,7 @@ impl FetcherState {
 }
 
 impl FlightJob {
-    /// Begins the object of a fill.
+    /// Creates the growing object for a fill.
     pub(super) async fn begin_fill(
         &self,
         head: ObjectHead,
@@ -96,12 +96,12 @@ impl FlightJob {
         inner.store.begin(head).await
     }
 
-    /// Publishes a filled object. A small one of announced length also gets its copies here.
+    /// Publishes a filled object. Also replicates it if it is small and its length was announced.
     pub(super) async fn place_filled(&self, stored: &Arc<StoredObject>, announced: &ObjectHead) {
         if stored.is_borrowed() {
             return self.publish_borrowed(stored).await;
         }
-        if is_exchanged(announced) && self.origin.lease.is_some() {
+        if is_sent_inline(announced) && self.origin.lease.is_some() {
             self.send_copies(stored, self.inner.select_copy_targets(&self.key()));
         }
         self.publish(stored.manifest()).await;
@@ -126,7 +126,7 @@ impl FlightJob {
     pub(super) fn place_pulled(&self, stored: &Arc<StoredObject>) {
         if self.peers.is_missing_at_owner
             && self.peers.pulled_object.is_some()
-            && is_exchanged(stored.manifest().head())
+            && is_sent_inline(stored.manifest().head())
         {
             let mut targets = self.inner.select_copy_targets(&self.key());
             targets.retain(|target| !target.is_spare);

@@ -1,5 +1,5 @@
-//! Removes the copies of a shared response from all nodes once guests no longer get it. They would
-//! otherwise return in the next outage.
+//! Removes the copies of a shared response from all nodes once the origin refuses it to guests. The
+//! copies would otherwise be served again in the next outage.
 //!
 //! Invariants: it does not matter which node sees the refusal. A refusal that the client's own headers
 //! have provoked removes nothing from other nodes. Pins keep their objects.
@@ -24,7 +24,7 @@ use crate::fetch::request::types::FetchRequest;
 
 /// How long a response waits until other nodes have dropped their copies.
 const WITHDRAWAL_WAIT: Duration = Duration::from_secs(1);
-/// After this long without a response to the probe, the client's own refusal counts.
+/// Timeout of the probe. After it, the refusal that the client received is applied.
 const PROBE_WAIT: Duration = Duration::from_secs(10);
 
 /// Whether a status denies or hides content, or may lead to a login page.
@@ -34,7 +34,7 @@ fn is_refusal(status: StatusCode) -> bool {
 
 impl FetchRequest {
     /// Whether the response to this request shows what all guests get.
-    fn speaks_for_guests(&self) -> bool {
+    fn represents_all_guests(&self) -> bool {
         // Pins protect content with a digest under the request's key.
         !self.site.origin_authorizes()
             && self.policy.digest.is_none()
@@ -47,7 +47,7 @@ impl FetcherState {
     /// Withdraws the cluster's copies if the origin has answered a guest with a refusal. Must be
     /// called before that response is stored, since it then replaces them in the index.
     pub(crate) async fn note_status(self: &Arc<Self>, request: &FetchRequest, status: StatusCode) {
-        if is_refusal(status) && request.speaks_for_guests() {
+        if is_refusal(status) && request.represents_all_guests() {
             self.wait_briefly(Arc::clone(self).check_refusal(request.clone()).boxed()).await;
         }
     }
@@ -61,9 +61,9 @@ impl FetcherState {
     ) {
         let freshness = head.freshness;
         self.remove(head.key, move |head| head.freshness == freshness).await;
-        // `note_status` has decided about a refusal.
+        // `note_status` has already handled refusals.
         if !is_refusal(status)
-            && request.speaks_for_guests()
+            && request.represents_all_guests()
             && is_within_error_window(&freshness, clock::unix_ms())
         {
             let (inner, request) = (Arc::clone(self), request.clone());

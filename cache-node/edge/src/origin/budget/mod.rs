@@ -44,7 +44,7 @@ const CHECK_MS: u64 = 250;
 pub enum RequestPriority {
     /// A client waits for it.
     Client,
-    /// Only the store: a prefetch, a copy or a refresh.
+    /// No client waits: the request is a prefetch, a copy or a refresh.
     Background,
     /// All clients have left.
     Abandoned,

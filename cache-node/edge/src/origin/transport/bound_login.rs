@@ -3,14 +3,14 @@
 //! Invariant: a request with such a login gets a new HTTP/1.1 connection, which ends with the
 //! response. The origin would answer any further request on it as that user.
 //!
-//! Decided: the connection is not kept for the client's connection either, because a load balancer
-//! may send the requests of several users over that one. So logins with several steps, as NTLM has,
-//! cannot succeed.
+//! Decided: the origin connection is not tied to the client's connection either, because a load
+//! balancer may send several users' requests over one connection. Multi-step logins such as NTLM
+//! therefore cannot succeed.
 
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
-/// How the names of these schemes begin. `nego` covers `Negotiate` and `Nego2`.
+/// Prefixes of the schemes' names. `nego` covers `Negotiate` and `Nego2`.
 const SCHEMES: [&[u8]; 4] = [b"kerberos", b"nego", b"ntlm", b"pku2u"];
 
 /// Whether the headers, as they are sent, have a login that an origin binds to the connection.

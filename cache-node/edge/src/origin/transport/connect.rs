@@ -188,7 +188,7 @@ impl Service<Uri> for OriginConnector {
     }
 }
 
-/// Adds the usual causes to an origin's refusal of the handshake, which names none.
+/// Adds likely causes to an origin's TLS alert, which does not state a cause.
 fn explain_alert(error: io::Error) -> io::Error {
     let refusal = rustls::Error::AlertReceived(rustls::AlertDescription::HandshakeFailure);
     if error.get_ref().and_then(|it| it.downcast_ref()) != Some(&refusal) {

@@ -74,7 +74,7 @@ pub(super) async fn open(
     std::future::poll_fn(|cx| match std::pin::Pin::new(&mut driven).poll(cx) {
         Poll::Ready(Err(error)) => Poll::Ready(Err(BoxError::from(error))),
         Poll::Ready(Ok(())) => Poll::Ready(Err("the origin closed the connection".into())),
-        // Its settings have arrived.
+        // The origin's settings have arrived.
         Poll::Pending if driven.max_concurrent_send_streams() > 0 => Poll::Ready(Ok(())),
         Poll::Pending => Poll::Pending,
     })
