@@ -70,7 +70,7 @@ struct RequestedPurge {
     site: Option<String>,
 }
 
-/// A purge that has been checked as far as that needs no upstream.
+/// A purge that has passed all checks that need no upstream.
 enum CheckedPurge {
     Planned(PlannedPurge),
     Name(Box<Expander>),

@@ -197,7 +197,7 @@ impl ControlError {
         Self::new(StatusCode::FORBIDDEN, "scope", message, remedy).refused(AdminRefusal::Scope)
     }
 
-    /// Counts it as a refusal.
+    /// Marks the error as a refusal, for the counters.
     pub(super) fn refused(self, refusal: AdminRefusal) -> Self {
         Self { refusal: Some(refusal), ..self }
     }

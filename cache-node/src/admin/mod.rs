@@ -23,10 +23,12 @@
 //! | `control` | the table of control calls |
 //! | `guard` | answers control calls, after checking the caller |
 //! | `client` | queries other admin listeners |
+//! | `client_error` | the errors of those queries |
 //! | `tls` | TLS at this listener, and of its clients |
 
 pub mod changes;
 pub mod client;
+mod client_error;
 mod control;
 pub mod gather;
 mod guard;

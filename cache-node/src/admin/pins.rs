@@ -14,7 +14,7 @@ pub fn is_pin_id(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// How a selector begins, which stands for a name where a call takes an id.
+/// The prefix of a selector, which identifies a pin by its name in calls that take an id.
 pub const SELECTOR_PREFIX: &str = "name:";
 
 /// The selector for a canonical name. Lists hide the tokens in names, so only the member can find the

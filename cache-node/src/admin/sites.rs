@@ -85,7 +85,8 @@ impl TrafficCounts {
         }
     }
 
-    /// One failed request to an origin can fail many clients, and a limit fails them without one.
+    /// Requests that were not offloaded. 5xx responses count too: one failed origin request can fail
+    /// many clients, and a limit rejects clients without any origin request.
     fn not_offloaded(self) -> u64 {
         self.origin_requests.max(self.server_errors).min(self.requests)
     }

@@ -70,7 +70,7 @@ pub struct StatusDocument {
     pub ahead_ms: i64,
 }
 
-/// From this duration of a sync on, a disk is reported as slow, in milliseconds.
+/// A disk is reported as slow if a sync takes at least this many milliseconds.
 const SLOW_SYNC_MS: u64 = 200;
 
 /// The disk with a super-node's Raft log.

@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tokio_util::either::Either;
 
-use super::client::AdminClientError;
+use super::client_error::AdminClientError;
 use super::plain_response;
 use crate::secrets::SecretFile;
 use crate::tls::{CertificateFault, CertificateRefusal, MEMBER_NAME, ServedTls};

@@ -49,7 +49,7 @@ impl TierCalls {
         };
         let expected = call.parameter("expect")?.map(parse).transpose()?;
         let reply = self.verify_history(expected.clone().unwrap_or_default().into()).await?;
-        json(judge_voters(&reply, expected.is_some()))
+        json(compare_voter_histories(&reply, expected.is_some()))
     }
 
     /// Returns a site as it was at `revision`.
@@ -84,7 +84,8 @@ pub(crate) struct RelayedHistory {
 }
 
 impl RelayedHistory {
-    /// Only nodes can decrypt targets. Without one, the entries are listed without them.
+    /// Forwards the call to a node, since only nodes can decrypt targets. If that fails, the entries are
+    /// listed without their targets.
     pub(crate) async fn list(self, call: ControlCall) -> CallResult {
         let own = self.tier.list_history(call.clone()).await?;
         Ok(self.relay.forward(call).await.unwrap_or(own))
@@ -110,7 +111,7 @@ fn describe_entry(history: &HistoryWriter, entry: v1::HistoryEntry) -> ListedCha
 }
 
 /// PURE. Compares the voters' histories.
-fn judge_voters(reply: &v1::VerifyHistoryReply, expects: bool) -> HistoryVerdict {
+fn compare_voter_histories(reply: &v1::VerifyHistoryReply, expects: bool) -> HistoryVerdict {
     let checks: Vec<_> = reply.voters.iter().filter_map(|voter| voter.check.as_ref()).collect();
     let is_common = |check: &v1::HistoryCheck| {
         // A voter that has applied more entries may have dropped more.
@@ -185,7 +186,7 @@ mod tests {
             let voters =
                 checks.map(|check| v1::VoterHistory { check, ..Default::default() }).into();
             let judged =
-                judge_voters(&v1::VerifyHistoryReply { voters, ..Default::default() }, false);
+                compare_voter_histories(&v1::VerifyHistoryReply { voters, ..Default::default() }, false);
             let verdicts: Vec<_> = judged.voters.iter().map(|voter| &voter.verdict).collect();
             assert_eq!(verdicts, ["same", "same", expected]);
             assert_eq!(judged.intact, expected == "same");

@@ -59,7 +59,7 @@ impl MemberCalls {
         let (caller, text) = (call.caller(), format!("{} {}", event.action, event.subject));
         tracing::info!(caller, change = text, "{caller:?} requested the change {text:?}");
         let reply = self.node()?.change_membership(change, expected).await;
-        // A refusal has changed nothing, and callers repeat some until they pass.
+        // Refusals are not recorded: they change nothing, and callers may retry until they succeed.
         if !reply.as_ref().is_ok_and(|reply| matches!(reply.outcome, Some(Outcome::Refused(_)))) {
             self.history.record(event, reply.is_ok()).await;
         }

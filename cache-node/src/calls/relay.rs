@@ -72,8 +72,8 @@ impl Relay {
         member.up && member.caches() && protects_token
     }
 
-    /// Finds a node whose admin listener answers. Draining nodes come late, since they stop soon.
-    /// Nodes of release 0.1 come last, since they lack some calls.
+    /// Finds a node whose admin listener answers. Draining nodes have low priority, since they stop
+    /// soon. Nodes of release 0.1 are tried last, since they lack some calls.
     async fn find_node(&self) -> Result<Member, ControlError> {
         let view = self.view.borrow().clone();
         let mut nodes: Vec<_> = view.members.iter().filter(|it| self.may_call(it)).collect();

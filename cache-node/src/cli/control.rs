@@ -21,7 +21,7 @@ const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 /// How long each voter has to answer the quorum check that follows a failed command.
 const QUORUM_DEADLINE: Duration = Duration::from_secs(1);
 /// The calls that change nothing, although their method is `POST`.
-const READING_POSTS: [&str; 4] = ["/v1/content", "/v1/explain", "/v1/pins/compare", "/v1/swarm"];
+const READ_ONLY_POSTS: [&str; 4] = ["/v1/content", "/v1/explain", "/v1/pins/compare", "/v1/swarm"];
 
 /// The member to call.
 #[derive(Clone, Debug, Default, Args)]
@@ -123,7 +123,7 @@ impl ControlArgs {
     ) -> Result<Result<T, ControlError>, CliError> {
         let (address, trust) = self.target.listener()?;
         let shown = url(&address);
-        let is_read = method == Method::GET || READING_POSTS.contains(&path);
+        let is_read = method == Method::GET || READ_ONLY_POSTS.contains(&path);
         let request = ControlRequest { method, path: path.to_owned(), body, token: self.token()? };
         let answer = client::call((&address, &trust), request, self.timeout).await;
         let (code, body) = answer.map_err(|error| {

@@ -34,14 +34,14 @@ pub(super) struct HistoryArgs {
     control: ControlArgs,
 }
 
-/// Accepts what needs no escaping in a query.
+/// Accepts only text that needs no escaping in a query string.
 fn parse_word(text: &str) -> Result<String, &'static str> {
     let is_plain =
         !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
     is_plain.then(|| text.to_owned()).ok_or("expected letters, digits, '-', '_' or '.'")
 }
 
-/// Lists or verifies.
+/// Lists or verifies the history.
 pub(super) fn run(args: &HistoryArgs) -> Result<(), CliError> {
     let control = &args.control;
     if !args.verify {

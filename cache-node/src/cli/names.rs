@@ -113,7 +113,7 @@ pub(super) fn check_list(
     })
 }
 
-/// The name that a text may stand for: its prefix is misspelt, or it is an image without a prefix.
+/// Suggests the intended name for a misspelt prefix, or for an image without a prefix.
 fn guess_name(text: &str) -> Option<String> {
     let corrected = text.split_once(':').and_then(|(kind, rest)| {
         let kinds = NAME_PREFIXES.iter().filter_map(|prefix| prefix.strip_suffix(':'));

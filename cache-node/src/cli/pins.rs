@@ -98,7 +98,7 @@ pub(super) fn run_pin(args: &PinArgs) -> Result<(), CliError> {
     print_as(args.control.json, &pin, || format_outcome(&pin))
 }
 
-/// Removes a pin, and prints what it was.
+/// Removes a pin, and prints the removed pin.
 pub(super) fn run_unpin(args: &UnpinArgs) -> Result<(), CliError> {
     let pin = args.control.run(async {
         let pin: PinStatus = if is_pin_id(&args.pin) {

@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RATE_WINDOW: Duration = Duration::from_secs(20);
 /// Progress before this time is not part of the rate: it includes what the nodes already had.
 const RATE_DELAY: Duration = Duration::from_millis(1_500);
-/// Less progress gives no rate: a few manifests do not show how fast the layers arrive.
+/// Minimum progress for estimating a rate: a few manifests do not show how fast the layers arrive.
 const RATE_BYTES_MIN: u64 = 1024 * 1024;
 /// Most failures that are printed.
 const SHOWN_MAX: usize = 20;
@@ -211,7 +211,7 @@ impl PrefetchArgs {
         body
     }
 
-    /// Runs one prefetch per batch. `running_id` has the id of the one that is being followed.
+    /// Runs one prefetch per batch. `running_id` holds the id of the current prefetch.
     async fn prefetch(
         &self,
         list: &UrlList,
@@ -220,7 +220,7 @@ impl PrefetchArgs {
         let login = self.selection.login()?;
         let body = |part: &[UrlEntry]| self.body(part, login.as_ref());
         let parts = split_into_calls(&list.entries);
-        // The call for names is its own check.
+        // Names need no separate check: the prefetch call validates them.
         if !has_names(list) {
             let lines = |part: &[UrlEntry]| part.iter().map(|entry| entry.line).collect();
             let bodies = parts.iter().map(|part| (body(part), lines(part)));

@@ -18,7 +18,7 @@ pub(super) fn run_list(control: &ControlArgs) -> Result<(), CliError> {
     print_as(control.json, &list, || format_list(&list))
 }
 
-/// Cancels a prefetch, and prints how far it came.
+/// Cancels a prefetch, and prints its progress.
 pub(super) fn run_cancel(control: &ControlArgs, id: &str) -> Result<(), CliError> {
     let path = format!("{PATH}/{id}");
     let status: PrefetchStatus = control.run(control.call(Method::DELETE, &path, Value::Null))?;

@@ -159,11 +159,11 @@ pub fn all_keys(site: &SiteConfig) -> Map<String, Value> {
     }
 }
 
-/// Removes the keys without which a definition, with or without its preset, means the same site. A
-/// definition that this version cannot read stays complete.
+/// Removes redundant keys: those whose removal leaves the site unchanged, both with and without its
+/// preset. A definition that this version cannot read is left as it is.
 pub fn remove_defaults(definition: &mut Value) {
     if let Some(meaning) = read_both_ways(definition) {
-        remove_needless(definition, "", &|shorter: &Value| {
+        remove_redundant_keys(definition, "", &|shorter: &Value| {
             read_both_ways(shorter).as_ref() == Some(&meaning)
         });
     }
@@ -177,8 +177,8 @@ fn read_both_ways(definition: &Value) -> Option<[SiteConfig; 2]> {
     Some([plain, serde_json::from_value(Value::Object(filled)).ok()?])
 }
 
-/// Removes each key below the JSON `pointer` whose absence `is_same` accepts.
-fn remove_needless(definition: &mut Value, pointer: &str, is_same: &dyn Fn(&Value) -> bool) {
+/// Removes each key below the JSON `pointer` if `is_same` still holds without that key.
+fn remove_redundant_keys(definition: &mut Value, pointer: &str, is_same: &dyn Fn(&Value) -> bool) {
     let keys: Vec<String> = match definition.pointer(pointer) {
         Some(Value::Object(table)) => table.keys().cloned().collect(),
         Some(Value::Array(list)) => (0..list.len()).map(|at| at.to_string()).collect(),
@@ -193,7 +193,7 @@ fn remove_needless(definition: &mut Value, pointer: &str, is_same: &dyn Fn(&Valu
                 continue;
             }
         }
-        remove_needless(definition, &format!("{pointer}/{key}"), is_same);
+        remove_redundant_keys(definition, &format!("{pointer}/{key}"), is_same);
     }
 }
 

@@ -7,13 +7,13 @@ use crate::store::{HELD_BYTES_MIN, OBJECT_BYTES};
 use crate::text::units::format_size;
 
 const MIB: u64 = 1024 * 1024;
-/// A node's program, RocksDB and transfers.
+/// Memory for a node's code, RocksDB and transfers.
 const NODE_BYTES: u64 = 128 * MIB;
 /// The write buffers and caches of a large index.
 const INDEX_BYTES: u64 = 256 * MIB;
 /// By default, `store.memory` takes at most the limit divided by this number.
 pub(super) const STORE_PART: u64 = 8;
-/// The same for `edge.buffer_memory`.
+/// By default, `edge.buffer_memory` takes at most the limit divided by this number.
 pub(super) const BUFFER_PART: u64 = 16;
 
 /// The part of the limit from which a cache takes its defaults. A member with the role `auto` may

@@ -27,7 +27,7 @@ impl ContentCalls {
         let described: DescribedRequest = call.parse_body()?;
         call.authorize(Target::Everything)?;
         let mut headers = described.headers()?;
-        // Among the headers, because members of earlier releases refuse unknown keys.
+        // The explanation is passed as a header, because earlier releases refuse unknown JSON keys.
         let sealed = headers.remove(EXPLANATION);
         let decision =
             sealed.and_then(|it| open_explanation(self.secret.as_bytes(), it.as_bytes()));

@@ -28,9 +28,9 @@ use crate::tasks;
 const LISTED_MAX: usize = 10_000;
 /// Most bytes in the URLs of that list.
 const LISTED_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// How long a document may take; less than the deadline of a call.
+/// Timeout for fetching a document; less than the deadline of a call.
 const DOCUMENT_WAIT: Duration = Duration::from_secs(100);
-/// The same in a purge that already knows a version of the name, and so needs no upstream.
+/// The timeout in a purge that already knows a version of the name, and so needs no upstream.
 const OPTIONAL_DOCUMENT_WAIT: Duration = Duration::from_secs(5);
 /// The remedy for a document that the upstream has failed to send.
 const RETRY: &str = "check the site's origin and the login, and try again";
@@ -103,7 +103,7 @@ impl ContentCalls {
         self.run_expander(expander, source, call).await
     }
 
-    /// Checks a name as far as that needs no document.
+    /// Runs the checks of a name that need no document.
     pub(crate) fn check_name(
         &self,
         spec: &NameSpec,
@@ -112,7 +112,7 @@ impl ContentCalls {
         check_login(Expander::new(&self.sites.get(), spec), login)
     }
 
-    /// Completes an expansion that no caller has requested, and so without a login.
+    /// Completes an expansion that the node itself has started, which therefore has no login.
     pub(crate) async fn expand_for_node(
         &self,
         expander: Expander,
@@ -140,7 +140,7 @@ impl ContentCalls {
         let has_directories =
             matches!(expander.name(), ContentName::Repository(_) | ContentName::Prefix(_));
         let mut expansions: Vec<Expansion> = Vec::new();
-        // First, because the upstream's response may replace the stored document.
+        // This must come first, because the upstream's response may replace the stored document.
         for source in [DocumentSource::Stored, DocumentSource::Pinned] {
             expansions.extend(self.run_expander(expander.clone(), source, Some(call)).await.ok());
         }
@@ -194,7 +194,7 @@ impl ContentCalls {
         Ok(expansion)
     }
 
-    /// Reads a document, whatever its status. One that the cluster lacks has `404`.
+    /// Reads a document, whatever its status. A document that the cluster lacks gets status `404`.
     async fn read_pending(
         &self,
         name: &str,
@@ -208,7 +208,7 @@ impl ContentCalls {
         match source {
             DocumentSource::Stored => {
                 let body = Box::pin(self.fetcher.find_stored_document(url)).await;
-                // A stored redirect or error must not pass for an empty sitemap.
+                // A stored redirect or error must not be mistaken for an empty sitemap.
                 let body = body.filter(|body| !body.trim_ascii().is_empty());
                 Ok(body.map_or_else(missing, |body| plain(StatusCode::OK, body)))
             }
@@ -240,7 +240,8 @@ fn check_login(
     Ok(expander)
 }
 
-/// Hands a document to its expansion, unless that can do without it.
+/// Passes a document to the expander. An oversized or non-200 document is an error, unless the expander
+/// can skip it.
 async fn add_document(
     mut expander: Expander,
     pending: PendingDocument,

@@ -1,5 +1,5 @@
-//! Tells a store that is filling up which of its objects are *duplicates*: a node of higher rank holds
-//! them too. The store evicts the cold ones first, so a full cluster keeps one copy of cold content.
+//! Marks *duplicates* in a store that is filling up: objects that a node of higher rank also holds. The
+//! store evicts cold duplicates first, so a full cluster keeps one copy of cold content.
 //!
 //! The index is queried only for objects that this node does not own, which are few in a full cluster.
 //!
@@ -17,14 +17,15 @@ use crate::store::{LIST_MAX, Store};
 
 /// Interval at which the store and the view are checked for changes.
 const TICK: Duration = Duration::from_millis(100);
-/// A search is due at once when the budget divided by this number was stored.
-const SEARCH_AFTER_PART: u64 = 32;
+/// A search is due at once when `1 / SEARCH_BUDGET_DIVISOR` of the budget has been written.
+const SEARCH_BUDGET_DIVISOR: u64 = 32;
 /// Otherwise the pause after a search is this many times as long as the search took.
 const PAUSE_FACTOR: u32 = 500;
-/// Shortest pause while objects are stored, and while none are: other nodes may take copies.
+/// Minimum pauses with and without new writes. An idle node searches too, since other nodes may have
+/// copied its objects.
 const BUSY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const IDLE_PAUSE_MIN: Duration = Duration::from_secs(10);
-/// A search ends after this many duplicates. The next one begins once as many objects were evicted.
+/// A search ends after this many duplicates, and resumes once half as many objects were evicted.
 const DUPLICATES_MAX: usize = 65_536;
 
 /// An object with the other holder that makes it a duplicate.
@@ -33,7 +34,7 @@ type Duplicate = ((ObjectKey, ObjectId), NodeId);
 struct DuplicateSearch {
     store: Arc<Store>,
     directory: Arc<Directory>,
-    /// Where the last search has ended early.
+    /// The key after which to resume, if the last search ended early.
     after: Option<ObjectKey>,
 }
 
@@ -49,7 +50,7 @@ pub(crate) async fn mark_duplicates(store: Arc<Store>, directory: Arc<Directory>
         tokio::time::sleep(TICK).await;
         let new_bytes = store.written_bytes() - written_bytes;
         let pause_min = if new_bytes > 0 { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
-        let is_due = new_bytes >= budget_bytes / SEARCH_AFTER_PART
+        let is_due = new_bytes >= budget_bytes / SEARCH_BUDGET_DIVISOR
             || (search.after.is_some() && store.evicted() - evicted >= DUPLICATES_MAX as u64 / 2)
             || clock::since(searched_at) >= pause.max(pause_min);
         let has_peers = || directory.view().nodes_staying().nth(1).is_some();

@@ -31,7 +31,7 @@ pub(crate) async fn repair(
     after: Duration,
     metrics: RepairMetrics,
 ) {
-    // In a full cluster, a second copy would displace the only one of another object.
+    // In a full cluster, a second copy would evict the only copy of another object.
     handoff.is_spare = true;
     let me = directory.node_id();
     let leaves = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);

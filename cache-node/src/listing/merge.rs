@@ -148,7 +148,7 @@ impl ContentSurvey {
         }
     }
 
-    /// Of an object and its pinned snapshot, keeps the one with more copies.
+    /// Chooses between each object and its pinned snapshot, by which has more copies.
     pub(super) fn choose_snapshots(&mut self) {
         let copies = |key: &ObjectKey| self.holdings.get(key).map_or(0, |holding| holding.copies);
         for content in self.names.values_mut() {

@@ -28,7 +28,7 @@ use crate::site_monitor::SiteMonitor;
 use crate::store::Store;
 use crate::usage::NameRecords;
 
-/// What sealed queries and replies are bound to, so that neither opens as any other message.
+/// Labels bound to encrypted queries and replies, so that neither decrypts as another message type.
 const QUERY_PURPOSE: ObjectKey = ObjectKey::new(*b"shoal listing query, version one");
 const REPLY_PURPOSE: ObjectKey = ObjectKey::new(*b"shoal listing reply, version one");
 /// Deadline for a node's reply.

@@ -222,7 +222,7 @@ impl AutoRole {
 
     /// Repeats the query of [`Self::prepare`] until the resumed super-node has reached its tier. If
     /// all members start together, no leader answers the first query. The leader cannot retire the
-    /// super-node either: it refuses the session of one that it does not know.
+    /// super-node either, since the leader refuses sessions of unknown super-nodes.
     async fn retire_if_outside_tier(self: Arc<Self>) {
         let is_confirmed = |node: &Arc<SuperNode>| node.is_registered() && node.status().in_touch;
         loop {
@@ -349,7 +349,9 @@ impl AutoRole {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(END_DEADLINE, closed).await;
+        if tokio::time::timeout(END_DEADLINE, closed).await.is_err() {
+            tracing::warn!("the databases of the super-node were not closed in time");
+        }
         self.metrics.reset_gauges();
         self.standby.runs.send_replace(false);
     }

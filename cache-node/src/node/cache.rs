@@ -419,7 +419,7 @@ async fn follow_tier(
         // The first node of a new cluster has no other seed than itself.
         seeds.push(running.info.cluster_address.clone());
     }
-    // Sites come from a tier: a node that has sites has followed one.
+    // Sites come from a tier, so a node with stored sites has belonged to a tier.
     let followed = FollowedTier::open(&config.node.data_dir, sites.stored_us().await);
     let following = DirectoryConfig {
         cluster: config.cluster.id.clone(),

@@ -42,7 +42,7 @@ struct CountedObject {
     object: AuditedObject,
     /// The copies that their keepers have confirmed.
     kept: usize,
-    /// The index names a holder that may have it. A draining or full one confirms nothing.
+    /// The index lists a holder that may have the object. Draining or full holders confirm no copies.
     is_held: bool,
 }
 
@@ -169,8 +169,8 @@ impl PinKeeper {
         Ok(())
     }
 
-    /// Returns objects with the number of their confirmed copies that no purge covers, and has missing
-    /// copies placed.
+    /// Returns each object with its number of confirmed, unpurged copies, and triggers the placement of
+    /// missing copies.
     pub(super) async fn count_copies(
         &self,
         objects: &[PinnedObject],

@@ -24,7 +24,7 @@ use crate::fetch::CapturedRequest;
 
 /// Most requests of one build that are fetched at the same time.
 const CONCURRENT_CAPTURES_MAX: usize = 16;
-/// How often a request is fetched if its objects are evicted before they can be protected.
+/// Most attempts to fetch a request whose objects are evicted before they can be protected.
 const CAPTURE_ATTEMPTS_MAX: usize = 3;
 /// Most requests in a batch.
 const BATCH_REQUESTS_MAX: usize = PIN_PAGE_OBJECTS_MAX;
@@ -44,7 +44,7 @@ pub(super) struct PinBuild {
     pub(super) registration: BuildRegistration,
 }
 
-/// What the requests of a pin are captured with.
+/// The parameters for capturing (fetching and protecting) the objects of a pin.
 #[derive(Clone, Copy)]
 pub(super) struct CaptureContext<'a> {
     pub(super) serial: u64,
@@ -164,8 +164,8 @@ impl PinKeeper {
         refusal.map_or(Ok(()), |refusal| Err(format!("{refusal}; {PIN_QUOTA_REMEDY}")))
     }
 
-    /// Places captured objects, which are in the index now. Returns the fewest copies of one that
-    /// this node cannot release, if there is one.
+    /// Places captured objects, which are in the index now. Returns the lowest copy count among the
+    /// objects that this node cannot release; `None` if there are no such objects.
     pub(super) async fn place_batch(
         &self,
         serial: u64,

@@ -30,11 +30,11 @@ use crate::content::ContentCalls;
 
 /// Longest name of a pin, in bytes.
 const NAME_BYTES_MAX: usize = 2_048;
-/// The copies of a pin that states none, if the cluster has so many nodes.
+/// Default number of copies, limited by the number of nodes.
 const DEFAULT_COPIES: usize = 2;
 /// Longest selection that a pin records, in bytes. With the name, it must fit a sealed description.
 const SELECTION_BYTES_MAX: usize = 1_280;
-/// How often the records of an id are removed, since a background task may just replace one.
+/// Most attempts to remove the records of an id: a background task may replace a record concurrently.
 const REMOVALS_MAX: usize = 3;
 
 /// The body of `POST /v1/pins`.
@@ -213,7 +213,8 @@ impl PinCalls {
         Ok(json!({ "removed": true }))
     }
 
-    /// Nodes that are only down count, so that their restart does not leave a pin with one copy.
+    /// The default number of copies. Nodes that are down count too, so that a pin created during their
+    /// restart does not end up with a single copy.
     fn choose_copies(&self, quota: &PinQuota) -> usize {
         let down = self.keeper.list_candidates().iter().filter(|node| !node.is_up).count();
         (quota.count_nodes() + down).clamp(1, DEFAULT_COPIES)
@@ -222,7 +223,7 @@ impl PinCalls {
     async fn update_mirror(&self) -> Result<(), ControlError> {
         let updated = self.content.directory.update_pins().await;
         if updated.is_err() {
-            // Names the cause, if it is a super-node that does not have the call.
+            // Returns a more specific error if a super-node does not support pins.
             self.content.directory.check_pin_support().await?;
         }
         Ok(updated?)

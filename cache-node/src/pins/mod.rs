@@ -10,7 +10,7 @@
 //! | `place` | sends copies of the objects that this node keeps, and releases surplus ones |
 //! | `service` | answers other keepers |
 //! | `audit` | counts the copies of pins |
-//! | `verify` | verifies and mends this node's copies on disk |
+//! | `verify` | verifies and repairs this node's copies on disk |
 //! | `relist` | replaces a pin by one of the same version |
 //! | `refetch` | fetches what a pin has lost from its upstream |
 //! | `site_changes` | finds the pins that a changed site no longer serves |
@@ -74,7 +74,7 @@ const TICK: Duration = Duration::from_millis(250);
 const CONCURRENT_BUILDS_MAX: usize = 4;
 /// Most pins that one node builds or has queued.
 const BUILDS_MAX: usize = 32;
-/// The pause after the mirror was saved is this many times as long as that took.
+/// After saving the mirror, the keeper pauses for this multiple of the time that saving took.
 const SAVE_PAUSE_FACTOR: u32 = 10;
 /// Most characters of an error that the index keeps.
 const FAILURE_CHARS_MAX: usize = 900;
@@ -241,7 +241,7 @@ impl PinKeeper {
         Ok(())
     }
 
-    /// Releases the objects that no pin has. Returns false if that must be tried again.
+    /// Releases the objects that belong to no pin. Returns false if a retry is needed.
     async fn release_unpinned(&self) -> bool {
         let protection = self.protection.lock().await;
         let mut objects = self.parts.store.list_protected();
@@ -274,7 +274,7 @@ impl PinKeeper {
         serials
     }
 
-    /// Draws the serial of a new record, which this node is going to build.
+    /// Generates the serial of a new record, which this node is going to build.
     fn register_build(self: &Arc<Self>) -> Result<BuildRegistration, ControlError> {
         let serial = clock::random_u64()
             .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;

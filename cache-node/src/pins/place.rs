@@ -24,7 +24,7 @@ use crate::membership::owners::CopyTarget;
 
 /// Interval between two passes over all kept objects while the nodes do not change.
 const PASS_INTERVAL: Duration = Duration::from_secs(600);
-/// That interval while this node drains, and some object has no other keeper.
+/// Interval between two passes while this node drains and some object has no other keeper.
 const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// After an unpin, the pause before a pass is this many times as long as the last pass took.
 const PASS_PAUSE_FACTOR: u32 = 20;
@@ -76,8 +76,8 @@ impl PinKeeper {
         }
     }
 
-    /// Waits until no copy of the objects is under way any more. Returns the fewest copies that
-    /// other nodes keep of an object that this node cannot release, if there is one.
+    /// Waits until no copy of the objects is in progress. Returns the lowest number of copies on other
+    /// nodes among the objects that this node cannot release; `None` if there are no such objects.
     pub(super) async fn place_all(&self, objects: &[StoredVersion]) -> Option<usize> {
         let (mut fewest, mut stalled) = (None, HashSet::new());
         for page in objects.chunks(PIN_PAGE_OBJECTS_MAX) {
@@ -107,7 +107,7 @@ impl PinKeeper {
             }
             if open.len() < objects.len() {
                 wait.record_progress();
-            } else if wait.is_stalled(estimate_patience(&open)) {
+            } else if wait.is_stalled(estimate_stall_timeout(&open)) {
                 let waited_for =
                     open.iter().map(|(_, it)| it.wanted_by.iter().chain(&it.pending_at));
                 stalled.extend(waited_for.flatten());
@@ -221,7 +221,7 @@ impl PinKeeper {
 }
 
 /// PURE. How long the open objects may take before their targets count as stalled.
-fn estimate_patience(open: &[SurveyedObject]) -> Duration {
+fn estimate_stall_timeout(open: &[SurveyedObject]) -> Duration {
     let transfers =
         open.iter().map(|(it, outcome)| it.pinned.bytes * outcome.wanted_by.len() as u64);
     STALLED_AFTER + Duration::from_secs(transfers.sum::<u64>() / SLOWEST_BYTES_S)

@@ -1,9 +1,9 @@
-//! Completes a pin that has lost objects, with its nodes or to the purge of another name. The pin's
+//! Repairs a pin that has lost objects, because nodes were lost or another name was purged. The pin's
 //! auditor expands the name at the pinned digest or commit, and fetches only what is missing.
 //!
-//! Invariants: the pin keeps its version. A purge of the pin's own name is never undone: it removes
-//! the answer to the name's first URL, and a purged pin is completed only while that answer exists.
-//! The replacement keeps that very answer, so a purge that arrives meanwhile fails it.
+//! Invariants: the pin keeps its version. A purge of the pin's own name is never undone: it removes the
+//! stored response for the name's first URL (the *guard*), and a purged pin is repaired only while its
+//! guard exists. The replacement pin includes the guard, so a concurrent purge makes it fail.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::clock;
 
 /// Interval between two searches for damaged pins.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Pauses before the attempts. The other purges of one command arrive during the first.
+/// Pauses before the attempts. The first pause lets the remaining purges of a command arrive.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
 /// Longest wait for nodes that have been down for less than `cluster.repair_after`.
 const ABSENCE_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -36,20 +36,20 @@ struct RefetchRetry {
     attempts: u32,
 }
 
-/// What becomes of the objects of a damaged pin.
+/// Which objects of a damaged pin are reused, and which are fetched again.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RefetchPlan {
     /// The objects of the requests that have lost nothing.
     intact: Vec<PinnedObject>,
     /// The indexes of the requests that are fetched again.
     requests: Vec<usize>,
-    /// Other objects that exist. The requests bring most of them again.
+    /// The other surviving objects. The repeated requests return most of them again.
     remains: Vec<PinnedObject>,
     missing: Vec<PinnedObject>,
 }
 
 impl PinCalls {
-    /// Completes the damaged pins that this node audits, one at a time.
+    /// Repairs the damaged pins that this node audits, one at a time.
     pub(crate) async fn keep_refetching(self) {
         let mut retries: HashMap<u64, RefetchRetry> = HashMap::new();
         let is_damaged = |it: &Arc<PinRecord>| {
@@ -92,7 +92,7 @@ impl PinCalls {
     async fn refetch(&self, record: &PinRecord) {
         let (keeper, serial) = (&self.keeper, record.serial);
         let description = open_description(&keeper.parts.sealer, record);
-        // Only a version has a first URL that stands for all of its content.
+        // The first URL represents the whole content only if the pin has a digest or commit.
         if record.is_purged && description.resolved.is_empty() {
             return;
         }
@@ -114,7 +114,8 @@ impl PinCalls {
                 plan.intact.insert(0, guard);
             }
             keeper.list_objects(&mut relisting, &plan.intact).await?;
-            // An earlier purge has not marked the replacement, and a request could fetch the guard again.
+            // Check the guard again: a purge before this point has not marked the replacement, and a
+            // request below could refetch the guard.
             if guard.is_some() && !self.is_kept(guard, record).await {
                 return Err("the name was purged meanwhile".to_owned());
             }
@@ -166,7 +167,7 @@ impl PinCalls {
             requests = expansion.map_err(|error| error.message)?.requests;
         }
         let lookups = requests.iter().map(|it| self.content.fetcher.derive_pin_lookup(&it.url));
-        let plan = divide_objects(&counts, &lookups.zip(0..).collect());
+        let plan = partition_objects(&counts, &lookups.zip(0..).collect());
         let fetched = plan.requests.iter().map(|index| requests[*index].clone()).collect();
         Ok((plan, fetched))
     }
@@ -209,7 +210,7 @@ impl PinCalls {
 
 /// PURE. Divides a pin's objects, given their copies and the index of each request by its lookup key.
 /// A pin lists the answer to each request first, and then its body and notes.
-fn divide_objects(
+fn partition_objects(
     counts: &[(PinnedObject, usize)],
     requests: &HashMap<ObjectKey, usize>,
 ) -> RefetchPlan {
@@ -251,6 +252,6 @@ mod tests {
             remains: [22, 40].map(pinned).into(),
             missing: [21, 30].map(pinned).into(),
         };
-        assert_eq!(divide_objects(&counts, &requests.into_iter().zip(0..).collect()), expected);
+        assert_eq!(partition_objects(&counts, &requests.into_iter().zip(0..).collect()), expected);
     }
 }

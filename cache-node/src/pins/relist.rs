@@ -1,8 +1,8 @@
-//! Replaces a pin by one of the same version, with the index's ordinary changes. This changes its
-//! copies, or ends the mark of a purge. Objects that the cluster has need no upstream.
+//! Replaces a pin by a new pin of the same version, using ordinary index changes. This changes the
+//! number of copies, or clears the purge mark. Cached objects need no request to the upstream.
 //!
-//! Invariants: the replacement becomes complete only while its objects exist, and the old pin has not
-//! been removed or purged since. It has no more readers than the old pin.
+//! Invariants: the replacement becomes complete only if its objects exist, and the old pin has not been
+//! removed or purged meanwhile. The replacement never grants wider read access than the old pin.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,8 +31,8 @@ pub(super) struct PinRelisting {
 }
 
 impl PinKeeper {
-    /// Begins to replace the pin that has the serial of `wanted`. Without `quota_bytes`, no caller has
-    /// requested it, and it gets the room that was granted to the old pin.
+    /// Begins to replace the pin that has the serial of `wanted`. Without `quota_bytes`, the replacement
+    /// is automatic, and inherits the quota that was granted to the old pin.
     pub(super) async fn begin_relisting(
         self: &Arc<Self>,
         wanted: PinRecord,
@@ -57,8 +57,8 @@ impl PinKeeper {
         }
     }
 
-    /// Begins a replacement that no caller has requested. It displaces no build, and no failure that a
-    /// caller may not have seen yet.
+    /// Begins an automatic replacement. It never overwrites a running build, or a failure that a caller
+    /// may not have seen yet.
     pub(super) async fn begin_own_relisting(
         self: &Arc<Self>,
         record: &PinRecord,
@@ -130,7 +130,7 @@ impl PinKeeper {
         if let Err(error) = self.parts.directory.update_pins().await {
             tracing::debug!(%error, "the pins were not updated");
         }
-        // An unpin may have overtaken the beginning of the replacement.
+        // The pin may have been removed just before the replacement began.
         let has_failed = self.find_record(serial).is_some_and(|it| it.phase() == PinPhase::Failed);
         if has_failed
             && self.find_record(relisting.wanted.serial).is_none()
@@ -142,8 +142,8 @@ impl PinKeeper {
         ended.is_ok()
     }
 
-    /// The newest pin of a name answers, and a replacement is the newest. So the pins of that name
-    /// that were newer are replaced too.
+    /// Preserves the order of pins with the same name. The newest pin serves requests, and a replacement
+    /// becomes the newest, so pins that were newer than the old pin are replaced too.
     pub(super) async fn keep_precedence(
         self: &Arc<Self>,
         PinRelisting { wanted, registration, .. }: &PinRelisting,

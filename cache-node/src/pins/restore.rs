@@ -1,5 +1,5 @@
-//! Adds the pins of this node's mirror to an index that has replaced theirs, or was recovered without
-//! them. [`shoal_tier::pins::saved`] decides which node does that.
+//! Restores the pins in this node's mirror after the index was replaced, or recovered without them.
+//! [`shoal_tier::pins::saved`] decides which node restores them.
 //!
 //! A pin keeps its serial, so several nodes may restore it at the same time.
 
@@ -32,13 +32,13 @@ const COMPARED_NODES_MAX: usize = 16;
 const CONCURRENT_HEADS_MAX: usize = 16;
 
 impl PinKeeper {
-    /// Restores the pins whenever this node has joined another history.
+    /// Restores the pins whenever this node has joined a replaced or recovered index.
     pub(super) async fn keep_restoring(self: Arc<Self>) {
         loop {
             tokio::time::sleep(TICK).await;
             let inheritance = self.parts.directory.find_inheritance().filter(|it| !it.is_settled);
             if let Some(version) = inheritance.and_then(|it| it.version) {
-                self.pass_on_pins(version).await;
+                self.restore_until_current(version).await;
                 self.parts.directory.settle_inheritance().await;
                 if let Err(error) = self.parts.directory.update_pins().await {
                     tracing::debug!(%error, "the pins were not updated");
@@ -49,7 +49,7 @@ impl PinKeeper {
     }
 
     /// Returns once the index has this node's pins, or newer ones.
-    async fn pass_on_pins(self: &Arc<Self>, own: PinsVersion) {
+    async fn restore_until_current(self: &Arc<Self>, own: PinsVersion) {
         let (begun, mut refused_attempts) = (clock::monotonic(), 0);
         while refused_attempts < REFUSED_ATTEMPTS_MAX {
             tokio::time::sleep(ATTEMPT_PAUSE).await;
@@ -86,7 +86,7 @@ impl PinKeeper {
         let indexed = self.parts.directory.read_indexed_pins().await?;
         let (mut pins, mut is_done) =
             (self.parts.directory.read_pins(PinMirror::list_complete), true);
-        // The pins of a cluster with another secret name nothing here.
+        // Skip pins that were sealed with another cluster secret: they match no objects here.
         pins.retain(|pin| !open_description(&self.parts.sealer, &pin.record).id.is_empty());
         for pin in &pins {
             let serial = pin.record.serial;

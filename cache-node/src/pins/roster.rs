@@ -1,5 +1,5 @@
-//! PURE. Lists the nodes that may keep pinned objects: all that know pins and do not drain. A node
-//! that is down stays on the list for `cluster.repair_after`, so that a restart moves no copies.
+//! PURE. Lists the nodes that may keep pinned objects: all that support pins and are not draining. A
+//! node that is down stays on the list for `cluster.repair_after`, so that a restart moves no copies.
 
 use std::collections::HashMap;
 use std::time::Duration;

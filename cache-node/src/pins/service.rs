@@ -69,7 +69,7 @@ impl PinKeeper {
         self.parts.store.usage().budget_bytes.saturating_mul(self.parts.quota_percent.into()) / 100
     }
 
-    /// Whether this node may protect so many bytes of its budget, in so many objects.
+    /// Whether protecting this many bytes and objects stays within this node's quota.
     pub(super) fn is_within_quota(&self, bytes: u64, objects: usize) -> bool {
         let quota_bytes = self.quota_bytes();
         let objects_max = self.parts.store.objects_max() * usize::from(self.parts.quota_percent);

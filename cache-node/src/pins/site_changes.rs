@@ -34,7 +34,7 @@ pub(super) fn choose_sample(pin: &PinDescription, expansion: &Expansion) -> Stri
 }
 
 impl PinCalls {
-    /// Checks each pin that this node audits, and again whenever its site changes.
+    /// Checks each pin that this node audits: once at first, then whenever its site changes.
     pub(crate) async fn keep_checking_sites(self) {
         let (mut checked, mut known, mut ticks) = (HashMap::new(), self.content.sites.get(), 0);
         loop {

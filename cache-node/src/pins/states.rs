@@ -10,8 +10,8 @@ use crate::admin::pins::{PinCounts, PinState};
 /// The health of a restored pin until its first audit. No audit has this result.
 pub(super) const UNCOUNTED: PinHealth = PinHealth { copies_present: 0, missing_objects: 0 };
 
-/// Whether a pin has its objects, but its site has changed so that they answer no request. Earlier
-/// releases must apply the same log, so this has no field of its own.
+/// Whether a pin has its objects, but its site has changed so that they match no request. This state has
+/// no field of its own, because earlier releases must apply the same log.
 pub(super) fn is_disconnected(record: &PinRecord) -> bool {
     record.health.is_some_and(|health| health.copies_present > 0 && health.missing_objects > 0)
 }

@@ -1,4 +1,4 @@
-//! Verifies this node's copies on disk, and mends their damaged chunks with those of other nodes.
+//! Verifies this node's copies on disk, and repairs damaged chunks from other nodes' copies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const VERIFY_PAUSE: Duration = Duration::from_secs(6 * 3_600);
 const VERIFY_BYTES_S: u64 = 16 * 1024 * 1024;
 /// A smaller object is paced like one of this size.
 const VERIFY_OBJECT_BYTES_MIN: u64 = 64 * 1024;
-/// While no node has a damaged chunk, the pause between two attempts doubles up to this.
+/// Longest pause between two repair attempts. The pause doubles while no node can supply the chunk.
 const MEND_PAUSE_MAX: Duration = Duration::from_secs(16);
 
 impl PinKeeper {
@@ -29,7 +29,7 @@ impl PinKeeper {
         }
     }
 
-    /// Mends the damage that verifications and readers have found. Needs no super-node.
+    /// Repairs the damage that verifications and readers have found. Needs no super-node.
     pub(super) async fn keep_mending(self: Arc<Self>) {
         let mut pauses = Backoff::new(TICK, MEND_PAUSE_MAX);
         loop {

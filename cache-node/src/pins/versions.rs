@@ -1,4 +1,4 @@
-//! Compares pins with what their tags and branches are at the upstream now.
+//! Compares pins with the current upstream versions of their tags and branches.
 //!
 //! Invariant: only the upstream's own response counts, never a stored one. The comparison changes
 //! no pin, and does not decide who may read one.

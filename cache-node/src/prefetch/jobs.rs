@@ -84,7 +84,7 @@ impl PrefetchJobs {
         Some(job.status.clone())
     }
 
-    /// Returns the prefetches that a query selects, after it has cancelled what it names.
+    /// Applies the query's cancellation, if any, and returns the prefetches that the query selects.
     pub(crate) fn answer(&self, now_ms: u64, query: &PrefetchQuery) -> Vec<PrefetchStatus> {
         let mut all = self.all.lock();
         all.retain(|_, job| job.ended_ms.is_none_or(|at| now_ms < at + REMEMBERED_MS));

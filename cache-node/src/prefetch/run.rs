@@ -25,7 +25,7 @@ use crate::membership::{ClusterView, Member, placement};
 
 /// Most objects per prefetch that are fetched at the same time.
 const CONCURRENT_OBJECTS_MAX: usize = 16;
-/// The same with a login. A node takes only eight copies at a time.
+/// Most concurrent objects in a prefetch with a login. A node accepts only eight copies at a time.
 const CONCURRENT_COPIES_MAX: usize = 4;
 /// Most nodes that fetch one object at the same time.
 const CONCURRENT_NODES_MAX: usize = 256;

@@ -1,7 +1,7 @@
 //! PURE. The last minute of one site's counters on one node, and whether its origins are failing.
 //!
 //! The state follows the newest results, so a busy origin is judged within seconds and a quiet one
-//! over the whole minute. It changes at two different shares of errors, so that it does not flap.
+//! over the whole minute. Failure and recovery have different thresholds, so the state does not flap.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::admin::sites::{OriginCondition, SiteFigures, TrafficCounts};
 pub(super) const STEP: Duration = Duration::from_secs(2);
 /// Number of samples: one minute. A lasting problem is logged again after as many steps.
 const SAMPLES_MAX: usize = 30;
-/// An origin is judged by the shortest period that has this many steps and results.
+/// An origin's state is derived from the shortest period with this many steps and results.
 const JUDGED_STEPS_MIN: usize = 3;
 const JUDGED_RESULTS_MIN: u64 = 20;
 /// Above this share of errors an origin starts failing, as in the alert `ShoalOriginFailing`.

@@ -158,7 +158,8 @@ impl SiteKeeper {
         let mut applied = self.applied.subscribe();
         loop {
             applied.borrow_and_update();
-            // The call must not be cancelled by the table that it causes, or the history would lack it.
+            // Seeding produces a new table. That update must not cancel this call, or the change would
+            // be missing from the history.
             let is_seeded = self.seed(directory, history).await;
             tokio::select! {
                 Ok(()) = applied.changed() => {}

@@ -58,7 +58,7 @@ fn describe_cache_status(handled: &CacheStatusEntry) -> String {
 }
 
 /// States whether the response is cached, and otherwise why not. `nearest` is the last entry of
-/// `Cache-Status`. A hit brings no explanation, so the stored object explains it.
+/// `Cache-Status`. A hit carries no explanation, so the stored object is used instead.
 fn decision_lines(
     explained: &Value,
     nearest: Option<&CacheStatusEntry>,

@@ -19,7 +19,8 @@ const FILE: &str = "hosts.toml";
 /// The start of each file's first line; the pool's name and [`END`] follow.
 const MARK: &str = "# Written by Shoal for the pool ";
 const END: &str = "; changes are lost.";
-/// Longest file that can be ours, in bytes: CRI-O's names up to 32 registries twice.
+/// Largest file that Shoal can have written, in bytes. The file for CRI-O lists up to 32 registries,
+/// each twice.
 const FILE_BYTES_MAX: u64 = 32_768;
 /// Most folders that are searched for files of an earlier configuration.
 const FOLDERS_MAX: usize = 4_096;

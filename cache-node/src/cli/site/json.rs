@@ -7,13 +7,13 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 
 use crate::config::display_key;
 
-/// Describes the first key that an object of a valid document has twice.
+/// Describes the first duplicate key in any object of a valid document.
 pub(super) fn find_repeated_key(text: &str) -> Option<String> {
     let error = serde_json::from_str::<UniqueKeys>(text).err()?;
     Some(format!("{error}; write it once, with all of its content"))
 }
 
-/// Any value whose objects have no key twice.
+/// Any JSON value without duplicate keys.
 struct UniqueKeys;
 
 impl<'de> Deserialize<'de> for UniqueKeys {

@@ -246,7 +246,7 @@ impl SetArgs {
         given.iter().flat_map(warnings::find_variables).for_each(|warning| print_note(&warning));
         given
             .iter()
-            .filter_map(warnings::find_idle_rights)
+            .filter_map(warnings::find_ineffective_rights)
             .for_each(|warning| print_note(&warning));
         self.check.warn(given.iter().flat_map(warnings::list_origins).collect()).await;
     }

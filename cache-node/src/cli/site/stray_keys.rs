@@ -1,7 +1,7 @@
-//! PURE. Checks what a file has beside its list of sites.
+//! PURE. Checks the keys of a file that are outside its list of sites.
 //!
-//! Invariant: only a member's own settings may be left out. Any other key was probably meant for a
-//! site, which would lack a protection without it.
+//! Invariant: only a member's own settings may be ignored. Any other key was probably meant for a site,
+//! and ignoring it could leave that site unprotected.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! PURE. Finds what `shoal site set` warns of in valid keys of a site and of its path rules.
+//! PURE. The warnings of `shoal site set` about valid but suspicious keys of sites and path rules.
 //!
 //! Invariant: a warning never shows a header's value, which may be a credential.
 
@@ -30,8 +30,8 @@ pub(super) fn find_variables(keys: &Value) -> Vec<String> {
     warnings
 }
 
-/// A warning if a site has keys that need `access = "origin"` without it. Presets set both.
-pub(super) fn find_idle_rights(site: &Value) -> Option<String> {
+/// Warns if `rights.unreachable` is set without `access = "origin"`. Presets set both.
+pub(super) fn find_ineffective_rights(site: &Value) -> Option<String> {
     let policy = site["rights"]["unreachable"].as_str().filter(|policy| *policy != "refuse")?;
     (site["access"] != "origin" && site["preset"].is_null()).then(|| {
 format!("warning: rights.unreachable = {policy:?} has no effect without access = \"origin\"; for shared content in an outage, set ttl.stale_if_error_s")
@@ -59,8 +59,8 @@ mod tests {
     #[test]
     fn an_outage_policy_needs_an_origin_that_authorises() {
         let site = |access| json!({ "access": access, "rights": { "unreachable": "public" } });
-        assert!(find_idle_rights(&site("shared")).unwrap().contains("stale_if_error_s"));
-        assert_eq!(find_idle_rights(&site("origin")), None);
+        assert!(find_ineffective_rights(&site("shared")).unwrap().contains("stale_if_error_s"));
+        assert_eq!(find_ineffective_rights(&site("origin")), None);
     }
 
     #[test]

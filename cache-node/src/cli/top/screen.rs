@@ -23,7 +23,7 @@ const EVENTS_MIN: u16 = 5;
 /// Minimum and maximum height of the charts, with their frames.
 const CHARTS_LINES: (u16, u16) = (5, 9);
 
-/// The table of sites takes at most one in this many lines.
+/// The table of sites takes at most `1 / SITES_SHARE` of the lines.
 const SITES_SHARE: u16 = 4;
 
 /// Minimum and maximum width of the name column.

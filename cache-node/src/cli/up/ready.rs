@@ -29,7 +29,8 @@ const REASON_CHARS_MAX: usize = 200;
 /// Waits for all members of `plan`.
 ///
 /// # Errors
-/// Names the first that ended, or those that are not ready in time, and shows the end of a log.
+/// Names the first process that exited, or the processes that are not ready in time, and shows the end
+/// of a log.
 pub(super) async fn wait(
     plan: &LocalClusterPlan,
     children: &mut ChildProcesses,
