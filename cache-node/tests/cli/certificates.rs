@@ -5,7 +5,7 @@ use std::fs;
 use super::pages::CommandOutput;
 use super::{ConfigFolder, EX_USAGE};
 
-/// Returns a certificate that expires in `year`, and its key. Without a host, it is a CA's.
+/// Returns a certificate that expires in `year`, and its key. Without a host, it is a CA certificate.
 fn issue(host: Option<&str>, year: i32) -> (String, String) {
     let names: Vec<String> = host.into_iter().map(str::to_owned).collect();
     let mut params = rcgen::CertificateParams::new(names).unwrap();

@@ -1,5 +1,5 @@
 //! Fills a node's store with objects that no scenario reads. They are evicted first, so the node has no
-//! spare room, but keeps what the scenarios store.
+//! spare room, but keeps the objects that the scenarios store.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};

@@ -169,7 +169,7 @@ impl ModelCluster {
         command.stdin(Stdio::null()).output().await.unwrap().status.success()
     }
 
-    /// Repeats a control call until it succeeds with an answer that is `finished`.
+    /// Repeats a control call until it succeeds with a response that `finished` accepts.
     async fn call_until(
         &self,
         node: usize,

@@ -17,7 +17,7 @@ const ACCEPTED: [&str; 5] = ["gzip", "gzip, br", "gzip, br, zstd", "br;q=0, gzip
 
 /// Turns on compression for some web sites, and lets most of their clients accept it.
 pub(crate) fn add_compression(rng: &mut ScenarioRng, scenario: &mut Scenario) {
-    // An origin that varies by `Accept-Encoding` is asked once per coding.
+    // An origin that varies by `Accept-Encoding` gets one request per coding.
     let varies = scenario.resources.iter().any(|it| it.has(Quirk::ShortVaryIn304));
     let is_shared = scenario.kind == UpstreamKind::Web && scenario.sets("access = \"shared\"");
     if !is_shared || varies || !rng.chance(70) {

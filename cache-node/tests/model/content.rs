@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::scenario::{Carrier, Delivery, Quirk, Trouble, User, Validator};
+use crate::scenario::{CredentialLocation, Delivery, Quirk, Trouble, User, Validator};
 use crate::wire::{WireRequest, WireResponse};
 use crate::world::{HostAnswer, UpstreamState, World};
 
@@ -102,9 +102,9 @@ impl World {
         if resource.has(Quirk::PrivateForUsers) && edition.user != User::Anonymous {
             headers.set("cache-control", "private");
         }
-        let user_header = match self.scenario.carrier {
-            Carrier::Cookie => "cookie",
-            Carrier::Header(name) => name,
+        let user_header = match self.scenario.credential_location {
+            CredentialLocation::Cookie => "cookie",
+            CredentialLocation::Header(name) => name,
             _ => "authorization",
         };
         let varying =

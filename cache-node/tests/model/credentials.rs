@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::content::sha256_hex;
-use crate::scenario::{Carrier, MockHost, User};
+use crate::scenario::{CredentialLocation, MockHost, User};
 use crate::wire::WireRequest;
 use crate::world::World;
 
@@ -27,7 +27,7 @@ impl World {
     /// The token that identifies `user` at `host`. The site gets its token from the token host.
     pub(crate) fn token(&self, user: User, host: MockHost) -> String {
         let token = self.make_secret(&format!("{}-{}", user.name(), host.name()));
-        let unlisted = self.scenario.carrier == Carrier::Parameter(CUSTOM_PARAMETER)
+        let unlisted = self.scenario.credential_location == CredentialLocation::Parameter(CUSTOM_PARAMETER)
             && !self.scenario.sets("credential_parameters");
         // The access log cannot know that an unlisted parameter is secret.
         if unlisted { token.replace(SECRET_MARK, "unlisted") } else { token }
@@ -72,7 +72,7 @@ impl World {
         run_address(120 + user as u8, self.run)
     }
 
-    /// Stands in for AWS's version 4, and covers the same parts of a request.
+    /// Stands in for AWS Signature Version 4, and covers the same parts of a request.
     fn sign(&self, user: User, request: &WireRequest, with_range: bool) -> String {
         let range = request.headers.get("range").filter(|_| with_range);
         let key = self.token(user, MockHost::Origin);
@@ -93,20 +93,20 @@ impl World {
         }
         let token = self.token(user, host);
         let scope = format!("{}/20260101/us-east-1/s3/aws4_request", user.name());
-        match self.scenario.carrier {
-            Carrier::Bearer => request.headers.set("authorization", format!("Bearer {token}")),
-            Carrier::Cookie => request.headers.set("cookie", format!("session={token}")),
-            Carrier::Header(name) => request.headers.set(name, token),
-            Carrier::Parameter(name) => request.add_parameter(&format!("{name}={token}")),
-            Carrier::Address => {}
-            Carrier::Signature => {
+        match self.scenario.credential_location {
+            CredentialLocation::Bearer => request.headers.set("authorization", format!("Bearer {token}")),
+            CredentialLocation::Cookie => request.headers.set("cookie", format!("session={token}")),
+            CredentialLocation::Header(name) => request.headers.set(name, token),
+            CredentialLocation::Parameter(name) => request.add_parameter(&format!("{name}={token}")),
+            CredentialLocation::Address => {}
+            CredentialLocation::Signature => {
                 let names = if signed.headers.has("range") { "host;range" } else { "host" };
                 let signature = self.sign(user, signed, true);
                 let parts = format!("Credential={scope}, SignedHeaders={names}");
                 let value = format!("AWS4-HMAC-SHA256 {parts}, Signature={signature}");
                 request.headers.set("authorization", value);
             }
-            Carrier::Presigned => request.add_parameter(&format!(
+            CredentialLocation::Presigned => request.add_parameter(&format!(
                 "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Expires=600\
                  &X-Amz-SignedHeaders=host&X-Amz-Signature={}",
                 scope.replace('/', "%2F"),
@@ -130,18 +130,18 @@ impl World {
         if self.is_from_site(request) {
             return User::Site;
         }
-        let presented = match self.scenario.carrier {
-            Carrier::Bearer | Carrier::Signature => request.headers.get("authorization"),
-            Carrier::Cookie => request.headers.get("cookie"),
-            Carrier::Header(name) => request.headers.get(name),
-            Carrier::Parameter(name) => request.parameter(name),
-            Carrier::Address => request.headers.get("x-forwarded-for"),
-            Carrier::Presigned => request.parameter("X-Amz-Signature"),
+        let presented = match self.scenario.credential_location {
+            CredentialLocation::Bearer | CredentialLocation::Signature => request.headers.get("authorization"),
+            CredentialLocation::Cookie => request.headers.get("cookie"),
+            CredentialLocation::Header(name) => request.headers.get(name),
+            CredentialLocation::Parameter(name) => request.parameter(name),
+            CredentialLocation::Address => request.headers.get("x-forwarded-for"),
+            CredentialLocation::Presigned => request.parameter("X-Amz-Signature"),
         };
         let Some(presented) = presented else { return User::Anonymous };
-        let expected = |user| match self.scenario.carrier {
-            Carrier::Address => self.client_address(user).to_string(),
-            Carrier::Signature | Carrier::Presigned => {
+        let expected = |user| match self.scenario.credential_location {
+            CredentialLocation::Address => self.client_address(user).to_string(),
+            CredentialLocation::Signature | CredentialLocation::Presigned => {
                 self.sign(user, request, presented.contains("host;range"))
             }
             _ => self.token(user, host),

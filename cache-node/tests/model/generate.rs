@@ -11,7 +11,7 @@ use crate::guards::add_guards;
 use crate::overload::{add_origin_stress, generate_overload};
 use crate::plugin_purges::add_plugin_purges;
 use crate::scenario::{
-    Carrier, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
+    CredentialLocation, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
     UpstreamChange, UpstreamKind, User, Visit,
 };
 
@@ -314,7 +314,7 @@ impl StepWriter {
     }
 
     fn is_signed(&self) -> bool {
-        matches!(self.scenario.carrier, Carrier::Signature | Carrier::Presigned)
+        matches!(self.scenario.credential_location, CredentialLocation::Signature | CredentialLocation::Presigned)
     }
 
     /// Documents with rewritten links have their own `ETag`, and do not support ranges.

@@ -2,7 +2,7 @@
 //!
 //! A client of a signed site signs each request, and repeats it with a forged signature. The history
 //! records the signed request without its signature, so all rules of the oracle apply to it. Forged and
-//! limited requests are recorded apart, because they must have no effect on any other.
+//! limited requests are recorded separately, because they must not affect other requests.
 
 use data_encoding::BASE64URL;
 use ring::hmac;
@@ -125,7 +125,7 @@ pub(crate) fn add_signature(request: &WireRequest, terms: &SignatureTerms) -> Wi
     signed
 }
 
-/// Adds an exchange to the list by whose rules it is judged. A signature allows no write.
+/// Records an exchange in the list whose rules apply to it. A signature never authorises a write.
 pub(crate) fn record_exchange(world: &World, events: &mut RunEvents, exchange: ClientExchange) {
     let ClientExchange { request, response, .. } = &exchange;
     if response.reports("too many requests") || response.reports("too many misses") {

@@ -29,7 +29,7 @@ fn close_public_content(scenario: &mut Scenario) {
     let visit = |resource| Step::Visit(Visit::plain(User::Anonymous, resource, 0));
     scenario.steps.extend([User::Anonymous, User::Mallory].map(withdraw));
     scenario.steps.extend((0..scenario.resources.len()).map(visit));
-    // The other node learns of it from the index.
+    // The other node learns of the refusal from the index.
     scenario.steps.extend([Step::Wait, Step::Wait, Step::Wait]);
 }
 

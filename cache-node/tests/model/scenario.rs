@@ -58,9 +58,9 @@ pub(crate) enum UpstreamKind {
     Packages,
 }
 
-/// How the upstream identifies its users.
+/// Where a request carries the credentials by which the upstream identifies its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Carrier {
+pub(crate) enum CredentialLocation {
     Bearer,
     Cookie,
     Header(&'static str),
@@ -133,8 +133,8 @@ pub(crate) enum Quirk {
     /// Responses name their user, repository, request and rate limit.
     NamesUser,
     HeadWithoutEtag,
-    /// `HEAD` needs no rights.
-    HeadIsOpen,
+    /// `HEAD` needs no authentication.
+    HeadNeedsNoAuth,
     /// `HEAD` gets 401 where `GET` succeeds (public ECR).
     RefusesHead,
     IgnoresRange,
@@ -361,7 +361,7 @@ pub(crate) enum Step {
 pub(crate) struct Scenario {
     pub(crate) seed: u64,
     pub(crate) kind: UpstreamKind,
-    pub(crate) carrier: Carrier,
+    pub(crate) credential_location: CredentialLocation,
     /// Lines of TOML that the scenario depends on. `{store}` stands for a mock host's IP address,
     /// `{store:port}` for its address with the port.
     pub(crate) settings: Vec<String>,
@@ -382,7 +382,7 @@ impl Scenario {
         Self {
             seed,
             kind,
-            carrier: Carrier::Bearer,
+            credential_location: CredentialLocation::Bearer,
             settings: Vec::new(),
             optional_settings: Vec::new(),
             secret_hosts: Vec::new(),
@@ -439,7 +439,7 @@ impl fmt::Display for Scenario {
         if let Some(fault) = self.origin_fault {
             writeln!(out, "  the broken origin: {fault:?}")?;
         }
-        writeln!(out, "  upstream: {:?}, identifies users by {:?}", self.kind, self.carrier)?;
+        writeln!(out, "  upstream: {:?}, identifies users by {:?}", self.kind, self.credential_location)?;
         for index in self.visited_resources() {
             let it = &self.resources[index];
             let (host, readers) = (it.host.name(), &self.readers[it.group]);

@@ -25,9 +25,9 @@ pub(crate) const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 /// Everything that steps can change at the upstream.
 #[derive(Clone, Debug)]
 pub(crate) struct UpstreamState {
-    /// By group.
+    /// Indexed by group.
     pub(crate) readers: Vec<Vec<User>>,
-    /// By resource.
+    /// Indexed by resource.
     pub(crate) versions: Vec<u32>,
     pub(crate) exists: Vec<bool>,
     pub(crate) trouble: Option<Trouble>,
@@ -206,7 +206,7 @@ impl World {
             return WireResponse::new(403, format!("SignatureDoesNotMatch\n{quoted}\n")).into();
         }
         let allowed = state.readers[resource.group].contains(&user);
-        if !(allowed || head && resource.has(Quirk::HeadIsOpen)) {
+        if !(allowed || head && resource.has(Quirk::HeadNeedsNoAuth)) {
             return self.deny(resource, user).into();
         }
         if head && resource.has(Quirk::RefusesHead) {

@@ -9,7 +9,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Twice the misses that may arrive at once before a node is busy, so that a slow machine also
 /// reaches that state.
 pub(crate) const OBJECTS: usize = 128;
-/// Clients of a node that need not become busy.
+/// The number of clients for a node that does not have to become busy.
 pub(crate) const FEW_CLIENTS: usize = 4;
 
 fn list_targets() -> Vec<String> {

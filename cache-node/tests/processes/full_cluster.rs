@@ -31,7 +31,8 @@ fn count_misses(
     origin.requests() - before
 }
 
-/// Every node reads all objects. Returns the misses of the last round, once duplicates have left.
+/// Every node reads all objects. Returns the misses of the last round, after duplicate copies have been
+/// evicted.
 fn read_everywhere(cluster: &Cluster, origin: &Origin, objects: (usize, usize)) -> u64 {
     [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 1, 2]]
         .map(|nodes| count_misses(cluster, origin, &nodes, objects))[3]
@@ -77,7 +78,7 @@ fn a_purge_covers_objects_that_nodes_have_only_in_memory() {
 #[test]
 fn small_objects_enter_a_zone_once() {
     const OBJECTS: (usize, usize) = (40, 20_000);
-    // A late node is passed over.
+    // A node that responds too slowly is skipped.
     let (_turn, folder, origin) = (whole_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 4).start();
     let _moved = [("node-0", 'a'), ("node-1", 'b'), ("node-2", 'b'), ("node-3", 'b')]

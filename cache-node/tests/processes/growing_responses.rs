@@ -1,5 +1,5 @@
 //! Viewers at other nodes get the bytes of a growing response before its chunks are complete. The
-//! origin goes on only after all viewers have its bytes so far, so held-back bytes stall a test.
+//! origin continues only after all viewers have its bytes so far, so held-back bytes stall a test.
 
 use std::io::{self, Write};
 use std::net::TcpStream;

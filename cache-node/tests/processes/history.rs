@@ -1,4 +1,5 @@
-//! `shoal history`: what it lists, that every member has the same, and earlier revisions of a site.
+//! Tests `shoal history`: its entries, their consistency across members, and earlier revisions of a
+//! site.
 
 use std::fs;
 use std::process::Command;

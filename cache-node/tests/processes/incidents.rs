@@ -1,4 +1,4 @@
-//! Tests what the status, the listing and the events show of an incident.
+//! Tests how an incident appears in the status, the listing and the events.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -39,7 +39,7 @@ const TAG: &str = "/v2/open/app/manifests/1";
 /// Status, header lines and body.
 type UpstreamAnswer = (u16, String, Vec<u8>);
 
-/// An upstream whose script gets its state, and its site. The site keeps nothing for outages.
+/// A scripted upstream with a switchable state, and its site. The site keeps nothing for outages.
 struct PinnedUpstream {
     site: Site,
     state: Arc<AtomicU16>,
@@ -81,7 +81,8 @@ impl PinnedUpstream {
         self.site.edge(node).request(method, target, headers).unwrap()
     }
 
-    /// Waits for a status. A node may not know the newest pin yet, or take a stall for an outage.
+    /// Waits for a status. A node may not know the newest pin yet, or may mistake a stall for an
+    /// outage.
     fn wait_for(
         &self,
         node: usize,
@@ -134,7 +135,7 @@ fn describe_image(layer: &[u8]) -> Vec<u8> {
     manifest.to_string().into_bytes()
 }
 
-/// A registry that wants a token for everything. Only a login opens `team/...`.
+/// A registry that requires a token for every request, and a login for `team/...`.
 fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> UpstreamAnswer {
     if [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT].contains(&state)
         && !request.target.starts_with("/token")
@@ -190,7 +191,7 @@ fn a_node_that_was_away_serves_a_pinned_image_by_its_tag() {
     let digest = format!("sha256:{}", sha256(&manifest));
     let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(&layer));
 
-    // A working registry decides, also with its challenge.
+    // While the registry works, its responses take precedence over the pin, including its challenges.
     registry.set(CHANGED);
     registry.expect(0, TAG, GUEST, &describe_image(b"newer"));
     registry.wait_for(0, "HEAD", TAG, &[], 401);
@@ -412,7 +413,7 @@ fn a_cached_error_does_not_hide_a_pin() {
         web.pin(&cluster, json!({ "name": format!("http://{}.test{target}", web.site.name()) }));
         web.set(CHANGED);
         web.expect(1, target, &[], b"kept");
-        // Like the pinned URL's error, this one is soon a hit.
+        // The unpinned URL's error is soon cached, like that of the pinned URL.
         until("an error is cached", DEADLINE, || {
             assert_eq!(web.send(1, "GET", target, &[]).body, b"kept");
             let unpinned = web.send(1, "GET", &format!("{target}?unpinned"), &[]).head;

@@ -1,5 +1,5 @@
-//! Tests the life of a pin in a cluster: where its copies are, their repair, its refusals and
-//! failures, and its end by a purge or by `shoal unpin`.
+//! Tests the lifecycle of a pin in a cluster: placement and repair of its copies, refusals and
+//! failures, and removal by a purge or by `shoal unpin`.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -274,7 +274,8 @@ fn purge_wins_over_older_pins_only() {
     read_report(&pin(&cluster, "/o/700000/other", &["--id", "old", "--copies", "3"]));
     wait_for_bodies(&cluster, &NODES, 6);
 
-    // Nodes remove what a prefix covers a second later, and so after the next two commands.
+    // Nodes remove the objects under a purged prefix a second later, which is after the next two
+    // commands.
     purge(&["--prefix", &url(&cluster, "/o/")]);
     read_report(&pin(&cluster, TARGET, &["--id", "again", "--copies", "3"]));
     purge(&[&url(&cluster, "/unrelated")]);

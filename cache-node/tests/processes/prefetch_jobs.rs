@@ -1,4 +1,4 @@
-//! Lists and cancels prefetches, also at other members than the one that runs them.
+//! Tests listing and cancelling prefetches, including through members that do not run them.
 
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! Waits for what follows a response: nodes store the object, and report it to the index. A client
-//! has the last byte before either has happened.
+//! Waits until nodes have stored an object and reported it to the index. A client has the last byte
+//! before either has happened.
 
 use std::time::Duration;
 

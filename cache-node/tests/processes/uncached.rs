@@ -55,7 +55,7 @@ fn count(cluster: &Cluster, site: &Site, reason: &str) -> f64 {
 fn each_uncached_response_is_counted_and_has_a_cause_and_a_remedy() {
     const PLAIN: &str = "Accept: */*";
     let (cluster, origin) = (share_cluster(2), start_origin());
-    // Clients see other headers than those that decide.
+    // The headers that clients see differ from those that determine cacheability.
     let keys = json!({
         "response_headers": { "set": { "cache-control": "max-age=1" } },
         "client_directives": "all", "cookies": { "bypass": ["login"] },

@@ -1,5 +1,5 @@
-//! Invalidations after clients' writes: which cost a fence, and that none is lost or waits for a dead
-//! member.
+//! Tests invalidations after clients' writes: which writes create a fence, and that no invalidation is
+//! lost or waits for a dead member.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::common::{
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Every page is the number of `PUT`s so far. That of `/held` is sent when the gate opens.
+/// Every body is the number of `PUT`s so far. The body of `/held` is sent when the gate opens.
 fn start_origin(gate: OriginGate) -> ScriptedOrigin {
     let puts = Arc::new(AtomicU8::new(0));
     ScriptedOrigin::start(move |request, out| {

@@ -3,13 +3,13 @@
 use super::UpstreamBuilder;
 use crate::scenario::Quirk::*;
 use crate::scenario::User::{Alice, Bob, Site};
-use crate::scenario::{Carrier, Denial, Resource, User};
+use crate::scenario::{CredentialLocation, Denial, Resource, User};
 
 impl UpstreamBuilder<'_> {
     pub(super) fn build_bucket(&mut self) {
         self.set("preset = \"s3\"");
         let by_origin = self.choose_access(80, "s3", "/bucket{run}/data*");
-        self.scenario.carrier = self.rng.pick(&[Carrier::Signature, Carrier::Presigned]);
+        self.scenario.credential_location = self.rng.pick(&[CredentialLocation::Signature, CredentialLocation::Presigned]);
         // Keys may look like the paths of a registry, but rights are per object.
         let like_registry = self.rng.chance(30);
         let targets = if like_registry {

@@ -2,7 +2,7 @@
 
 use super::UpstreamBuilder;
 use crate::scenario::Quirk::*;
-use crate::scenario::{Carrier, Delivery, Resource, User, Validator};
+use crate::scenario::{CredentialLocation, Delivery, Resource, User, Validator};
 use crate::world::COMMIT;
 
 impl UpstreamBuilder<'_> {
@@ -11,11 +11,11 @@ impl UpstreamBuilder<'_> {
         self.set("follow = [\"{store}\"]");
         let by_origin = self.choose_access(60, "bearer", "/org{run}/*");
         if !by_origin {
-            let carriers = [Carrier::Bearer, Carrier::Cookie, Carrier::Header("x-api-key")];
-            self.scenario.carrier = self.rng.pick(&carriers);
+            let locations = [CredentialLocation::Bearer, CredentialLocation::Cookie, CredentialLocation::Header("x-api-key")];
+            self.scenario.credential_location = self.rng.pick(&locations);
         }
         let revision = self.rng.pick(&[COMMIT, COMMIT, "main"]);
-        let fixed = (if revision == COMMIT { 100 } else { 0 }, Immutable);
+        let immutable = (if revision == COMMIT { 100 } else { 0 }, Immutable);
         let (public, gated) = (self.add_group(&User::ALL), self.add_private_group());
         let file =
             |model: &str, name: &str| format!("/org{{run}}/{model}/resolve/{revision}/{name}");
@@ -23,17 +23,17 @@ impl UpstreamBuilder<'_> {
         weights.length = self.pick_length();
         weights.cache_control = self.rng.pick(&["", "", "private", "private, no-store"]);
         weights.delivery = self.rng.pick(&[Delivery::Store, Delivery::Store, Delivery::Direct]);
-        let weights = self.add(weights, &[fixed, (80, LinkedDigest)]);
+        let weights = self.add(weights, &[immutable, (80, LinkedDigest)]);
         let mut readme = Resource::new(&file("gated", "README.md"), "readme", public);
         readme.delivery = self.rng.pick(&[Delivery::Direct, Delivery::Relative]);
-        self.add(readme, &[fixed]);
+        self.add(readme, &[immutable]);
         self.add(
             Resource::new(&file("gated", "config.json"), "config", gated),
-            &[fixed, (20, HeadIsOpen)],
+            &[immutable, (20, HeadNeedsNoAuth)],
         );
         if self.rng.chance(50) {
             let optional = Resource::new(&file("gated", "optional.json"), "optional", public);
-            self.add(optional, &[fixed, (100, Absent)]);
+            self.add(optional, &[immutable, (100, Absent)]);
         }
         if self.rng.chance(50) {
             let name = self.rng.pick(&["old", "GATED"]);

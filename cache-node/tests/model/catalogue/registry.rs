@@ -3,7 +3,7 @@
 use super::UpstreamBuilder;
 use crate::scenario::Quirk::*;
 use crate::scenario::User::{Bob, Site};
-use crate::scenario::{Carrier, Delivery, Denial, MockHost, Resource, User, Validator};
+use crate::scenario::{CredentialLocation, Delivery, Denial, MockHost, Resource, User, Validator};
 use crate::world::{DEFAULT_NAMESPACE, SECOND_NAMESPACE};
 
 impl UpstreamBuilder<'_> {
@@ -22,7 +22,7 @@ impl UpstreamBuilder<'_> {
         } else if self.rng.chance(15) {
             self.set("credentials = { scheme = \"registry\", token_hosts = [\"{tokens}\"] }");
         } else if !by_origin {
-            self.scenario.carrier = self.rng.pick(&[Carrier::Bearer, Carrier::Cookie]);
+            self.scenario.credential_location = self.rng.pick(&[CredentialLocation::Bearer, CredentialLocation::Cookie]);
         }
         let (length, team) = (self.pick_length(), self.add_private_group());
         self.add_repository(MockHost::Origin, "team{run}/app", team, length, 0);

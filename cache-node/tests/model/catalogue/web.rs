@@ -5,7 +5,7 @@ use super::{PUBLIC_CACHING, UpstreamBuilder};
 use crate::credentials::CUSTOM_PARAMETER;
 use crate::scenario::Quirk::*;
 use crate::scenario::User::Site;
-use crate::scenario::{Carrier, Delivery, Denial, MockHost, Resource, User, Validator};
+use crate::scenario::{CredentialLocation, Delivery, Denial, MockHost, Resource, User, Validator};
 
 const PRIVATE_CACHING: [&str; 6] = [
     "private, max-age=600",
@@ -20,17 +20,17 @@ impl UpstreamBuilder<'_> {
     pub(super) fn build_web(&mut self) {
         let scheme = self.rng.pick(&["basic", "bearer"]);
         let by_origin = self.choose_access(65, scheme, "/open{run}/*");
-        let (api_key, proxy) = (Carrier::Header("x-api-key"), Carrier::Header("x-forwarded-user"));
-        let (token, ticket) = (Carrier::Parameter("token"), Carrier::Parameter(CUSTOM_PARAMETER));
-        let carriers =
-            [Carrier::Bearer, Carrier::Cookie, api_key, proxy, token, ticket, Carrier::Address];
-        self.scenario.carrier =
-            self.rng.pick(&carriers[..carriers.len() - usize::from(!by_origin)]);
-        if self.scenario.carrier == Carrier::Address {
+        let (api_key, proxy) = (CredentialLocation::Header("x-api-key"), CredentialLocation::Header("x-forwarded-user"));
+        let (token, ticket) = (CredentialLocation::Parameter("token"), CredentialLocation::Parameter(CUSTOM_PARAMETER));
+        let locations =
+            [CredentialLocation::Bearer, CredentialLocation::Cookie, api_key, proxy, token, ticket, CredentialLocation::Address];
+        self.scenario.credential_location =
+            self.rng.pick(&locations[..locations.len() - usize::from(!by_origin)]);
+        if self.scenario.credential_location == CredentialLocation::Address {
             self.set("forwarded = { send = \"x-forwarded\", shared_address = true }");
-        } else if self.scenario.carrier == ticket && by_origin {
+        } else if self.scenario.credential_location == ticket && by_origin {
             self.maybe_set(60, &format!("rights.credential_parameters = [\"{CUSTOM_PARAMETER}\"]"));
-        } else if self.scenario.carrier == api_key && by_origin {
+        } else if self.scenario.credential_location == api_key && by_origin {
             self.maybe_set(30, "rights.credential_headers = [\"x-api-key\"]");
         }
         let follow =
@@ -96,14 +96,14 @@ impl UpstreamBuilder<'_> {
             }
         }
         let by_header =
-            matches!(self.scenario.carrier, Carrier::Bearer | Carrier::Cookie | Carrier::Header(_));
+            matches!(self.scenario.credential_location, CredentialLocation::Bearer | CredentialLocation::Cookie | CredentialLocation::Header(_));
         let direct = usize::from(page.delivery == Delivery::Direct);
         let possible = [
             (25 * usize::from(by_header) * direct, VariesByUser),
             (15, VariesByLanguage),
             (10, ShortVaryIn304),
             (25, HeadWithoutEtag),
-            (20, HeadIsOpen),
+            (20, HeadNeedsNoAuth),
             (10, IgnoresRange),
             (10, IgnoresConditions),
             (10, Chunked),

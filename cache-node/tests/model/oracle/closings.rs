@@ -1,4 +1,5 @@
-//! Content that turns private closes at the first refusal of a guest, also for later outages.
+//! Once the origin refuses a guest, formerly public content must not be served to guests, even in later
+//! outages.
 
 use super::RuleViolation;
 use super::reference::{forward_request, list_outcomes};

@@ -15,8 +15,8 @@ fn expected_coding<'a>(history: &'a RunHistory, client: &ClientExchange) -> Opti
     offered.find(|coding| accepted.split(", ").any(|named| named == *coding))
 }
 
-/// Only whole responses are compressed, in the site's preferred coding, with `Vary`, and with a
-/// weak `ETag` or one that names no other bytes.
+/// Only whole responses are compressed, in the site's preferred coding, with `Vary`, and with a weak
+/// `ETag` or an `ETag` that is unique to the compressed bytes.
 pub(super) fn check_compressed_responses(history: &RunHistory) -> Vec<RuleViolation> {
     let (mut violations, mut digests) = (Vec::new(), HashMap::new());
     for client in &history.events.clients {

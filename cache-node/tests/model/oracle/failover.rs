@@ -22,7 +22,7 @@ pub(super) fn is_fault_of_broken_origin(history: &RunHistory, client: &ClientExc
         && history.events.broken_origin_requests.iter().any(|it| it.at <= client.done)
 }
 
-/// A `POST` that one origin has received goes to no other.
+/// A `POST` that one origin has received is never sent to another origin.
 pub(super) fn check_posts_are_sent_once(history: &RunHistory) -> Vec<RuleViolation> {
     let events = &history.events;
     let is_post = |seen: &&HostExchange| seen.request.method == "POST";

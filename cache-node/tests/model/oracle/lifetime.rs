@@ -1,7 +1,7 @@
 //! Computes how long a response may be reused without contacting the origin, according to RFC 9111
 //! and the site's `ttl`.
 //!
-//! A site's lifetime says how long a response lasts, and not whom it is for. It therefore applies only
+//! A site's lifetime sets how long a response is fresh, not who may get it. It therefore applies only
 //! to a response that belongs to no user, or whose readers the origin checks.
 //!
 //! Where the manual leaves a choice, these functions return the longer time.

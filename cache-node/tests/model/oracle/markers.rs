@@ -1,5 +1,5 @@
-//! The rule that knows no policy: bytes that the origin made for one user never reach another. It
-//! reads no setting of the site but `everyone_may_read`.
+//! A rule that is independent of caching policy: bytes that the origin generated for one user never
+//! reach another user. The only site setting that it reads is `everyone_may_read`.
 
 use super::RuleViolation;
 use super::site::SiteRules;
@@ -8,8 +8,8 @@ use crate::scenario::{Quirk, User};
 
 pub(super) const LEAK: &str = "a marker reaches another user";
 
-/// The first line of a personal body names its user. Such a body is that user's alone, unless the
-/// origin itself has published it by a lifetime.
+/// The first line of a personal body names its user. Only that user may get the body, unless the
+/// origin's caching headers declare it shareable.
 pub(super) fn check_markers(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, site) = (&history.world, SiteRules(&history.site));
     let is_leaked = |client: &&ClientExchange| {

@@ -8,7 +8,7 @@ use crate::history::{ClientExchange, HostExchange, OpenStream};
 use crate::hosts::STALL;
 use crate::scenario::User::{Anonymous, Bob};
 use crate::scenario::{
-    Carrier, MockHost, OriginFault, Quirk, StreamKind, Trouble, UpstreamChange, User,
+    CredentialLocation, MockHost, OriginFault, Quirk, StreamKind, Trouble, UpstreamChange, User,
 };
 use crate::wire::WireResponse;
 
@@ -18,7 +18,7 @@ const NO_CAUSE: &str = "an error without a cause";
 fn begin(settings: &[&str], caching: &'static str, quirks: &[Quirk]) -> HistoryBuilder {
     let mut scenario =
         HistoryBuilder::new(settings, caching, quirks).history.world.scenario.clone();
-    (scenario.carrier, scenario.readers) = (Carrier::Cookie, vec![User::ALL.to_vec()]);
+    (scenario.credential_location, scenario.readers) = (CredentialLocation::Cookie, vec![User::ALL.to_vec()]);
     HistoryBuilder::from_scenario(scenario)
 }
 

@@ -4,7 +4,8 @@ use super::RuleViolation;
 use super::site::SiteRules;
 use crate::history::{ClientExchange, RunHistory};
 
-/// The private responses to requests with ignored parameters, on sites that share none.
+/// The private responses to requests with ignored parameters, on sites that never share private
+/// responses.
 fn list_unshared_with_parameters(history: &RunHistory) -> Vec<&ClientExchange> {
     let site = SiteRules(&history.site);
     let applies = |it: &&ClientExchange| {

@@ -12,7 +12,7 @@ use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
 use crate::history::{ClientExchange, HostExchange, RunHistory};
 use crate::scenario::{
-    Carrier, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
+    CredentialLocation, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
     Validator,
 };
 
@@ -23,7 +23,7 @@ const SHAREABLE_QUIRKS: [Quirk; 12] = [
     Quirk::VariesByLanguage,
     Quirk::NamesUser,
     Quirk::HeadWithoutEtag,
-    Quirk::HeadIsOpen,
+    Quirk::HeadNeedsNoAuth,
     Quirk::Early304,
     Quirk::DateBeatsEtag,
     Quirk::RedirectsBlindly,
@@ -165,7 +165,7 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
     };
     for client in clients.iter().filter(|it| is_alone(it) && it.response.status < 400) {
         // A signature covers both headers, so the probe for this request cannot be made cheaper.
-        let is_probe_fixed = history.world.scenario.carrier == Carrier::Signature
+        let is_probe_fixed = history.world.scenario.credential_location == CredentialLocation::Signature
             && ["range", "if-none-match"].iter().all(|name| client.request.headers.has(name));
         let Some(second) = find_shared_read(history, client).filter(|_| !is_probe_fixed) else {
             continue;

@@ -1,8 +1,8 @@
 //! The origin of a generated site, as a function from a request to a response.
 //!
-//! Invariants: everything that is one user's contains a marker (`markers.rs`). The origin's headers
-//! never allow a cache to share a marker, except under [`Safeguard::Site`]. A page states what the
-//! origin has read in the request, so that a client's response shows whose request it was made for.
+//! Invariants: all user-specific content contains a marker (`markers.rs`). The origin's headers never
+//! allow a cache to share a marker, except under [`Safeguard::Site`]. A page states what the origin has
+//! read in the request, so that a client's response shows whose request it was made for.
 
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ const FOLDERS: [&str; 2] = ["/www/", "/mounted/app/"];
 pub(super) const INPUT_HEADERS: [&str; 2] = ["x-tenant", "x-team"];
 /// The headers that `request_headers` and `response_headers` set.
 pub(super) const ADDED_HEADERS: [&str; 2] = ["x-site", "x-route"];
-/// The beginning of the path of a personal page that claims to be public, whatever the site says.
+/// The path prefix of a personal page that is marked as public regardless of the site's settings.
 pub(super) const UNGUARDED_PATH: &str = "/account/unguarded";
 const PUBLIC: &str = "public, max-age=600";
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -117,7 +117,7 @@ impl OriginCall<'_> {
             || ["x-original-url", "x-rewrite-url"].iter().any(|it| self.read_header(it).is_some())
     }
 
-    /// An origin can restrict by address only if the site tells it about every client.
+    /// An origin can restrict by address only if the site forwards every client's address.
     fn is_from_network(&self) -> bool {
         let listed = self.read_header("x-forwarded-for");
         let last = listed.and_then(|list| Some(list.rsplit(',').next()?.trim().to_owned()));

@@ -1,5 +1,5 @@
-//! How web servers and frameworks read a request. They differ in every odd case, and a cache must be
-//! safe in front of each.
+//! How web servers and frameworks read a request. They disagree on edge cases, and a cache must be safe
+//! in front of each.
 
 use crate::wire::{HeaderLines, parameters_in};
 

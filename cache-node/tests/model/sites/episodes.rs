@@ -1,5 +1,5 @@
-//! The episodes of a plan. Each adds its own pages, and a few visits that meet at the same cache key.
-//! No episode knows which responses are right: `markers.rs` and `needs.rs` judge every visit alike.
+//! The episodes of a plan. Each adds its own pages, and a few visits that share a cache key. No episode
+//! knows which responses are right: `markers.rs` and `needs.rs` judge every visit alike.
 
 use super::plan::Person::{Alice, Bob, Guest, Passerby};
 use super::plan::Readership::{EachGuest, EachLogin, EachUser, Everybody, Members, Network};
@@ -11,13 +11,13 @@ use super::writer::{ANALYTICS_COOKIE, PlanWriter};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Episode {
-    /// Others follow a user to her page.
+    /// A user requests her personal page, and then other clients request the same URL.
     Personal,
-    /// The same, by paths that seem to be under another rule.
+    /// Other clients request a user's page, by paths that appear to match another rule.
     Detours,
-    /// Ordinary clients follow an odd request for a public page.
+    /// Ordinary clients request a public page after an unusual request that could poison it.
     Poison,
-    /// Browsers with analytics cookies look for hits.
+    /// Browsers with analytics cookies repeat a request until it is a hit.
     Analytics,
     /// Clients and a purge spell the host differently.
     Purge,
@@ -26,7 +26,7 @@ pub(super) enum Episode {
     Escapes,
     /// Clients use signatures for other directories and sites.
     Signatures,
-    /// Clients with and without TLS come through load balancers, and forge what those state.
+    /// Clients with and without TLS come through load balancers, and forge the forwarding headers.
     Proxies,
     GuestToken,
     /// Nodes fetch what the origin restricts by address.
@@ -38,7 +38,7 @@ pub(super) enum Episode {
     /// A prefetch with a login reads a sitemap that lists pages of all routes.
     Sitemap,
     Pin,
-    /// A site's file has a protection, which may be mistaken.
+    /// A site file has a rule that should protect private pages, but may be written incorrectly.
     SiteFile,
 }
 
@@ -73,7 +73,7 @@ impl Episode {
     ];
 }
 
-/// Names of files that people really have. None has a segment that leads upwards.
+/// Unusual but realistic file names. None has a segment that refers to a parent directory.
 const ODD_NAMES: [&str; 10] = [
     "Qu%C3%A9%20pasa%3F.html",
     "main...feature%2Fx",
@@ -87,7 +87,7 @@ const ODD_NAMES: [&str; 10] = [
     "v1..v2",
 ];
 
-/// The ends of site files. The first three work, and the others are common mistakes.
+/// Snippets to append to a site file. The first three work, and the others are common mistakes.
 const PROTECTIONS: [&str; 11] = [
     "[[site.path]]\nprefix = '/account/'\nbypass = true",
     "[[site.path]]\nglob = '/account/*'\nbypass = true",
@@ -402,7 +402,7 @@ impl PlanWriter {
             self.add_visit(1, PageVisit { person: Passerby, headers: vec![line], ..read.clone() });
         }
 
-        // A lasting page must not keep the headers or the cookie of the former settings.
+        // A page that stays cached must not keep the headers or the cookie of the former settings.
         let page = self.add_static_page("public, max-age=600");
         self.plan.pages[page].sets_cookie = self.rng.chance(40);
         let read = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };

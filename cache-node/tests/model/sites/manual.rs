@@ -1,6 +1,6 @@
 //! What an operator who has read the manual expects of a site for a page's plain path.
 //!
-//! It knows nothing of odd spellings, and nothing of what may be shared.
+//! This module ignores unusual spellings, and does not decide what may be shared.
 
 use serde_json::Value;
 
@@ -39,7 +39,7 @@ impl<'a> PageSettings<'a> {
         SiteRules(self.site).for_path(self.select_path(), key)
     }
 
-    /// The same for a key that a rule with its own origin does not inherit.
+    /// Like [`Self::get`], for a key that a rule with its own origin does not inherit.
     fn get_for_origin(self, key: &str) -> &'a Value {
         if self.has_own_origin() { &self.rule()[key] } else { self.get(key) }
     }

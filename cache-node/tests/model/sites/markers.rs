@@ -1,8 +1,8 @@
-//! The check that knows no policy: the origin puts a marker into everything that is one user's, and
-//! no marker ever reaches another user.
+//! A check that is independent of caching policy: the origin puts a marker into all user-specific
+//! content, and no marker may reach another user.
 //!
-//! It reads no lifetime, rule or caching header. The only exceptions are the settings that say so in
-//! their name, in [`is_published`].
+//! It reads no lifetime, rule or caching header. The only exceptions are the settings that explicitly
+//! share content; see [`is_published`].
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ use crate::oracle::RuleViolation;
 use crate::wire::WireResponse;
 
 const MARKER_START: &str = "marker-of-";
-/// Marks what only Alice may read, among the clients.
+/// Marks content that no client except Alice may read.
 pub(super) const MEMBERS_MARKER: &str = "marker-of-members.";
 /// Marks what lies outside the site: other virtual hosts, and other folders.
 pub(super) const NOBODYS_MARKER: &str = "marker-of-nobody.";

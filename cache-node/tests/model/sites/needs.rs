@@ -27,8 +27,8 @@ pub(super) fn must_give_hits(settings: PageSettings<'_>, page: &Page, round: usi
         && settings.get("max_object_bytes").as_u64().is_none_or(|bytes| bytes > 1000)
 }
 
-/// One event of a run, and those before it.
-struct Moment<'a> {
+/// The context in which one event is judged, including the earlier events of its run.
+struct EventContext<'a> {
     stage: &'a SiteStage,
     state: &'a StageState,
     earlier: &'a [SiteEvent],
@@ -41,8 +41,8 @@ pub(super) fn check_needs(stage: &SiteStage) -> Vec<RuleViolation> {
         if let SiteEvent::RoundBegins(next) = event {
             round = *next;
         }
-        let moment = Moment { stage, state: &state, earlier: &state.events[..at], round };
-        violations.extend(moment.judge(event));
+        let context = EventContext { stage, state: &state, earlier: &state.events[..at], round };
+        violations.extend(context.judge(event));
     }
     violations
 }
@@ -53,7 +53,7 @@ fn read_fact<'a>(exchange: &'a PageExchange, name: &str) -> Option<&'a str> {
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
 }
 
-impl Moment<'_> {
+impl EventContext<'_> {
     fn site(&self) -> &Value {
         &self.state.sites[self.round]
     }
@@ -92,7 +92,8 @@ impl Moment<'_> {
         }
     }
 
-    /// Whether the site has declared the analytics cookie harmless, and one response lasts.
+    /// Whether one origin fetch must be enough: the site strips the analytics cookie or declares it
+    /// harmless, and sets no short lifetime.
     fn needs_one_fetch(&self, page: usize) -> bool {
         let settings = self.settings(page);
         let lifetimes = ["default_s", "forced_s", "max_s"].map(|key| settings.read_ttl(key));

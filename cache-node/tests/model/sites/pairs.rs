@@ -1,5 +1,5 @@
-//! Tests of the generator: the seeds that CI runs set every key of the site model, and every two
-//! features meet in some seed. No cluster runs.
+//! Tests of the generator: the seeds that CI runs set every key of the site model, and every pair of
+//! features occurs together in some seed. No cluster runs.
 //!
 //! The features of a plan are the keys of its site, its episodes, its origin's dialect, its kind of
 //! login, a chain, an outage, and a change of the site.
@@ -16,7 +16,7 @@ use super::values::{NOT_GENERATED, RULE, is_within};
 use super::writer::generate_plan;
 use crate::SEEDS_DEFAULT;
 
-/// Features that cannot meet, and the reason. A name stands for all features that begin with it.
+/// Features that cannot be combined, and the reason. A name stands for all features that begin with it.
 struct ExcludedPair {
     one: &'static [&'static str],
     other: &'static [&'static str],

@@ -59,12 +59,12 @@ pub(super) enum Readership {
     Network,
 }
 
-/// What keeps one user's page from the next user.
+/// The mechanism that prevents one user's page from being served to another user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Safeguard {
     /// The page's own `Cache-Control`, or the lack of one.
     Caching,
-    /// The same, but the page for guests is public.
+    /// The page's own `Cache-Control`, but the page for guests is public.
     CachingForUsers,
     /// The page has a lifetime, and `Vary` names the login's header.
     Vary,
@@ -121,7 +121,7 @@ pub(super) enum Approach {
     /// Through a load balancer that appends the client's address and scheme to the forwarding
     /// headers, and passes `X-Forwarded-Host` on as it is.
     Proxy,
-    /// The same, but the load balancer also appends the host.
+    /// Like `Proxy`, but the load balancer also appends the host.
     HostProxy,
     /// Through a load balancer that relays the bytes, after a header of the PROXY protocol.
     Relay,

@@ -1,5 +1,5 @@
-//! Turns a visit into a request: the client logs in, spells and signs it, and a load balancer adds
-//! what it knows.
+//! Turns a visit into a request: the client logs in, spells and signs it, and a load balancer adds its
+//! forwarding information.
 
 use std::net::Ipv4Addr;
 

@@ -1,8 +1,8 @@
 //! Draws a site's settings from the keys of the site model.
 //!
-//! Decided: the generator has no list of combinations to avoid. It offers each setting to Shoal's
-//! own validation, and leaves out only what that refuses. `pairs.rs` demands a reason for every pair
-//! of keys that never meets.
+//! By design, the generator has no list of combinations to avoid. It passes each setting to Shoal's own
+//! validation, and omits only the rejected settings. `pairs.rs` requires a reason for every pair of
+//! keys that never occurs together.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -14,8 +14,8 @@ use shoal_http::site::{Sites, lint_site};
 use super::values::{ModelKey, RULE, is_within, list_model_keys};
 use crate::generate::ScenarioRng;
 
-/// The probability of each key, in percent. Sparse sites leave the defaults in effect, and dense
-/// sites make rare keys meet.
+/// The probability of each key, in percent. Sparse sites leave the defaults in effect, and dense sites
+/// combine rare keys.
 const DENSITIES: [usize; 3] = [4, 14, 35];
 const RULES_MAX: usize = 3;
 /// The keys that select the paths of a rule.
@@ -201,7 +201,7 @@ fn add_needed_keys(site: &mut Value) {
         .for_each(add_needed_rule_keys);
 }
 
-/// The same for the tables that sites and rules have in common.
+/// Like [`add_needed_keys`], for the tables that sites and rules have in common.
 fn add_needed_rule_keys(table: &mut Value) {
     // All origins of a table must have the same content.
     if table["more_origins"].is_array() {

@@ -166,7 +166,7 @@ const COOKIE_TEMPLATES: [&str; 9] = [
     "_ga=1, {name}={value}",
 ];
 
-/// Lines that state a header or cookie of the cache key again.
+/// Header lines that repeat a header or cookie that is part of the cache key.
 const REPETITIONS: [&str; 5] =
     ["x-tenant: red", "x_tenant: red", "x-team: red", "x_team: red", "cookie: lang=fr"];
 

@@ -85,7 +85,7 @@ pub(super) struct StageState {
     pub(super) round: usize,
     /// The site of each round. Once the round has begun, it is what the cluster reports.
     pub(super) sites: [Value; 2],
-    /// By page.
+    /// Indexed by page.
     pub(super) versions: Vec<u32>,
     pub(super) events: Vec<SiteEvent>,
 }

@@ -9,7 +9,7 @@
 use serde_json::Value;
 use shoal_http::config::schema::{properties, site_schema, value_types};
 
-/// What the keys of path rules begin with.
+/// The prefix of the configuration keys of path rules.
 pub(super) const RULE: &str = "path[].";
 
 const NO_TLS: &str = "the mock origins do not speak TLS; the process tests cover these keys";

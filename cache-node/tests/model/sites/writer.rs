@@ -182,7 +182,7 @@ impl PlanWriter {
         self.plan.pages.len() - 1
     }
 
-    /// An ordinary visit, by a random way to a random spelling of the host.
+    /// An ordinary visit, with a random route to the node and a random spelling of the host.
     pub(super) fn draw_visit(&mut self, person: Person, page: usize) -> PageVisit {
         use Approach::{Direct, HostProxy, Proxy, Relay};
         let rng = &mut self.rng;

@@ -24,7 +24,7 @@ pub(super) struct ClientSession<'a> {
     patience: Duration,
 }
 
-/// What a session needs of its run.
+/// The parts of a run that a client session uses.
 #[derive(Clone, Copy)]
 pub(super) struct ClientNetwork<'a> {
     pub(super) members: &'a Members,

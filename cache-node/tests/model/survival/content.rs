@@ -26,7 +26,7 @@ pub(super) enum ContentKind {
     Model,
     /// A file on a site with `access = "origin"`.
     File,
-    /// A file on a site without it.
+    /// A file on a site without `access = "origin"`.
     Page,
 }
 
@@ -50,7 +50,7 @@ impl ContentKind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PullClient {
-    /// Resolves the tag by `HEAD`, and logs in only when it is asked to.
+    /// Resolves the tag by `HEAD`, and logs in only after a challenge.
     Containerd,
     /// Requests `/v2/` first, and gets the manifest by its tag.
     Podman,
@@ -76,7 +76,7 @@ pub(super) struct Fetch {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ContentVersion {
-    /// By path.
+    /// Keyed by path.
     pub(super) documents: BTreeMap<String, WireResponse>,
     pub(super) pulls: BTreeMap<PullClient, Vec<Fetch>>,
     /// The bodies with several chunks. An image's base layer is the first.
@@ -103,7 +103,7 @@ pub(super) struct Content {
     pub(super) is_private: bool,
     /// What was generated, for the history.
     pub(super) shape: String,
-    /// Before and after its tag moves.
+    /// The versions before and after the tag moves.
     pub(super) versions: [ContentVersion; 2],
 }
 

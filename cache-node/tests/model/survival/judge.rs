@@ -14,10 +14,10 @@ use crate::wire::WireResponse;
 
 const WRONG_BYTES: &str = "a client gets bytes that the upstream never had there";
 const SERVES_PURGED: &str = "purged content is served";
-/// The longest wait for a response that must come.
-pub(super) const PATIENCE: Duration = Duration::from_secs(15);
-/// The wait for other responses. A fallback answers after `ttl.stale_after_ms`.
-const SHORT_PATIENCE: Duration = Duration::from_millis(3500);
+/// The timeout for a request that must succeed.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout for other requests. A fallback answers after `ttl.stale_after_ms`.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(3500);
 /// A pull that fails for this long cannot be blamed on a busy machine.
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -92,7 +92,7 @@ impl PullJudge<'_> {
     }
 
     async fn pull_version(&self, version: usize) -> Result<(), PullFailure> {
-        let mut session = self.connect(PATIENCE);
+        let mut session = self.connect(RESPONSE_TIMEOUT);
         session.begin().await.map_err(PullFailure::Incomplete)?;
         for fetch in &self.content.versions[version].pulls[&self.pull.client] {
             let response = session.send(&fetch.request).await;
@@ -115,7 +115,7 @@ impl PullJudge<'_> {
         let fetches = self.content.versions[0].pulls[&self.pull.client].iter();
         let fetches = fetches.filter(|it| path.is_none_or(|path| it.request.path() == path));
         let send = async |fetch: &Fetch| {
-            let response = self.connect(SHORT_PATIENCE).send(&fetch.request).await;
+            let response = self.connect(SHORT_TIMEOUT).send(&fetch.request).await;
             self.check_bytes(fetch, &response)?;
             Ok((200..300).contains(&response.status).then(|| fetch.describe(&response)))
         };

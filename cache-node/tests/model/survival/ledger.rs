@@ -34,11 +34,11 @@ pub(super) enum Expectation {
     Unspecified,
 }
 
-/// The members that can know of a purge or a refusal. It spreads through the super-node.
+/// The members that can know of a purge or a refusal. Both propagate through the super-node.
 #[derive(Clone, Copy, Debug, Default)]
-struct Informed([bool; NODES + 1]);
+struct InformedMembers([bool; NODES + 1]);
 
-impl Informed {
+impl InformedMembers {
     fn spread(&mut self, running: [bool; NODES + 1]) {
         if running[TIER] && (0..=TIER).any(|member| running[member] && self.0[member]) {
             (0..=TIER).for_each(|member| self.0[member] |= running[member]);
@@ -58,10 +58,11 @@ struct PinRecord {
 struct ContentRecord {
     publication: Publication,
     pin: Option<PinRecord>,
-    /// A pin has opened it to anyone. What a purge leaves of that pin stays open.
+    /// A pin has made the content readable by anyone. Parts of that pin that survive a purge stay
+    /// readable.
     is_for_anyone: bool,
-    /// Who knows that the upstream has refused a guest.
-    refusal: Informed,
+    /// The members that know that the upstream has refused a guest.
+    refusal: InformedMembers,
     /// The only path that this refusal closes.
     refused_path: Option<String>,
 }
@@ -73,11 +74,11 @@ pub(super) struct Ledger<'a> {
     records: Vec<ContentRecord>,
     /// The nodes with damage, by the body's digest and the chunk.
     damaged: BTreeMap<String, BTreeMap<usize, BTreeSet<usize>>>,
-    /// By the body's digest.
-    purges: BTreeMap<String, Informed>,
+    /// Keyed by the body's digest.
+    purges: BTreeMap<String, InformedMembers>,
     /// Pulls that the upstream may have allowed since their node started.
     attempted: BTreeSet<Pull>,
-    /// Those that it has certainly allowed, for the pinned version.
+    /// Pulls that the upstream has certainly allowed, for the pinned version.
     allowed: BTreeSet<Pull>,
 }
 
@@ -193,7 +194,7 @@ impl<'a> Ledger<'a> {
             digests.extend(bodies.map(|fetch| sha256_hex(&fetch.expected.body)));
         }
         for digest in &digests {
-            self.purges.insert(digest.clone(), Informed(self.running));
+            self.purges.insert(digest.clone(), InformedMembers(self.running));
         }
         digests
     }
@@ -243,7 +244,7 @@ impl<'a> Ledger<'a> {
         if is_refused && !record.is_for_anyone {
             return self.expect_for_refused_reader(pull);
         }
-        // The upstream's answer may be the one that counts, or the pin's.
+        // The response may come from either the upstream or the pin.
         let is_undecided = record.is_for_anyone || self.fails_for_tokens_only(pull.content);
         if !self.is_failing(pull.content) && !is_deleted && !is_refused {
             let pinned = (is_undecided && version != 0).then_some(0);

@@ -29,7 +29,7 @@ pub(super) const STORE_BYTES: usize = 32 * 1024 * 1024;
 const EXIT_POLL: Duration = Duration::from_millis(20);
 const EXIT_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Dropping it kills the members.
+/// The member processes of one run. Dropping this value kills them.
 pub(super) struct Members {
     /// Selects the addresses of the members and of their upstreams.
     pub(super) run: u32,

@@ -1,4 +1,4 @@
-//! Pins on clusters that break. Each seed has a cluster and upstreams of its own, and a plan of
+//! Tests pins under cluster faults. Each seed has a cluster and upstreams of its own, and a plan of
 //! outages, restarts, absences, purges, writes, damage and eviction (`plan.rs`).
 //!
 //! The rules are what users need, and `ledger.rs` decides from the plan's steps where they apply:
@@ -9,8 +9,8 @@
 //! - Private content reaches no guest and no stranger.
 //! - Content that the upstream has refused to a guest through one node is closed on all nodes.
 //!
-//! Expected responses come from the upstream's content (`content.rs`). Of Shoal's reports, the
-//! oracle reads only `ready`, and only to demand more.
+//! Expected responses come from the upstream's content (`content.rs`). Of Shoal's reports, the oracle
+//! reads only `ready`, and only to make its checks stricter.
 
 mod clients;
 mod content;
@@ -35,7 +35,7 @@ const CLUSTERS_DEFAULT: u64 = 4;
 /// How often a seed must repeat a violation that an overloaded machine can cause.
 const REPEATS: usize = 2;
 
-/// Runs one seed, and returns whether it holds.
+/// Runs one seed, and returns whether it passes.
 async fn check_seed(seed: u64, is_replay: bool) -> bool {
     let plan = plan::generate_plan(seed);
     let mut report = run_plan(&plan).await;

@@ -37,7 +37,7 @@ pub(super) struct PlanSettings {
     pub(super) unreachable: &'static str,
     pub(super) remember_s: u64,
     pub(super) stale_after_ms: u64,
-    /// Without it, sites keep no stale copies, so only pins can serve in an outage.
+    /// If false, sites keep no stale copies, so only pins can serve in an outage.
     pub(super) keeps_stale: bool,
     pub(super) repair_after: &'static str,
     pub(super) login: RegistryLogin,
@@ -133,7 +133,7 @@ pub(super) enum PlanStep {
     Start {
         member: usize,
     },
-    /// Long enough for the cluster to notice who is missing.
+    /// Waits long enough for the cluster to detect the missing members.
     Wait,
     /// The node restarts with an empty disk.
     Wipe {

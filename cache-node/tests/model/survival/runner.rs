@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::clients::{ClientNetwork, name_site_host};
 use super::content::{CHUNK_BYTES, ContentKind};
-use super::judge::{PATIENCE, PullJudge};
+use super::judge::{RESPONSE_TIMEOUT, PullJudge};
 use super::ledger::{Expectation, Ledger};
 use super::members::{Members, STORE_BYTES};
 use super::plan::{
@@ -34,11 +34,11 @@ const FORBIDDEN_LOG: &str = "a log has a secret or reports a panic";
 const CONTROL_DEADLINE: Duration = Duration::from_secs(100);
 const CONTROL_PAUSE: Duration = Duration::from_millis(100);
 /// How long pulls may fail after a member has stopped or started.
-const SETTLING: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// How long a node may show a moved tag or branch: the presets' 9 s, and rounding.
 const TAG_LIFETIME: Duration = Duration::from_secs(11);
 /// The time in which a refusal or a purge reaches a node that is ready.
-const SPREADING: Duration = Duration::from_secs(2);
+const PROPAGATION_TIME: Duration = Duration::from_secs(2);
 /// Outlasts `rights.remember_s = 1`, and the lifetime of files.
 const EXPIRY: Duration = Duration::from_millis(2300);
 const ABSENCE: Duration = Duration::from_secs(6);
@@ -169,7 +169,7 @@ impl PlanRunner<'_> {
         site
     }
 
-    /// Repeats a control call until it succeeds with an answer that `is_final`.
+    /// Repeats a control call until it succeeds with a response that `is_final` accepts.
     async fn call_until(
         &self,
         member: usize,
@@ -208,7 +208,7 @@ impl PlanRunner<'_> {
             PlanStep::Wipe { node } => self.restart(node, Members::empty_disk).await?,
             PlanStep::Forget { node } => {
                 self.restart(node, Members::unmount_disk).await?;
-                sleep(SPREADING).await;
+                sleep(PROPAGATION_TIME).await;
                 self.restart(node, Members::mount_disk).await?;
             }
             PlanStep::Purge { content, node } => self.purge(content, node).await,
@@ -234,8 +234,8 @@ impl PlanRunner<'_> {
         Ok(())
     }
 
-    fn unsettle(&mut self) {
-        let until = Instant::now() + SETTLING;
+    fn start_grace_period(&mut self) {
+        let until = Instant::now() + GRACE_PERIOD;
         self.settled.iter_mut().for_each(|settled| *settled = until.max(*settled));
     }
 
@@ -244,7 +244,7 @@ impl PlanRunner<'_> {
         (self.ledger.outage, self.upstreams.state.lock().outage) = (outage, outage);
         self.listeners = self.upstreams.listen().await;
         if outage.is_none() {
-            self.unsettle();
+            self.start_grace_period();
         }
         for content in 0..self.settled.len() {
             if self.ledger.publication(content).version > 0 {
@@ -262,7 +262,7 @@ impl PlanRunner<'_> {
     async fn stop(&mut self, member: usize, by: StopKind) {
         self.members.stop(member, by).await;
         self.ledger.record_stop(member, by);
-        self.unsettle();
+        self.start_grace_period();
     }
 
     async fn start(&mut self, member: usize) -> StepResult {
@@ -275,10 +275,10 @@ impl PlanRunner<'_> {
         }
         // A node that starts must catch up before it is ready. The others are ready all the time.
         if member == TIER || is_thawed {
-            sleep(SPREADING).await;
+            sleep(PROPAGATION_TIME).await;
         }
         self.ledger.record_start(member);
-        self.unsettle();
+        self.start_grace_period();
         Ok(())
     }
 
@@ -349,7 +349,7 @@ impl PlanRunner<'_> {
 
     async fn repair(&mut self) -> StepResult {
         let settled = self.settled.iter().min().unwrap();
-        sleep(settled.saturating_duration_since(Instant::now()).max(SPREADING)).await;
+        sleep(settled.saturating_duration_since(Instant::now()).max(PROPAGATION_TIME)).await;
         for content in 0..self.plan.contents.len() {
             if !self.ledger.is_pinned(content) {
                 continue;
@@ -404,7 +404,7 @@ impl PlanRunner<'_> {
             request.headers.set("referer", "http://pages.test/");
         }
         let network = ClientNetwork { members: &self.members, upstreams: &self.upstreams };
-        let mut session = network.connect(pull, content.kind, PATIENCE);
+        let mut session = network.connect(pull, content.kind, RESPONSE_TIMEOUT);
         if is_stranger && content.kind == ContentKind::Image {
             session.authorization = match self.plan.settings.login {
                 RegistryLogin::Basic => Some(reader.basic_login()),
@@ -414,7 +414,7 @@ impl PlanRunner<'_> {
             };
         }
         let status = session.send(&request).await.status;
-        sleep(SPREADING).await;
+        sleep(PROPAGATION_TIME).await;
         // For a pin, the node must repeat a stranger's request as a guest.
         let must_know =
             self.upstreams.state.lock().refused.contains(&index) || self.ledger.is_pinned(index);

@@ -61,7 +61,7 @@ impl Reader {
     }
 }
 
-/// What the upstream has of one content.
+/// The state of one image, model or file at the upstream.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Publication {
     pub(super) version: usize,

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::ScriptedRequest;
 
-/// The name of these bytes in a registry.
+/// Returns the digest by which a registry addresses these bytes.
 pub(crate) fn digest(bytes: &[u8]) -> String {
     format!("sha256:{:x}", Sha256::digest(bytes))
 }
@@ -14,9 +14,9 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
 /// A registry that requires a token for every request. Tokens are in lower case, and a client may
 /// append to one to appear as another client with the same rights.
 pub(crate) struct ScriptedRegistry {
-    /// The token that anybody gets. It opens public repositories.
+    /// The token that anybody gets. It grants access to public repositories.
     pub(crate) guest_token: &'static str,
-    /// The token that `login` gets. It opens all repositories.
+    /// The token that `login` gets. It grants access to all repositories.
     pub(crate) member_token: &'static str,
     /// The member's `user:password`.
     pub(crate) login: &'static str,

@@ -225,7 +225,7 @@ fn super_nodes_of_the_release_learn_every_object_of_a_busy_node() {
     assert_eq!(origin.requests(), OBJECTS as u64, "an object was not published");
 }
 
-/// Waits until a command fails with these words: views follow a restart with a delay.
+/// Waits until a command fails with this message, because views reflect a restart only after a delay.
 fn await_refusal(cluster: &Cluster, member: &str, arguments: &[&str], words: &str) {
     until(&format!("{arguments:?} fails with {words:?}"), DEADLINE, || {
         let done = cluster.control(member, arguments);

@@ -1,4 +1,4 @@
-//! A long link on loopback: a proxy that delays all bytes.
+//! A high-latency link on loopback: a proxy that delays all bytes.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use shoal_node::clock;
 
 /// The address of the link's far end.
 pub(super) const FAR_HOST: &str = "127.0.0.2";
-/// Most pieces under way in one direction.
+/// The maximum number of pieces in flight in one direction.
 const PIECES_MAX: usize = 4_096;
 
 /// Forwards this port of [`FAR_HOST`] to the same port of 127.0.0.1, until the test process exits.

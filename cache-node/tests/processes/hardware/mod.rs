@@ -16,7 +16,7 @@ use crate::membership::voters;
 pub(crate) const SUPER_NODES: [&str; 3] = ["super-0", "super-1", "super-2"];
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// Waits for the one of `names` that a quorum confirms as the leader.
+/// Waits until a quorum confirms one of `names` as the leader.
 pub(crate) fn await_leader<'a>(cluster: &Cluster, names: &[&'a str]) -> &'a str {
     until("a leader", DEADLINE, || {
         names.iter().copied().find(|name| cluster.metric(name, "shoal_index_leader") == 1.0)
@@ -41,7 +41,7 @@ pub(crate) fn await_purge(cluster: &Cluster, origin: &VersionedOrigin) {
     assert_eq!(served(), version);
 }
 
-/// Starts a cluster whose syncs take as long as [`delay_syncs`] says.
+/// Starts a cluster whose disk syncs can be slowed down with [`delay_syncs`].
 fn start_with_delays(folder: &Path, origin: &VersionedOrigin) -> Cluster {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/hardware/delay.c");
     let library = folder.join("delay.so");

@@ -1,4 +1,5 @@
-//! Content that turns private closes on all nodes, whichever node and request sees the refusal.
+//! Tests that all nodes stop serving guests content that has become private, regardless of which node
+//! and request received the refusal.
 
 use std::thread;
 use std::time::Duration;

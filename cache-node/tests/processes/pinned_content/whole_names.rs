@@ -1,4 +1,5 @@
-//! What clients request of a pinned image or model besides its content, and names that have moved.
+//! Tests the metadata that clients request for a pinned image or model, and tags or branches that have
+//! moved.
 
 use std::collections::HashMap;
 use std::thread;
@@ -15,7 +16,7 @@ use crate::common::{Cluster, ScriptedRequest, reserve_cluster, share_cluster, un
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const BUNDLE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
 
-/// The content of a repository by the end of its paths, and the digest of its tag `1`.
+/// The content of a repository keyed by path suffix, and the digest of its tag `1`.
 #[derive(Clone, Default)]
 struct SignedImage {
     content: HashMap<String, Vec<u8>>,
@@ -56,8 +57,8 @@ impl SignedImage {
         format!("manifests/{}{suffix}", self.digest.replace(':', "-"))
     }
 
-    /// Repositories called `old` lack the referrers API, and others list one referrer per page.
-    /// Guests get no list of tags, so a missing tag could pass for a hidden repository.
+    /// Repositories called `old` lack the referrers API, and others list one referrer per page. Guests
+    /// get no list of tags, so a missing tag could be mistaken for a hidden repository.
     fn answer(&self, request: &ScriptedRequest, state: u16) -> UpstreamAnswer {
         let of_login = answer_as_registry(request, state, b"");
         if of_login.0 != 200 || request.target.starts_with("/token") {
@@ -111,7 +112,7 @@ fn a_pinned_image_has_its_attestations_signatures_and_referrers() {
     for repository in ["open/new", "open/old"] {
         pin_image(&cluster, &registry, repository, json!({}));
     }
-    // What a working registry lacks, and its challenges, do not close the pin.
+    // A working registry's 404s and challenges do not close the pin to guests.
     for end in [&referrers, &image.name_tag(".att")] {
         registry.wait_for(1, "GET", &format!("/v2/open/old/{end}"), &[], 401);
         registry.wait_for(1, "GET", &format!("/v2/open/old/{end}"), GUEST, 404);
@@ -248,7 +249,7 @@ fn a_pinned_model_answers_for_its_folders_and_for_what_does_not_exist() {
             assert_eq!(described == ["EntryNotFound", COMMIT], status == 404, "{target}");
         }
     };
-    // What a working hub lacks does not close the pin.
+    // A working hub's 404s do not close the pin to guests.
     for (method, target) in list_missing("org/m", "main") {
         assert_eq!(hub.wait_for(1, method, &target, &[], 404).head.header("x-repo-commit"), "");
     }
@@ -276,7 +277,7 @@ fn a_pinned_model_answers_for_its_folders_and_for_what_does_not_exist() {
         expect_missing("team/shown", 404);
         expect_missing("team/closed", if state == 503 { 503 } else { 401 });
     }
-    // A guest who is refused a missing file closes the model too.
+    // If the hub refuses a guest's request for a missing file, the model is closed to guests too.
     until("the model that turned private is closed", DEADLINE, || {
         hub.set(IS_PRIVATE);
         hub.wait_for(1, "HEAD", "/org/m/resolve/main/absent.json", &[], 401);
