@@ -57,7 +57,7 @@ pub enum LoadtestCommand {
     Objects(ObjectsArgs),
     /// Send requests to edges, verify every byte, and check the thresholds.
     Run(Box<RunScenario>),
-    /// Merge the sums of several processes that shared a run into one report.
+    /// Merge the workers' results into one report.
     Merge(MergeArgs),
     /// Run a scenario: start a cluster, apply load, inject faults, and check the thresholds.
     Play(Box<PlayArgs>),

@@ -73,7 +73,7 @@ impl Etcd {
     /// Starts the members with their data in `folder`, and waits until a write is acknowledged.
     ///
     /// # Errors
-    /// When they do not come up.
+    /// When the members do not start.
     pub async fn start(program: &Path, folder: &Path, txn_ops: usize) -> Result<Self> {
         std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
         let ports = free_ports(2 * MEMBERS).context("no free port for etcd")?;
@@ -179,7 +179,7 @@ impl EtcdClient {
     /// Puts all `keys` in one transaction.
     ///
     /// # Errors
-    /// When it is not acknowledged.
+    /// When the transaction is not acknowledged.
     pub async fn txn(&self, keys: impl Iterator<Item = Bytes>) -> Result<(), String> {
         let op = |key| wire::RequestOp {
             request: Some(wire::request_op::Request::RequestPut(put_request(key))),

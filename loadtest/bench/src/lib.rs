@@ -1,5 +1,5 @@
 //! Benchmarks of Shoal's internals, which `shoal-loadtest` offers as commands. They start the members
-//! themselves, and can measure other programs at the same work. Reports and child processes come
+//! themselves, and can measure other programs on the same workload. Reports and child processes come
 //! from `shoal-load`, and network namespaces from `shoal-lab`.
 //!
 //! Layers; imports only go down:

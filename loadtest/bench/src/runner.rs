@@ -35,7 +35,7 @@ pub trait Benchmark: Serialize + Sized {
     const COLUMNS: &'static str;
 
     /// Whether a missed target changes the exit code.
-    fn enforces(&self) -> bool {
+    fn enforces_targets(&self) -> bool {
         false
     }
 
@@ -169,7 +169,7 @@ pub async fn run<B: Benchmark + Args>(command: BenchArgs<B>) -> Result<ExitCode>
     output::write(&outputs, &report, &B::sheet(&report), || {
         csv::format_rows(B::COLUMNS, &B::csv_rows(&report.found))
     })?;
-    Ok(match (failed, report.ok || !report.scenario.enforces()) {
+    Ok(match (failed, report.ok || !report.scenario.enforces_targets()) {
         (true, _) => ExitCode::from(EXIT_FAILED),
         (false, true) => ExitCode::SUCCESS,
         (false, false) => ExitCode::from(EXIT_MISSED),

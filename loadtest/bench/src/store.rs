@@ -32,12 +32,12 @@ const MEMORY_BYTES: u64 = 192 << 20;
 /// Objects that are requested while the others are removed.
 const HOT_OBJECTS: u64 = 1_000;
 /// Requests for hot objects per [`PAUSE`].
-const HITS: usize = 20;
+const HITS_PER_PAUSE: usize = 20;
 const PAUSE: Duration = Duration::from_millis(1);
 /// How long hot objects are requested before the removal starts.
 const BASELINE_DURATION: Duration = Duration::from_secs(3);
-/// Keys per step of a removal, as in a node.
-const PAGE: usize = 256;
+/// Keys listed per step of the sweep for purged objects, as in a node.
+const SWEEP_PAGE_KEYS: usize = 256;
 /// Objects that are stored concurrently.
 const IN_FLIGHT: usize = 64;
 /// The sites of the purged and of the hot objects.
@@ -249,26 +249,26 @@ async fn put(store: &Store, site: &str, number: u64, length: u64) -> Result<Arc<
     Ok(partial.finish(length).await?)
 }
 
-/// Removes all purged objects as nodes do: in a pass over the whole store.
+/// Removes all purged objects by sweeping the whole store, as nodes do.
 async fn remove(store: &Store) -> Result<()> {
     let mut after = None;
     loop {
-        let keys: Vec<_> = store.list(after, PAGE).into_iter().map(|(key, _)| key).collect();
+        let keys: Vec<_> = store.list(after, SWEEP_PAGE_KEYS).into_iter().map(|(key, _)| key).collect();
         let Some(last) = keys.last().copied() else { return Ok(()) };
         store.remove_where(keys, |head| head.site == PURGED).await?;
         after = Some(last);
     }
 }
 
-/// Requests the hot objects at a steady rate until `work` ends. Returns the 99th percentile of the time of a
-/// hit, in microseconds.
+/// Requests the hot objects at a steady rate until `work` ends. Returns the 99th percentile of the
+/// hit latency, in microseconds.
 async fn measure_hits(store: &Store, work: impl Future<Output = Result<()>>) -> Result<f64> {
     let keys: Vec<_> = (0..HOT_OBJECTS).map(|number| key(KEPT, number)).collect();
     let mut times = Vec::new();
     let request = async {
         let mut keys = keys.iter().cycle();
         loop {
-            for key in keys.by_ref().take(HITS) {
+            for key in keys.by_ref().take(HITS_PER_PAUSE) {
                 let clock = Clock::start();
                 store.hit(key, |_| true).context("a hot object is not in memory")?;
                 times.push(clock.now().as_nanos() as f64 / 1e3);

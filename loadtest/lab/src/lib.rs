@@ -225,8 +225,8 @@ fn connect(hub: &str, host: &LabHost, port: &str, rate_bits_per_s: Option<u64>) 
     Ok(())
 }
 
-/// PURE. A link's GSO size limit and burst size: what it carries in 0.25 ms and in 1 ms, within
-/// their limits. With the sizes of a slow link, the CPUs would limit a fast one.
+/// PURE. A link's GSO size limit and burst size: the bytes that the link carries in 0.25 ms and in 1
+/// ms, clamped to their limits. Sizes that suit a slow link would make a fast link CPU-bound.
 fn choose_gso_and_burst_bytes(rate_bits_per_s: u64) -> (u64, u64) {
     let bytes_per_ms = rate_bits_per_s / 8_000;
     ((bytes_per_ms / 4).clamp(GSO_BYTES_MIN, GSO_BYTES_MAX), bytes_per_ms.max(BURST_BYTES_MIN))

@@ -126,7 +126,7 @@ pub struct RunEvaluation {
 impl RunEvaluation {
     /// Evaluates a run against its limits.
     pub fn new(outcome: &LoadOutcome, limits: &ThresholdLimits) -> Self {
-        let versions = outcome.recorder.touched();
+        let versions = outcome.recorder.count_versions_per_object();
         let size = |(object, count): (&usize, &u64)| outcome.catalog.size_bytes(*object) * count;
         let unique_bytes = versions.iter().map(size).sum();
         let counts = outcome.counts.as_ref();

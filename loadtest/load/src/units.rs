@@ -15,7 +15,7 @@ const DURATION_UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000)
 /// Parses `500ms`, `30s`, `5min`, `1h30m`.
 ///
 /// # Errors
-/// When it is not a duration with a unit.
+/// When the text is not a duration with a unit.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let error = || format!("`{text}`: expected {DURATION_EXPECTED}");
     units::parse_duration(text).ok_or_else(error)
@@ -24,7 +24,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// Parses a number of bytes: `4096`, `4KiB`, `4Ki`, `10MB`.
 ///
 /// # Errors
-/// When it is not a size.
+/// When the text is not a size.
 pub fn parse_size(text: &str) -> Result<u64, String> {
     units::parse_size(text).ok_or_else(|| format!("`{text}`: expected {SIZE_EXPECTED}"))
 }

@@ -26,7 +26,7 @@ fn flags(edge: &str) -> String {
     )
 }
 
-/// Runs share `number` of 3, and writes its sums.
+/// Runs share `number` of 3, and writes its `--sums` file.
 async fn run_share(edge: &str, number: usize, folder: &Path) -> Value {
     let line = format!(
         "run {} --share {number}/3 --sums {} --json",

@@ -109,7 +109,7 @@ struct StageMeter {
 }
 
 impl ClusterBench<'_> {
-    /// Measures all stages at one size; false if the sessions do not open.
+    /// Measures all stages at one cluster size. Returns false if the sessions do not open.
     async fn measure(&mut self, nodes: u32) -> bool {
         let meter = self.meter();
         let opened = self.fleet.grow(nodes as usize, self.scenario.join_rate, OPEN_DEADLINE).await;
@@ -284,7 +284,7 @@ impl ClusterBench<'_> {
         self.fleet.nodes.iter().for_each(|node| node.disconnect_others());
     }
 
-    /// Connects nodes to the super-node that the next stage makes them call, because real nodes
+    /// Connects each node to the super-node that it calls in the next stage, because real nodes
     /// that have served requests are already connected. A failed connection shows up in that stage.
     async fn connect(&self, callee: impl Fn(&FleetNode) -> Option<usize>) {
         let connect = async |node: &Arc<FleetNode>| {

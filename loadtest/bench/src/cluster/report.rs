@@ -86,7 +86,7 @@ pub struct ClusterScenario {
 
 impl ClusterScenario {
     /// Whether `phase` is measured.
-    pub fn has(&self, phase: ClusterPhase) -> bool {
+    pub fn has_phase(&self, phase: ClusterPhase) -> bool {
         self.phases.contains(&phase)
     }
 }
@@ -181,7 +181,7 @@ mod tests {
             (&[1_000, 3_000, 9_990][..], 5)
         );
         let idle = parse_flags::<ClusterScenario>("--nodes 100 --phases idle").unwrap();
-        assert!(idle.has(ClusterPhase::Idle) && !idle.has(ClusterPhase::Restarts));
+        assert!(idle.has_phase(ClusterPhase::Idle) && !idle.has_phase(ClusterPhase::Restarts));
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub(super) struct CacheOptions {
 pub(super) fn cache(folder: &Path, addresses: &ServerAddresses, options: &CacheOptions) -> String {
     let CacheOptions { origin, workers, cache_bytes: max_size, tls_folder, access_log } = options;
     let at = folder.display();
-    // A key takes 128 bytes of the zone, and only the workloads have many.
+    // A key takes 128 bytes of the zone, and only the workloads use many keys.
     let (log, zone) = match access_log {
         Some(file) => (format!("{} combined buffer=64k flush=1s", file.display()), "64m"),
         None => ("off".to_owned(), "16m"),

@@ -28,12 +28,12 @@ pub(super) fn wrk(text: &str) -> Option<LoadToolSummary> {
     for line in text.lines().map(str::trim) {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
-            ["50%", time] => summary.p50_us = in_units(time, &MICROS).map(|us| us as u64),
-            ["99%", time] => summary.p99_us = in_units(time, &MICROS).map(|us| us as u64),
+            ["50%", time] => summary.p50_us = parse_with_unit(time, &MICROS).map(|us| us as u64),
+            ["99%", time] => summary.p99_us = parse_with_unit(time, &MICROS).map(|us| us as u64),
             [requests, "requests", "in", time, bytes, "read"] => {
                 summary.requests = requests.parse().ok()?;
-                summary.elapsed_s = in_units(time.trim_end_matches(','), &MICROS)? / 1e6;
-                summary.bytes = in_units(bytes, &BYTES)?;
+                summary.elapsed_s = parse_with_unit(time.trim_end_matches(','), &MICROS)? / 1e6;
+                summary.bytes = parse_with_unit(bytes, &BYTES)?;
             }
             ["Socket", "errors:", ..] => {
                 let counts = line.split([',', ':']).filter_map(|part| {
@@ -60,7 +60,7 @@ pub(super) fn h2load(text: &str) -> Option<LoadToolSummary> {
             before?.parse::<u64>().ok()
         };
         if let Some(rest) = line.strip_prefix("finished in ") {
-            summary.elapsed_s = in_units(rest.split(',').next()?, &MICROS)? / 1e6;
+            summary.elapsed_s = parse_with_unit(rest.split(',').next()?, &MICROS)? / 1e6;
         } else if line.starts_with("requests:") {
             summary.requests = number_before(" succeeded")?;
             summary.failed = number_before(" failed")? + number_before(" errored")?;
@@ -93,7 +93,7 @@ pub(super) fn percentiles(mut times: Vec<u64>) -> Option<(u64, u64)> {
 }
 
 /// Parses a number with one of the suffixes in `units`, and multiplies it by that suffix's factor.
-fn in_units(text: &str, units: &[(&str, f64)]) -> Option<f64> {
+fn parse_with_unit(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     let number =
         |(unit, factor): &(&str, f64)| Some(text.strip_suffix(unit)?.parse::<f64>().ok()? * factor);
     units.iter().find_map(number)

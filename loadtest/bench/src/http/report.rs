@@ -140,7 +140,7 @@ impl Benchmark for HttpScenario {
          cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes,workload,origin_pct,logged_pct,\
          content,servers,system,origin_bytes_pct,written_per_byte,rss_peak_bytes,disk_mean_bytes";
 
-    fn enforces(&self) -> bool {
+    fn enforces_targets(&self) -> bool {
         self.enforce
     }
 
@@ -215,7 +215,7 @@ impl Benchmark for HttpScenario {
         let mut sheet = report.base_sheet("A node's edge compared with other caches", setting);
         sheet.findings = summary_sentences(&found.ratios);
         let workloads = found.results.workloads.iter().map(workload_bar);
-        let bars = workloads.chain(found.results.medians.iter().map(bar_of)).collect();
+        let bars = workloads.chain(found.results.medians.iter().map(hot_object_bar)).collect();
         let title = "Requests per second of processor time; more is better";
         sheet.sections.insert(0, ReportSection::bars(title, bars));
         sheet.sections.extend(tables(found));
@@ -238,7 +238,7 @@ fn build_offload_sheet(report: &BenchReport<HttpScenario, HttpComparison>) -> Sh
     sheet
 }
 
-fn bar_of(run: &HttpRun) -> Bar {
+fn hot_object_bar(run: &HttpRun) -> Bar {
     let group = format!("{}, {}", run.protocol, show_bytes(run.object_bytes));
     let rate = run.requests_per_core_s;
     bar(&group, &run.server.to_string(), run.server == Server::Shoal, rate, show_number(rate))

@@ -61,7 +61,7 @@ pub async fn bench(scenario: &IndexScenario, stop: &CancellationToken) -> Result
     bench.phases(&mut results).await;
     bench.stop().await;
     // The footprint with one holder per object can only be measured in a separate index.
-    let single = scenario.preset == Preset::Full && scenario.has(Phase::Footprint);
+    let single = scenario.preset == Preset::Full && scenario.has_phase(Phase::Footprint);
     if single && holders > 1 && !stop.is_cancelled() {
         let mut single = IndexBench::start(scenario, folder.join("single"), stop, 1).await?;
         let size = scenario.records.first().copied().unwrap_or(1);
@@ -134,21 +134,21 @@ impl<'a> IndexBench<'a> {
         for &records in &scenario.records {
             self.grow(records, results).await;
         }
-        if scenario.has(Phase::Locates) {
+        if scenario.has_phase(Phase::Locates) {
             let measured = self.locates().await;
             results.shoal.locates = ok_or_record(results, "locates", measured).unwrap_or_default();
         }
-        if scenario.has(Phase::Leases) {
+        if scenario.has_phase(Phase::Leases) {
             results.shoal.leases = self.leases(results).await;
         }
-        if scenario.has(Phase::Purges) {
+        if scenario.has_phase(Phase::Purges) {
             results.shoal.purges = self.purges().await;
         }
-        if scenario.has(Phase::Pauses) {
+        if scenario.has_phase(Phase::Pauses) {
             let measured = self.pauses().await;
             results.shoal.pauses = ok_or_record(results, "pauses", measured);
         }
-        if scenario.has(Phase::Failovers) {
+        if scenario.has_phase(Phase::Failovers) {
             let measured = self.failovers().await;
             results.shoal.failovers = ok_or_record(results, "failovers", measured);
         }
@@ -170,7 +170,7 @@ impl<'a> IndexBench<'a> {
             return;
         }
         self.rounds = to;
-        if self.scenario.has(Phase::Footprint) && !self.stop.is_cancelled() {
+        if self.scenario.has_phase(Phase::Footprint) && !self.stop.is_cancelled() {
             let measured = self.footprint().await;
             let measured = ok_or_record(results, "footprint", measured);
             results.shoal.footprints.extend(measured);
@@ -223,7 +223,7 @@ fn ok_or_record<T>(results: &mut IndexResults, phase: &str, measured: Result<T>)
     None
 }
 
-/// Measures the resources that the servers and this process use from its creation on.
+/// Measures the resources that the servers and this process use after the meter is created.
 struct CostMeter {
     clock: Clock,
     servers: Vec<ResourceUsage>,

@@ -152,7 +152,7 @@ pub struct IndexScenario {
 
 impl IndexScenario {
     /// Whether `phase` is measured.
-    pub fn has(&self, phase: Phase) -> bool {
+    pub fn has_phase(&self, phase: Phase) -> bool {
         self.phases.contains(&phase)
     }
 }
@@ -171,7 +171,7 @@ impl Benchmark for IndexScenario {
          times.p99_us,times.p99_9_us,times.max_us,failures,cost.elapsed_ms,\
          cost.server_cpu_ms,cost.client_cpu_ms,cost.server_rss_bytes";
 
-    fn enforces(&self) -> bool {
+    fn enforces_targets(&self) -> bool {
         self.enforce
     }
 
@@ -355,7 +355,7 @@ mod tests {
             parse_flags::<IndexScenario>("--preset quick --members 20 --phases locates,purges")
                 .unwrap();
         assert_eq!((quick.records.as_slice(), quick.members), (&[5_000][..], 20));
-        assert!(quick.has(Phase::Locates) && !quick.has(Phase::Failovers));
+        assert!(quick.has_phase(Phase::Locates) && !quick.has_phase(Phase::Failovers));
     }
 
     #[test]

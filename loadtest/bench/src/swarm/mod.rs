@@ -39,7 +39,7 @@ use results::{CompetitorResults, LinkUtilization, SwarmResults, SwarmTimes, Zone
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often link usage is sampled during the ideal time.
 const SAMPLES_PER_IDEAL: u32 = 20;
-/// The shortest interval between samples. Each runs `ip`, which takes CPU time from the nodes.
+/// The shortest interval between samples. Each sample runs `ip`, which takes CPU time from the nodes.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(40);
 /// Time after the last byte for the object to be published and announced.
 const SETTLE_TIME: Duration = Duration::from_millis(500);

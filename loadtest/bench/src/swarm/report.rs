@@ -123,7 +123,7 @@ impl Benchmark for SwarmScenario {
     const COLUMNS: &'static str =
         "round,node,zone,elapsed_ms,times_ideal,first_byte_ms,received_bytes,killed,failure";
 
-    fn enforces(&self) -> bool {
+    fn enforces_targets(&self) -> bool {
         self.enforce
     }
 

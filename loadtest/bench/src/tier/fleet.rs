@@ -41,9 +41,9 @@ use super::LocalTier;
 
 /// Capacity of a session's outgoing queue.
 const UP_QUEUE_MAX: usize = 16;
-/// How long a heartbeat may be unanswered before a node tries another super-node, as nodes do.
+/// How long a heartbeat may be unanswered before a node tries another super-node, as on real nodes.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pauses after each round of as many failures as there are super-nodes, as on real nodes.
+/// The backoff after every N failures, where N is the number of super-nodes, as on real nodes.
 const ROUND_BACKOFF: Backoff = Backoff::from_millis(200, 1_600);
 /// How long a restarting node stays down: longer than the tier waits before it marks a node as
 /// down.

@@ -23,7 +23,7 @@ pub struct BenchMember {
 }
 
 impl BenchMember {
-    /// The connection to the super-node that the session is with.
+    /// The connection to the super-node that hosts the member's session.
     pub fn channel(&self) -> &Channel {
         self.channel_to(self.node.super_node())
     }
@@ -33,7 +33,8 @@ impl BenchMember {
         &self.channels[at % self.channels.len()]
     }
 
-    /// Announces that the member holds `objects`, and returns their number once that is durable.
+    /// Announces that the member holds `objects`, and returns their count once the announcement is
+    /// durable.
     ///
     /// # Errors
     /// When durability is not confirmed.

@@ -45,14 +45,14 @@ fn refs(objects: &[BenchObject]) -> Bytes {
 /// Returns a super-node's own ID and the ID of its leader, which is 0 if it knows no leader.
 ///
 /// # Errors
-/// When it does not answer in time.
+/// When the super-node does not answer in time.
 pub async fn whois(channel: &Channel) -> Result<(u64, u64), RpcError> {
     let reply =
         with_deadline(RPC_DEADLINE, client(channel).whois(v1::WhoisRequest::default())).await?;
     Ok((reply.node.map_or(0, |node| node.node_id), reply.leader_node_id))
 }
 
-/// Announces that `node_id` holds all of `objects`, and returns once that is durable.
+/// Announces that `node_id` holds all of `objects`, and returns once the announcement is durable.
 ///
 /// # Errors
 /// When durability is not confirmed in time.

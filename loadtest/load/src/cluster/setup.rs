@@ -1,4 +1,4 @@
-//! Creates clusters with `shoal up`. It either keeps running a whole cluster, or only prepares one
+//! Creates clusters with `shoal up`. That command either runs a whole cluster, or only prepares one
 //! (certificates, configurations and initial votes) so that members can be started individually.
 
 use std::net::TcpListener;

@@ -96,7 +96,8 @@ impl LoadOutcome {
         };
         let edges: Vec<_> = other.edges.into_iter().take(EDGES_MAX).map(number).collect();
         self.recorder.absorb(other.recorder, &edges, later);
-        // All processes poll the same origin, so only later readings add something.
+        // All processes poll the same origin, so only readings after this outcome's last reading are
+        // added.
         let end = self.traffic.last().map(|reading| reading.at);
         let readings = other.traffic.into_iter();
         let readings = readings.map(|it| TrafficReading { at: it.at + later, ..it });

@@ -183,7 +183,7 @@ impl PlayCluster {
         self.set_lost(name, false).await
     }
 
-    /// Restarts a member with the next program. A node is drained first.
+    /// Restarts a member with the upgrade binary, if one is given. A node is drained first.
     async fn upgrade(&mut self, name: &str) -> Result<()> {
         let member = self.member(name)?;
         if let Some(admin) = (!member.is_super()).then(|| member.admin.clone()) {

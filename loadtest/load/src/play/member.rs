@@ -111,7 +111,7 @@ impl PlayMember {
         self.wait_until_ready().await
     }
 
-    /// Whether its process has ended.
+    /// Whether the member's process has exited.
     pub(super) fn has_ended(&self) -> bool {
         !is_running(self.pid)
     }

@@ -39,7 +39,7 @@ use crate::process::{ManagedProcess, find_shoal};
 use crate::scenario::play::PlayScenario;
 use crate::scenario::play::faults::FaultKind;
 
-/// Timeout for asking a member who the leader is.
+/// Timeout for querying a member for the current leader.
 const STATUS_DEADLINE: Duration = Duration::from_secs(2);
 /// Timeout for `shoal --version`.
 const VERSION_DEADLINE: Duration = Duration::from_secs(5);
@@ -97,7 +97,7 @@ pub struct PlayCluster {
 /// Creates a network namespace for each member, if the scenario needs them.
 ///
 /// # Errors
-/// When this machine does not allow it.
+/// When this machine does not allow creating network namespaces.
 pub fn create_hosts(scenario: &PlayScenario) -> Result<Option<NetworkLab>> {
     // Only partitions need separate hosts.
     if scenario.faults.iter().all(|fault| fault.kind != FaultKind::Partition) {

@@ -12,7 +12,7 @@ use super::over_time::IntervalReport;
 
 /// Figures that differ by at most this percentage count as equal, because runs on one machine vary
 /// that much.
-const SAME_PCT: f64 = 5.0;
+const NOISE_MARGIN_PCT: f64 = 5.0;
 
 /// The unit in which a figure is displayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema, IntoStaticStr)]
@@ -194,7 +194,7 @@ fn compare_figure(
 ) -> ComparedFigure {
     let grew = now > before;
     let difference_pct = 100.0 * (now - before).abs() / before.abs().max(1e-9);
-    let change = match (difference_pct <= SAME_PCT, grew == more_is_better) {
+    let change = match (difference_pct <= NOISE_MARGIN_PCT, grew == more_is_better) {
         (true, _) => FigureChange::Same,
         (false, true) => FigureChange::Better,
         (false, false) => FigureChange::Worse,

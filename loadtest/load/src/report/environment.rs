@@ -5,7 +5,8 @@ use serde::Serialize;
 
 use crate::process::machine::{self, Machine};
 
-/// Only the release profile aborts on a panic. Debug assertions are off in all profiles.
+/// Detected from the panic strategy, because only the release profile aborts on a panic. Debug
+/// assertions are off in all profiles.
 pub const IS_DEVELOPMENT_BUILD: bool = cfg!(panic = "unwind");
 
 /// The machine and command line needed to repeat a run.

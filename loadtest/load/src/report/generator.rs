@@ -13,7 +13,7 @@ const LATE_US: f64 = 1_000.0;
 /// be reached.
 const LATE_PCT: f64 = 10.0;
 /// The CPU utilization, in percent, at which a machine counts as saturated.
-const FULL_PCT: f64 = 95.0;
+const SATURATED_PCT: f64 = 95.0;
 
 /// The load tester's own cost and timeliness.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -63,7 +63,7 @@ impl GeneratorStats {
             show_us(send_lag.mean_us.round() as u64),
             show_us(send_lag.p99_us)
         );
-        let machine = self.machine_busy_pct.filter(|busy| *busy >= FULL_PCT);
+        let machine = self.machine_busy_pct.filter(|busy| *busy >= SATURATED_PCT);
         Some(match (self.held_back, machine) {
             (0, None) => late + ".",
             (0, Some(busy)) => format!(

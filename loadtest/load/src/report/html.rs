@@ -23,7 +23,7 @@ impl Sheet<'_> {
             .map(|(met, line)| paragraph(if *met { "dim" } else { "missed" }, line))
             .collect();
         let thresholds =
-            if thresholds.is_empty() { thresholds } else { titled("Thresholds", &thresholds) };
+            if thresholds.is_empty() { thresholds } else { wrap_in_section("Thresholds", &thresholds) };
         format!(
             "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
              content=\"width=device-width,initial-scale=1\"><title>{title}</title><style>{STYLE}</style>\
@@ -105,11 +105,11 @@ impl Sheet<'_> {
         });
         let command = escape(&self.environment.command);
         let content = format!("<pre><code>{command}</code></pre>{}{toml}", table(&facts));
-        titled("How to repeat it", &content)
+        wrap_in_section("How to repeat it", &content)
     }
 }
 
-fn titled(title: &str, content: &str) -> String {
+fn wrap_in_section(title: &str, content: &str) -> String {
     format!("<section id=\"{}\"><h2>{}</h2>{content}</section>\n", anchor_id(title), escape(title))
 }
 
@@ -122,7 +122,7 @@ fn section(section: &ReportSection) -> String {
         );
     }
     let notes: String = section.notes.iter().map(|note| paragraph("dim", note)).collect();
-    titled(&section.title, &format!("{notes}{}{table}", section.charts))
+    wrap_in_section(&section.title, &format!("{notes}{}{table}", section.charts))
 }
 
 /// Renders a keyboard-scrollable table; empty if the section has no rows.

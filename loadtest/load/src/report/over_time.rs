@@ -65,7 +65,8 @@ impl IntervalReport {
         (all > 0.0).then(|| (100.0 * (1.0 - origin_bytes / all)).max(0.0))
     }
 
-    /// The same for requests. A validation is a request to the origin.
+    /// Percentage of the requests that did not reach the origin. A revalidation counts as a request
+    /// to the origin.
     pub fn request_offload_pct(&self) -> Option<f64> {
         let all: u64 = ReplySource::VARIANTS.iter().map(|it| self.by_source(*it).requests).sum();
         let origin_requests = self.origin_requests?;

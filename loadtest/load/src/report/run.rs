@@ -49,7 +49,7 @@ impl RunReport {
         let comparison = self.comparison.iter().map(comparison);
         sheet.sections = comparison.chain(self.overview()).chain(self.over_time()).collect();
         sheet.sections.extend(self.percentiles());
-        sheet.sections.extend([self.where_time_went(), self.cache_statuses(), self.kinds()]);
+        sheet.sections.extend([self.time_breakdown(), self.cache_statuses(), self.kinds()]);
         sheet.sections.extend(self.origin());
         sheet.sections.extend([self.uploads(), self.purges(), self.edges()]);
         sheet.sections.extend(self.failures());
@@ -238,7 +238,7 @@ impl RunReport {
         [section, table.with_visibility(SectionVisibility::Folded)]
     }
 
-    fn where_time_went(&self) -> ReportSection {
+    fn time_breakdown(&self) -> ReportSection {
         let columns = "from: source | requests | of all: requests_pct | received: received_bytes | \
              of the time: time_pct | mean to send: unsent_mean_us | \
              to first byte: waiting_mean_us | to last: body_mean_us | 50 %: p50_us | \

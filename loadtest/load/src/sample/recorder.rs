@@ -123,7 +123,7 @@ impl SampleRecorder {
     }
 
     /// The number of verified versions of each object that has any.
-    pub fn touched(&self) -> BTreeMap<usize, u64> {
+    pub fn count_versions_per_object(&self) -> BTreeMap<usize, u64> {
         let mut touched = BTreeMap::new();
         for (object, _) in &self.touched {
             *touched.entry(*object).or_insert(0) += 1;

@@ -39,14 +39,14 @@ pub struct GroupSums {
     pub failed: u64,
     /// Body bytes.
     pub received_bytes: u64,
-    /// Latency of the verified requests; its count is their number.
+    /// Latency of the verified requests; the histogram also provides their count.
     pub latency: LatencyHistogram,
     /// Total time per phase.
     pub phases: Phases,
 }
 
 impl GroupSums {
-    /// Adds the sums of other requests.
+    /// Adds the totals of another group.
     pub fn absorb(&mut self, other: &Self) {
         self.failed += other.failed;
         self.received_bytes += other.received_bytes;
@@ -90,7 +90,7 @@ impl AddAssign for Phases {
     }
 }
 
-/// Sums over the purges of a run.
+/// Totals for the purges of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PurgeSums {
     /// Purges that every node confirmed, or whose unreachable nodes' leases expired.

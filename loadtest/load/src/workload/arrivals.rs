@@ -63,7 +63,7 @@ mod tests {
     use super::*;
     use crate::rng::Xoshiro256;
 
-    fn shaped(
+    fn generate_arrivals(
         shape: &str,
         spacing: Spacing,
         rate_per_s: f64,
@@ -75,7 +75,7 @@ mod tests {
     }
 
     fn moments(spacing: Spacing, rate_per_s: f64, seconds: u64) -> Vec<f64> {
-        let all = shaped("constant", spacing, rate_per_s, seconds);
+        let all = generate_arrivals("constant", spacing, rate_per_s, seconds);
         all.iter().map(|arrival| arrival.at.as_secs_f64()).collect()
     }
 
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn ramp_concentrates_requests_where_the_rate_is_high() {
-        let all = shaped("ramp:0..100", Spacing::Constant, 1.0, 10);
+        let all = generate_arrivals("ramp:0..100", Spacing::Constant, 1.0, 10);
         let first = all.iter().filter(|arrival| arrival.at < Duration::from_secs(5)).count();
         assert_eq!(
             (all.len(), first),
@@ -111,12 +111,12 @@ mod tests {
 
     #[test]
     fn flash_crowd_arrives_at_once_on_top_of_the_base_rate() {
-        let all = shaped("flash:at=1s,requests=50", Spacing::Constant, 10.0, 3);
+        let all = generate_arrivals("flash:at=1s,requests=50", Spacing::Constant, 10.0, 3);
         let crowd: Vec<_> = all.iter().filter(|arrival| arrival.crowd).collect();
         assert_eq!((all.len(), crowd.len()), (80, 50));
         assert!(crowd.iter().all(|arrival| arrival.at == Duration::from_secs(1)));
         assert!(all.windows(2).all(|pair| pair[0].at <= pair[1].at));
-        let late = shaped("flash:at=3s,requests=50", Spacing::Constant, 10.0, 3);
+        let late = generate_arrivals("flash:at=3s,requests=50", Spacing::Constant, 10.0, 3);
         assert_eq!(late.len(), 30);
     }
 

@@ -31,7 +31,7 @@ impl WorkloadCatalog {
         format!("{OBJECT_PREFIX}{}/{}{object}", self.size_bytes(object), self.stem)
     }
 
-    /// The number of the object at `path`, if it is one of these.
+    /// The number of the object at `path`, if it is in the catalog.
     pub fn number(&self, path: &str) -> Option<usize> {
         let (size, name) = path.strip_prefix(OBJECT_PREFIX)?.split_once('/')?;
         let object: usize = name.strip_prefix(&self.stem)?.parse().ok()?;

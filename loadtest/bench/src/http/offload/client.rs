@@ -1,5 +1,5 @@
 //! Sends a list of requests to a cluster, and checks every response. Each connection takes the next
-//! request of the one list, so the cluster sees the list's order.
+//! request from a shared list, so the cluster receives the requests in list order.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -1,5 +1,5 @@
-//! Starts a cluster of Shoal or of sharded nginx on loopback, and reads what its processes use.
-//! They are not pinned to CPUs, and are killed on drop.
+//! Starts a cluster of Shoal or of sharded nginx on loopback, and reads its resource usage. The
+//! processes are not pinned to CPUs, and are killed on drop.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -94,7 +94,7 @@ impl OffloadCluster {
     }
 
     /// Supplies nginx's `timer` caches with keys, at the rate at which the cache managers delete
-    /// them. Returns only with an error.
+    /// them. Runs until an error occurs.
     pub(super) async fn keep_managers_awake(&self) -> Result<std::convert::Infallible> {
         let (clock, mut added) = (Clock::start(), 0);
         loop {

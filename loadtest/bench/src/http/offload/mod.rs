@@ -39,7 +39,8 @@ const RUN_DEADLINE: Duration = Duration::from_secs(4 * 3_600);
 /// The pause between two measurements of the disk, each of which visits all files.
 const DISK_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Measures each content, number of servers and system once, and adds the results to `runs`.
+/// Measures each combination of content, number of servers and system once, and adds the results to
+/// `runs`.
 pub(super) async fn measure(
     scenario: &HttpScenario,
     folder: &Path,
@@ -166,7 +167,7 @@ async fn load_cluster(
     })
 }
 
-/// Returns only with an error.
+/// Samples the cluster's disk usage periodically, until an error occurs.
 async fn sample_disk(cluster: &OffloadCluster, samples: &mut Vec<u64>) -> Result<Infallible> {
     loop {
         sleep(DISK_SAMPLE_INTERVAL).await;

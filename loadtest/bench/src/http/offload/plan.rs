@@ -20,10 +20,10 @@ const LAYER_SIZES_MIB: &[(u64, usize)] =
 const LAYER_DISK_BYTES_PER_SERVER: u64 = 600 << 20;
 /// With fewer measured requests, single misses would decide the result.
 const LAYER_REQUESTS_MIN: usize = 600;
-/// Connections to the whole cluster, rounded up so that all servers have equally many.
+/// Connections to the whole cluster, rounded up so that each server gets the same number.
 const CONNECTIONS_MIN: usize = 12;
 
-/// One kind of content at one size of cluster.
+/// The plan for one kind of content and one cluster size.
 #[derive(Debug)]
 pub(super) struct OffloadPlan {
     pub(super) content: OffloadContent,
@@ -35,10 +35,10 @@ pub(super) struct OffloadPlan {
     pub(super) measured: Vec<TraceRequest>,
 }
 
-/// What all plans of a run have in common.
+/// The settings shared by all plans of a run.
 pub(super) struct OffloadPlanner<'a> {
     pub(super) flags: &'a OffloadFlags,
-    /// Divides the web objects and their requests, the layers' sizes, and the disks of both.
+    /// The divisor for the numbers of web objects and requests, the layer sizes, and both disk sizes.
     pub(super) shrink: usize,
     /// The requests of `--trace` that are replayed.
     pub(super) trace: &'a [TraceRequest],
@@ -56,7 +56,7 @@ impl OffloadPlanner<'_> {
             }
             OffloadContent::Layers => {
                 let sizes = self.list_layer_sizes(2 * disk_bytes);
-                // So many requests touch about half of the objects, which fills the disks.
+                // This number of requests covers about half of the objects, which fills the disks.
                 self.draw_requests(&sizes, LAYER_REQUESTS_MIN.max(sizes.len() * 3 / 2))
             }
             OffloadContent::Trace => self.trace.to_vec(),

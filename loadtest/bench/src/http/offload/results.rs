@@ -72,7 +72,7 @@ pub struct OffloadRatio {
     pub writes: Option<f64>,
 }
 
-/// Relates Shoal to each run of nginx with the same content and number of servers.
+/// Computes Shoal's ratios to each run of nginx with the same content and number of servers.
 pub fn compute_ratios(runs: &[OffloadRun]) -> Vec<OffloadRatio> {
     let relate = |nginx: &OffloadRun| {
         let wanted = (OffloadSystem::Shoal, nginx.content, nginx.servers);
@@ -107,7 +107,7 @@ pub fn evaluate(ratios: &[OffloadRatio]) -> Vec<Target> {
     ]
 }
 
-/// A warning for each cluster that had the advantage of more disk.
+/// A warning for each cluster that gained an advantage by exceeding its disk size.
 pub(in crate::http) fn list_warnings(runs: &[OffloadRun]) -> Vec<String> {
     let warn = |run: &OffloadRun| {
         let OffloadRun { content, servers, system, .. } = run;

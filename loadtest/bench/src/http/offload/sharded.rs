@@ -1,4 +1,4 @@
-//! The configuration of one server of sharded nginx (PURE): a front that selects a cache by a
+//! The configuration of one server of sharded nginx (PURE): a front-end proxy that selects a cache by a
 //! consistent hash, and one of those caches.
 //!
 //! nginx's cache manager sleeps for 10 s whenever it has reached `max_size`, and no option changes
@@ -6,7 +6,7 @@
 //! second cache, `timer`, with keys but no files. The manager deletes one such key per
 //! [`MANAGER_INTERVAL`], and checks the real cache each time.
 //!
-//! `open_file_cache` is off, because it would keep evicted files on disk. The front writes no
+//! `open_file_cache` is off, because it would keep evicted files on disk. The proxy writes no
 //! temporary files, which would count as writes although they rarely reach the disk.
 
 use std::net::SocketAddr;
@@ -17,19 +17,19 @@ use crate::http::{PROBE_PATH, configs};
 
 /// How often the cache manager runs while the `timer` cache has keys.
 pub(super) const MANAGER_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the cache manager sleeps otherwise, as it does after its start.
+/// How long the cache manager sleeps at startup, and while the `timer` cache is empty.
 pub(super) const MANAGER_SLEEP: Duration = Duration::from_secs(10);
 /// A request for a new path with this prefix adds a key to the `timer` cache.
 pub(super) const TIMER_PREFIX: &str = "/timer/";
 
-/// What all servers have in common.
+/// The settings shared by all servers.
 pub(super) struct ShardedNginx<'a> {
     pub(super) origin: SocketAddr,
     pub(super) fronts: &'a [SocketAddr],
     pub(super) caches: &'a [SocketAddr],
     /// The size of each cache.
     pub(super) cache_bytes: u64,
-    /// Whether the cache manager keeps its default limit of 100 files per turn.
+    /// Whether the cache manager keeps its default limit of 100 files per iteration.
     pub(super) is_lazy: bool,
 }
 

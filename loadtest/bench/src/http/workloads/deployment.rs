@@ -1,5 +1,5 @@
-//! Starts the servers of a workload: a cluster of nodes with `role = "auto"`, or as many instances
-//! of nginx. All their processes share the servers' CPUs, and all count as their cost.
+//! Starts the servers of a workload: a cluster of nodes with `role = "auto"`, or the same number of
+//! nginx instances. All their processes share the servers' CPUs, and their CPU time is summed.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -25,7 +25,7 @@ pub(super) struct Deployment {
     pub(super) server: Server,
     pub(super) addresses: Vec<ServerAddresses>,
     processes: Vec<ManagedProcess>,
-    /// Last, so that the processes are killed before their files are deleted.
+    /// Declared last, so that the processes are killed before their files are deleted.
     folder: TempDir,
 }
 

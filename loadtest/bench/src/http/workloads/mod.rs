@@ -116,7 +116,7 @@ async fn measure_round(
     tokio::time::sleep(SETTLE_TIME).await;
     let after = servers.usage();
     let cpu_s = after.cpu.saturating_sub(before.cpu).as_secs_f64().max(0.001);
-    // The second query of the origin counts itself.
+    // The origin's request count includes the request that reads it, so subtract one.
     let fetched = origin_requests(lab).await?.saturating_sub(fetched_before + 1);
     let logged = servers.logged_requests().saturating_sub(logged_before);
     Ok(WorkloadRun {
@@ -140,7 +140,8 @@ enum Pace {
     Repeat { connections: u16 },
 }
 
-/// Starts one client per list, assigned to the servers in turn. Returns the completed requests.
+/// Starts one client per list, assigned to the servers in turn. Returns the number of completed
+/// requests.
 async fn send(
     lab: &HttpTestbed<'_>,
     servers: &Deployment,

@@ -66,7 +66,7 @@ pub(super) struct WorkloadPlan {
 /// What the clients request in a round.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Traffic {
-    /// Each connection repeats all objects in order until the time is over.
+    /// Each connection repeats all objects in order until the round ends.
     Cycle {
         /// Overrides `--connections`.
         connections: Option<u16>,
@@ -146,7 +146,7 @@ impl WorkloadPlan {
         pick_size(self.sizes, object)
     }
 
-    /// An object's path, which tells the origin the file to send.
+    /// An object's path, which determines the file that the origin sends.
     pub(super) fn path(&self, object: usize) -> String {
         format!("/objects/{}/{}/{object}.bin", self.size_bytes(object), object % BODIES_PER_SIZE)
     }

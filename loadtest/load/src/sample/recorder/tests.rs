@@ -31,7 +31,7 @@ fn latency_counts_from_the_intended_moment() {
     assert_eq!(recorder.latency.max_us() / 1000, 1100);
     assert_eq!(recorder.first_byte.max_us() / 1000, 60);
     assert_eq!(recorder.send_lag.max_us() / 1000, 50);
-    assert_eq!(recorder.touched(), BTreeMap::from([(2, 1)]));
+    assert_eq!(recorder.count_versions_per_object(), BTreeMap::from([(2, 1)]));
     assert_eq!(recorder.timeline.seconds[1].requests.verified, 1);
     assert_eq!(recorder.edges[1].received_bytes, 10);
 }
@@ -65,7 +65,7 @@ fn kinds_and_versions_are_counted_separately() {
     let ranges = &recorder.kinds[&RequestKind::Range];
     assert_eq!((ranges.latency.count(), ranges.failed, ranges.received_bytes), (2, 1, 30));
     assert_eq!(recorder.kinds.len(), 2);
-    assert_eq!((recorder.touched(), recorder.audited), (BTreeMap::from([(0, 2)]), 3));
+    assert_eq!((recorder.count_versions_per_object(), recorder.audited), (BTreeMap::from([(0, 2)]), 3));
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn failure_examples_are_capped_per_kind() {
     assert!(recorder.take_recent().is_empty(), "each failure is returned once");
 }
 
-fn numbered(number: u64, latency_us: u64) -> RequestSample {
+fn numbered_sample(number: u64, latency_us: u64) -> RequestSample {
     let at = MS(10 * number);
     let failed = latency_us.is_multiple_of(7);
     RequestSample {
@@ -126,7 +126,7 @@ proptest! {
     fn merged_shares_equal_a_single_recorder(
         latencies in proptest::collection::vec(0_u64..90_000_000, 1..200),
     ) {
-        let samples = || latencies.iter().zip(0..).map(|(us, number)| numbered(number, *us));
+        let samples = || latencies.iter().zip(0..).map(|(us, number)| numbered_sample(number, *us));
         let whole = recorder(samples());
         let mut merged = SampleRecorder::default();
         for share in 0..3 {
@@ -147,8 +147,8 @@ proptest! {
 
 #[test]
 fn merging_shifts_times_and_maps_edge_numbers() {
-    let mut merged = recorder([numbered(1, 1000)].into_iter());
-    let later = recorder([numbered(0, 7000), numbered(1, 1000)].into_iter());
+    let mut merged = recorder([numbered_sample(1, 1000)].into_iter());
+    let later = recorder([numbered_sample(0, 7000), numbered_sample(1, 1000)].into_iter());
     merged.absorb(later, &[4, 1, 2], Duration::from_secs(2));
     let seconds = &merged.timeline.seconds;
     let counts: Vec<_> =
@@ -157,6 +157,6 @@ fn merging_shifts_times_and_maps_edge_numbers() {
     assert_eq!(merged.edges.iter().map(|edge| edge.verified).collect::<Vec<_>>(), [0, 2, 0, 0, 0]);
     assert_eq!((merged.edges[4].failed, merged.examples[0].edge), (1, Some(4)));
     assert_eq!(merged.examples[0].at, Duration::from_millis(2009));
-    assert_eq!(merged.touched(), BTreeMap::from([(1, 1)]));
+    assert_eq!(merged.count_versions_per_object(), BTreeMap::from([(1, 1)]));
     assert_eq!(merged.course.stretches.len(), 3);
 }
