@@ -65,7 +65,7 @@ impl Context {
             body["metadata"]["annotations"][names::FIELDS] = field_names_hash(&body).into();
             if let Some(existing) = self.get_owned(wanted).await? {
                 if existing.owner_references().is_empty() {
-                    // Its adoption was refused.
+                    // The API server refused to let the operator adopt this object.
                     body["metadata"]["ownerReferences"] = json!([]);
                 }
                 if covers(&body, &to_json(&existing)?) {
@@ -126,8 +126,8 @@ impl Context {
         })
     }
 
-    /// Gives an object `owners` if it has none. Some API servers allow that only to those who may
-    /// delete it, which the operator may not do with Secrets; the object then stays as it is.
+    /// Sets `owners` on an object without owners. Some API servers require the delete permission for
+    /// that, which the operator lacks for Secrets; the object then stays unchanged.
     ///
     /// # Errors
     /// When the API server fails.

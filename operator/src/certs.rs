@@ -96,21 +96,21 @@ mod tests {
     use super::*;
 
     const NOW_S: i64 = 1_790_000_000;
-    const TERMS: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
+    const LIFETIME: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
 
     #[test]
     fn certificate_is_renewed_before_it_expires() {
         let ca = create_authority(NOW_S, "default.demo").unwrap();
-        let issued = issue(NOW_S, &ca, "default.demo", "demo-super-x", TERMS).unwrap();
+        let issued = issue(NOW_S, &ca, "default.demo", "demo-super-x", LIFETIME).unwrap();
         assert_eq!(issued.renew_at_s, NOW_S + 60 * 86_400);
         assert!(issued.cert.starts_with("-----BEGIN CERTIFICATE-----"));
-        let again = issue(NOW_S, &ca, "default.demo", "demo-super-x", TERMS).unwrap();
+        let again = issue(NOW_S, &ca, "default.demo", "demo-super-x", LIFETIME).unwrap();
         assert_ne!(issued.key, again.key, "every certificate has a key of its own");
     }
 
     #[test]
     fn a_broken_authority_is_an_error() {
         let broken = Authority { cert: String::new(), key: "nonsense".to_owned() };
-        assert!(issue(NOW_S, &broken, "default.demo", "a", TERMS).is_err());
+        assert!(issue(NOW_S, &broken, "default.demo", "a", LIFETIME).is_err());
     }
 }

@@ -18,7 +18,7 @@ const EX_USAGE: u8 = 64;
 /// sysexits.h: an error of the operating system.
 const EX_OSERR: u8 = 71;
 /// The operator stopped with an error, and should be restarted.
-const ENDED: u8 = 1;
+const EX_RUN_FAILED: u8 = 1;
 
 /// Runs Shoal on Kubernetes.
 #[derive(Debug, Parser)]
@@ -86,7 +86,7 @@ impl Failure {
     }
 
     fn ended(error: impl Display) -> Self {
-        Self(ENDED, error.to_string())
+        Self(EX_RUN_FAILED, error.to_string())
     }
 }
 

@@ -150,7 +150,7 @@ pub struct PoolSample {
 pub struct PoolMemory {
     /// When the nodes' certificates are due.
     pub renewals: Renewals,
-    /// Since when a volume or a Kubernetes node in a roll has had no pod, in Unix seconds.
+    /// Since when a volume or a Kubernetes node in a rollout has had no pod, in Unix seconds.
     pub absent_since_s: BTreeMap<String, i64>,
 }
 

@@ -1,8 +1,8 @@
 //! Watches, queues and retries: decides when an object is reconciled. `reconcile` decides how.
 //!
-//! Invariants: an object that cannot be parsed is skipped and blocks no other; an object that fails
-//! is retried with backoff; nothing runs before the required CRDs exist, or without the lease. The
-//! controller of CachePins waits alone for its CRD and permissions.
+//! Invariants: an object that cannot be parsed is skipped and blocks no other; an object that fails is
+//! retried with backoff; nothing runs before the required CRDs exist, or without the lease. A missing
+//! CRD or permission for CachePins blocks only the CachePin controller.
 
 use std::fmt::Debug;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -36,7 +36,7 @@ const CONCURRENCY: u16 = 4;
 /// clear the reported failure.
 const RECOVERED_WAIT: Duration = Duration::from_secs(1);
 /// A cluster counts as new up to this age, in seconds.
-const NEW_S: i64 = 600;
+const NEW_CLUSTER_AGE_S_MAX: i64 = 600;
 /// Wait before an object that cannot be parsed is read again.
 const UNREADABLE_WAIT: Duration = Duration::from_secs(300);
 
@@ -98,7 +98,7 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
         // A new cluster gets its sites at once, even if they were applied to an earlier cluster of
         // the same name.
         let created_s = cluster.creation_timestamp().map_or(0, |at| at.0.as_second());
-        let is_new = unix_s().saturating_sub(created_s) < NEW_S;
+        let is_new = unix_s().saturating_sub(created_s) < NEW_CLUSTER_AGE_S_MAX;
         let own = (names::namespace(&cluster), cluster.name_any());
         matching(&known, |site| is_new && listed::cluster_ref(site) == (own.0.clone(), &*own.1))
     });
@@ -166,7 +166,8 @@ fn start_pools(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>
     spawn(tasks, context, KIND, outcomes);
 }
 
-/// Changes when a DaemonSet is edited or counts other Kubernetes nodes, but not with each of its pods.
+/// Hashes a DaemonSet's generations and desired pod count. Changes of single pods do not affect the
+/// hash.
 fn hash_plan_inputs(set: &DaemonSet) -> Option<u64> {
     let counted =
         set.status.as_ref().map(|it| (it.observed_generation, it.desired_number_scheduled));

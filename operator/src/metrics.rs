@@ -11,7 +11,7 @@ use shoal_base::metrics::Metrics;
 const KINDS: [&str; 6] =
     ["CacheCluster", "CachePool", "CacheSite", "CachePurge", "CachePrefetch", "CachePin"];
 /// The kinds with plans.
-const PLANNED: [&str; 2] = ["CacheCluster", "CachePool"];
+const KINDS_WITH_PLANS: [&str; 2] = ["CacheCluster", "CachePool"];
 
 /// An object's kind, and its namespace and name.
 type ObjectKey = (&'static str, String);
@@ -155,7 +155,7 @@ impl OperatorMetrics {
             self.started.with_label_values(&[kind]).set(oldest);
         }
         self.waiting.reset();
-        PLANNED.into_iter().for_each(|kind| self.waiting.with_label_values(&[kind, ""]).set(0));
+        KINDS_WITH_PLANS.into_iter().for_each(|kind| self.waiting.with_label_values(&[kind, ""]).set(0));
         for ((kind, _), gates) in &objects.gates {
             gates
                 .iter()

@@ -1,9 +1,9 @@
 //! PURE. Finds out whether the pulls of a pool with `registryMirror` go through its nodes.
 //!
-//! A runtime does not report which configuration it reads, so the check looks at the result: a
-//! Kubernetes node lists a new image of a mirrored registry, although its node has never had a
-//! request for the site. Only [`WATCHED_MAX`] nodes are watched at a time, in turn, so that the
-//! cost does not grow with the pool.
+//! A runtime does not report which configuration it reads, so the check detects a bypass by its effect:
+//! a Kubernetes node lists a new image of a mirrored registry, although the local Shoal node has never
+//! received a request for the site. Only [`WATCHED_MAX`] nodes are watched at a time, in rotation, so
+//! that the cost does not grow with the pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +17,12 @@ use shoal_http::upstream;
 use crate::control::documents::StoredSite;
 use crate::crd::mirror::{MirrorRuntime, RegistryMirror};
 
-/// Most nodes that are watched at a time.
+/// The maximum number of nodes that are watched at a time.
 pub const WATCHED_MAX: usize = 8;
-/// Seconds after which a node without any pull makes room for the next one.
+/// Seconds after which the watch moves on from a node that has seen no pull.
 const TURN_S: i64 = 600;
-/// For this many seconds after its start, a Kubernetes node may still be pulling an image that it
-/// began before its node was ready.
+/// For this many seconds after its start, a Kubernetes node may still be finishing a pull that began
+/// before the local Shoal node was ready.
 const STARTING_S: i64 = 900;
 
 /// The site that gets the requests for `host`.
@@ -127,10 +127,10 @@ impl MachineImages {
 
 /// What a check found on a watched node.
 #[derive(Debug)]
-pub enum MirrorSighting {
-    /// The node has had requests.
+pub enum MirrorObservation {
+    /// The node has received requests for the site.
     Used,
-    /// It has had none, and its Kubernetes node has these images.
+    /// The node has received no requests for the site, and its Kubernetes node has these images.
     Unused(MachineImages),
     /// The node or the API server did not respond.
     Unknown,
@@ -151,13 +151,13 @@ struct WatchedNode {
 #[derive(Clone, Debug, Default)]
 pub struct MirrorWatch {
     watched: BTreeMap<ReadyNode, WatchedNode>,
-    /// The node whose turn began last.
+    /// The node that was most recently added to the watch.
     last: ReadyNode,
 }
 
 impl MirrorWatch {
-    /// Forgets nodes that are no longer ready, gives the next ones their turn, and returns all that
-    /// are watched.
+    /// Drops nodes that are no longer ready, adds the next nodes in rotation, and returns all watched
+    /// nodes.
     pub fn select<T>(&mut self, ready: &BTreeMap<ReadyNode, T>, now_s: i64) -> Vec<ReadyNode> {
         let others_wait = ready.len() > WATCHED_MAX;
         self.watched.retain(|node, seen| {
@@ -176,10 +176,10 @@ impl MirrorWatch {
     }
 
     /// Records what a check found on a node.
-    pub fn record(&mut self, node: &ReadyNode, sighting: MirrorSighting, registries: &[String]) {
+    pub fn record(&mut self, node: &ReadyNode, sighting: MirrorObservation, registries: &[String]) {
         match (sighting, self.watched.get_mut(node)) {
-            (MirrorSighting::Used, _) => drop(self.watched.remove(node)),
-            (MirrorSighting::Unused(images), Some(seen)) if seen.pulled_directly.is_none() => {
+            (MirrorObservation::Used, _) => drop(self.watched.remove(node)),
+            (MirrorObservation::Unused(images), Some(seen)) if seen.pulled_directly.is_none() => {
                 let first = seen.first_images.get_or_insert_with(|| images.clone());
                 seen.pulled_directly = first.find_pulled(&images, registries).map(str::to_owned);
             }

@@ -130,7 +130,7 @@ mod tests {
     use crate::certs::{self, CertLifetime};
 
     const NOW_S: i64 = 1_790_000_000;
-    const TERMS: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
+    const LIFETIME: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
 
     fn ca(change: impl FnOnce(&mut CertificateParams)) -> (String, String) {
         let mut params = CertificateParams::default();
@@ -172,7 +172,7 @@ mod tests {
         assert!(below.is_ca() && below.validity().not_after <= own.validity().not_after);
         let authority =
             certs::create_signed_authority(NOW_S, "web.demo", &read(&ca(|_| ())).unwrap()).unwrap();
-        let issued = certs::issue(NOW_S, &authority, "web.demo", "a", TERMS).unwrap();
+        let issued = certs::issue(NOW_S, &authority, "web.demo", "a", LIFETIME).unwrap();
         assert_eq!(
             issued.cert.matches("BEGIN CERTIFICATE").count(),
             2,

@@ -28,7 +28,7 @@ use crate::{clock, controller};
 /// The default name of the lease, which all operators of version 0.1.0 share.
 const LEASE: &str = "shoal-operator";
 /// Interval between two checks of the CRDs.
-const DEFINITIONS_EVERY: Duration = Duration::from_secs(10);
+const CRD_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout for all tasks to end.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 
@@ -119,7 +119,7 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
     tracing::info!(%address, identity, "listening");
     let client = Client::try_default().await?;
     let definitions =
-        watch_definitions(client.clone(), options.namespaces.clone(), metrics.clone(), readiness);
+        watch_crds(client.clone(), options.namespaces.clone(), metrics.clone(), readiness);
     tasks.spawn_until_stopped("definitions", definitions);
     let mut election =
         Election::new(client.clone(), &options.lease_namespace, &options.lease, &identity);
@@ -168,7 +168,7 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
 }
 
 /// Checks the CRDs periodically, and publishes whether the operator is ready.
-async fn watch_definitions(
+async fn watch_crds(
     client: Client,
     namespaces: Vec<String>,
     metrics: OperatorMetrics,
@@ -176,7 +176,7 @@ async fn watch_definitions(
 ) {
     let mut logged = None;
     loop {
-        let why = match missing_definitions(&client, namespaces.first()).await {
+        let why = match find_missing_crds(&client, namespaces.first()).await {
             Ok(missing) if missing.is_empty() => None,
             Ok(missing) => Some(format!(
                 "the API server has no {}; apply deploy/crds, or let the chart do it",
@@ -194,7 +194,7 @@ async fn watch_definitions(
             tracing::warn!(why, "CachePins are ignored");
         }
         logged = obstacle;
-        tokio::time::sleep(DEFINITIONS_EVERY).await;
+        tokio::time::sleep(CRD_CHECK_INTERVAL).await;
     }
 }
 
@@ -226,7 +226,7 @@ async fn find_pin_obstacle(client: &Client, namespace: Option<&String>) -> Optio
 }
 
 /// The required kinds that the API server does not serve yet.
-async fn missing_definitions(
+async fn find_missing_crds(
     client: &Client,
     namespace: Option<&String>,
 ) -> Result<Vec<String>, kube::Error> {

@@ -129,7 +129,7 @@ fn cache_cluster_has_the_nodes_tracing_keys() {
 /// or to a fixed value.
 #[test]
 fn every_option_is_settable_or_managed_by_the_operator() {
-    const OPERATORS: [&str; 12] = [
+    const MANAGED_PREFIXES: [&str; 12] = [
         "node.",
         "cluster.",
         "edge.listen",
@@ -156,7 +156,7 @@ fn every_option_is_settable_or_managed_by_the_operator() {
         assert!(rows.contains(&(key, variable)), "{key} and {variable} are not in the manual");
     }
     let known = |key: &str| options::SUPPORTED_OPTIONS.iter().any(|(own, ..)| *own == key);
-    let set = |key: &str| OPERATORS.iter().any(|prefix| key.starts_with(prefix));
+    let set = |key: &str| MANAGED_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
     let missing: Vec<_> = rows.iter().filter(|(key, _)| !known(key) && !set(key)).collect();
     assert!(missing.is_empty(), "add them to operator/src/crd/options.rs: {missing:?}");
 }

@@ -14,7 +14,7 @@ use crate::certs::{self, Authority, CertLifetime};
 use crate::plan::pool::{DrainReport, DrainState};
 
 const TOKEN: &str = "the-operators-token";
-const TERMS: CertLifetime = CertLifetime { valid_s: 3_600, renew_before_s: 60 };
+const LIFETIME: CertLifetime = CertLifetime { valid_s: 3_600, renew_before_s: 60 };
 /// Longest request head that a listener reads here.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
@@ -28,7 +28,7 @@ fn authority() -> Authority {
 
 /// A member's side of TLS, with a certificate of `authority`.
 fn acceptor(authority: &Authority) -> TlsAcceptor {
-    let issued = certs::issue(now_s(), authority, "web.demo", "demo-super-x", TERMS);
+    let issued = certs::issue(now_s(), authority, "web.demo", "demo-super-x", LIFETIME);
     let issued = issued.unwrap();
     let chain = vec![CertificateDer::from_pem_slice(issued.cert.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).unwrap();

@@ -8,8 +8,7 @@ use super::common::number;
 const CONTAINERD_DIR: &str = "/etc/containerd/certs.d";
 const CRI_O_DIR: &str = "/etc/containers/registries.conf.d";
 
-/// Makes the container runtime on each Kubernetes node of the pool pull images through the node
-/// there.
+/// Makes the container runtime on each Kubernetes node of the pool pull through the local Shoal node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RegistryMirror {

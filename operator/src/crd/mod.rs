@@ -71,7 +71,7 @@ pub fn all() -> Vec<CustomResourceDefinition> {
     ]
 }
 
-/// Marks a new object as not yet observed. Helm and Flux take an object without a status for ready.
+/// Marks a new object as not yet observed. Helm and Flux treat an object without a status as ready.
 fn with_default_status(mut definition: CustomResourceDefinition) -> CustomResourceDefinition {
     let versions = definition.spec.versions.iter_mut();
     let schemas = versions.filter_map(|it| it.schema.as_mut()?.open_api_v3_schema.as_mut());

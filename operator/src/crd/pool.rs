@@ -113,7 +113,7 @@ pub struct CachePoolSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub gateways: Vec<GatewayRef>,
-    /// Makes the container runtime on each Kubernetes node pull images through the node there.
+    /// Makes the container runtime on each Kubernetes node pull through the local Shoal node.
     /// Needs `perMachine`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry_mirror: Option<RegistryMirror>,

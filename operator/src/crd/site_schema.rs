@@ -1,7 +1,8 @@
 //! PURE. The schema of a CacheSite's spec, generated from the settings that nodes read.
 //!
-//! Invariants: it accepts every value that nodes accept inside a table, and leaves ranges there to the
-//! nodes. It has no `default`: the API server would fill that in, and so override the site's preset.
+//! Invariants: inside a table, the schema accepts every value that nodes accept, and leaves range
+//! checks to the nodes. It has no `default`, which the API server would fill in, overriding the site's
+//! preset.
 
 use std::borrow::Cow;
 
@@ -193,7 +194,7 @@ mod tests {
         serde_json::from_value(site).map_err(|error| error.to_string())
     }
 
-    /// The names that an error about an unknown field or variant offers.
+    /// The valid names listed in an error about an unknown field or variant.
     fn expected_names(error: &str) -> BTreeSet<String> {
         error.split('`').skip(3).step_by(2).map(str::to_owned).collect()
     }

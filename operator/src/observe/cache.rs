@@ -24,7 +24,7 @@ use crate::context::{Error, Result};
 use crate::resources::pods::CONTAINER;
 use crate::resources::{names, placement};
 
-/// Pods per page of the first list. A page is in memory whole.
+/// Pods per page of the initial list. Each page is held in memory in full.
 const PAGE_PODS_MAX: u32 = 250;
 /// How long a reader waits for the first list, or for the operator's own writes to appear.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -112,7 +112,7 @@ impl PodCache {
 }
 
 impl PodWatch {
-    /// Follows the pods; never returns.
+    /// Watches the pods; never returns.
     pub async fn run(self: Arc<Self>, api: Api<Pod>) {
         let roles = format!("{}={}", names::ROLE, names::NODE);
         let config = watcher::Config::default().labels(&roles).page_size(PAGE_PODS_MAX);
@@ -175,7 +175,7 @@ fn find_pool(pod: &Pod) -> Option<(String, String)> {
 }
 
 fn insert_pod(all: &mut HashMap<String, Pods>, pod: Pod) {
-    all.entry(names::namespace(&pod)).or_default().insert(pod.name_any(), Arc::new(slim(pod)));
+    all.entry(names::namespace(&pod)).or_default().insert(pod.name_any(), Arc::new(strip_unused_fields(pod)));
 }
 
 fn remove_pod(all: &mut HashMap<String, Pods>, pod: Pod) {
@@ -188,9 +188,9 @@ fn remove_pod(all: &mut HashMap<String, Pods>, pod: Pod) {
     }
 }
 
-/// Drops the fields that the operator does not read: PURE. The pod of a DaemonSet gets its Kubernetes
-/// node as the annotation that the operator's own pods have.
-fn slim(mut pod: Pod) -> Pod {
+/// Drops the fields that the operator does not read: PURE. Annotates a DaemonSet's pod with its
+/// Kubernetes node, like the pods that the operator creates.
+fn strip_unused_fields(mut pod: Pod) -> Pod {
     if let Some(machine) =
         placement::find_pinned(&pod).filter(|_| super::pods::is_from_daemon_set(&pod))
     {
@@ -206,10 +206,10 @@ fn slim(mut pod: Pod) -> Pod {
 
     metadata.labels = Some(labels.filter(|(key, _)| is_used(key)).collect());
 
-    Pod { metadata, spec: pod.spec.map(slim_spec), status: pod.status.map(slim_status) }
+    Pod { metadata, spec: pod.spec.map(strip_spec), status: pod.status.map(strip_status) }
 }
 
-fn slim_spec(spec: PodSpec) -> PodSpec {
+fn strip_spec(spec: PodSpec) -> PodSpec {
     let own = spec.containers.into_iter().find(|container| container.name == CONTAINER);
     let own = own.map(|Container { name, image, readiness_probe, .. }| Container {
         name,
@@ -232,7 +232,7 @@ fn slim_spec(spec: PodSpec) -> PodSpec {
     }
 }
 
-fn slim_status(status: PodStatus) -> PodStatus {
+fn strip_status(status: PodStatus) -> PodStatus {
     let slim_container = |ContainerStatus { name, state, last_state, .. }| ContainerStatus {
         name,
         state,

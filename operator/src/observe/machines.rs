@@ -1,5 +1,5 @@
-//! Watches the Kubernetes nodes, if the operator may. Their status is skipped when it is parsed: it is
-//! large, and changes all the time.
+//! Watches the Kubernetes nodes, if the operator has the permission. Their status is not parsed,
+//! because it is large and changes constantly.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -23,7 +23,7 @@ const DEPARTURE_TAINTS: [&str; 3] = [
     "karpenter.sh/disrupted",
     "cloud.google.com/impending-node-termination",
 ];
-/// Kubernetes nodes per page of the first list. A page is in memory whole.
+/// Kubernetes nodes per page of the initial list. Each page is held in memory in full.
 const PAGE_MACHINES_MAX: u32 = 100;
 /// Pause before the operator checks again whether it may list Kubernetes nodes.
 const REFUSED_WAIT: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Kubernetes nodes by name.
 pub type Machines = BTreeMap<String, Arc<Machine>>;
 
-/// Has no value before the first list, and without the permission.
+/// The watched Kubernetes nodes; unknown before the initial list, or if the operator may not list them.
 #[derive(Clone, Default)]
 pub struct MachineCache(watch::Sender<Option<Arc<Machines>>>);
 
@@ -63,7 +63,7 @@ impl MachineCache {
         self.0.borrow().clone()
     }
 
-    /// Follows the Kubernetes nodes; never returns.
+    /// Watches the Kubernetes nodes; never returns.
     pub async fn run(self, client: Client) {
         let api = Api::<NodeWithoutStatus>::all(client);
         // The permission is optional, and a watcher would log each refusal.
@@ -99,7 +99,7 @@ impl MachineCache {
         });
     }
 
-    /// Yields after changes.
+    /// A stream that yields when Kubernetes nodes have changed.
     pub fn changes(&self) -> impl Stream<Item = ()> + use<> {
         stream::unfold(self.0.subscribe(), |mut changes| async move {
             tokio::time::sleep(REPORT_EVERY).await;

@@ -80,8 +80,8 @@ pub fn is_bound(volume: &PersistentVolumeClaim) -> bool {
     volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
 }
 
-/// Since when a pod cannot run on its volume: no Kubernetes node can take it although the volume
-/// exists, or it should have stopped by then and its kubelet has not confirmed that.
+/// Since when a pod has been unable to run on its volume: either it is unschedulable although the
+/// volume exists, or its kubelet has not confirmed its termination by the deadline.
 pub fn stranded_since(
     pod: &Pod,
     volume: Option<&PersistentVolumeClaim>,

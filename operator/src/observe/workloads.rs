@@ -25,7 +25,7 @@ use crate::resources::names;
 
 /// In `--pin-namespaces`, this stands for all namespaces.
 pub const ALL_NAMESPACES: &str = "*";
-/// Objects per page of a list. A page is in memory whole.
+/// Objects per page of a list. Each page is held in memory in full.
 const PAGE_OBJECTS_MAX: u32 = 100;
 /// The delay before a failed watch starts again.
 const RESTART_WAIT: Duration = Duration::from_secs(10);
@@ -120,7 +120,7 @@ impl WorkloadCache {
     }
 }
 
-/// Follows one kind, and lists it again after every error; never returns.
+/// Watches one kind, and lists it again after every error; never returns.
 async fn run_watch(api: Api<DynamicObject>, kind: String, state: Arc<Mutex<WorkloadWatch>>) {
     loop {
         let config = watcher::Config::default().page_size(PAGE_OBJECTS_MAX);

@@ -1,8 +1,8 @@
 //! PURE. The plan for `pinImages`: which images get a CachePin, and when it is deleted.
 //!
-//! Invariants: an image that is in use is never released. Its delay starts when the operator first
-//! sees it unused, so a pause of the operator only lengthens the delay. It ends early only if an image
-//! in use needs the room; the image that has been unused for longest goes first.
+//! Invariants: an image that is in use is never released. The release delay starts when the operator
+//! first sees the image unused, so operator downtime only lengthens it. An image is released early only
+//! if an image in use needs the room; the image that has been unused the longest is released first.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub struct ImagePinFacts {
     pub is_outdated: bool,
     /// Its last attempt has failed, or its content is gone.
     pub has_failed: bool,
-    /// It has failed for lack of quota, also after earlier releases had time to take effect.
+    /// The pin exceeds the quota, even after earlier releases have had time to free space.
     pub lacks_room: bool,
 }
 
@@ -99,7 +99,7 @@ fn wanted_marks(pin: &ImagePinFacts, usage: Option<&Option<String>>, now_s: i64)
         let unused_since_s = pin.marks.unused_since_s.or(Some(now_s));
         return ImagePinMarks { unused_since_s, ..pin.marks.clone() };
     };
-    // If the newest pod runs another digest than the pinned one, the tag may have moved.
+    // If the newest pod's digest differs from the pinned digest, the tag may have moved.
     let moved = running.clone().filter(|it| pin.resolved.as_ref().is_some_and(|own| own != it));
     ImagePinMarks { refresh: moved.or_else(|| pin.marks.refresh.clone()), unused_since_s: None }
 }

@@ -1,35 +1,36 @@
 //! The plan for a pool with one node per Kubernetes node. Its DaemonSet creates the pods, and deletes
 //! those whose Kubernetes node no longer matches. For nodes with volumes, this plan does both.
 //!
-//! A roll works on `max_unavailable` Kubernetes nodes at a time, each from the drain of its old
-//! node until the new one is available. Only these count. So a bad spec stops the roll, but a
-//! Kubernetes node that is full, down or new does not.
+//! A rollout updates `max_unavailable` Kubernetes nodes at a time. Each counts towards that limit from
+//! the drain of its old Shoal node until the new one is available. No other Kubernetes node counts, so
+//! a bad spec stops the rollout, but a Kubernetes node that is full, down or new does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::pool::{self, DesiredPool, ObservedPool, PoolNodeFacts};
 use super::{Gate, GateResult, Op, Plan, admitted, gate, shut};
 
-/// The maximum number of Kubernetes nodes in a roll at a time. The pool's status lists them.
+/// The maximum number of Kubernetes nodes in a rollout at a time. The pool's status lists them.
 const REPLACING_MAX: usize = 500;
 
 /// The Kubernetes nodes of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedMachines {
-    /// Those on which the operator itself creates pods; none if a DaemonSet does.
+    /// The Kubernetes nodes on which the operator itself creates pods; empty if a DaemonSet creates
+    /// them.
     pub to_fill: BTreeSet<String>,
     /// [`MachinePlan::replacing`] of the previous plan, without the Kubernetes nodes that are gone.
     pub replacing: BTreeSet<String>,
-    /// Those that still have a node, although the spec excludes them.
+    /// The Kubernetes nodes that still run a Shoal node, although the spec excludes them.
     pub excluded: BTreeSet<String>,
-    /// Those that have got a taint which admits no new pod, with its key.
+    /// The Kubernetes nodes on which a later taint blocks new pods, each with the taint's key.
     pub tainted: BTreeMap<String, String>,
     /// The pool has a single node, which may hold pins.
     pub has_sole_keeper: bool,
     /// The cluster's other pools have pods.
     pub has_other_pods: bool,
-    /// One of them is ready, and stays.
-    pub has_other_heir: bool,
+    /// Another pool has a ready node that is not leaving, and can therefore receive copies.
+    pub has_other_recipient: bool,
 }
 
 impl ObservedMachines {
@@ -38,12 +39,12 @@ impl ObservedMachines {
     }
 }
 
-/// The steps, and what the next plan must know.
+/// The steps, and the state to pass to the next plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MachinePlan {
     /// The steps.
     pub plan: Plan,
-    /// The Kubernetes nodes in the roll. They must be recorded before a step is carried out.
+    /// The Kubernetes nodes in the rollout. They must be recorded before a step is carried out.
     pub replacing: BTreeSet<String>,
 }
 
@@ -56,7 +57,7 @@ pub fn plan(
     let mut plan = Plan::default();
     fill_machines(observed, &machines.to_fill, wanted, &mut plan);
     for node in observed.nodes.iter().filter(|node| node.pod && !node.terminating) {
-        remove_idle(observed, node, wanted, &mut plan);
+        remove_stuck(observed, node, wanted, &mut plan);
     }
     // Every leaving node with the current settings is still needed on its Kubernetes node.
     pool::remove_leaving(observed, wanted, usize::MAX, &mut plan);
@@ -89,8 +90,8 @@ fn fill_machines(
     }
 }
 
-/// Deletes a pod that does not run, and never will as it should.
-fn remove_idle(
+/// Deletes a pod that has ended, is stuck with outdated settings, or has lost its volume.
+fn remove_stuck(
     observed: &ObservedPool,
     node: &PoolNodeFacts,
     wanted: &DesiredPool,
@@ -107,7 +108,7 @@ fn remove_idle(
     }
 }
 
-/// The Kubernetes nodes in the roll whose new node is not available yet.
+/// The Kubernetes nodes in the rollout whose new node is not available yet.
 fn still_replacing(
     observed: &ObservedPool,
     machines: &ObservedMachines,
@@ -120,10 +121,10 @@ fn still_replacing(
             replacing.remove(machine);
         }
     }
-    // An operator that kept no list may have begun the roll.
+    // An earlier operator version, which did not record `replacing`, may have begun the rollout.
     let leaving = observed.nodes.iter().filter(|it| it.leaving && it.running && !it.terminating);
     replacing.extend(leaving.filter_map(|node| node.machine.clone()));
-    // The new spec has not caused such a failure.
+    // The new spec did not make these Kubernetes nodes unreachable, so they must not block the rollout.
     let down =
         observed.nodes.iter().filter(|node| node.unreachable && !(node.current && node.running));
     for machine in down.flat_map(|node| &node.machine) {
@@ -132,9 +133,9 @@ fn still_replacing(
     replacing
 }
 
-/// Drains outdated nodes, or restarts them on their volumes. Nodes on unreachable Kubernetes nodes
-/// are left out, and others that are not ready come last: they might never leave the roll. Excluded nodes
-/// follow the others, so that they can take their copies first.
+/// Drains outdated nodes, or restarts them on their volumes. Nodes on unreachable Kubernetes nodes are
+/// skipped, and unready nodes follow ready ones, because their update might never finish. Excluded
+/// nodes drain last, so that updated nodes can receive their copies.
 fn roll(
     observed: &ObservedPool,
     machines: &ObservedMachines,
@@ -151,15 +152,15 @@ fn roll(
     };
     let mut serving = reachable().filter(|node| !in_roll(node, replacing)).count();
     let mut is_surplus_leaving = observed.nodes.iter().any(|it| it.leaving && it.machine.is_none());
-    let is_alone = !machines.has_other_heir && reachable().count() == 1;
-    let heirs: Vec<_> = staying()
+    let is_alone = !machines.has_other_recipient && reachable().count() == 1;
+    let recipients: Vec<_> = staying()
         .filter(|it| !machines.excludes(it) && observed.is_available(wanted, it))
         .collect();
     let mut is_waiting = false;
     for node in outdated {
         let (op, why, possible) = if machines.excludes(node) {
-            let has_heir = heirs.iter().any(|heir| !in_roll(heir, replacing));
-            let possible = gate(Gate::Available, has_heir, || {
+            let has_recipient = recipients.iter().any(|recipient| !in_roll(recipient, replacing));
+            let possible = gate(Gate::Available, has_recipient, || {
                 "no node is available where spec.pod matches".to_owned()
             });
             (
@@ -171,7 +172,7 @@ fn roll(
             let (op, possible) = choose_replacement(node, machines, wanted, is_alone);
             (op, "its settings are outdated", possible)
         };
-        // Such a node keeps serving, and delays no other.
+        // A node that cannot be replaced keeps serving, and does not block the others.
         if possible.is_err() {
             plan.push_gated(op, why, possible);
             continue;
@@ -201,8 +202,8 @@ fn roll(
     }
 }
 
-/// How an outdated node makes room for its successor, and whether it can. `is_alone` tells that no other
-/// node could take its copies.
+/// Chooses whether to drain an outdated node or delete its pod, and checks the gates for that step.
+/// `is_alone` means that no other node could receive its copies.
 fn choose_replacement(
     node: &PoolNodeFacts,
     machines: &ObservedMachines,
@@ -235,7 +236,7 @@ fn has_machines(wanted: &DesiredPool) -> GateResult {
     })
 }
 
-/// Whether one more Kubernetes node may enter the roll. At least as many nodes keep serving as are
+/// Whether one more Kubernetes node may enter the rollout. At least as many nodes keep serving as are
 /// replaced, because they take the last copies.
 fn has_room(wanted: &DesiredPool, replacing: usize, serving: usize) -> GateResult {
     let limit = wanted.max_unavailable.clamp(1, REPLACING_MAX);
@@ -244,8 +245,8 @@ fn has_room(wanted: &DesiredPool, replacing: usize, serving: usize) -> GateResul
     })
 }
 
-/// Nodes from before `perMachine` belong to no Kubernetes node. They leave one at a time, while
-/// their successors already run.
+/// Nodes that were created before `perMachine` was set belong to no Kubernetes node. They leave one at
+/// a time, while their successors already run.
 fn may_remove_surplus(
     observed: &ObservedPool,
     node: &PoolNodeFacts,

@@ -2,8 +2,9 @@
 //! more nodes are wanted again, it stays. When the pod's settings change, nodes with a volume
 //! restart on that volume; other nodes are replaced, using surge nodes.
 //!
-//! Several nodes may drain at a time. A node begins only after the tier has committed its drain,
-//! and relies on no holder that drains, so of two holders at least the later one hands over.
+//! Several nodes may drain at a time. A node starts draining only after the tier has committed its
+//! drain, and ignores the copies on other draining nodes. If two holders of an object both drain, at
+//! least the later one therefore hands the object over.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -82,8 +83,8 @@ pub struct PoolNodeFacts {
     pub earlier: bool,
     /// It has a volume.
     pub volume: bool,
-    /// Since when it cannot run on its volume, in Unix seconds: no Kubernetes node can take its
-    /// pod, or the pod should have stopped by then and has not.
+    /// Since when it has been unable to run on its volume, in Unix seconds: its pod is unschedulable,
+    /// or has missed its termination deadline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub away_since_s: Option<i64>,
     /// What it reports about its drain; `None` if it does not answer.

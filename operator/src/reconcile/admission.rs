@@ -1,4 +1,5 @@
-//! Finds out by a dry run whether the API server would accept a pod, before a member stops for it.
+//! Checks with a dry run that the API server would accept a member's next pod, before the member is
+//! stopped.
 
 use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -9,10 +10,10 @@ use super::failures;
 use crate::context::{ConditionReason, Context, KubeResultExt};
 use crate::resources::sizes::parse_bytes;
 
-/// The API server's error has no other sign of a quota. It checks quotas after all other rules.
+/// Only this text identifies a quota error. The API server checks quotas after all other rules.
 const OVER_QUOTA: &str = "exceeded quota";
 
-/// Pods that make room for new ones.
+/// The old pods whose deletion frees quota for the new pods.
 #[derive(Clone, Copy)]
 pub(super) struct Replacement<'a> {
     /// One of the old pods.
@@ -46,7 +47,7 @@ pub(super) async fn find_refusal(
             quota.spec.as_ref().is_some_and(|it| it.scopes.is_none() && it.scope_selector.is_none())
                 || status.message.contains(&format!("{OVER_QUOTA}: {},", quota.name_any()))
         };
-        if quotas.iter().filter(applies).all(|quota| fits_instead(quota, &pod, &old, replaced)) {
+        if quotas.iter().filter(applies).all(|quota| fits_after_replacement(quota, &pod, &old, replaced)) {
             return None;
         }
     }
@@ -55,7 +56,7 @@ pub(super) async fn find_refusal(
 }
 
 /// PURE. Whether the quota has room for `new` without `old`.
-fn fits_instead(quota: &ResourceQuota, new: &Pod, old: &Pod, replaced: Replacement<'_>) -> bool {
+fn fits_after_replacement(quota: &ResourceQuota, new: &Pod, old: &Pod, replaced: Replacement<'_>) -> bool {
     let Some(status) = &quota.status else { return true };
     status.hard.iter().flatten().all(|(key, limit)| {
         let used = status.used.as_ref().and_then(|used| used.get(key)).map_or(0, parse_thousandths);
@@ -65,7 +66,7 @@ fn fits_instead(quota: &ResourceQuota, new: &Pod, old: &Pod, replaced: Replaceme
     })
 }
 
-/// What a pod counts against one key of a quota, in thousandths.
+/// A pod's usage of one quota resource, in thousandths.
 fn sum_charge(pod: &Pod, key: &str) -> u128 {
     if matches!(key, "pods" | "count/pods") {
         return 1_000;

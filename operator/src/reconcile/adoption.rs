@@ -81,7 +81,7 @@ async fn adopt_node(
     let mut patch =
         json!({ "ownerReferences": Vec::from_iter(set.cloned().into_iter().chain(own)) });
     if pod.owner_references().is_empty() {
-        // It was restored together with the cluster's secrets.
+        // A pod without owners was restored from a backup, together with the cluster's secrets.
         patch["annotations"][names::CLUSTER_UID] = json!(cluster.uid());
     }
     if let Some(machine) = pods::machine(pod).filter(|_| pods::is_from_daemon_set(pod)) {

@@ -2,8 +2,8 @@
 //! another. `plan::authority` decides the next step. This file writes the result of each step, and
 //! finds out whether all members use it.
 //!
-//! Invariant: `ca.crt` begins with the certificate of the CA that signs. Certificates from before
-//! the last step are replaced (`certificates`), each with all CAs that are trusted now.
+//! Invariant: `ca.crt` begins with the certificate of the signing CA. Certificates that predate the
+//! last step are reissued with the current trust bundle (see `certificates`).
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ const CONCURRENT_SCRAPES_MAX: usize = 32;
 const NOT_BEFORE: &str = "shoal_certificate_not_before_timestamp_seconds";
 const PEM_END: &str = "-----END CERTIFICATE-----";
 
-/// The CA, and another one that is trusted too.
+/// The signing CA, and any other CAs that are trusted during a rotation.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Ca {
     /// The CA that signs.

@@ -71,7 +71,7 @@ pub(super) async fn ensure<K: Writable>(
     Ok(due_at_s(issued.renew_at_s, now_s, since_s))
 }
 
-/// From when a certificate is to be replaced: PURE.
+/// When a certificate is due for renewal: PURE.
 fn due_at_s(renew_at_s: i64, issued_at_s: i64, since_s: i64) -> i64 {
     if since_s > 0 && issued_at_s <= since_s { renew_at_s.min(since_s + 1) } else { renew_at_s }
 }

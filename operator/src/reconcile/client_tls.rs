@@ -17,7 +17,7 @@ use crate::resources::{names, shared};
 const REASON: &str = "ClientCertificate";
 const MISSING: &str = "does not exist";
 
-/// Returns a Secret's chain and key, or its fault.
+/// Returns a Secret's chain and key, or the reason why they are unusable.
 async fn read_pair(
     context: &Context,
     cluster: &CacheCluster,
@@ -56,8 +56,9 @@ pub(super) async fn check_default(
     Ok(Some((REASON, message)))
 }
 
-/// Updates the copies, and returns the problems. A Secret that turns invalid keeps its last copy.
-pub(super) async fn copy_further(
+/// Updates the copied Secrets, and returns any problems. If a Secret becomes invalid, its last valid
+/// copy is kept.
+pub(super) async fn copy_extra_certificates(
     context: &Context,
     cluster: &CacheCluster,
 ) -> Result<Option<ConditionReason>> {

@@ -1,5 +1,6 @@
-//! Keeps pinned content while Kubernetes nodes leave. A node on a departing one hands over its pinned
-//! copies while it still runs, and the tier learns at once of a node that is gone with its storage.
+//! Preserves pinned content when Kubernetes nodes are removed. A Shoal node on a departing Kubernetes
+//! node hands over its pinned copies while it still runs. A node that has disappeared with its storage
+//! is reported to the tier at once.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ fn find_machine(pod: &Pod) -> Option<&String> {
 }
 
 /// Cordons the nodes of departing Kubernetes nodes, and uncordons the others.
-pub(super) async fn follow_cordons(parts: &mut ReconcileParts<'_, CachePool>, seen: &PoolSnapshot) {
+pub(super) async fn sync_cordons(parts: &mut ReconcileParts<'_, CachePool>, seen: &PoolSnapshot) {
     let (context, mut work) = (parts.context, Vec::new());
     let Some(machines) = context.machines.list() else { return };
     for (name, pod) in seen.pods.iter().filter(|(_, pod)| pods::unready_since(pod).is_none()) {
@@ -51,7 +52,7 @@ pub(super) async fn follow_cordons(parts: &mut ReconcileParts<'_, CachePool>, se
     parts.run_all(work).await;
 }
 
-/// Declares the nodes lost that are down and have neither a pod nor a volume.
+/// Declares a node lost if it is down and has neither a pod nor a volume.
 pub(super) async fn declare_lost(
     context: &Context,
     cluster: &CacheCluster,
@@ -92,7 +93,7 @@ pub(super) async fn count_pins(
     Some(status.pins.unwrap_or_default())
 }
 
-/// Reports the lost pins that a ready node knows.
+/// Queries a ready node for lost pins, and reports them.
 pub(super) async fn find_lost_pins(seen: &ClusterSnapshot, node: &Pod) -> Option<ConditionReason> {
     let lost = count_pins(&seen.caller, node).await?.remove("lost").filter(|count| *count > 0)?;
     let remedy = "`kubectl get cachepins` or `shoal pins` shows them; restore their upstreams, or unpin them";

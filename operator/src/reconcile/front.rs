@@ -37,7 +37,8 @@ pub(super) async fn ensure(parts: &mut ReconcileParts<'_, CachePool>, cluster: &
             }
             routes.push((name, route));
         }
-        // From the end, so that a host that moves to a later route is never without one.
+        // Apply the routes in reverse order, so that a host that moves to a later route is always
+        // routed.
         for (name, route) in routes.into_iter().rev() {
             context.ensure_or_delete(pool, &name, route).await.during(OPERATION)?;
         }

@@ -21,19 +21,21 @@ use crate::plan::machines::ObservedMachines;
 use crate::plan::pool::ObservedPool;
 use crate::resources::{daemon_set, names, shared};
 
-/// A Kubernetes node without a pod leaves the roll after this many seconds. For a moment, every
-/// Kubernetes node in the roll has none.
+/// A Kubernetes node without a pod is dropped from the rollout after this many seconds. The delay is
+/// needed because each one briefly has no pod during its update.
 const GONE_AFTER_S: i64 = 5;
 const UNREACHABLE_TAINT: &str = "node.kubernetes.io/unreachable";
 
 /// The Kubernetes nodes of a pool.
 pub(super) struct PoolMachines {
     pub(super) observed: ObservedMachines,
-    /// How many need a node; `None` until the current DaemonSet has counted them.
+    /// The number of Kubernetes nodes that need a Shoal node; `None` until the current DaemonSet has
+    /// counted them.
     pub(super) count: Option<usize>,
 }
 
-/// Pools with a single node take turns. Otherwise two could drain at once, each into the other.
+/// Serialises the reconciliation of single-node pools. Otherwise two could drain into each other at
+/// once.
 pub(super) async fn wait_for_turn<'a>(
     context: &'a Context,
     pool: &CachePool,
@@ -55,7 +57,8 @@ pub(super) async fn ensure_daemon_set(
     let existing = context.get_owned(&build(None)).await.during(OPERATION)?;
     let wanted = build(existing.as_ref());
     let is_current = existing.as_ref().is_some_and(|set| daemon_set::is_current(set, &wanted));
-    // A DaemonSet that has not seen its last change yet might delete the returned pods.
+    // A DaemonSet whose controller has not observed its latest spec might delete the pods returned to
+    // it.
     let is_settled = existing.as_ref().is_none_or(|set| is_current && read_status(set).is_some());
     if is_settled && observe::may_act(cluster) && return_pods(context, pool, &wanted, pods).await? {
         return Ok(None);
@@ -82,7 +85,7 @@ pub(super) async fn ensure_daemon_set(
     }
     for pod in pods.values().filter(|pod| daemon_set::selects(&set, pod)) {
         let patch = if has_moved && !may_stay(context, pool, pod) {
-            // The updated DaemonSet would delete it without a drain.
+            // Detach the pod, because the updated DaemonSet would delete it without a drain.
             json!({ "labels": { names::PLACEMENT: null }, "ownerReferences": names::owned_by(pool) })
         } else if daemon_set::is_from_edit(&set, pod) {
             json!({ "annotations": { names::TEMPLATE: null } })
@@ -111,15 +114,15 @@ fn may_stay(context: &Context, pool: &CachePool, pod: &Pod) -> bool {
     machine.is_some_and(|machine| machine.accepts(&pool.spec.pod))
 }
 
-/// Lets the DaemonSet adopt the other pods on its Kubernetes nodes, so that none has two nodes. Returns
-/// whether there were any.
+/// Lets the DaemonSet adopt the pool's other pods on its Kubernetes nodes, so that no Kubernetes node
+/// runs two Shoal nodes. Returns whether there were any such pods.
 async fn return_pods(
     context: &Context,
     pool: &CachePool,
     set: &DaemonSet,
     all: &Pods,
 ) -> Result<bool> {
-    // A pod without the annotation is from a temporary or edited template, and proves nothing.
+    // Ignore pods without the annotation: they come from a temporary or edited template.
     let staying = all.values().filter(|pod| {
         pod.metadata.deletion_timestamp.is_none() && pod.annotations().contains_key(names::TEMPLATE)
     });
@@ -155,7 +158,7 @@ pub(super) async fn observe_machines(
         let staying = own.clone().filter(|pod| pod.metadata.deletion_timestamp.is_none()).count();
         let counted =
             read_status(set).and_then(|it| usize::try_from(it.desired_number_scheduled).ok());
-        // A pod stays on a Kubernetes node whose taints admit no new one.
+        // An existing pod stays on a Kubernetes node whose taints block new pods.
         (counted.map(|it| it.max(staying)), counted.is_some_and(|it| own.count() >= it))
     } else if pool.spec.has_daemon_set() {
         (None, false)
@@ -179,7 +182,7 @@ pub(super) async fn observe_machines(
         to_fill,
         replacing: replacing.into_iter().collect(),
         has_other_pods: !seen.others.is_empty(),
-        has_other_heir: seen.list_staying_others().any(|pod| pods::unready_since(pod).is_none()),
+        has_other_recipient: seen.list_staying_others().any(|pod| pods::unready_since(pod).is_none()),
         ..Default::default()
     };
     find_obstacles(context, pool, seen, facts, &mut observed).await;
@@ -218,7 +221,7 @@ async fn find_obstacles(
     }
 }
 
-/// The problem of a pool that can run nowhere.
+/// The condition reason and message for a pool that matches no Kubernetes node.
 pub(super) fn describe_no_match() -> ConditionReason {
     (
         "Unschedulable",
@@ -226,8 +229,8 @@ pub(super) fn describe_no_match() -> ConditionReason {
     )
 }
 
-/// The Kubernetes nodes of a pool with volumes. Nodes on others become outdated. While they are unknown,
-/// the pool keeps those that it has.
+/// Selects the Kubernetes nodes for a pool with volumes, and marks Shoal nodes elsewhere as outdated.
+/// While the list of Kubernetes nodes is unknown, the pool keeps its current placement.
 fn select_machines(
     context: &Context,
     pool: &CachePool,

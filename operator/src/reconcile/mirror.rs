@@ -1,6 +1,5 @@
-//! Reports a `registryMirror` that pulls do not go through: reads the sites, some nodes' metrics
-//! and their Kubernetes nodes, and passes them to `mirror_check`. A call that fails changes no
-//! report.
+//! Reports when pulls bypass a `registryMirror`. Reads the sites, some nodes' metrics and their
+//! Kubernetes nodes, and passes them to `mirror_check`. A failed call leaves the report unchanged.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use crate::control::documents::StoredSites;
 use crate::control::{AdminListener, ControlClient};
 use crate::crd::CachePool;
 use crate::crd::mirror::RegistryMirror;
-use crate::mirror_check::{self, MachineImages, MirrorSighting, MirrorWatch, ReadyNode};
+use crate::mirror_check::{self, MachineImages, MirrorObservation, MirrorWatch, ReadyNode};
 use crate::observe::{Pods, pods};
 use crate::resources::mirror;
 
@@ -86,7 +85,7 @@ impl MirrorCheck {
         caller: &ControlClient,
     ) {
         let watched = self.watch.select(nodes, self.at_s);
-        // Another node each time, so that one that does not respond hides nothing.
+        // Query a different node each time, so that an unresponsive node cannot hide a problem.
         let turn = usize::try_from(self.at_s).unwrap_or_default().checked_rem(nodes.len());
         let Some((listener, _)) = turn.and_then(|turn| nodes.values().nth(turn)) else {
             self.problem = None;
@@ -97,7 +96,8 @@ impl MirrorCheck {
         let site = match mirror_check::find_site(options, host, &sites) {
             Ok(site) => site,
             Err(message) => {
-                // Direct pulls prove nothing about the runtime meanwhile.
+                // While no site serves the registry, direct pulls do not show that the runtime is
+                // misconfigured.
                 self.watch = MirrorWatch::default();
                 self.problem = Some(("RegistryNotServed", message));
                 return;
@@ -123,16 +123,16 @@ async fn inspect(
     listener: AdminListener,
     machine: &str,
     site: &str,
-) -> MirrorSighting {
+) -> MirrorObservation {
     let metrics = caller.text(listener, "/metrics").await.unwrap_or_default();
     match mirror_check::has_requests(&metrics, site) {
-        None => MirrorSighting::Unknown,
-        Some(true) => MirrorSighting::Used,
+        None => MirrorObservation::Unknown,
+        Some(true) => MirrorObservation::Used,
         Some(false) => match Api::<Node>::all(context.client.clone()).get(machine).await {
-            Ok(machine) => MirrorSighting::Unused(MachineImages::new(machine, unix_s())),
+            Ok(machine) => MirrorObservation::Unused(MachineImages::new(machine, unix_s())),
             Err(error) => {
                 tracing::debug!(%error, machine, "cannot read the images of a Kubernetes node");
-                MirrorSighting::Unknown
+                MirrorObservation::Unknown
             }
         },
     }

@@ -76,8 +76,8 @@ use crate::crd::CacheCluster;
 use crate::observe::{self, pods};
 use crate::resources::names;
 
-/// The maximum number of nodes that get a call about named content, which may fail at all nodes
-/// because of its upstream.
+/// The maximum number of nodes to try for a call about named content. An upstream failure would make
+/// the call fail on every node.
 const NODES_TRIED_MAX: usize = 3;
 
 /// The cluster to which another object refers; `None` if it does not exist or is being deleted.

@@ -59,7 +59,7 @@ fn name_steps(plan: &Plan) -> impl Iterator<Item = (String, &Step)> {
 }
 
 impl NodeSteps<'_> {
-    /// Carries out the steps that are ready. One that fails backs off alone.
+    /// Carries out the steps that are ready. A failed step backs off without delaying the others.
     pub(super) async fn execute_all(&self, plan: &Plan) {
         let (mut counts, mut work) = (HashMap::new(), Vec::new());
         for (name, step) in name_steps(plan) {

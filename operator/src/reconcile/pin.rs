@@ -128,7 +128,7 @@ fn retry_at_s(last: &PinAttempt) -> i64 {
     last.at.saturating_add_unsigned(pause.as_secs())
 }
 
-/// What decides about a request, of the pin's spec.
+/// The parts of a pin's spec that determine whether a request is due.
 #[derive(Clone, Copy)]
 struct PinSpecFacts {
     generation: i64,
@@ -154,7 +154,8 @@ fn next_attempt(
         return Some(attempt(0));
     };
     let has_failed = stored.is_none_or(|pin| {
-        // The cluster fetches a lost version by its digests, while the name may have moved on.
+        // The cluster refetches a lost version by its digests; the name may now resolve to another
+        // version.
         let is_refetched = pin.resolved.is_some() && !has_login;
         let is_broken = pin.state == "failed" || (pin.state == "lost" && !is_refetched);
         !pin.is_building() && (is_broken || pin.error.is_some() || last.error.is_some())

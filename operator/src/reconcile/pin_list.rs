@@ -4,8 +4,8 @@
 //! id and no CachePin is obsolete. The list also shows which CachePins have an outdated status, so
 //! that the others cost no requests.
 //!
-//! Invariant: a pin is removed only if the API server, after the pin was listed, has listed the
-//! CachePins without it. An operator that cannot read CachePins removes nothing.
+//! Invariant: a pin is removed only if its CachePin is missing from a list that the API server returned
+//! after the pin was seen. An operator that cannot read CachePins removes nothing.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use crate::resources::names;
 /// failure, and otherwise.
 const LIST_EVERY_S: i64 = 55;
 const LIST_IDLE_EVERY_S: i64 = 900;
-/// Seconds for which a list stands in for requests about single pins.
+/// Seconds for which a cached list is used instead of querying single pins.
 const LIST_AGE_S_MAX: i64 = 120;
 /// Timeout for listing and removing pins.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -80,7 +80,7 @@ impl PinCache {
         all
     }
 
-    /// Whether there is a recent list, and `holds` is true of this pin's entry in it.
+    /// Whether there is a recent list in which this pin's entry satisfies the predicate `holds`.
     pub(super) fn is_listed_as(
         &self,
         pin: &CachePin,

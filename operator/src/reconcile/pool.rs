@@ -55,7 +55,7 @@ struct PoolDecision {
     facts: ObservedPool,
     desired: DesiredSize,
     plan: Plan,
-    /// The Kubernetes nodes in the roll of a pool with `perMachine`.
+    /// The Kubernetes nodes in the rollout of a pool with `perMachine`.
     replacing: BTreeSet<String>,
     /// The number of its Kubernetes nodes is not known, or none matches.
     is_uncounted: bool,
@@ -90,7 +90,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     }
     // Certificates are renewed even if everything else is paused.
     let has_backlog = renewals::renew(&mut parts, cluster, &seen.pods).await?;
-    departures::follow_cordons(&mut parts, &seen).await;
+    departures::sync_cordons(&mut parts, &seen).await;
     if pool.spec.has_daemon_set() {
         let ensured = async {
             seen.daemon_set =
@@ -149,7 +149,7 @@ async fn decide(
     // A DaemonSet reports refused pods only in events.
     let missing =
         count.filter(|_| pool.spec.has_daemon_set()).unwrap_or(0).saturating_sub(seen.pods.len());
-    // Missing pods compete for the room that a roll frees, so then the whole pool must fit.
+    // Missing pods compete for the room that a rollout frees, so then the whole pool must fit.
     let old_count = if missing > 0 { outdated().count() } else { 1 };
     let replaced = outdated().next().map(|node| Replacement {
         name: &node.name,
@@ -288,7 +288,7 @@ impl PoolSnapshot {
         running.filter(|pod| !pod.annotations().contains_key(names::LEAVING))
     }
 
-    /// The pods that the DaemonSet counts, and that are not nodes.
+    /// The number of pods that the DaemonSet counts but that are missing from this snapshot.
     fn count_unknown_pods(&self) -> i32 {
         let Some(set) = &self.daemon_set else { return 0 };
         let known = self.pods.values().filter(|pod| daemon_set::selects(set, pod)).count();

@@ -33,7 +33,7 @@ pub struct Renewals {
     checks: HashMap<String, CertificateCheck>,
 }
 
-/// The last time that a certificate was read. The default stands for never.
+/// The last time that a certificate was read. The default value means that it was never read.
 #[derive(Clone, Copy, Debug, Default)]
 struct CertificateCheck {
     round: u64,

@@ -1,5 +1,6 @@
-//! Removes the startup taint from each Kubernetes node once its nodes are ready, so that its first
-//! pulls use the mirror. A timeout removes it anyway: a broken cache must not keep machines unused.
+//! Removes the startup taint from each Kubernetes node once its Shoal nodes are ready, so that its
+//! first pulls use the mirror. After a timeout the taint is removed anyway: a broken cache must not
+//! keep Kubernetes nodes idle.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::resources::placement::Machine;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Never returns.
+/// Periodically removes the startup taints that are due; never returns.
 pub async fn remove_startup_taints(context: Arc<Context>, namespaces: Vec<String>, timeout_s: u32) {
     let mut tainted = HashMap::new();
     loop {
@@ -64,8 +65,9 @@ pub async fn remove_startup_taints(context: Arc<Context>, namespaces: Vec<String
     }
 }
 
-/// PURE. The machine's mirrors, or else all its pools with `perMachine`. Those that tolerate its other
-/// taints come first; the rest may be waiting for another startup taint.
+/// PURE. Selects the pools to wait for: this Kubernetes node's pools with a registry mirror, or else
+/// all its `perMachine` pools. Pools that tolerate its other taints are preferred, because the rest may
+/// be blocked by another startup taint.
 fn select_awaited<'a>(pools: &'a [CachePool], machine: &Machine) -> Vec<&'a CachePool> {
     let own = pools.iter().filter(|it| it.spec.per_machine && machine.is_selected_by(&it.spec.pod));
     let rank =

@@ -23,7 +23,7 @@ pub(super) async fn write(context: &Context, pool: &CachePool, pods: &Pods) -> R
     let existing = context.get_owned(&map).await.during("read the nodes' zones")?;
     let known = existing.as_ref().and_then(|map| map.data.clone()).unwrap_or_default();
     let mut changes = Map::new();
-    for (name, machine, pod) in placed(&known, pods) {
+    for (name, machine, pod) in find_pods_without_zone(&known, pods) {
         let zone = match pod.labels().get(ZONE) {
             Some(zone) => zone.clone(),
             None => machine_zone(context, machine).await?,
@@ -41,7 +41,7 @@ pub(super) async fn write(context: &Context, pool: &CachePool, pods: &Pods) -> R
 }
 
 /// Pods that are scheduled and whose zones are unknown, with their Kubernetes nodes: PURE.
-fn placed<'a>(
+fn find_pods_without_zone<'a>(
     known: &BTreeMap<String, String>,
     pods: &'a Pods,
 ) -> impl Iterator<Item = (&'a str, &'a str, &'a Pod)> {
@@ -89,7 +89,7 @@ mod tests {
         .into();
         let names = ["edge-a", "edge-gone"];
         let known = names.map(|name| (name.to_owned(), "z".to_owned())).into();
-        let found: Vec<_> = placed(&known, &pods).map(|(name, on, _)| (name, on)).collect();
+        let found: Vec<_> = find_pods_without_zone(&known, &pods).map(|(name, on, _)| (name, on)).collect();
         assert_eq!(found, [("edge-c", "m2")]);
         let gone: Vec<_> = obsolete(&known, &pods).collect();
         assert_eq!(gone, ["edge-gone"]);

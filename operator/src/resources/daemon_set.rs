@@ -1,5 +1,5 @@
-//! Builds the DaemonSet of a pool with `perMachine`. Kubernetes creates its pods, and replaces none:
-//! the operator deletes outdated ones after their drain.
+//! Builds the DaemonSet of a pool with `perMachine`. Kubernetes creates the pods but does not update
+//! them: the operator drains and deletes outdated pods.
 //!
 //! The pods share one certificate, as they share the cluster's secret. The pool is their second owner,
 //! so deleting the DaemonSet stops no node.
@@ -16,8 +16,8 @@ use crate::crd::CachePool;
 const ON_DELETE: &str = "OnDelete";
 /// The annotation in which the API server counts the changes of a DaemonSet's template.
 const GENERATION: &str = "deprecated.daemonset.template.generation";
-/// Its value after the operator's last write. A higher one shows an edit, whatever defaults and webhooks
-/// have made of the template.
+/// The value of [`GENERATION`] after the operator's last write. A higher generation reveals an edit,
+/// regardless of how defaults and webhooks have changed the template.
 const WRITTEN_GENERATION: &str = "shoal.dev/template-generation";
 
 /// The DaemonSet that creates copies of `pod`. It keeps the selector and the restarts of `existing`.
@@ -49,7 +49,7 @@ pub fn build(pool: &CachePool, mut pod: Pod, existing: Option<&DaemonSet>) -> Da
     object(json!({ "metadata": metadata, "spec": spec }))
 }
 
-/// The value of the label that its pods have.
+/// The value of the label by which the DaemonSet selects its pods.
 pub fn read_selector(set: &DaemonSet) -> Option<&String> {
     set.spec.as_ref()?.selector.match_labels.as_ref()?.get(names::PLACEMENT)
 }
@@ -69,7 +69,8 @@ pub fn is_current(existing: &DaemonSet, wanted: &DaemonSet) -> bool {
             .all(|(key, value)| existing.annotations().get(key) == Some(value))
 }
 
-/// Whether both are for the same Kubernetes nodes. Release 0.2 has that hash in the selector.
+/// Whether both DaemonSets select the same Kubernetes nodes. Release 0.2 stores the placement hash in
+/// the selector.
 pub fn has_same_placement(existing: &DaemonSet, wanted: &DaemonSet) -> bool {
     existing.annotations().get(names::PLACEMENT).or(read_selector(existing))
         == wanted.annotations().get(names::PLACEMENT)

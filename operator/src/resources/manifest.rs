@@ -12,7 +12,7 @@ pub(super) fn object<K: Default + DeserializeOwned + Serialize>(manifest: Value)
     object
 }
 
-/// The value, or null for one that is empty.
+/// The value, or null if it is empty.
 pub(super) fn unless_empty<T: Default + PartialEq + Serialize>(value: &T) -> Option<&T> {
     Some(value).filter(|value| **value != T::default())
 }

@@ -33,7 +33,7 @@ pub const VOTER: &str = "shoal.dev/voter";
 pub const SUPER: &str = "super";
 /// Value of [`ROLE`]: a node.
 pub const NODE: &str = "node";
-/// The taint that the operator removes from a Kubernetes node once its node is ready.
+/// The taint that the operator removes from a Kubernetes node once the local Shoal node is ready.
 pub const STARTUP_TAINT: &str = "shoal.dev/starting";
 /// Label: [`MANAGER`], on everything that the operator creates.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";

@@ -65,7 +65,7 @@ impl Machine {
                 .is_none_or(|it| it.node_selector_terms.iter().any(|term| self.matches(term)))
     }
 
-    /// Whether a new pod may also pass the taints.
+    /// Whether a new pod matches this Kubernetes node and tolerates its taints.
     pub fn accepts(&self, options: &PodOptions) -> bool {
         self.is_selected_by(options) && self.list_obstacles(options).next().is_none()
     }
@@ -115,7 +115,8 @@ fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
             || toleration.value.as_deref().unwrap_or("") == taint.value.as_deref().unwrap_or(""))
 }
 
-/// Ties a node's pod to one Kubernetes node. No other can take the pod, so no autoscaler adds one for it.
+/// Ties a pod to one Kubernetes node. The pod can run nowhere else, so autoscalers add no Kubernetes
+/// node for it.
 pub fn pin(pod: &mut Pod, machine: &str) {
     pod.annotations_mut().extend(names::map([(names::MACHINE, machine), LIKE_DAEMON_SET]));
     let field = json!({ "key": "metadata.name", "operator": "In", "values": [machine] });

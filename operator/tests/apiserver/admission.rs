@@ -50,7 +50,7 @@ async fn members_keep_running_if_their_next_pods_would_be_refused() {
         );
         assert_eq!(count_stops(), 0);
     }
-    // Each of these fits only instead of its predecessor.
+    // Each new pod fits the quota only after its predecessor is deleted.
     fixture.patch_cluster(json!({ "superNodes": request("120m") })).await;
     fixture.patch_pool("edge", request("120m")).await;
     fixture.wait_for_status("a ready pool", is_ready).await;

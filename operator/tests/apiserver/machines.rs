@@ -189,7 +189,8 @@ async fn a_full_machine_blocks_no_eviction(fixture: &OperatorFixture) {
     }
 }
 
-/// The full machine takes none of the two places. The fake members check that each node drains.
+/// The full Kubernetes node uses neither of the two rollout slots. The fake members check that each
+/// node drains.
 async fn rolls_a_percentage_at_a_time(fixture: &OperatorFixture) {
     locked(&fixture.tier).drains_hang = true;
     let change = json!({ "memory": "128Mi", "updateStrategy": { "maxUnavailable": "50%" } });
@@ -348,7 +349,7 @@ async fn excluded_nodes_drain_first(fixture: &OperatorFixture) {
     fixture.assert_no_faults();
 }
 
-/// The last nodes have nobody to hand over to, so their drains would never end.
+/// The last nodes have no peer to hand over to, so their drains would never end.
 async fn scales_to_zero(fixture: &OperatorFixture) {
     fixture.patch_pool("edge", json!({ "perMachine": false, "replicas": 2 })).await;
     fixture.wait_for_status("a ready pool", is_ready).await;

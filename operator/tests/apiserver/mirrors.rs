@@ -67,7 +67,7 @@ async fn find_node(fixture: &OperatorFixture, pool: &str) -> Option<Pod> {
 async fn wait_for_node(fixture: &OperatorFixture, pool: &str) -> Value {
     fixture.wait_for_condition::<CachePool>(pool, "Ready", "True").await;
     let pod = find_node(fixture, pool).await.unwrap();
-    // With one machine, no other node can take its copies in a roll.
+    // With one machine, no other node can take its copies in a rollout.
     locked(&fixture.tier).handoff_exempt.extend(pod.metadata.name);
     json!(pod.spec)
 }

@@ -187,7 +187,8 @@ async fn a_missing_permission_for_daemon_sets(fixture: &OperatorFixture) {
     fixture.wait_for_condition::<CachePool>("every", "Ready", "True").await;
 }
 
-/// A mirror's pods need the Pod Security level `privileged`. Only the DaemonSet meets the refusal.
+/// A mirror's pods need the Pod Security level `privileged`. Only the DaemonSet controller sees the
+/// refusal.
 async fn a_namespace_that_refuses_its_pods(fixture: &OperatorFixture) {
     let (spaces, by) = (Api::<Namespace>::all(fixture.client.clone()), PatchParams::default());
     let labels = json!({ "pod-security.kubernetes.io/enforce": "restricted" });

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use shoal_operator::control::documents::StoredSite;
 use shoal_operator::mirror_check::{
-    MachineImages, MirrorSighting, MirrorWatch, ReadyNode, WATCHED_MAX, find_site, has_requests,
+    MachineImages, MirrorObservation, MirrorWatch, ReadyNode, WATCHED_MAX, find_site, has_requests,
 };
 
 /// When the Kubernetes nodes of these tests became ready, and an hour later.
@@ -52,7 +52,7 @@ fn only_requests_for_the_site_and_its_registries_count() {
     assert_eq!(found, [Some(false), Some(true), None]);
 }
 
-fn unused(images: &[(&str, i64)], now_s: i64) -> MirrorSighting {
+fn unused(images: &[(&str, i64)], now_s: i64) -> MirrorObservation {
     let images = images.iter().map(
         |(name, bytes)| json!({ "names": [name, "docker.io/moving:latest"], "sizeBytes": bytes }),
     );
@@ -60,7 +60,7 @@ fn unused(images: &[(&str, i64)], now_s: i64) -> MirrorSighting {
         json!({ "type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z" });
     let status = json!({ "images": images.collect::<Vec<_>>(), "conditions": [ready] });
     let machine = serde_json::from_value(json!({ "status": status })).unwrap();
-    MirrorSighting::Unused(MachineImages::new(machine, now_s))
+    MirrorObservation::Unused(MachineImages::new(machine, now_s))
 }
 
 fn ready_nodes(count: usize) -> BTreeMap<ReadyNode, ()> {
@@ -101,13 +101,13 @@ fn report_stays_until_the_node_is_used_or_replaced() {
     let mut watch = watch_images(&[("docker.io/c@1", 40)], LATER_S);
     let node = watch.find_ignored().unwrap().0.clone();
     watch.select(&ready_nodes(100), LATER_S + 86_400);
-    watch.record(&node, MirrorSighting::Unknown, &[]);
+    watch.record(&node, MirrorObservation::Unknown, &[]);
     watch.record(&node, unused(&[], LATER_S), &[]);
     assert!(watch.find_ignored().is_some());
     let mut restarted = watch.clone();
     restarted.select(&BTreeMap::from([((node.0.clone(), LATER_S), ())]), LATER_S);
     assert_eq!(restarted.find_ignored(), None);
-    watch.record(&node, MirrorSighting::Used, &[]);
+    watch.record(&node, MirrorObservation::Used, &[]);
     assert_eq!(watch.find_ignored(), None);
 }
 

@@ -1,4 +1,4 @@
-//! Tests the plan for `perMachine` against a model of a DaemonSet: a roll loses no last copy, stays
+//! Tests the plan for `perMachine` against a model of a DaemonSet: a rollout loses no last copy, stays
 //! within its budget, and ends although Kubernetes nodes are full.
 
 use std::collections::BTreeSet;
@@ -133,7 +133,7 @@ proptest! {
         max_unavailable in 0usize..14,
         history in prop::collection::vec((0u8..12, 0usize..6), 0..60),
     ) {
-        // A single node has nobody to hand over to.
+        // A single node has no peer to hand over to.
         full.extend([false, false]);
         let mut model = MachinesModel::converged(&full, max_unavailable);
         let before = model.serving();
@@ -167,7 +167,7 @@ fn a_tenth_at_a_time_takes_as_long_for_any_size() {
     assert_eq!(rounds(1_000), rounds(10));
 }
 
-/// Its node could never drain, and would take the only place in the roll.
+/// An unreachable node could never drain, and would occupy the only rollout slot.
 #[test]
 fn an_unreachable_machine_stays_out_of_the_roll() {
     let model = MachinesModel { version: 1, ..MachinesModel::default() };

@@ -99,7 +99,7 @@ fn release(kube: &Kube, helm: &str, verb: &str, namespace: &str, tag: &str) -> R
         } },
     });
     let args = [verb, RELEASE, &steps::chart(), "--namespace", namespace];
-    kube.helm_by(helm, &args, &values).map(|_| ())
+    kube.run_helm_program(helm, &args, &values).map(|_| ())
 }
 
 /// Waits until the clusters of both releases run `version` with this many nodes.

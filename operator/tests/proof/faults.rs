@@ -64,7 +64,7 @@ pub(crate) fn lose_host(kube: &Kube) -> StepOutcome {
 
 /// Runs `act` while the leading operator is killed repeatedly, at arbitrary points between its
 /// calls.
-pub(crate) fn under_kills(kube: &Kube, act: impl FnOnce() -> StepOutcome) -> StepOutcome {
+pub(crate) fn with_operator_kills(kube: &Kube, act: impl FnOnce() -> StepOutcome) -> StepOutcome {
     // The killer stops when `act` returns or panics.
     let (acting, over) = channel::<()>();
     thread::scope(|scope| {

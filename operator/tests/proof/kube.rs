@@ -108,11 +108,11 @@ impl Kube {
     }
 
     pub(crate) fn helm(&self, args: &[&str], values: &Value) -> Result<String, String> {
-        self.helm_by("helm", args, values)
+        self.run_helm_program("helm", args, values)
     }
 
     /// Runs the Helm program `helm` with these values.
-    pub(crate) fn helm_by(
+    pub(crate) fn run_helm_program(
         &self,
         helm: &str,
         args: &[&str],

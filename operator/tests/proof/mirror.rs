@@ -32,7 +32,7 @@ pub(crate) fn pull(kube: &Kube, service: &Value, machines: &[Value]) -> StepOutc
         return Ok("no image was pulled: these machines' containerd is out of reach".to_owned());
     };
     let address = service["spec"]["clusterIP"].as_str().ok_or("the service has no address")?;
-    let address = &in_url(address);
+    let address = &format_url_host(address);
     kube.apply(&[json!({
         "apiVersion": "shoal.dev/v1alpha1", "kind": "CacheSite",
         "metadata": { "name": "registry", "namespace": NAMESPACE },
@@ -49,7 +49,7 @@ pub(crate) fn pull(kube: &Kube, service: &Value, machines: &[Value]) -> StepOutc
 }
 
 /// Formats an address for URLs and `Host` headers.
-pub(crate) fn in_url(address: &str) -> String {
+pub(crate) fn format_url_host(address: &str) -> String {
     if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, OPERATOR, name, serves};
-use crate::mirror::in_url;
+use crate::mirror::format_url_host;
 
 const LISTEN: &str = "127.0.0.1:19090";
 /// Timeout for the first scrape of every pod.
@@ -73,7 +73,7 @@ fn write_targets(kube: &Kube, folder: &Path) -> Result<(), String> {
 }
 
 fn targets_of(pod: &Value) -> Vec<Value> {
-    let Some(address) = pod["status"]["podIP"].as_str().map(in_url) else { return Vec::new() };
+    let Some(address) = pod["status"]["podIP"].as_str().map(format_url_host) else { return Vec::new() };
     let labels = pod["metadata"]["labels"].as_object().cloned().unwrap_or_default();
     let mut labels: Map<_, _> =
         labels.iter().map(|(key, value)| (meta(key), value.clone())).collect();

@@ -67,7 +67,7 @@ fn select(kube: &Kube, machine: &str, selected: bool) -> Result<(), String> {
     kube.patch("node", machine, &json!({ "metadata": { "labels": labels } }))
 }
 
-/// The roll stalls after one machine, and the previous image repairs it.
+/// The rollout stalls after one machine, and the previous image repairs it.
 fn roll_to_missing_image(kube: &Kube, all: &[String]) -> StepOutcome {
     let (repository, policy) = (kube.settings.repository("shoal"), &kube.settings.pull_policy);
     let image = json!({ "repository": repository, "tag": "missing", "pullPolicy": policy });
@@ -103,11 +103,12 @@ fn check_zones_and_families(kube: &Kube) -> Result<(), String> {
         .filter_map(Value::as_str)
         .filter(|_| kube.settings.machines.is_some())
         .try_for_each(|address| {
-            kube.request_repeatedly(&format!("http://{}/ready", mirror::in_url(address)), 3)
+            kube.request_repeatedly(&format!("http://{}/ready", mirror::format_url_host(address)), 3)
         })
 }
 
-/// The only copy of a pin leaves a cordoned machine, whose pod then restarts without the operator.
+/// The only copy of a pin moves off a cordoned machine. That machine's pod then restarts without the
+/// operator.
 fn cordon_and_work_without_operator(kube: &Kube, all: &[String]) -> Result<(), String> {
     let path = crate::origin::OriginAccessLog::read(kube)?
         .find_path(1 << 20)

@@ -76,7 +76,7 @@ fn set_up(kube: &Kube) -> Result<(), String> {
     kube.wait(60.0, "the registry's site", || kube.is_ready("cachesite", SITE))
 }
 
-/// A node fetches an image by name: once, not a second time, and again after a purge by name.
+/// A prefetch by name fetches an image once, and fetches it again only after a purge by name.
 fn prefetch_and_purge(kube: &Kube) -> Result<(), String> {
     let names = json!([{ "name": format!("image:{UNPINNED}") }]);
     let expect_fetch = |is_missing: bool| {
@@ -168,7 +168,7 @@ fn flood(kube: &Kube) -> Result<usize, String> {
     let (host, count) = (format!("Host: {HOST}"), 2 * STORE_MIB);
     let nodes: Vec<Value> = pods(kube, "node").into_iter().filter(serves).collect();
     for node in &nodes {
-        let address = mirror::in_url(node["status"]["podIP"].as_str().unwrap_or_default());
+        let address = mirror::format_url_host(node["status"]["podIP"].as_str().unwrap_or_default());
         for number in 0..count {
             let url = format!("http://{address}:8080{path}?flood={}-{number}", name(node));
             let request = ["-o", "/dev/null", url.as_str()].repeat(FLOOD_USES);

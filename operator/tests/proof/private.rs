@@ -18,7 +18,7 @@ use crate::objects;
 const REGISTRY: &str = "private.example.com";
 const SITE: &str = "private";
 /// The maximum that each later pull may fetch from the registry, in percent of the first pull.
-const AGAIN_PERCENT_MAX: u64 = 1;
+const REFETCH_PERCENT_MAX: u64 = 1;
 
 /// The registry's description of itself.
 #[derive(Deserialize)]
@@ -104,7 +104,7 @@ pub(crate) fn pull(kube: &Kube, machines: &[Value]) -> StepOutcome {
     }
     kube.kubectl(&["delete", "cachesite", SITE])?;
     let (first, others) = cost.split_first().ok_or("there is no machine")?;
-    if *first < mirror::IMAGE_BYTES || others.iter().any(|it| it * 100 > first * AGAIN_PERCENT_MAX)
+    if *first < mirror::IMAGE_BYTES || others.iter().any(|it| it * 100 > first * REFETCH_PERCENT_MAX)
     {
         return Err(format!("the private image cost the registry {cost:?} bytes, by machine"));
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::StepOutcome;
-use crate::faults::{pods, under_kills};
+use crate::faults::{pods, with_operator_kills};
 use crate::kube::{CLUSTER, Kube, NAMESPACE, OPERATOR, POOL, ProofStopwatch, name, serves};
 use crate::machines::requests_served;
 use crate::objects::{self, HOST, ORIGIN};
@@ -129,11 +129,11 @@ fn super_nodes(kube: &Kube, replicas: usize) -> StepOutcome {
 }
 
 pub(crate) fn more_super_nodes(kube: &Kube) -> StepOutcome {
-    under_kills(kube, || super_nodes(kube, 5))
+    with_operator_kills(kube, || super_nodes(kube, 5))
 }
 
 pub(crate) fn fewer_super_nodes(kube: &Kube) -> StepOutcome {
-    under_kills(kube, || super_nodes(kube, 3))
+    with_operator_kills(kube, || super_nodes(kube, 3))
 }
 
 /// Scales the pool, and waits until it has that many pods.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::faults::{pods, under_kills};
+use crate::faults::{pods, with_operator_kills};
 use crate::kube::{CLUSTER, Kube, POOL, name};
 use crate::{StepOutcome, machines, per_machine, pools, private, steps, versions};
 
@@ -41,7 +41,7 @@ pub(crate) fn upgrade_operator(kube: &Kube) -> StepOutcome {
 pub(crate) fn upgrade_members(kube: &Kube) -> StepOutcome {
     let requested: Vec<_> = pods(kube, "node").iter().map(describe_storage).collect();
     steps::cluster(kube, &steps::chart(), &kube.settings.versions[1])?;
-    let found = under_kills(kube, || wait_for_rollout(kube));
+    let found = with_operator_kills(kube, || wait_for_rollout(kube));
     let found = found.and_then(|note| check_upgraded_nodes(kube, &requested).map(|()| note));
     pools::delete(kube, per_machine::POOL)?;
     machines::set_pod_security(kube, "restricted")?;
