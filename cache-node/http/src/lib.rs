@@ -10,7 +10,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `names` | expands names of images, models and prefixes into requests |
-//! | `request_headers` | brings a client's headers into their final form |
+//! | `request_headers` | normalises a client's headers |
 //! | `rights` | decides which clients may read stored content |
 //! | `rewrite` | follows redirects, and rewrites links and documents |
 //! | `keys` | cache keys, purge labels, and the keys that a request invalidates |

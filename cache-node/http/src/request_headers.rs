@@ -1,8 +1,8 @@
-//! PURE. Brings a client's headers into their final form, before any rule or key reads them.
+//! PURE. Normalises a client's headers before any rule or key reads them.
 //!
-//! Invariants: a header that the origin will not get because of another header is gone afterwards.
-//! No header remains by which the origin could read another URL, host or method than the one that
-//! the site's rules judged. Ordinary headers are not copied.
+//! Invariants: a header that the origin will not get because of another header is removed. No header
+//! remains by which the origin could read another URL, host or method than the one that the site's
+//! rules were applied to. Ordinary headers are not copied.
 
 use std::borrow::Cow;
 
@@ -43,7 +43,7 @@ pub struct RoutedRequest<'a> {
 }
 
 impl RoutedRequest<'_> {
-    /// Brings the headers into their final form. Returns whether the request uses the cache.
+    /// Normalises the headers. Returns whether the request uses the cache.
     pub fn settle_headers(&self, headers: &mut Cow<'_, HeaderMap>) -> bool {
         let Self { site, method, target, .. } = *self;
         remove_withheld(site, headers);
@@ -65,7 +65,7 @@ impl RoutedRequest<'_> {
         uses_cache
     }
 
-    /// Removes the overrides that could lead past the site's rules.
+    /// Removes the overrides that could bypass the site's rules.
     fn remove_overrides(&self, headers: &mut HeaderMap) {
         let is_allowed_method = |name: &str| {
             is_unsafe(self.method) && name.parse().is_ok_and(|named| self.site.allows(&named))

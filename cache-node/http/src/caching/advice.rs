@@ -1,4 +1,4 @@
-//! PURE. Puts the decision about a response into sentences, with its cause and a remedy.
+//! PURE. Describes the caching decision for a response, with its cause and a remedy.
 //!
 //! Invariants: no sentence contains the value of a cookie or of a request's header. A lifetime
 //! setting is recommended only after the real rules have accepted the response with it.
@@ -35,12 +35,12 @@ pub struct CacheDecision {
     pub reason: Option<&'static str>,
     /// The header or setting behind that reason.
     pub cause: Option<String>,
-    /// What would change it.
+    /// How to make the response cacheable.
     pub remedy: Option<String>,
 }
 
 impl CacheDecision {
-    /// Describes a response that gives no hits.
+    /// Describes a response that cannot produce cache hits.
     pub fn for_uncached(
         summary: &str,
         reason: UncachedReason,
@@ -147,7 +147,7 @@ fn quote_headers(headers: &HeaderMap, names: &[HeaderName]) -> Option<String> {
     (!lines.is_empty()).then(|| shorten(&lines.join(" and "), QUOTE_CHARS_MAX))
 }
 
-/// Makes a text from outside fit for a header and a terminal.
+/// Sanitises and truncates untrusted text for a header and a terminal.
 fn shorten(text: &str, chars_max: usize) -> String {
     text.chars().filter(|c| !c.is_control()).take(chars_max).collect()
 }
@@ -247,7 +247,7 @@ fn describe_remedy(
     remedy.to_owned()
 }
 
-/// Recommends the mildest lifetime setting with which the response would give hits.
+/// Recommends the least aggressive lifetime setting that would make the response cacheable.
 fn recommend_lifetime(site: &Site, response: ResponseFacts<'_>) -> String {
     let place = match site.rule {
         MatchedRule::Uncertain => return "Use the path's plain spelling.".to_owned(),

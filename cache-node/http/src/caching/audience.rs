@@ -1,8 +1,8 @@
 //! PURE. Decides who may get a response, and what counts as a client's credentials.
 //!
-//! Invariants: only the origin can address everybody with its response to a request with
-//! credentials. Neither a site's lifetime nor `set_cookie = "strip"` says anything about the
-//! audience. A response that sets a cookie is one client's, unless `set_cookie` says otherwise.
+//! Invariants: only the origin can make the response to a request with credentials public. Neither a
+//! site's lifetime nor `set_cookie = "strip"` widens the audience. A response that sets a cookie is
+//! private to one client, unless `set_cookie` says otherwise.
 
 use http::header::{
     AGE, AUTHORIZATION, CACHE_CONTROL, COOKIE, DATE, ETAG, EXPIRES, LAST_MODIFIED, SET_COOKIE, VARY,
@@ -27,15 +27,15 @@ use crate::site::Site;
 pub enum Audience {
     /// Every client whose request selects it.
     Everybody,
-    /// Clients with a permission of the origin, at a site with `access = "origin"`.
+    /// Clients that the origin has authorised, at a site with `access = "origin"`.
     Permitted,
     /// Only the client that requested it, for this reason.
     Client(NotStorable),
 }
 
-/// The headers by which the origin may recognise a request's user: `Authorization`, cookies and
-/// unknown headers, unless the site has them in its key, declares them harmless or does not send
-/// them. A request without any is a *guest's*.
+/// The headers by which the origin may recognise a request's user: `Authorization`, cookies and unknown
+/// headers, unless the site has them in its key, declares them harmless or does not send them. A client
+/// that sends none of these headers is a *guest*.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientCredentials(Vec<HeaderName>);
 
@@ -50,14 +50,14 @@ impl ClientCredentials {
                 !site.key.has_all_cookies(headers)
                     && !split_cookies(headers).all(|pair| is_shared_cookie(site, pair))
             }
-            _ => site.identity.names_user(name) && !site.key.headers.contains(name),
+            _ => site.identity.may_identify_user(name) && !site.key.headers.contains(name),
         };
         let mut names: Vec<_> = headers.keys().filter(is_credential).cloned().collect();
         names.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
         Self(names)
     }
 
-    /// Whether the request is a guest's.
+    /// Whether the request has no credentials.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -116,8 +116,8 @@ fn is_shared_cookie(site: &Site, pair: &[u8]) -> bool {
     site.key.has_cookie(pair) || site.identity.is_harmless_cookie(pair)
 }
 
-/// Whether a response sets a cookie that makes it one client's. Content with a verified digest is
-/// the same for all, and some registries set a cookie with every response.
+/// Whether a response sets a cookie that makes it private to one client. Content with a verified digest
+/// is the same for all, and some registries set a cookie with every response.
 pub fn sets_personal_cookie(site: &Site, response: &HeaderMap) -> bool {
     let has_digest = || {
         site.rules.lifetimes == LifetimeMode::Immutable
@@ -157,7 +157,7 @@ pub fn decide_audience(
     let is_for_everybody = !stated.forbids_sharing() && is_fresh_by(&origin_rules) && allows_login;
     let is_variant =
         !credentials.has_authorization() && credentials.outside_vary(response.headers).is_empty();
-    // The origin may rely on its cookie to keep a member's response out of caches.
+    // The origin may rely on its cookie to keep a logged-in user's response out of caches.
     let needs_strip = site.rules.set_cookie == SetCookie::Strip
         && response.headers.contains_key(SET_COOKIE)
         && !stated.allows_authorized;
@@ -170,8 +170,8 @@ pub fn decide_audience(
     }
 }
 
-/// Whether a stored error has only the lifetime of `ttl.min_s`, and the client may know more than the
-/// guest who got it. Its `Vary` cannot name all headers that carry logins.
+/// Whether a stored error has only the lifetime of `ttl.min_s`, and the client has credentials, unlike
+/// the guest who received the error. The error's `Vary` cannot list every header that carries a login.
 pub fn is_error_for_guests(site: &Site, stored: &ObjectHead, request: &HeaderMap) -> bool {
     stored.status >= StatusCode::BAD_REQUEST.as_u16()
         && stored.headers.iter().any(|it| it.name == "vary" && it.value == LOGIN_HEADERS)
@@ -179,8 +179,8 @@ pub fn is_error_for_guests(site: &Site, stored: &ObjectHead, request: &HeaderMap
         && !ClientCredentials::find(site, request).is_empty()
 }
 
-/// The headers of a `304` that may update a shared response. If it answers a request with credentials
-/// and does not address everybody itself, these are only the ones about caching.
+/// The headers of a `304` that may update a shared response. If the `304` answers a request with
+/// credentials and is not public itself, only its caching headers apply.
 pub fn select_shared_update(
     site: &Site,
     credentials: &ClientCredentials,

@@ -15,7 +15,7 @@ use super::storable::{RequestFacts, ResponseFacts, storable};
 use crate::message::hop;
 use crate::site::{SettingGroup, Site};
 
-/// What a site's current settings make of a stored response.
+/// How a stored response may be used under the site's current settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SiteVerdict {
     /// It may be used with this freshness.
@@ -47,8 +47,8 @@ fn has_other_requester(site: &Site, head: &ObjectHead) -> bool {
     !site.origin_authorizes() && site.stamp.has_changed(SettingGroup::Requester, head) == Some(true)
 }
 
-/// Whether a pinned response is closed to clients: it had another requester, or only a setting that
-/// the site no longer has made it shareable.
+/// Whether a pinned response must not be served: it was fetched with other credentials or key settings,
+/// or was shareable only under a setting that the site no longer has.
 pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
     let is_forbidden = || {
         let headers = hop::from_stored(&head.headers);
@@ -111,7 +111,7 @@ fn judge_changed(site: &Site, head: &ObjectHead) -> SiteVerdict {
     if credentials_changed == Some(true) && (directives.is_site_ttl || site.ttl.min_s.is_some()) {
         return SiteVerdict::Unconfirmed(Freshness { never_stale: true, ..shortest });
     }
-    // Earlier releases did not record who asked, and gave a site's lifetime to anybody's response.
+    // Earlier releases did not record the requester, and gave a site's lifetime to anybody's response.
     let may_be_personal =
         credentials_changed.is_none() && (directives.is_site_ttl || !site.stamp.is_plain());
     if is_ever_fresh(&current) && (may_be_personal || !is_ever_fresh(&stored)) {

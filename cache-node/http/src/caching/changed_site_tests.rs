@@ -1,4 +1,4 @@
-//! What changed settings make of stored responses.
+//! Tests how changed settings affect stored responses.
 
 use std::sync::Arc;
 

@@ -6,10 +6,10 @@
 //! A revalidation therefore keeps the copy, and a new version replaces it.
 //!
 //! Invariants: a copy keeps a weak entity-tag, which covers all codings. Otherwise it has its own
-//! strong one, derived from its bytes, since encoders differ between versions.
-//! A range counts the copy's bytes only if the request names that tag, so a
-//! resumed download never mixes codings. Responses that are stored per user are not compressed:
-//! their compressed length could reveal secrets (BREACH).
+//! strong one, derived from its bytes, since encoders differ between versions. A range applies to the
+//! copy's bytes only if the request names that tag, so a resumed download never mixes codings.
+//! Responses that are stored per user are not compressed: their compressed length could reveal secrets
+//! (BREACH).
 
 use bytes::Bytes;
 use http::header::{
@@ -46,7 +46,7 @@ pub fn choose_coding(
     (headers, conditions): HeadersAndConditions<'_>,
     original: &ObjectHead,
 ) -> Option<Coding> {
-    // Of equal weights the last one is the maximum, so the site's order is reversed.
+    // Among equal weights the last coding wins, so the site's order is reversed.
     let offered = site.compress.codings.iter().rev();
     let weighed = offered.filter_map(|it| Some((*it, codings::preference(headers, it.name())?)));
     let (coding, _) = weighed.max_by_key(|(_, weight)| *weight)?;
@@ -105,15 +105,15 @@ fn is_personal(site: &SiteConfig, headers: &HeaderMap, original: &ObjectHead) ->
 
 /// Whether the client has the original already, or asks for bytes or a version of it.
 fn needs_original(conditions: &HeaderMap, original: &ObjectHead) -> bool {
-    if is_pinned(conditions) {
+    if needs_exact_bytes(conditions) {
         return !names_any_copy(conditions, &IF_RANGE) && !names_any_copy(conditions, &IF_MATCH);
     }
     (conditions.contains_key(IF_NONE_MATCH) || conditions.contains_key(IF_MODIFIED_SINCE))
         && conditional::preconditions(conditions, original) == Preconditions::NotModified
 }
 
-/// Whether the request is about particular bytes, so that it cannot take just any coding.
-fn is_pinned(conditions: &HeaderMap) -> bool {
+/// Whether the request has `Range` or `If-Match`, which tie it to one representation.
+fn needs_exact_bytes(conditions: &HeaderMap) -> bool {
     conditions.contains_key(RANGE) || conditions.contains_key(IF_MATCH)
 }
 
@@ -121,7 +121,7 @@ fn is_pinned(conditions: &HeaderMap) -> bool {
 /// other requests.
 pub fn fits_conditions(conditions: &HeaderMap, served: &ObjectHead) -> bool {
     let is_own = |tag: EntityTag<'_>| Some(tag) == conditional::stored_tag(served);
-    !is_pinned(conditions)
+    !needs_exact_bytes(conditions)
         || [IF_RANGE, IF_MATCH].iter().any(|name| conditional::any_tag(conditions, name, is_own))
 }
 

@@ -10,7 +10,7 @@
 //! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
 //! | `freshness` | lifetime and age |
 //! | `ttl_bounds` | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
-//! | `uncached` | names the reason why a response gives no hits |
+//! | `uncached` | names the reason why a response produces no cache hits |
 //! | `explain`, `advice` | explain a URL's rule, key and lifetime, and the decision about a response |
 //! | `conditional` | preconditions, validators, and updates by `304` |
 //! | `validation` | validates a stored response with a client's own request |

@@ -1,4 +1,4 @@
-//! PURE. Names the reason why requests like a given one will keep needing the origin.
+//! PURE. Classifies why repeated requests will keep going to the origin.
 //!
 //! Invariant: this module decides nothing. It groups the results of `storable`, `freshness` and the
 //! site's rules by what an administrator can do about them.
@@ -16,7 +16,7 @@ use crate::site::Site;
 /// Why a response cannot answer the next request without the origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UncachedReason {
-    /// A success to which neither the origin nor the site gives a lifetime.
+    /// A successful response to which neither the origin nor the site gives a lifetime.
     NoLifetime,
     /// `no-cache`, or a lifetime of 0.
     NoCache,
@@ -38,7 +38,7 @@ pub enum UncachedReason {
     TooLarge,
     /// The headers exceed the limits for stored responses.
     HeadersTooLarge,
-    /// Private content whose bytes nothing identifies.
+    /// Private content without a strong entity-tag or digest.
     Unidentified,
     /// The request spells its URL or a cookie's name unusually.
     Spelling,
@@ -114,7 +114,7 @@ impl UncachedReason {
         }
     }
 
-    /// The reason for a response that may be stored; `None` if it gives hits.
+    /// The reason for a response that may be stored; `None` if it can produce cache hits.
     pub fn from_freshness(
         site: &Site,
         response: ResponseFacts<'_>,

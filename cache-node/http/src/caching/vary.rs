@@ -27,7 +27,7 @@ use crate::message::codings;
 use crate::message::hop::{VARIANT_HEADER, is_alias};
 
 /// In a mark: the request accepted gzip.
-const ASKED_GZIP: &str = "gzip";
+const ACCEPTED_GZIP: &str = "gzip";
 /// The `Vary` that keeps a guest's response from clients who have logged in.
 pub(super) const LOGIN_HEADERS: &str = "Authorization, Cookie";
 /// Most request headers by which a stored response may vary.
@@ -119,9 +119,10 @@ pub fn selects(stored: &ObjectHead, secret: &[u8; 32], request: &HeaderMap) -> b
 /// The key of the variant for a request that `other` does not answer. `other` is stored under the
 /// URL's key or is another variant.
 ///
-/// If the response varies by encoding, requests are grouped: first by whether they accept gzip,
-/// then by whether they accept the encoding that the group's first request received. Requests that
-/// [`LOGIN_HEADERS`] keep from a response are a group too, since theirs may not vary.
+/// If the response varies by encoding, requests are grouped: first by whether they accept gzip, then by
+/// whether they accept the encoding that the group's first request received. Requests that
+/// [`LOGIN_HEADERS`] exclude from a response form a group too, since their own response may have no
+/// `Vary`.
 pub fn key(
     secret: &[u8; 32],
     url: &ObjectKey,
@@ -163,8 +164,8 @@ fn variant(
     to_key(&hasher)
 }
 
-/// The second mark of a response that varies by `Accept-Encoding`: the mark of the other headers,
-/// and whether the origin was asked with gzip.
+/// The second mark of a response that varies by `Accept-Encoding`: the mark of the other headers, and
+/// whether the request to the origin accepted gzip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EncodingMark {
     others: String,
@@ -175,11 +176,11 @@ impl EncodingMark {
     fn from_stored(stored: &[Header]) -> Option<Self> {
         let mark = stored.iter().filter(|header| header.name == VARIANT_HEADER).nth(1)?;
         let (others, asked) = std::str::from_utf8(&mark.value).ok()?.split_once(' ')?;
-        Some(Self { others: others.to_owned(), asked_gzip: asked == ASKED_GZIP })
+        Some(Self { others: others.to_owned(), asked_gzip: asked == ACCEPTED_GZIP })
     }
 
     fn to_mark(&self) -> String {
-        format!("{} {}", self.others, if self.asked_gzip { ASKED_GZIP } else { "plain" })
+        format!("{} {}", self.others, if self.asked_gzip { ACCEPTED_GZIP } else { "plain" })
     }
 }
 

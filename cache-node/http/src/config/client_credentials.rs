@@ -230,8 +230,8 @@ impl IdentityRules {
         list_possible_names(pair).all(|name| cookies::is_listed(&self.harmless_cookies, name))
     }
 
-    /// Whether a header may identify a user, and not only say where the request comes from.
-    pub(crate) fn names_user(&self, name: &HeaderName) -> bool {
+    /// Whether a header may identify a user, rather than only where the request comes from.
+    pub(crate) fn may_identify_user(&self, name: &HeaderName) -> bool {
         self.is_identity(name)
             && (!is_listed(&CONTEXT, name.as_str()) || self.credential_headers.contains(name))
     }

@@ -84,7 +84,7 @@ impl HeaderEdits {
         self.set.iter().find(|(set, _)| set == name).map(|(_, value)| value)
     }
 
-    /// Removes a header, whatever was to happen to it.
+    /// Removes a header, overriding any edit that sets it.
     pub(crate) fn add_removal(&mut self, name: &HeaderName) {
         self.set.retain(|(set, _)| set != name);
         if !self.changes(name) {

@@ -2,7 +2,7 @@
 //! validation, and the parsed form. [`crate::site`] combines them.
 //!
 //! Invariant: a module that defines a table of `site_config` imports neither `site_config` nor
-//! `options`, so that imports form no circle.
+//! `options`, so that imports form no cycle.
 //!
 //! | module | purpose |
 //! |---|---|

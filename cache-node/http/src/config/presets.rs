@@ -1,8 +1,9 @@
 //! Settings for the usual kinds of upstreams: the keys of a `[[site]]` table that a preset fills in
 //! where the user has left them out, and what to set on clients.
 //!
-//! Invariant: a preset contains nothing that a user could not write, and replaces nothing that the
-//! user has written. The tables in [`MERGED_TABLES`] are filled in key by key; any other counts as one key.
+//! Invariant: a preset contains nothing that a user could not write, and replaces nothing that the user
+//! has written. The tables in [`MERGED_TABLES`] are filled in key by key; any other table counts as one
+//! key.
 
 use std::sync::LazyLock;
 

@@ -27,7 +27,7 @@ const ORIGIN_PATH_BYTES_MAX: usize = 1_024;
 pub struct OriginRouting {
     /// The normalised prefix that is removed from the client's path, without its final slash.
     pub(crate) stripped: String,
-    /// The prefix that is added then, without a final slash.
+    /// The prefix that is added after stripping, without a final slash.
     pub(crate) added: String,
     /// The `Host` for the origin, in lower case.
     pub(crate) host: Option<String>,
@@ -71,7 +71,7 @@ impl OriginRouting {
         self.route.is_some()
     }
 
-    /// Whether every reading of a path belongs to this route.
+    /// Whether every interpretation of a path belongs to this route.
     pub(crate) fn covers(&self, readings: &PathReadings<'_>) -> bool {
         !self.is_route() || readings.all(self.route.as_slice())
     }
@@ -84,7 +84,7 @@ impl OriginRouting {
             || (self.maps_paths() && PathReadings::new(sent()).may_leave_root())
     }
 
-    /// The origin's target for a client's.
+    /// Maps a client's target to the origin's target.
     pub fn map_to_origin<'a>(&self, target: &'a str) -> Cow<'a, str> {
         if !self.maps_paths() {
             return Cow::Borrowed(target);
@@ -93,15 +93,16 @@ impl OriginRouting {
         Cow::Owned(format!("{}{}", self.added, target::with_slash(rest)))
     }
 
-    /// Whether a target of the origin already is a client's. An application that knows its public
-    /// address writes the stripped prefix itself.
+    /// Whether a target of the origin is already in the form that clients use. An application that
+    /// knows its public address writes the stripped prefix itself.
     pub(crate) fn has_stripped_prefix(&self, target: &str) -> bool {
         !self.stripped.is_empty()
             && self.added.is_empty()
             && strip_segments(target, &self.stripped).is_some()
     }
 
-    /// The client's target for one of the origin; `None` if no client can request it on this route.
+    /// Maps an origin's target to the client's target; `None` if no client can request it on this
+    /// route.
     pub(crate) fn map_to_client<'a>(&self, target: &'a str) -> Option<Cow<'a, str>> {
         if !self.maps_paths() {
             return Some(Cow::Borrowed(target));

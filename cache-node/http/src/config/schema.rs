@@ -1,8 +1,8 @@
 //! PURE. The JSON Schema of [`SiteConfig`]. The manual's tables of keys, the OpenAPI document and the
 //! CacheSite CRD are generated from it.
 //!
-//! Invariant: the schema has no references and no alternatives. Each setting has a `type`, which may be a
-//! list, and a `description` on one line.
+//! Invariant: the schema has no references and no alternatives. Each setting has a `type`, which may be
+//! a list, and a `description` on one line.
 
 use std::sync::LazyLock;
 

@@ -47,7 +47,7 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
         }));
     };
     let is_foreign =
-        |pattern: &str, is_prefix| is_foreign_path(&replace_escapes(pattern, is_prefix, |_| '_'));
+        |pattern: &str, is_prefix| has_foreign_path_syntax(&replace_escapes(pattern, is_prefix, |_| '_'));
     let prefixes = config.path.iter().filter_map(|rule| rule.prefix.as_ref());
     report("path", WRITE_PATH, prefixes.filter(|it| is_foreign(it, true)).collect());
     let globs = config.path.iter().filter_map(|rule| rule.glob.as_ref());
@@ -55,14 +55,14 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
     report("path", WRITE_ORDER, find_covered_rules(&config.path));
     let paths = config.credentials.paths.iter();
     report("credentials.paths", WRITE_PATH, paths.filter(|it| is_foreign(it, false)).collect());
-    let unsigned = config.signed_urls.unsigned_prefixes.iter().filter(|it| is_foreign_path(it));
+    let unsigned = config.signed_urls.unsigned_prefixes.iter().filter(|it| has_foreign_path_syntax(it));
     report("signed_urls.unsigned_prefixes", WRITE_UNSIGNED, unsigned.collect());
     report("key", WRITE_NAME, find_foreign_names(&config.key));
     let keys = config.path.iter().filter_map(|rule| rule.key.as_ref());
     report("path", WRITE_NAME, keys.flat_map(find_foreign_names).collect());
     let rights =
         config.rights.credential_headers.iter().chain(&config.rights.credential_parameters);
-    report("rights", WRITE_NAME, rights.filter(|name| is_foreign_name(name)).collect());
+    report("rights", WRITE_NAME, rights.filter(|name| has_foreign_name_syntax(name)).collect());
 
     report("request_headers", WRITE_HEADER, find_header_patterns(&config.request_headers));
     report("response_headers", WRITE_HEADER, find_header_patterns(&config.response_headers));
@@ -74,12 +74,12 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
     errors
 }
 
-fn is_foreign_path(pattern: &str) -> bool {
+fn has_foreign_path_syntax(pattern: &str) -> bool {
     pattern.contains(['{', '}', '|', '^', '\\', '[', '<', '>'])
         || pattern.ends_with(['$', ';', ','])
         || pattern.ends_with(char::is_whitespace)
         || pattern.ends_with("/...")
-        // Elsewhere this also matches no folder at all.
+        // In other glob dialects, this also matches zero folders.
         || pattern.contains("/**/")
         // Patterns do not see the query.
         || (pattern.contains('=') && !pattern.contains('/'))
@@ -87,7 +87,7 @@ fn is_foreign_path(pattern: &str) -> bool {
         || has_dot_star(pattern)
 }
 
-/// Whether `.*` stands for any text. It is taken for a real dot if an extension follows, or if
+/// Whether `.*` stands for any text. It is treated as a literal dot if an extension follows, or if
 /// another asterisk shows that the pattern is a glob, except at the start of a segment.
 fn has_dot_star(pattern: &str) -> bool {
     let pattern = pattern.replace(".**", "_");
@@ -99,14 +99,14 @@ fn has_dot_star(pattern: &str) -> bool {
 
 fn find_foreign_names(key: &KeyConfig) -> Vec<&String> {
     let names = [key.query.names(), &key.ignore, &key.headers, &key.cookies].into_iter().flatten();
-    names.filter(|name| is_foreign_name(name)).collect()
+    names.filter(|name| has_foreign_name_syntax(name)).collect()
 }
 
 fn find_header_patterns(edits: &HeadersConfig) -> Vec<&String> {
-    edits.remove.iter().filter(|name| name.contains('*') || is_foreign_name(name)).collect()
+    edits.remove.iter().filter(|name| name.contains('*') || has_foreign_name_syntax(name)).collect()
 }
 
-fn is_foreign_name(name: &str) -> bool {
+fn has_foreign_name_syntax(name: &str) -> bool {
     name.starts_with(['~', '('])
         || name.ends_with('$')
         || name.contains(['{', '}', '|', '^', '\\', '?'])

@@ -86,9 +86,9 @@ fn domain(site: &Site, target: &str) -> &'static [u8] {
     }
 }
 
-/// All keys that a purge of `target` covers, starting with its current one. Release 0.1 used a
-/// separate key for every spelling, and other keys for content with a digest. `%2A` also means an asterisk, since commands treat a plain one
-/// as a pattern.
+/// All keys that a purge of `target` covers, starting with its current one. Release 0.1 used a separate
+/// key for every spelling, and other keys for content with a digest. `%2A` also means an asterisk,
+/// since commands treat an unencoded asterisk as a pattern.
 pub fn purged_keys(
     secret: &[u8; 32],
     site: &Site,

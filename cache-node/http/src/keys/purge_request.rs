@@ -112,7 +112,7 @@ pub struct PurgeRequest<'a> {
 }
 
 impl PurgeRequest<'_> {
-    /// Lists what the request purges; never nothing.
+    /// Lists what the request purges; the list is never empty.
     ///
     /// # Errors
     /// When the request may name something that cannot be purged.
@@ -134,7 +134,7 @@ impl PurgeRequest<'_> {
             }
         }
         let own = self.read_own_target(!tags.is_empty())?;
-        // A pattern of paths beside tags only narrows them.
+        // A path pattern that accompanies tags only narrows the purge.
         let mut targets = if tags.is_empty() { paths } else { tags };
         // Plug-ins send their headers to `/` without naming that page.
         if targets.is_empty() || self.path() != "/" {

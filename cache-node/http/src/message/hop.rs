@@ -22,8 +22,8 @@ const OVERRIDE: u8 = 1 << 3;
 /// Not allowed as a trailer (RFC 9110 section 6.5.1): framing, routing, cache control,
 /// authentication, and headers that are needed to process the body.
 const NO_TRAILER: u8 = 1 << 4;
-/// Not to be changed by sites: frames the message, belongs to one connection, selects a range or
-/// version, or is written by Shoal itself.
+/// Sites must not change it: frames the message, belongs to one connection, selects a range or version,
+/// or is written by Shoal itself.
 const FIXED: u8 = 1 << 5;
 
 /// Kept even if `Connection` names it (RFC 9110 section 7.6.1: "never appropriate").

@@ -73,7 +73,7 @@ pub fn select(range: Option<&[u8]>, length: Option<u64>) -> RangeSelection {
     wanted.pop().map_or(RangeSelection::Unsatisfiable, RangeSelection::Bytes)
 }
 
-/// The one range of a header, if it does not count from the end of the body. An open range ends at
+/// The header's only range, if it does not count from the end of the body. An open range ends at
 /// `u64::MAX`.
 pub fn parse_single(range: &[u8]) -> Option<Range<u64>> {
     let [RangeSpec::From { first, last }] = parse(range)?[..] else { return None };

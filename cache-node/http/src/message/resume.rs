@@ -1,8 +1,8 @@
 //! Continues an interrupted transfer from an origin (RFC 9110 sections 13.1.5 and 14.2): what to
 //! request, and whether the response continues the same version.
 //!
-//! Invariant: only an object with a strong validator, or with a digest in its URL, is continued by a range
-//! request. Otherwise the whole body is requested again and compared with the received chunks.
+//! Invariant: only an object with a strong validator, or with a digest in its URL, is resumed with a
+//! range request. Otherwise the whole body is requested again and compared with the received chunks.
 
 use std::ops::Range;
 use std::time::Duration;

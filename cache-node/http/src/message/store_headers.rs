@@ -12,7 +12,7 @@ use shoal_proto::ObjectHead;
 
 /// Azure's name for `Range`, over which it takes precedence.
 const AZURE_RANGE: HeaderName = HeaderName::from_static("x-ms-range");
-/// Offers S3 to append a checksum to the body.
+/// Allows S3 to append a checksum to the body.
 const APPENDED_CHECKSUM: HeaderName = HeaderName::from_static("x-amz-te");
 const AZURE_ERROR: HeaderName = HeaderName::from_static("x-ms-error-code");
 /// Azure echoes this header, and its SDKs refuse a response with the id of another request.
@@ -37,7 +37,7 @@ pub(crate) fn is_selector(name: &HeaderName) -> bool {
     )
 }
 
-/// Whether only the store can answer a request. Some SDKs send the options that are off.
+/// Whether only the store can answer a request. Some SDKs also send disabled options.
 pub(crate) fn needs_store(headers: &HeaderMap) -> bool {
     headers.iter().any(|(name, value)| is_selector(name) && value != "false")
 }
@@ -59,7 +59,8 @@ pub fn translate_selectors(headers: &mut Cow<'_, HeaderMap>) {
     }
 }
 
-/// Whether every range of a stored response gets 416. Azure's SDKs recognise an empty blob by that.
+/// Whether every range of a stored response gets 416. Azure's SDKs recognise an empty blob by that
+/// status.
 pub fn refuses_ranges(stored: &ObjectHead) -> bool {
     stored.length == Some(0) && stored.header("x-ms-blob-type").is_some()
 }

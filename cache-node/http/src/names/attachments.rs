@@ -1,5 +1,5 @@
 //! PURE. Expands what is attached to an image's manifests, for a pin: signatures, attestations and
-//! other referrers. It looks wherever clients do, and notes what the registry lacks.
+//! other referrers. It queries the same URLs as clients do, and records which of them do not exist.
 
 use http::StatusCode;
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use crate::upstream::registry_pins::{
     AttachmentTarget, ManifestNotes, REFERRERS, Referrer, TAG_SUFFIXES,
 };
 
-/// The level of the last attachments that are pinned. The signature of an attestation has level 2.
+/// Deepest level of attachments that is pinned. The signature of an attestation has level 2.
 const LEVEL_MAX: u8 = 8;
 
 #[derive(Deserialize)]
@@ -45,7 +45,7 @@ impl Expander {
         Ok(())
     }
 
-    /// Adds a page of referrers. The notes get the list only with its last page.
+    /// Adds a page of referrers. The list is added to the notes only after its last page.
     pub(super) fn add_referrers(
         &mut self,
         image: &ImageReference,
@@ -68,7 +68,7 @@ impl Expander {
             self.manifest_notes.entry(listed.subject).or_default().referrers = Some(all);
             return Ok(());
         };
-        // Only the link's query is used, so the page is one of the same list at the same registry.
+        // Only the link's query is used, so the page belongs to the same list at the same registry.
         let first = self.image_url(image, REFERRERS, &listed.subject)?.target;
         let query = link.split_once('?').map_or("", |(_, query)| query).split('&');
         let query: Vec<_> = query.filter(|pair| !pair.starts_with("ns=")).collect();
@@ -81,9 +81,9 @@ impl Expander {
         self.queue_document(next, DocumentKind::Referrers { level })
     }
 
-    /// Notes a status after which clients conclude that an attachment, or the referrers API, does
-    /// not exist. A registry without that API may also redirect to a page that is missing.
-    pub(super) fn note_missing(&mut self, pending: &PendingDocument, status: StatusCode) {
+    /// Records a status after which clients conclude that an attachment, or the referrers API, does not
+    /// exist. A registry without that API may also redirect to a page that is missing.
+    pub(super) fn record_missing(&mut self, pending: &PendingDocument, status: StatusCode) {
         let Some(missing) = AttachmentTarget::parse(&pending.url.target) else { return };
         let is_list = missing.name == REFERRERS;
         let status = match status.as_u16() {

@@ -17,8 +17,8 @@ fn bucket_path(site: &Site, name: &BucketPrefix) -> String {
     if find_host_bucket(site).is_some() { String::new() } else { format!("/{}", name.bucket) }
 }
 
-/// Stores list a bucket with and without a final slash. If `credentials.paths` is `/BUCKET/*`, only
-/// the first gets the site's credentials.
+/// Stores list a bucket with and without a final slash. If `credentials.paths` is `/BUCKET/*`, only the
+/// form with the slash gets the site's credentials.
 fn listing_path(site: &Site, name: &BucketPrefix) -> String {
     let usual = bucket_path(site, name);
     let folder = format!("{usual}/");
@@ -65,7 +65,7 @@ impl ListingPage {
 }
 
 impl Expander {
-    /// Reads the first page of the listing later, or the page that `token` continues.
+    /// Queues the first page of the listing, or the page that `token` continues.
     pub(super) fn queue_listing(
         &mut self,
         name: &BucketPrefix,

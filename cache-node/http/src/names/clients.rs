@@ -1,5 +1,5 @@
-//! PURE. What the real clients of an upstream send, and the name that a client's request belongs
-//! to. All of it follows from the URL, so a node needs no more than the URL to fetch for another.
+//! PURE. What the real clients of an upstream send, and the name that a client's request belongs to.
+//! Both are derived from the URL, so a node needs only the URL to fetch on behalf of another node.
 
 use std::sync::Arc;
 
@@ -61,8 +61,8 @@ pub fn is_hub_document(site: &Site, target: &str) -> bool {
     site.model_hub && target.starts_with("/api/") && !target.starts_with("/api/resolve-cache/")
 }
 
-/// The variant of a site for a request without a client. Registries want a token even for public
-/// images, so the node requests the anonymous token that a client would bring.
+/// The variant of a site for a request without a client. Registries require a token even for public
+/// images, so the node requests the anonymous token that a client would send.
 pub fn with_anonymous_tokens(site: &Arc<Site>, target: &str) -> Arc<Site> {
     if split_image_path(site, target).is_none() {
         return Arc::clone(site);

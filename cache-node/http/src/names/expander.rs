@@ -24,7 +24,8 @@ use crate::upstream::registry_pins::{ManifestNotes, Referrer};
 pub const REQUESTS_MAX: usize = 200_000;
 /// Most bytes in the paths and queries of one name's requests.
 const TARGETS_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Most documents that are read for one name. As many optional ones are read; the rest is left out.
+/// Most documents that are read for one name. The same limit applies separately to optional documents;
+/// those beyond it are skipped.
 const DOCUMENTS_MAX: usize = 1_000;
 /// Most optional documents that are read at the same time.
 const CONCURRENT_DOCUMENTS_MAX: usize = 8;
@@ -215,7 +216,7 @@ impl Expander {
         &self.base.site
     }
 
-    /// The upstream that has the name: that of its first request.
+    /// The upstream that serves the name, determined by the name's first request.
     pub fn recipient(&self) -> LoginRecipient {
         self.recipient.clone()
     }
@@ -266,11 +267,11 @@ impl Expander {
         let is_platform =
             matches!(pending.kind, DocumentKind::Manifest(_)) && self.resolved.is_some();
         let is_spare = pending.kind.is_optional() || (self.is_for_purge() && is_platform);
-        // An upstream that fails says nothing about the document.
+        // An upstream failure does not show that the document is missing.
         if !is_spare || (is_transient(status) && status != StatusCode::NOT_IMPLEMENTED) {
             return false;
         }
-        self.note_missing(pending, status);
+        self.record_missing(pending, status);
         true
     }
 
@@ -386,7 +387,7 @@ impl Expander {
         Ok(true)
     }
 
-    /// Adds the request for a document that leads to content, and reads that document later.
+    /// Adds the request for a document that leads to content, and queues that document.
     pub(super) fn add_pointer(
         &mut self,
         url: ResolvedUrl,

@@ -131,7 +131,7 @@ impl Expander {
         self.base.url(target)
     }
 
-    /// Reads a manifest later, unless it is queued for the same parts.
+    /// Queues a manifest, unless it is already queued for the same parts.
     pub(super) fn queue_manifest(
         &mut self,
         url: ResolvedUrl,
@@ -229,7 +229,7 @@ impl Expander {
         Ok(())
     }
 
-    /// What is wanted of each entry of the image's index.
+    /// Decides what to fetch for each entry of the image's index.
     fn select_entries(
         &self,
         entries: &[ImageDescriptor],

@@ -1,8 +1,8 @@
 //! PURE. The credentials that the caller of a control call gives for private content.
 //!
-//! Invariants: they cannot be serialised, and neither `Debug` nor an error shows any part of them.
-//! They are bound to the upstream that the caller has named, and [`CallerLogin::is_for`] decides for
-//! every request whether it goes there. Unbound credentials go nowhere.
+//! Invariants: they cannot be serialised, and neither `Debug` nor an error shows any part of them. They
+//! are bound to the upstream that the caller has named, and [`CallerLogin::is_for`] decides for every
+//! request whether it goes there. Unbound credentials are never sent.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -86,7 +86,7 @@ impl CallerLogin {
     /// Binds the credentials to an upstream that the caller has named.
     ///
     /// # Errors
-    /// When they are bound to another one, since each would get the password of the other.
+    /// When they are bound to another upstream, since each upstream would get the other's password.
     pub fn bind(&mut self, recipient: LoginRecipient) -> Result<(), ResolveError> {
         let first = self.recipient.get_or_insert_with(|| recipient.clone());
         if *first == recipient {

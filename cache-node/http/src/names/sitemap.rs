@@ -12,7 +12,7 @@ use super::grammar::is_url;
 use super::{NamedRequest, ReadDocument, name_error, xml};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 
-/// Most faults of one name; the next one fails it.
+/// Most faults per name; one more fails the expansion.
 const FAULTS_MAX: usize = 1_000;
 /// Longest description of a fault, in characters.
 const FAULT_CHARS_MAX: usize = 1_024;
@@ -36,7 +36,7 @@ impl Expander {
             return Ok(());
         }
         let error = self.invalid_document(url, "a complete sitemap");
-        if is_listed && self.is_for_prefetch() { self.note_fault(error) } else { Err(error) }
+        if is_listed && self.is_for_prefetch() { self.record_fault(error) } else { Err(error) }
     }
 
     /// Returns whether `text` is a complete sitemap.
@@ -47,7 +47,7 @@ impl Expander {
                 if is_url(line) {
                     self.add_entry(url, line, line.len(), false)?;
                 } else if !line.is_empty() && !line.starts_with('#') {
-                    self.note_fault(self.invalid_document(url, "one URL per line"))?;
+                    self.record_fault(self.invalid_document(url, "one URL per line"))?;
                 }
             }
             return Ok(true);
@@ -73,11 +73,11 @@ impl Expander {
         is_sitemap: bool,
     ) -> Result<(), ResolveError> {
         if link.contains(char::REPLACEMENT_CHARACTER) {
-            return self.note_fault(self.invalid_document(from, "in UTF-8 or UTF-16"));
+            return self.record_fault(self.invalid_document(from, "in UTF-8 or UTF-16"));
         }
         // An empty link leads to the sitemap itself, which the expansion already has.
         match self.check_link_length(from, bytes).and_then(|()| self.resolve_link(from, link)) {
-            Err(fault) => self.note_fault(fault)?,
+            Err(fault) => self.record_fault(fault)?,
             Ok(None) => self.skipped += 1,
             Ok(Some(url)) if is_sitemap => {
                 self.add_pointer(url, DocumentKind::Sitemap { is_listed: true })?;
@@ -90,7 +90,7 @@ impl Expander {
         Ok(())
     }
 
-    /// Follows the redirect of a sitemap, or continues without a listed one; false if the expansion
+    /// Follows the redirect of a sitemap, or continues without a listed sitemap; false if the expansion
     /// cannot continue.
     pub(super) fn skip_sitemap(
         &mut self,
@@ -99,7 +99,7 @@ impl Expander {
         status: StatusCode,
         headers: &HeaderMap,
     ) -> bool {
-        // A pin must have the answer to its own name, and keeps no redirects.
+        // A pin must store the response for its own URL, and stores no redirects.
         if status.is_redirection()
             && (is_listed || !self.is_for_pin())
             && let Some(moved) = self.resolve_redirect(url, headers)
@@ -113,7 +113,7 @@ impl Expander {
         let problem = format!("{}: {}: {cause}", self.name, url.path());
         is_listed
             && (self.is_for_prefetch() || is_outdated_entry(status.as_u16()))
-            && self.note_fault(name_error(problem, "correct that sitemap, or its index")).is_ok()
+            && self.record_fault(name_error(problem, "correct that sitemap, or its index")).is_ok()
     }
 
     /// Where the origin's redirect leads, if that is another URL of this site.
@@ -125,7 +125,7 @@ impl Expander {
         moved.filter(|moved| moved.target != from.target || moved.authority != from.authority)
     }
 
-    fn note_fault(&mut self, fault: ResolveError) -> Result<(), ResolveError> {
+    fn record_fault(&mut self, fault: ResolveError) -> Result<(), ResolveError> {
         if self.faults.len() >= FAULTS_MAX {
             return Err(fault);
         }

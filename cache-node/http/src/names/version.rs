@@ -1,5 +1,5 @@
-//! PURE. Finds the digest or commit that an image's tag or a repository's branch has now, and
-//! expands a name at the one that it had earlier.
+//! PURE. Finds the digest or commit that an image's tag or a repository's branch has now, and expands a
+//! name at an earlier digest or commit.
 
 use http::{HeaderMap, Method};
 
@@ -53,7 +53,7 @@ impl Expander {
         Ok(self)
     }
 
-    /// The request for the name's current version; `None` if it has none that can move.
+    /// The request for the name's current version; `None` if the name has no mutable tag or branch.
     pub fn into_version_query(mut self) -> Option<VersionQuery> {
         let first = self.next_document()?;
         let is_image = matches!(&self.name, ContentName::Image(image) if image.digest.is_none())

@@ -255,8 +255,8 @@ pub fn next_headers(request: &HeaderMap, redirect: &HeaderMap, changes_host: boo
     headers
 }
 
-/// The status by which a redirect counts. One for a request with credentials may be that client's
-/// alone, so it is never permanent: the lifetime of the content must not share it.
+/// The effective status of a redirect. A redirect for a request with credentials may be specific to
+/// that client, so it is never treated as permanent: the content's lifetime must not make it shareable.
 pub fn judge_redirect(site: &Site, request: &HeaderMap, status: StatusCode) -> StatusCode {
     let is_for_all = site.origin_authorizes() || ClientCredentials::find(site, request).is_empty();
     if is_for_all { status } else { StatusCode::TEMPORARY_REDIRECT }

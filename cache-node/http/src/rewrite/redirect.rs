@@ -2,10 +2,11 @@
 //! `Content-Location` and `Refresh`, so that clients that follow them stay behind the cache, like
 //! nginx's `proxy_redirect default`.
 //!
-//! Invariants: only references to such a host, with the same scheme and port, are changed; query
-//! and fragment are kept, and so is the path unless the site maps it. A redirect from an `http` origin to its `https`
-//! address is not changed, since that would cause a redirect loop. A reference to the cache leads to
-//! the upstream that sent it, since clients follow it with their credentials for that upstream.
+//! Invariants: only references to such a host, with the same scheme and port, are changed; query and
+//! fragment are kept, as is the path unless the site maps it. A redirect from an `http` origin to its
+//! `https` address is not changed, since that would cause a redirect loop. A reference to the cache
+//! leads to the upstream that sent it, since clients follow it with their credentials for that
+//! upstream.
 
 use http::header::{CONTENT_LOCATION, LINK, LOCATION, REFRESH};
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -75,7 +76,7 @@ fn find_url(refresh: &[u8]) -> Option<usize> {
 /// Rewrites a reference with [`links::rewrite_reference`], and makes it select the same upstream at
 /// the cache; `None` if it is unchanged.
 fn rewrite_url(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Option<Vec<u8>> {
-    let led = site.rewrite_redirects.then(|| lead_to_cache(site, front, reference)).flatten();
+    let led = site.rewrite_redirects.then(|| rewrite_to_cache(site, front, reference)).flatten();
     if !upstream::routes_by_query(site) {
         return led;
     }
@@ -90,7 +91,7 @@ fn rewrite_url(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Opti
 }
 
 /// Gives a reference to the origin the client's path, scheme and host; `None` if it is unchanged.
-fn lead_to_cache(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Option<Vec<u8>> {
+fn rewrite_to_cache(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Option<Vec<u8>> {
     let mapped = match str::from_utf8(reference) {
         Ok(text) => Some(site.map_reference(front.authority, text)?),
         Err(_) => None,

@@ -1,13 +1,13 @@
-//! PURE. The *answers* of pins: what a pinned URL responded, and who may get that response while
-//! the origin fails.
+//! PURE. The *answers* of pins: the stored response of a pinned URL, and who may get that response
+//! while the origin fails.
 //!
 //! The index has one version per key, so a URL's own key cannot keep a pinned version. An answer is
 //! therefore a whole, immutable object under a key of its own. Content that is stored under its
 //! digest never changes, so its answer has no body and only refers to that object.
 //!
-//! Invariants: an answer has only headers that all readers may get. Its mark never reaches a
-//! client, and an origin cannot set it. Unless a pin is open, it keeps content for longer than the
-//! site would, but for no further readers: see [`may_everybody_read`].
+//! Invariants: an answer has only headers that all readers may get. Its mark never reaches a client,
+//! and an origin cannot set it. Unless a pin is open, it keeps content for longer than the site would,
+//! but allows no additional readers: see [`may_everybody_read`].
 
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, StatusCode};
@@ -40,8 +40,8 @@ pub fn lookup_key(
     if !site.origin_authorizes() || policy.scope.is_none() {
         return to_key(hasher.update(&[0]).update(key.as_bytes()));
     }
-    // All repositories share the cache key of a blob, and clients select one registry in several
-    // ways. What the registry receives is the same for exactly the requests of one answer.
+    // All repositories share the cache key of a blob, and clients select one registry in several ways.
+    // Two requests share an answer exactly if the registry receives the same request for both.
     hasher.update(&[1]);
     let (origin, host, sent) =
         (site.origin(), site.host_in_keys(authority), site.sent_target(target));
@@ -52,7 +52,7 @@ pub fn lookup_key(
 }
 
 /// The key by which pins list the [notes](crate::upstream::pinned) whose subject has this lookup key.
-/// No request has it, so notes never pass for content that the origin has deleted.
+/// No request maps to this key, so notes are never mistaken for content that the origin has deleted.
 pub fn notes_lookup_key(secret: &[u8; 32], subject: &ObjectKey) -> ObjectKey {
     to_key(
         blake3::Hasher::new_keyed(secret).update(b"shoal pin notes v1").update(subject.as_bytes()),
@@ -114,7 +114,7 @@ impl AnswerMark {
         let mut head = answer.clone();
         head.headers.retain(|header| header.name != MARK_HEADER);
         head.length = body.map(|(_, _, length)| length).or(head.length);
-        // Caches behind this one must not take it for a current response.
+        // Downstream caches must not mistake the answer for a current response.
         head.freshness.lifetime_ms = 0;
         Some((Self { body }, head))
     }
@@ -158,14 +158,14 @@ impl OriginLapse {
         }
     }
 
-    /// Whether the origin has not decided about the client.
+    /// Whether the origin has neither allowed nor refused the client.
     pub fn is_undecided(self) -> bool {
         matches!(self, Self::Outage | Self::Slow)
     }
 }
 
-/// Whether the site's rules let every client read an answer. `is_public`: the origin showed the
-/// content to clients without credentials when it was pinned, and has not refused one since.
+/// Whether the site's rules let every client read an answer. `is_public`: the origin showed the content
+/// to clients without credentials when it was pinned, and has not refused such a client since.
 pub fn may_everybody_read(site: &Site, lapse: OriginLapse, is_public: bool) -> bool {
     match lapse {
         OriginLapse::Refused => false,

@@ -183,7 +183,7 @@ impl PublicRecord {
             || self.permission().may_be_content(policy, &known.permission().version))
     }
 
-    /// Whether the response is a page.
+    /// Whether the response is an HTML page.
     pub fn is_html(&self) -> bool {
         self.permission().version.is_html
     }

@@ -71,7 +71,7 @@ pub struct Site {
     pub(crate) immutable: Option<Arc<Self>>,
     /// This variant targets a host other than the site's own origins.
     is_other_host: bool,
-    /// This variant is for a path whose readings select rules that exclude each other.
+    /// This variant is for a path whose possible interpretations select conflicting rules.
     pub(crate) is_ambiguous: bool,
     /// This variant bypasses the cache only because of a path's spelling.
     is_bypass_implied: bool,
@@ -93,7 +93,7 @@ pub struct Site {
     pub purge: PurgeRules,
     /// The limits for each client.
     pub limits: ClientLimitRules,
-    /// Tells the budget of a path rule from the site's.
+    /// Distinguishes a path rule's budget from the site's budget.
     own_budget: Option<String>,
     /// The paths of a rule that has its own `upgrade.max`.
     own_tunnels: Option<String>,
@@ -160,12 +160,12 @@ impl Site {
         self.access == Access::Origin
     }
 
-    /// Stamps the settings, and derives those for registries and digests from them.
+    /// Computes the settings' stamp, and derives the variants for registries and digests.
     fn with_variants(self, registries: Vec<ListedRegistry>) -> Self {
         self.with_stamp().with_registries(registries).with_digests()
     }
 
-    /// Stamps the finished settings.
+    /// Computes the stamp of the final settings.
     fn with_stamp(self) -> Self {
         Self { stamp: SiteStamp::new(&self), ..self }
     }

@@ -1,5 +1,5 @@
-//! PURE. The variants of a site for its path rules, and for paths that origins may read as those of
-//! different rules.
+//! PURE. The variants of a site for its path rules, and for paths that match different rules depending
+//! on how the origin interprets them.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::uri::pattern::PathPattern;
 
 /// Most path rules of a site.
 const PATHS_MAX: usize = 64;
-/// Restricting headers of which browsers enforce every line.
+/// Restrictive headers for which browsers enforce every line.
 const CUMULATIVE_HEADERS: [HeaderName; 2] = [CONTENT_SECURITY_POLICY, X_FRAME_OPTIONS];
 /// Other response headers that limit what browsers and caches do with a page, each with the words
 /// in its restricting values.
@@ -49,7 +49,7 @@ pub(crate) enum MatchedRule {
     None,
     /// The rule with this prefix or glob.
     Pattern(String),
-    /// The readings of the path select different rules.
+    /// The possible interpretations of the path select different rules.
     Uncertain,
 }
 
@@ -156,8 +156,8 @@ impl Site {
             || self.upgrade.max != other.upgrade.max
     }
 
-    /// Takes over the limits of `other` where they are stricter, so that no spelling of a path evades
-    /// those of its rule.
+    /// Adopts the limits of `other` where they are stricter, so that no spelling of a path evades its
+    /// rule's limits.
     fn tighten_limits(&mut self, other: &Self) {
         let config = Arc::make_mut(&mut self.config);
         let sizes = [config.max_upload_bytes, other.max_upload_bytes];
@@ -205,7 +205,7 @@ impl Site {
         })
     }
 
-    /// The response headers that restrict browsers, as far as `other` does not set them alike.
+    /// The response headers that restrict browsers, except those that `other` sets identically.
     fn list_restrictions(&self, other: &Self) -> impl Iterator<Item = &(HeaderName, HeaderValue)> {
         let restricts = |(name, value): &(HeaderName, HeaderValue)| {
             let value = value.to_str().unwrap_or_default().to_ascii_lowercase();
@@ -216,9 +216,9 @@ impl Site {
         set.filter(move |it| restricts(it) && !other.response_headers.set.contains(it))
     }
 
-    /// The variant for a path that an origin may read as one of any of the `candidates`. It has no
-    /// lifetimes of its own, and sends no header about which the candidates disagree. It has
-    /// the limits of all candidates, and its responses have their restrictions.
+    /// The variant for a path that an origin may interpret as belonging to any of the `candidates`. It
+    /// has no lifetimes of its own, and sends no header about which the candidates disagree. It has the
+    /// limits of all candidates, and its responses have their restrictions.
     pub(crate) fn for_uncertain_path(&self, bypass: bool, candidates: &[&Self]) -> Self {
         let negative_s = Default::default();
         let ttl = TtlConfig {
@@ -245,7 +245,7 @@ impl Site {
         };
         for candidate in candidates {
             site.tighten_limits(candidate);
-            // What a rule sends to its own origin says nothing about the headers for this one.
+            // The headers that a rule sends to its own origin are irrelevant to this origin.
             let is_rival = candidate.origin == self.origin;
             let differences = candidate.request_headers.list_differences(&self.request_headers);
             for name in differences.filter(|it| is_rival || !self.request_headers.changes(it)) {

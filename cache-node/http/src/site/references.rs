@@ -1,5 +1,5 @@
-//! PURE. Translates the origin's references to itself, such as the value of `Location`, if it knows
-//! its content under another path or host than clients do.
+//! PURE. Translates the origin's references to itself, such as the value of `Location`, if the origin
+//! serves its content under another path or host than clients use.
 
 use std::borrow::Cow;
 
@@ -46,7 +46,7 @@ impl Site {
         let used = known.iter().find(is_named)?;
         let named = without_default_port(authority, used);
         let is_same = |host: &str| named.eq_ignore_ascii_case(without_default_port(host, used));
-        // A redirect to the `https` form of the name must stay one, or it would loop.
+        // A redirect to the `https` form of the name must keep that scheme, or it would loop.
         if used == self.scheme() && self.routing.host.as_deref().is_some_and(is_same) {
             return Some(self.origin());
         }

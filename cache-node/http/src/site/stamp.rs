@@ -30,7 +30,7 @@ const DIGITS: usize = 8;
 /// A group of settings that has a hash of its own in the stamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SettingGroup {
-    /// On whose behalf the origin was asked: the site's credentials, and the names in its key.
+    /// On whose behalf the response was fetched: the site's credentials, and the names in its key.
     Requester,
     /// Other settings that changed the request or the stored headers.
     Exchange,
@@ -44,9 +44,9 @@ pub(crate) enum SettingGroup {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteStamp {
     text: Bytes,
-    /// Nothing but the client's request says who asks the origin.
+    /// Only the client's request identifies the requester to the origin.
     is_plain: bool,
-    /// A hash of the settings that change a probe, or for whom its answer counts.
+    /// A hash of the settings that change a probe, or the clients to which its result applies.
     probes: Option<[u8; 32]>,
 }
 

@@ -1,5 +1,5 @@
-//! PURE. What the APIs of Google Cloud Storage and Azure Blob Storage add to that of S3, so that a node's
-//! identity reads only objects there.
+//! PURE. What the APIs of Google Cloud Storage and Azure Blob Storage add to the S3 API, so that a
+//! node's identity reads only objects there.
 
 use super::targets::{decode_leniently, plain_segments, split_query};
 use crate::config::credentials::CloudIdentity;
@@ -12,7 +12,7 @@ const GOOGLE_API_PATHS: [&str; 4] =
 const GOOGLE_SETTINGS: [&str; 4] =
     ["defaultobjectacl", "encryptionconfig", "storageclass", "websiteconfig"];
 
-/// What a target stands for in the store of a cloud. [`ResourceKind::Content`] if the rules of S3 decide.
+/// Classifies a target in a cloud's object store. [`ResourceKind::Content`] if the rules of S3 decide.
 pub(super) fn classify_target(identity: Option<CloudIdentity>, target: &str) -> ResourceKind {
     let decoded = decode_leniently(target);
     let parameters: Vec<&str> = decoded.split(['?', '&', ';']).skip(1).collect();

@@ -1,5 +1,5 @@
-//! PURE. Pins of a model hub. The notes of a commit are the list of all its files and folders, also
-//! of those that the pin leaves out. Their subject is the first page of that list.
+//! PURE. Pins of a model hub. The notes of a commit are the list of all its files and folders,
+//! including those that the pin leaves out. Their subject is the first page of that list.
 
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
@@ -12,7 +12,8 @@ use crate::message::hop::HeaderLookup;
 
 pub use super::pin_protocol::COMMIT_HEADER;
 
-/// The header by which clients tell a missing file from a missing repository, and its value then.
+/// The header by which clients distinguish a missing file from a missing repository, and its value for
+/// a missing file.
 const ERROR_HEADER: &str = "x-error-code";
 const MISSING_ENTRY: &str = "EntryNotFound";
 const JSON: &str = "application/json; charset=utf-8";
@@ -129,7 +130,7 @@ impl PinProtocol for ModelHub {
     }
 }
 
-/// Whether a listing includes all levels; `None` if its query wants more than the notes have.
+/// Whether a listing includes all levels; `None` if its query requests details that the notes lack.
 fn read_recursion(target: &str) -> Option<bool> {
     let mut is_recursive = false;
     for (name, value) in list_parameters(target) {
@@ -158,7 +159,7 @@ mod tests {
 
     const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 
-    /// The status and the listed paths for a target with `@` in the place of the commit.
+    /// The status and the listed paths for a target with `@` instead of the commit.
     fn answer(target: &str) -> Option<String> {
         let entry = |kind, path| json!({ "type": kind, "path": path });
         let notes = json!([

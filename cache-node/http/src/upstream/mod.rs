@@ -119,7 +119,8 @@ impl RequestPolicy {
         }
     }
 
-    /// Whether a success turns out to be a listing, although its URL looked like that of content.
+    /// Whether a successful response turns out to be a listing, although its URL looked like that of
+    /// content.
     pub fn is_hidden_listing(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         self.tags_all_content && status.is_success() && s3::is_api_document(headers)
     }
@@ -156,7 +157,7 @@ pub(crate) fn shared_digest(site: &Site, target: &str) -> Option<UrlDigest> {
     shares.then(|| select(site).shared_digest(&target::normalize(target))).flatten()
 }
 
-/// The headers of an empty success that answers a client's test of its connection during an outage.
+/// The headers of an empty successful response to a client's connectivity check during an outage.
 pub fn ping_headers(site: &Site, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
     select(site).ping_headers(&target::normalize_path(target))
 }

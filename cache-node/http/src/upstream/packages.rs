@@ -15,8 +15,8 @@ use crate::uri::target;
 /// The type by which Helm's index is recognised.
 const YAML: &str = "application/yaml";
 
-/// The type that a response gets whatever the origin says. Static hosts send Helm's index and cargo's
-/// `config.json` with any type, and links are rewritten only in documents of a known type.
+/// The media type that overrides the origin's `Content-Type`. Static hosts send Helm's index and
+/// cargo's `config.json` with any type, and links are rewritten only in documents of a known type.
 pub fn document_type(site: &Site, target: &str) -> Option<&'static str> {
     let path = target::normalize_path(target);
     if path.ends_with("/config.json") {

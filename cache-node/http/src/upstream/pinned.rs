@@ -1,9 +1,9 @@
 //! PURE. What pins need to know of an upstream's protocol.
 //!
-//! Clients also request things that no pin can list: optional files that do not exist, any folder
-//! of a model, or an image's referrers of one type. A pin therefore keeps *notes* with some of its
-//! URLs, from which these responses are derived. Whoever may read such a URL, the *subject*, may
-//! read what its notes answer.
+//! Clients also request things that no pin can list: optional files that do not exist, any folder of a
+//! model, or an image's referrers of one type. A pin therefore keeps *notes* with some of its URLs,
+//! from which these responses are derived. A client that may read such a URL, the *subject*, may also
+//! read the responses derived from its notes.
 //!
 //! Invariant: notes answer only what the upstream has stated. They have no text that could name the
 //! caller who made the pin.
@@ -30,7 +30,7 @@ pub fn find_subject(site: &Site, target: &str) -> Option<String> {
     select(site).pin_protocol()?.find_subject(&target::normalize(target))
 }
 
-/// The response to `target` according to the notes of its subject; `None` if they do not tell.
+/// The response to `target` according to the notes of its subject; `None` if the notes do not cover it.
 pub fn answer_from_notes(site: &Site, target: &str, notes: &[u8]) -> Option<NotedResponse> {
     select(site).pin_protocol()?.answer_from_notes(&target::normalize(target), notes)
 }

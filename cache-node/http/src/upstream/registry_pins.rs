@@ -26,7 +26,7 @@ pub(crate) const REFERRERS: &str = "referrers";
 pub(crate) struct ManifestNotes {
     /// The whole list from the referrers API.
     pub(crate) referrers: Option<Vec<Referrer>>,
-    /// The registry's status for what it lacks, by [`AttachmentTarget::name`].
+    /// The registry's status for each missing attachment, by [`AttachmentTarget::name`].
     pub(crate) missing: BTreeMap<String, u16>,
 }
 
@@ -92,7 +92,8 @@ impl PinProtocol for Registry {
     }
 }
 
-/// Clients continue only after these codes; `NAME_UNKNOWN` would deny the whole repository.
+/// Clients continue only after these codes; `NAME_UNKNOWN` would mean that the whole repository is
+/// missing.
 fn describe_missing(name: &str, status: StatusCode) -> NotedResponse {
     let (code, message) = match name {
         REFERRERS => ("UNSUPPORTED", "the registry has no referrers API"),
@@ -102,7 +103,7 @@ fn describe_missing(name: &str, status: StatusCode) -> NotedResponse {
     NotedResponse::new(status, "application/json", body.to_string())
 }
 
-/// The referrers that a target selects; `None` if it wants a later page.
+/// The referrers that a target selects; `None` if it requests a later page.
 fn list_referrers(target: &str, mut referrers: Vec<Referrer>) -> Option<NotedResponse> {
     // A registry may ignore `n`, the size of a page.
     let mut filters = list_parameters(target).filter(|(name, _)| !matches!(*name, "ns" | "n"));

@@ -91,8 +91,8 @@ impl Upstream for ObjectStore {
     }
 }
 
-/// Whether a path names a bucket or the whole store. A single segment is a key if the bucket is
-/// part of the host name. If neither the host nor the name settles it, [`is_api_document`] decides.
+/// Whether a path names a bucket or the whole store. A single segment is a key if the bucket is part of
+/// the host name. If neither the host nor the name is conclusive, [`is_api_document`] decides.
 fn is_bucket(site: &Site, path: &str) -> bool {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let name = path.trim_matches('/');
@@ -113,7 +113,7 @@ pub(crate) fn find_host_bucket(site: &Site) -> Option<String> {
     Some(labels[..endpoint].join("."))
 }
 
-/// Whether a success is a document of the store's API. Every object has an entity-tag.
+/// Whether a successful response is a document of the store's API. Every object has an entity-tag.
 pub(super) fn is_api_document(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     !headers.contains_key(ETAG) && (kind.contains("xml") || kind.contains("json"))

@@ -1,9 +1,10 @@
 //! PURE. Selects the variant of a site for a request target: by path rule, by registry, and by
 //! whether the target names a digest.
 //!
-//! Invariant: a path rule applies only if every reading of the path selects it. Otherwise no
-//! lifetime of the site applies, and the request bypasses the cache if one of the selected rules
-//! protects its paths. It is refused if no request to the origin is safe for all of these rules.
+//! Invariant: a path rule applies only if every reading (possible interpretation) of the path selects
+//! it. Otherwise no lifetime of the site applies, and the request bypasses the cache if one of the
+//! selected rules protects its paths. It is refused if no request to the origin is safe for all of
+//! these rules.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ impl Site {
         let readings = PathReadings::new(target);
         let literal = self.paths.iter().position(|rule| rule.paths.matches(readings.literal()));
         let variant = |rule: Option<usize>| rule.map_or(&self, |at| &self.paths[at].site);
-        let rivals = self.find_rivals(&readings, literal);
+        let rivals = self.find_competing_rules(&readings, literal);
         if rivals.is_empty() {
             return select(Arc::clone(variant(literal)));
         }
@@ -46,8 +47,9 @@ impl Site {
         let candidates: Vec<&Self> = rules.iter().map(|it| &**variant(*it)).collect();
         let bypass = chosen.bypass || candidates.iter().any(|it| it.protects_more_than(chosen));
         let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
-        // An origin may rely on a header that it always gets. An ordinary name is served without
-        // it, but a suffix never removes one of the site's, since a client can add it to any path.
+        // An origin may rely on a header that it always gets. An ordinary name is served without it,
+        // but a suffix never removes a header that the site sets, since a client can add a suffix to
+        // any path.
         let loses_header = |rule: Option<usize>| {
             let (own, other) = (&chosen.request_headers, &variant(rule).request_headers);
             let is_by_suffix = rule.is_some_and(|at| self.paths[at].paths.find_start().is_none());
@@ -65,7 +67,7 @@ impl Site {
     }
 
     /// The rules other than `literal` that a reading selects; `None` is the site itself.
-    fn find_rivals(
+    fn find_competing_rules(
         &self,
         readings: &PathReadings<'_>,
         literal: Option<usize>,

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use crate::site::{OriginUrl, Site};
 use crate::uri::target;
 
-/// A folder is paused while this many different paths below it are.
+/// A folder is paused while this many different paths below it are paused.
 const PATHS_PER_FOLDER: usize = 3;
 /// Most paused paths that are remembered per budget.
 const PATHS_MAX: usize = 32;
@@ -39,7 +39,7 @@ pub fn is_anonymous_read(site: &Site, method: &Method, target: &str, headers: &H
 pub struct PauseScopes(Vec<u64>);
 
 impl PauseScopes {
-    /// The scopes of a request for `target`. Its query does not count.
+    /// The scopes of a request for `target`. The query is ignored.
     pub fn new(origin: &OriginUrl, target: &str) -> Self {
         let path = target::normalize_path(target);
         let folders = path.match_indices('/').skip(1).take(FOLDERS_MAX);
@@ -67,8 +67,8 @@ impl PauseScopes {
 pub struct PausedPaths(VecDeque<(PauseScopes, u64)>);
 
 impl PausedPaths {
-    /// Records that a response asks for the `pause`, from now to its end in milliseconds. Returns
-    /// the scope to pause. A 503 is about the whole host.
+    /// Records that a response asks for the `pause`, from now to its end in milliseconds. Returns the
+    /// scope to pause. A 503 applies to the whole host.
     pub fn record(
         &mut self,
         scopes: PauseScopes,

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `address` | host names, base URLs of origins, and the addresses that an origin may have |
 //! | `target` | normalises paths and queries |
-//! | `readings` | the paths that origins may read in a client's path |
+//! | `readings` | the ways in which origins may interpret a client's path |
 //! | `pattern` | prefixes and globs that select paths |
 //! | `raw_target` | accepts request targets that the URI parser refuses |
 //! | `reference` | splits and resolves references, such as `Location` |

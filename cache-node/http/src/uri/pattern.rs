@@ -19,18 +19,18 @@ impl PathPattern {
         }
     }
 
-    /// Whether a path is included that an origin may have decoded.
+    /// Whether the pattern matches a path that an origin may have decoded.
     pub(crate) fn matches_reading(&self, path: &[u8]) -> bool {
         self.any_decoding(|pattern| self.compare(pattern, path, u8::eq))
     }
 
-    /// Whether an origin that ignores letter case, as Express and IIS do, may take the path for an
-    /// included one.
+    /// Whether an origin that ignores letter case, as Express and IIS do, may treat the path as
+    /// matching.
     pub(crate) fn matches_loosely(&self, path: &[u8]) -> bool {
         self.any_decoding(|pattern| self.compare(pattern, path, u8::eq_ignore_ascii_case))
     }
 
-    /// Whether the path differs from an included one only in its final slash, which these origins
+    /// Whether the path differs from a matching path only in its final slash, which these origins
     /// ignore too.
     pub(crate) fn matches_without_slash(&self, path: &[u8]) -> bool {
         path.strip_suffix(b"/").is_some_and(|trimmed| self.matches_loosely(trimmed))

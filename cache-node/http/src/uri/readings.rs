@@ -1,12 +1,12 @@
-//! PURE. Lists the paths that an origin may read in a client's path.
+//! PURE. Lists the *readings* of a client's path: the ways in which an origin may interpret it.
 //!
 //! A path goes to the origin as the client spelled it. Servers, and the proxies in front of them,
-//! decode it, merge its slashes, resolve its dots and cut it, in any order. A rule that opens
-//! something must match [all](PathReadings::all) results, and a rule that closes something applies
-//! if it matches one.
+//! decode it, merge its slashes, resolve its dots and cut it, in any order. A rule that grants access
+//! must match [all](PathReadings::all) results, and a rule that restricts access applies if it matches
+//! any result.
 //!
 //! Invariants: all spellings that share a cache key have the same readings. A path with too many
-//! readings satisfies no `all`.
+//! readings never satisfies `all`.
 
 use std::borrow::Cow;
 
@@ -22,7 +22,7 @@ const READINGS_BYTES_MAX: usize = 32 * 1024;
 const SCRIPT_EXTENSIONS: [&str; 8] =
     [".php", ".asp", ".aspx", ".ashx", ".cgi", ".pl", ".jsp", ".cfm"];
 
-/// One thing that some server does to a path; `None` if it changes nothing.
+/// A transformation that some server applies to a path; `None` if it changes nothing.
 type Transformation = fn(&[u8]) -> Option<Vec<u8>>;
 
 const TRANSFORMATIONS: [Transformation; 10] = [

@@ -1,4 +1,4 @@
-//! Which paths origins may read in a client's path.
+//! Tests how origins may interpret a client's path.
 
 use proptest::prelude::*;
 

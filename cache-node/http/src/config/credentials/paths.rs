@@ -1,6 +1,7 @@
 //! PURE. The paths for which a site's credentials are used (`credentials.paths`).
 //!
-//! Invariant: the credentials are used only if every reading of the path matches a pattern.
+//! Invariant: the credentials are used only if every interpretation of the path (see `uri::readings`)
+//! matches a pattern.
 
 use crate::config::errors::InvalidSetting;
 use crate::config::path_patterns::read_path_pattern;
