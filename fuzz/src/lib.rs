@@ -113,7 +113,7 @@ fn check_invariants(headers: &HeaderMap) {
     let Some(site) = any_site().and_then(|site| Sites::new(vec![site]).ok()?.get("a")) else {
         return;
     };
-    let _ = explain::find_lifetime_source(&site, (StatusCode::OK, headers), &facts);
+    let _ = explain::find_lifetime_source(&site, StatusCode::OK, headers, &facts);
     let response = ResponseFacts { status: StatusCode::OK, headers, length: Some(1), times: TIMES };
     let asked = RequestFacts { method: &Method::GET, credentials: &ClientCredentials::default() };
     let kept = storable(asked, response, &site).is_ok();

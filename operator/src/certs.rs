@@ -96,7 +96,8 @@ mod tests {
     use super::*;
 
     const NOW_S: i64 = 1_790_000_000;
-    const LIFETIME: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
+    const LIFETIME: CertLifetime =
+        CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
 
     #[test]
     fn certificate_is_renewed_before_it_expires() {

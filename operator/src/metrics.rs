@@ -155,7 +155,9 @@ impl OperatorMetrics {
             self.started.with_label_values(&[kind]).set(oldest);
         }
         self.waiting.reset();
-        KINDS_WITH_PLANS.into_iter().for_each(|kind| self.waiting.with_label_values(&[kind, ""]).set(0));
+        KINDS_WITH_PLANS
+            .into_iter()
+            .for_each(|kind| self.waiting.with_label_values(&[kind, ""]).set(0));
         for ((kind, _), gates) in &objects.gates {
             gates
                 .iter()

@@ -130,7 +130,8 @@ mod tests {
     use crate::certs::{self, CertLifetime};
 
     const NOW_S: i64 = 1_790_000_000;
-    const LIFETIME: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
+    const LIFETIME: CertLifetime =
+        CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
 
     fn ca(change: impl FnOnce(&mut CertificateParams)) -> (String, String) {
         let mut params = CertificateParams::default();

@@ -185,8 +185,10 @@ mod tests {
             let checks = [Some(good.clone()), Some(good.clone()), third];
             let voters =
                 checks.map(|check| v1::VoterHistory { check, ..Default::default() }).into();
-            let judged =
-                compare_voter_histories(&v1::VerifyHistoryReply { voters, ..Default::default() }, false);
+            let judged = compare_voter_histories(
+                &v1::VerifyHistoryReply { voters, ..Default::default() },
+                false,
+            );
             let verdicts: Vec<_> = judged.voters.iter().map(|voter| &voter.verdict).collect();
             assert_eq!(verdicts, ["same", "same", expected]);
             assert_eq!(judged.intact, expected == "same");

@@ -62,15 +62,14 @@ impl ContentCalls {
         let fresh = &verdict.freshness().unwrap_or(head.freshness);
         let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
         let headers = hop::from_stored(&head.headers);
-        let (made_by, value) =
-            explain::find_lifetime_source(&named.site, (status, &headers), fresh);
+        let (made_by, value) = explain::find_lifetime_source(&named.site, status, &headers, fresh);
         let purged = match self.directory.verdict(head) {
             FenceVerdict::Clear => "no",
             FenceVerdict::Stale => "softly",
             FenceVerdict::Gone => "yes",
         };
         let chunks: u32 = stored.held().iter().map(|run| run.end - run.start).sum();
-        let sharing = advice::describe_sharing(&named.site, (status, &headers), fresh);
+        let sharing = advice::describe_sharing(&named.site, status, &headers, fresh);
         json!({
             "summary": format!("Stored {sharing}."),
             "tier": stored.tier().name(),

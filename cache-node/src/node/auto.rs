@@ -244,7 +244,7 @@ impl AutoRole {
         let SuperConfig { bootstrap, cluster_id, replaces_lost, lost_us, .. } = &self.config;
         let others = other_seeds(&self.config);
         let lost_us = replaces_lost.then_some(*lost_us);
-        if *bootstrap && !may_found(cluster_id, &self.channels, (&others, lost_us)).await {
+        if *bootstrap && !may_found(cluster_id, &self.channels, &others, lost_us).await {
             tracing::warn!("the cluster already has a tier; this node skips bootstrap");
             self.role.send_replace(Role::Node);
             self.standby.wanted.send_replace(false);

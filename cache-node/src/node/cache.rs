@@ -485,7 +485,7 @@ async fn open_edge(
         return Ok(edge);
     };
     let lost = counters.edge.access_lines_lost.clone();
-    let opened = AccessLog::open(&path, (format, addresses), lost).await;
+    let opened = AccessLog::open(&path, format, addresses, lost).await;
     let (log, lines) = opened.map_err(|source| NodeError::AccessLog { path, source })?;
     // The task ends when the edge is dropped.
     session.spawn("access-log", lines.write(running.signals.reloads()));

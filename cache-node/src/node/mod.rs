@@ -323,8 +323,13 @@ impl RunningMember {
         let metrics = TelemetryMetrics::new(&self.metrics)?;
         let Some(otlp) = &self.config.otlp else { return Ok(None) };
         let Config { node, cluster, .. } = &self.config;
-        let member = (node.name.clone(), cluster.id.to_string(), VERSION);
-        Ok(Some(Telemetry::start(otlp, member, metrics)?))
+        Ok(Some(Telemetry::start(
+            otlp,
+            node.name.clone(),
+            cluster.id.to_string(),
+            VERSION,
+            metrics,
+        )?))
     }
 
     /// Serves other members, by gRPC and by lanes, and reloads this member's certificate until

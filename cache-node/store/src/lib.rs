@@ -195,7 +195,9 @@ impl Store {
     /// manifest is not in memory. A damaged object is dropped and not returned.
     pub async fn get(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
         for _ in 0..LOOKUPS_MAX {
-            let Some(found) = self.shared.find_or_count_miss(key) else { return self.find_borrowed(key) };
+            let Some(found) = self.shared.find_or_count_miss(key) else {
+                return self.find_borrowed(key);
+            };
             let mut described = self.shared.find_cached_manifest(key, &found);
             if described.is_none() {
                 let (key, found) = (*key, found.clone());

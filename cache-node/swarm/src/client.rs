@@ -169,7 +169,7 @@ impl Peers {
         key: ObjectKey,
         object: ObjectId,
     ) -> Result<(Manifest, Option<Bytes>), RpcError> {
-        self.fetch_manifest(peer, (key, object), InlineBody::Small).await
+        self.fetch_manifest(peer, key, object, InlineBody::Small).await
     }
 
     /// Like [`Peers::manifest`], but with another limit for the body.
@@ -179,7 +179,8 @@ impl Peers {
     pub async fn fetch_manifest(
         &self,
         peer: &Member,
-        (key, object): (ObjectKey, ObjectId),
+        key: ObjectKey,
+        object: ObjectId,
         inline_body: InlineBody,
     ) -> Result<(Manifest, Option<Bytes>), RpcError> {
         let is_large = inline_body == InlineBody::OneChunk;
@@ -277,8 +278,10 @@ impl Peers {
     pub async fn follow(
         &self,
         peer: &Member,
-        (key, lease): (ObjectKey, LeaseId),
-        (me, copy): (Follower, bool),
+        key: ObjectKey,
+        lease: LeaseId,
+        me: Follower,
+        copy: bool,
     ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
         let request =
             v1::FollowRequest { lease_id: lease.0, copy, pieces: true, ..follow_request(key, me) };

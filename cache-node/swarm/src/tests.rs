@@ -229,8 +229,7 @@ async fn a_small_object_comes_with_its_manifest() {
         let body = body(length);
         let manifest = holder.hold(&body).await;
         let object = manifest.object_id();
-        let fetch =
-            |inline_body| taker.peers.fetch_manifest(&holder.me, (KEY, object), inline_body);
+        let fetch = |inline_body| taker.peers.fetch_manifest(&holder.me, KEY, object, inline_body);
         let got = fetch(InlineBody::OneChunk).await.unwrap();
         assert!(got == (manifest.clone(), has_body.then_some(body)), "{length} bytes");
         let got = fetch(InlineBody::Unneeded).await.unwrap();
@@ -245,7 +244,7 @@ async fn only_small_bodies_come_with_manifests_while_many_large_ones_are_request
     let _open = taker.peers.chunk_replies.try_acquire_many(permits).unwrap();
     for (length, has_body) in [(900, true), (100_000, false)] {
         let object = holder.hold(&body(length)).await.object_id();
-        let got = taker.peers.fetch_manifest(&holder.me, (KEY, object), InlineBody::OneChunk).await;
+        let got = taker.peers.fetch_manifest(&holder.me, KEY, object, InlineBody::OneChunk).await;
         assert_eq!(got.unwrap().1.is_some(), has_body, "{length} bytes");
     }
 }
@@ -269,7 +268,7 @@ fn follower(node: &TestPeer) -> Follower {
 
 async fn follows(taker: TestPeer, filler: Member, others: Vec<Member>) -> TestPeer {
     let (me, others) = (follower(&taker), others.iter().collect::<Vec<_>>());
-    let events = taker.peers.follow(&filler, (KEY, LeaseId(77)), (me, false)).await.unwrap();
+    let events = taker.peers.follow(&filler, KEY, LeaseId(77), me, false).await.unwrap();
     let mut events = events.boxed();
     let head_sent = events.next().await.unwrap().unwrap();
     assert!(matches!(head_sent, FillEvent::Head(got) if *got == head(Some(LENGTH))));
@@ -389,7 +388,7 @@ async fn failed_follow_reports_its_reason() {
     let reason = async |lease: u64| {
         let events = taker
             .peers
-            .follow(&filler.me, (KEY, LeaseId(lease)), (follower(&taker), false))
+            .follow(&filler.me, KEY, LeaseId(lease), follower(&taker), false)
             .await
             .unwrap();
         let mut events = std::pin::pin!(events);
@@ -409,7 +408,7 @@ async fn failed_follow_reports_its_reason() {
     let manifest = filler.hold(&body(900)).await;
     assert_eq!(reason(1).await, Reason::Gone, "the fill was to replace what is stored");
     filler.fills.record_grown(KEY, 1, manifest.object_id());
-    let late = taker.peers.follow(&filler.me, (KEY, LeaseId(1)), (follower(&taker), false)).await;
+    let late = taker.peers.follow(&filler.me, KEY, LeaseId(1), follower(&taker), false).await;
     let first = late.unwrap().next().await.unwrap().unwrap();
     assert!(matches!(first, FillEvent::Head(_)), "the fill led to it: {first:?}");
 }
@@ -423,7 +422,7 @@ async fn failed_fill_is_reported_to_its_followers() {
     entry.live(live.clone());
     put(&live, &body(LENGTH), 0..2).await;
     let events =
-        taker.peers.follow(&filler.me, (KEY, LeaseId(5)), (follower(&taker), false)).await.unwrap();
+        taker.peers.follow(&filler.me, KEY, LeaseId(5), follower(&taker), false).await.unwrap();
     live.fail("the origin closed early");
     let seen: Vec<_> = events.collect().await;
     assert_eq!(seen.len(), 5, "head, members, two chunks, failure");
@@ -436,8 +435,7 @@ async fn failed_fill_is_reported_to_its_followers() {
 async fn chunk_that_does_not_match_its_hash_is_refused() {
     let node = node(1).await;
     let liar = liar(TestTransport::Grpc, Bytes::new(), PeerLie::Flipped, &node.tasks).await;
-    let events =
-        node.peers.follow(&liar, (KEY, LeaseId(1)), (follower(&node), false)).await.unwrap();
+    let events = node.peers.follow(&liar, KEY, LeaseId(1), follower(&node), false).await.unwrap();
     let seen: Vec<_> = events.collect().await;
     assert!(matches!(&seen[0], Err(error) if error.kind == shoal_proto::ErrorKind::Corrupt));
     assert_eq!(node.metrics.bad_chunks.get(), 1);

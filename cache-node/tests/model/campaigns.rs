@@ -1,7 +1,9 @@
 //! Scenarios in which visitors open links with a parameter that the cache key ignores.
 
 use crate::generate::{CAMPAIGN, ScenarioRng};
-use crate::scenario::{CredentialLocation, Extra, Resource, Scenario, Step, UpstreamKind, User, Visit};
+use crate::scenario::{
+    CredentialLocation, Extra, Resource, Scenario, Step, UpstreamKind, User, Visit,
+};
 
 /// One in this many seeds produces a scenario of this module.
 const CAMPAIGNS_EVERY: u64 = 30;
@@ -12,7 +14,8 @@ pub(crate) fn generate_campaign(rng: &mut ScenarioRng, seed: u64) -> Option<Scen
         return None;
     }
     let mut scenario = Scenario::empty(seed, UpstreamKind::Web);
-    (scenario.credential_location, scenario.readers) = (CredentialLocation::Cookie, vec![User::ALL.to_vec()]);
+    (scenario.credential_location, scenario.readers) =
+        (CredentialLocation::Cookie, vec![User::ALL.to_vec()]);
     scenario.settings.push("key.ignore = [\"utm_*\"]".to_owned());
     for (target, name, cache_control) in
         [("/api{run}/items", "items", "max-age=600"), ("/pages{run}/cart", "cart", "private")]

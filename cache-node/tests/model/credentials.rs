@@ -27,7 +27,8 @@ impl World {
     /// The token that identifies `user` at `host`. The site gets its token from the token host.
     pub(crate) fn token(&self, user: User, host: MockHost) -> String {
         let token = self.make_secret(&format!("{}-{}", user.name(), host.name()));
-        let unlisted = self.scenario.credential_location == CredentialLocation::Parameter(CUSTOM_PARAMETER)
+        let unlisted = self.scenario.credential_location
+            == CredentialLocation::Parameter(CUSTOM_PARAMETER)
             && !self.scenario.sets("credential_parameters");
         // The access log cannot know that an unlisted parameter is secret.
         if unlisted { token.replace(SECRET_MARK, "unlisted") } else { token }
@@ -94,10 +95,14 @@ impl World {
         let token = self.token(user, host);
         let scope = format!("{}/20260101/us-east-1/s3/aws4_request", user.name());
         match self.scenario.credential_location {
-            CredentialLocation::Bearer => request.headers.set("authorization", format!("Bearer {token}")),
+            CredentialLocation::Bearer => {
+                request.headers.set("authorization", format!("Bearer {token}"))
+            }
             CredentialLocation::Cookie => request.headers.set("cookie", format!("session={token}")),
             CredentialLocation::Header(name) => request.headers.set(name, token),
-            CredentialLocation::Parameter(name) => request.add_parameter(&format!("{name}={token}")),
+            CredentialLocation::Parameter(name) => {
+                request.add_parameter(&format!("{name}={token}"))
+            }
             CredentialLocation::Address => {}
             CredentialLocation::Signature => {
                 let names = if signed.headers.has("range") { "host;range" } else { "host" };
@@ -131,7 +136,9 @@ impl World {
             return User::Site;
         }
         let presented = match self.scenario.credential_location {
-            CredentialLocation::Bearer | CredentialLocation::Signature => request.headers.get("authorization"),
+            CredentialLocation::Bearer | CredentialLocation::Signature => {
+                request.headers.get("authorization")
+            }
             CredentialLocation::Cookie => request.headers.get("cookie"),
             CredentialLocation::Header(name) => request.headers.get(name),
             CredentialLocation::Parameter(name) => request.parameter(name),

@@ -11,8 +11,8 @@ use crate::guards::add_guards;
 use crate::overload::{add_origin_stress, generate_overload};
 use crate::plugin_purges::add_plugin_purges;
 use crate::scenario::{
-    CredentialLocation, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
-    UpstreamChange, UpstreamKind, User, Visit,
+    Condition, CredentialLocation, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step,
+    Trouble, UpstreamChange, UpstreamKind, User, Visit,
 };
 
 /// Episodes are added until a scenario has this many steps.
@@ -314,7 +314,10 @@ impl StepWriter {
     }
 
     fn is_signed(&self) -> bool {
-        matches!(self.scenario.credential_location, CredentialLocation::Signature | CredentialLocation::Presigned)
+        matches!(
+            self.scenario.credential_location,
+            CredentialLocation::Signature | CredentialLocation::Presigned
+        )
     }
 
     /// Documents with rewritten links have their own `ETag`, and do not support ranges.

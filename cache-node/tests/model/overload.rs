@@ -5,8 +5,8 @@ use crate::generate::ScenarioRng;
 use crate::scenario::Quirk::{Absent, Aged, Personal, PrivateForUsers, Stalls};
 use crate::scenario::User::{Alice, Anonymous, Bob};
 use crate::scenario::{
-    CredentialLocation, OriginFault, Quirk, Resource, Scenario, Step, StreamKind, Trouble, UpstreamChange,
-    UpstreamKind, User, Visit,
+    CredentialLocation, OriginFault, Quirk, Resource, Scenario, Step, StreamKind, Trouble,
+    UpstreamChange, UpstreamKind, User, Visit,
 };
 
 /// Adds a broken origin or open streams to a scenario of any kind. Clients must not notice either.
@@ -51,7 +51,8 @@ fn add_broken_origin(rng: &mut ScenarioRng, scenario: &mut Scenario) {
 /// that every batch has each of them.
 pub(crate) fn generate_overload(rng: &mut ScenarioRng, seed: u64, number: u64) -> Scenario {
     let mut scenario = Scenario::empty(seed, UpstreamKind::Web);
-    (scenario.credential_location, scenario.readers) = (CredentialLocation::Cookie, vec![User::ALL.to_vec()]);
+    (scenario.credential_location, scenario.readers) =
+        (CredentialLocation::Cookie, vec![User::ALL.to_vec()]);
     let mut writer = OverloadWriter { node: rng.below(2), rng, scenario };
     match number % 3 {
         0 => writer.add_stalled_crowd(),

@@ -439,7 +439,11 @@ impl fmt::Display for Scenario {
         if let Some(fault) = self.origin_fault {
             writeln!(out, "  the broken origin: {fault:?}")?;
         }
-        writeln!(out, "  upstream: {:?}, identifies users by {:?}", self.kind, self.credential_location)?;
+        writeln!(
+            out,
+            "  upstream: {:?}, identifies users by {:?}",
+            self.kind, self.credential_location
+        )?;
         for index in self.visited_resources() {
             let it = &self.resources[index];
             let (host, readers) = (it.host.name(), &self.readers[it.group]);

@@ -253,7 +253,8 @@ async fn put(store: &Store, site: &str, number: u64, length: u64) -> Result<Arc<
 async fn remove(store: &Store) -> Result<()> {
     let mut after = None;
     loop {
-        let keys: Vec<_> = store.list(after, SWEEP_PAGE_KEYS).into_iter().map(|(key, _)| key).collect();
+        let keys: Vec<_> =
+            store.list(after, SWEEP_PAGE_KEYS).into_iter().map(|(key, _)| key).collect();
         let Some(last) = keys.last().copied() else { return Ok(()) };
         store.remove_where(keys, |head| head.site == PURGED).await?;
         after = Some(last);

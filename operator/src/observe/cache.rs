@@ -175,7 +175,9 @@ fn find_pool(pod: &Pod) -> Option<(String, String)> {
 }
 
 fn insert_pod(all: &mut HashMap<String, Pods>, pod: Pod) {
-    all.entry(names::namespace(&pod)).or_default().insert(pod.name_any(), Arc::new(strip_unused_fields(pod)));
+    all.entry(names::namespace(&pod))
+        .or_default()
+        .insert(pod.name_any(), Arc::new(strip_unused_fields(pod)));
 }
 
 fn remove_pod(all: &mut HashMap<String, Pods>, pod: Pod) {

@@ -47,7 +47,11 @@ pub(super) async fn find_refusal(
             quota.spec.as_ref().is_some_and(|it| it.scopes.is_none() && it.scope_selector.is_none())
                 || status.message.contains(&format!("{OVER_QUOTA}: {},", quota.name_any()))
         };
-        if quotas.iter().filter(applies).all(|quota| fits_after_replacement(quota, &pod, &old, replaced)) {
+        if quotas
+            .iter()
+            .filter(applies)
+            .all(|quota| fits_after_replacement(quota, &pod, &old, replaced))
+        {
             return None;
         }
     }
@@ -56,7 +60,12 @@ pub(super) async fn find_refusal(
 }
 
 /// PURE. Whether the quota has room for `new` without `old`.
-fn fits_after_replacement(quota: &ResourceQuota, new: &Pod, old: &Pod, replaced: Replacement<'_>) -> bool {
+fn fits_after_replacement(
+    quota: &ResourceQuota,
+    new: &Pod,
+    old: &Pod,
+    replaced: Replacement<'_>,
+) -> bool {
     let Some(status) = &quota.status else { return true };
     status.hard.iter().flatten().all(|(key, limit)| {
         let used = status.used.as_ref().and_then(|used| used.get(key)).map_or(0, parse_thousandths);

@@ -159,7 +159,9 @@ async fn reconcile_service(
     }
     parts.run("lost nodes", departures::declare_lost(context, cluster, seen, &nodes)).await;
     let (mut unusable, mut pinned) = (None, (true, None));
-    let copied = async { client_tls::copy_extra_certificates(context, cluster).await.map(|it| unusable = it) };
+    let copied = async {
+        client_tls::copy_extra_certificates(context, cluster).await.map(|it| unusable = it)
+    };
     parts.run("client certificates", copied).await;
     if observe::may_act(cluster) {
         let pins = async {

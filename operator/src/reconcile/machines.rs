@@ -182,7 +182,9 @@ pub(super) async fn observe_machines(
         to_fill,
         replacing: replacing.into_iter().collect(),
         has_other_pods: !seen.others.is_empty(),
-        has_other_recipient: seen.list_staying_others().any(|pod| pods::unready_since(pod).is_none()),
+        has_other_recipient: seen
+            .list_staying_others()
+            .any(|pod| pods::unready_since(pod).is_none()),
         ..Default::default()
     };
     find_obstacles(context, pool, seen, facts, &mut observed).await;

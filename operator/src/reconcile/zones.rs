@@ -89,7 +89,8 @@ mod tests {
         .into();
         let names = ["edge-a", "edge-gone"];
         let known = names.map(|name| (name.to_owned(), "z".to_owned())).into();
-        let found: Vec<_> = find_pods_without_zone(&known, &pods).map(|(name, on, _)| (name, on)).collect();
+        let found: Vec<_> =
+            find_pods_without_zone(&known, &pods).map(|(name, on, _)| (name, on)).collect();
         assert_eq!(found, [("edge-c", "m2")]);
         let gone: Vec<_> = obsolete(&known, &pods).collect();
         assert_eq!(gone, ["edge-gone"]);

@@ -134,7 +134,10 @@ fn check_every_machine(kube: &Kube, machines: &[Value]) -> StepOutcome {
             return Err(format!("{node} on {machine} answered {more} of {verified:?}"));
         }
         served.push(format!("{machine} {}", verified.unwrap_or_default()));
-        let url = format!("http://{}:{port}/ready", mirror::format_url_host(&address_of(kube, &machine)?));
+        let url = format!(
+            "http://{}:{port}/ready",
+            mirror::format_url_host(&address_of(kube, &machine)?)
+        );
         let before = requests_served(kube, &node)?;
         if let Err(why) = kube.request_repeatedly(&url, FROM_OUTSIDE) {
             outside = format!("; machines' addresses are not reached from here: {why}");

@@ -73,7 +73,9 @@ fn write_targets(kube: &Kube, folder: &Path) -> Result<(), String> {
 }
 
 fn targets_of(pod: &Value) -> Vec<Value> {
-    let Some(address) = pod["status"]["podIP"].as_str().map(format_url_host) else { return Vec::new() };
+    let Some(address) = pod["status"]["podIP"].as_str().map(format_url_host) else {
+        return Vec::new();
+    };
     let labels = pod["metadata"]["labels"].as_object().cloned().unwrap_or_default();
     let mut labels: Map<_, _> =
         labels.iter().map(|(key, value)| (meta(key), value.clone())).collect();

@@ -103,7 +103,10 @@ fn check_zones_and_families(kube: &Kube) -> Result<(), String> {
         .filter_map(Value::as_str)
         .filter(|_| kube.settings.machines.is_some())
         .try_for_each(|address| {
-            kube.request_repeatedly(&format!("http://{}/ready", mirror::format_url_host(address)), 3)
+            kube.request_repeatedly(
+                &format!("http://{}/ready", mirror::format_url_host(address)),
+                3,
+            )
         })
 }
 

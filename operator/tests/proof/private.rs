@@ -104,7 +104,8 @@ pub(crate) fn pull(kube: &Kube, machines: &[Value]) -> StepOutcome {
     }
     kube.kubectl(&["delete", "cachesite", SITE])?;
     let (first, others) = cost.split_first().ok_or("there is no machine")?;
-    if *first < mirror::IMAGE_BYTES || others.iter().any(|it| it * 100 > first * REFETCH_PERCENT_MAX)
+    if *first < mirror::IMAGE_BYTES
+        || others.iter().any(|it| it * 100 > first * REFETCH_PERCENT_MAX)
     {
         return Err(format!("the private image cost the registry {cost:?} bytes, by machine"));
     }

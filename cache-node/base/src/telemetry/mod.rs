@@ -66,7 +66,9 @@ impl Telemetry {
     /// When the endpoint is invalid.
     pub fn start(
         config: &OtlpConfig,
-        (name, cluster, version): (String, String, &'static str),
+        name: String,
+        cluster: String,
+        version: &'static str,
         metrics: TelemetryMetrics,
     ) -> Result<Self, OtlpError> {
         let failed = |reason: String| OtlpError { endpoint: config.endpoint.clone(), reason };

@@ -8,25 +8,26 @@ use serde::Serialize;
 const MEMBERS_MAX: usize = 32;
 const PARAMETERS_MAX: usize = 32;
 
-/// What one cache says of a response.
+/// One cache's entry in the header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "CacheStatus")]
 pub struct CacheStatusEntry {
     /// The cache's name.
     pub cache: String,
-    /// It served a stored response.
+    /// The cache served a stored response.
     pub hit: bool,
     /// Why the request was forwarded, such as `uri-miss`; null when it was not.
     pub fwd: Option<String>,
-    /// The status of the response to that.
+    /// The status of the response to the forwarded request.
     pub fwd_status: Option<u16>,
     /// Seconds of freshness left; negative when stale.
     pub ttl: Option<i64>,
-    /// That response was stored.
+    /// The cache stored the response to the forwarded request.
     pub stored: bool,
-    /// It waited for a fetch that another request had started.
+    /// The request waited for a fetch that another request had started.
     pub collapsed: bool,
-    /// Shoal: the source (`memory`, `disk`, `peer`, `origin`, `pass`), or why it answered itself.
+    /// Shoal: the source (`memory`, `disk`, `peer`, `origin`, `pass`), or why Shoal generated the
+    /// response.
     pub detail: Option<String>,
 }
 

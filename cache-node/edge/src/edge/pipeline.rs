@@ -295,7 +295,7 @@ async fn look_up(
         range: range.cloned(),
         interims: request.interims.clone(),
         client_target: is_signed.then(|| request.target.to_string()),
-        ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
+        ..FetchRequest::new(Arc::clone(site), Arc::clone(policy), cached.key, target, authority)
     };
     fetch.set_own_url(&request.target);
     let forwarded = if serve::wants_origin(&fetch.client) { "request" } else { "uri-miss" };

@@ -55,7 +55,7 @@ fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
     {
         return ReadState::Pass;
     }
-    if serve::is_accepted(found.head(), (&request.client, &request.conditions), clock::unix_ms()) {
+    if serve::is_accepted(found.head(), &request.client, &request.conditions, clock::unix_ms()) {
         ReadState::Answered(LookupResult::Object(found))
     } else {
         ReadState::Pass

@@ -118,7 +118,7 @@ impl Fetcher {
         let headers = names::client_headers(site, &target);
         let key = url.request_key(&self.inner.secret, &headers);
         let policy = Arc::new(upstream::classify(site, &target, &headers));
-        let plain = FetchRequest::new((Arc::clone(site), policy), key, target, authority.clone());
+        let plain = FetchRequest::new(Arc::clone(site), policy, key, target, authority.clone());
         FetchRequest { headers, is_from_node: true, ..plain }.in_background()
     }
 

@@ -314,7 +314,7 @@ impl FetcherState {
         let FetchRequest { site, client_authority, .. } = request;
         let labels = label::labels(&self.secret, site.name(), target, (&HeaderMap::new(), &[]));
         let urls = keys_of_all_versions(&self.secret, site, client_authority, target);
-        label::add_aliases(labels, &self.secret, site.name(), (target, &urls))
+        label::add_aliases(labels, &self.secret, site.name(), target, &urls)
     }
 
     /// The entry of the object that has an answer's body, given its key, id and length.
@@ -366,9 +366,9 @@ impl FetcherState {
                 let _ = outcome.wait_for(|_| false).await;
                 continue;
             };
-            let plain = (Arc::clone(&request.site), Arc::default());
             let own = FetchRequest::new(
-                plain,
+                Arc::clone(&request.site),
+                Arc::default(),
                 key,
                 request.target.clone(),
                 request.client_authority.clone(),

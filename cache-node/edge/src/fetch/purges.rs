@@ -339,8 +339,8 @@ impl Fetcher {
     /// the response only names it, as a form's redirect does. Any visitor can cause that, so a pinned URL
     /// then gets a soft purge, which spares its pin.
     pub async fn invalidate_written(&self, site: &Site, key: ObjectKey, is_named: bool) {
-        let by_key = (site, &RequestPolicy::default());
-        let lookup = pinned::lookup_key(&self.inner.secret, by_key, (&key, "", ""));
+        let lookup =
+            pinned::lookup_key(&self.inner.secret, site, &RequestPolicy::default(), &key, "", "");
         let is_pinned = self.inner.directory.find_pinned(&lookup).is_some();
         let kind = if is_pinned && is_named {
             Invalidation::Soft

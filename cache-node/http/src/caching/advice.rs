@@ -118,7 +118,8 @@ fn explain_site_lifetime(
 /// States who gets a stored response and for how long, as the end of a sentence.
 pub fn describe_sharing(
     site: &Site,
-    (status, headers): (StatusCode, &HeaderMap),
+    status: StatusCode,
+    headers: &HeaderMap,
     stored: &Freshness,
 ) -> String {
     let mut audience =
@@ -133,7 +134,7 @@ pub fn describe_sharing(
     if is_confirmed_per_use(stored) {
         return format!("for {audience}; it has no lifetime, so the origin confirms its uses");
     }
-    let (source, _) = explain::find_lifetime_source(site, (status, headers), stored);
+    let (source, _) = explain::find_lifetime_source(site, status, headers, stored);
     format!("for {audience}, with a lifetime of {} s from {source}", stored.lifetime_ms / 1_000)
 }
 

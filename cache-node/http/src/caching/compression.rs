@@ -151,10 +151,7 @@ pub fn copy_key(original: &ObjectKey, coding: Coding) -> ObjectKey {
 
 /// The headers and freshness under which a copy of the object `id` is stored. The original's
 /// headers are not served from here; they make the copy's memory charge cover its served head.
-pub fn describe_copy(
-    (original, id): (&ObjectHead, ObjectId),
-    now_ms: u64,
-) -> (Vec<Header>, Freshness) {
+pub fn describe_copy(original: &ObjectHead, id: ObjectId, now_ms: u64) -> (Vec<Header>, Freshness) {
     let mut headers = vec![header(ORIGINAL_HEADER, id.to_string())];
     // One header fewer, so that the count stays within the limit.
     headers.extend(original.headers.iter().filter(|it| it.name != "content-type").cloned());
@@ -171,7 +168,8 @@ pub fn is_copy_of(copy: &ObjectHead, original: ObjectId) -> bool {
 pub fn served_head(
     original: &ObjectHead,
     coding: Coding,
-    (copy, id): (&ObjectHead, ObjectId),
+    copy: &ObjectHead,
+    id: ObjectId,
 ) -> ObjectHead {
     let tag = conditional::stored_tag(original);
     let is_weak = matches!(tag, Some(EntityTag::Weak(_)));

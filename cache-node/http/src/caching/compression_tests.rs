@@ -33,7 +33,7 @@ fn original(lines: &str) -> ObjectHead {
 
 fn served(lines: &str) -> ObjectHead {
     let copy = ObjectHead { length: Some(700), ..original("") };
-    served_head(&original(lines), Coding::Br, (&copy, ObjectId::new([2; 32])))
+    served_head(&original(lines), Coding::Br, &copy, ObjectId::new([2; 32]))
 }
 
 fn choose(keys: &str, request: &str, original: &ObjectHead) -> Option<Coding> {
@@ -136,7 +136,7 @@ fn copy_belongs_to_one_version_of_one_key() {
     let (head, id) = (original(PAGE), ObjectId::new([3; 32]));
     // The origin cannot forge the mark.
     let forged = original(&format!("{PAGE} | shoal-original: {}", ObjectId::new([4; 32])));
-    let copy = ObjectHead { headers: describe_copy((&forged, id), 0).0, ..original("") };
+    let copy = ObjectHead { headers: describe_copy(&forged, id, 0).0, ..original("") };
     assert!(is_copy_of(&copy, id) && !is_copy_of(&copy, ObjectId::new([4; 32])));
     let keys = Coding::ALL.map(|coding| copy_key(&head.key, coding));
     let distinct: std::collections::HashSet<_> = keys.iter().chain([&head.key]).collect();

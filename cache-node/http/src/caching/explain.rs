@@ -41,7 +41,8 @@ pub fn list_key_parts(url: &ResolvedUrl) -> Vec<String> {
 /// The setting or header that determined a response's lifetime, and its value.
 pub fn find_lifetime_source(
     site: &Site,
-    (status, headers): (StatusCode, &HeaderMap),
+    status: StatusCode,
+    headers: &HeaderMap,
     effective: &Freshness,
 ) -> (String, String) {
     // A bound has rewritten the origin's headers, so only its value reveals it.

@@ -257,7 +257,8 @@ pub fn whole_headers(partial: &HeaderMap) -> HeaderMap {
 /// Whether the response to a request for `range`, which begins with `part`, contains exactly that
 /// range of the same version.
 pub fn is_response_for(
-    (part, range): (&ObjectPart, &Range<u64>),
+    part: &ObjectPart,
+    range: &Range<u64>,
     response: ResponseHead<'_>,
     head: ObjectHead,
 ) -> bool {
@@ -430,7 +431,8 @@ mod tests {
         let of = |status, range: &str, tag| {
             let own = head("\"1\"", Some(MIB));
             is_response_for(
-                (&part, &part.range()),
+                &part,
+                &part.range(),
                 (status, &response_headers(range, tag), Some(MIB)),
                 own,
             )

@@ -82,7 +82,8 @@ pub fn wants_origin(client: &RequestDirectives) -> bool {
 /// origin (RFC 9111 section 4.3.2).
 pub fn is_accepted(
     stored: &ObjectHead,
-    (client, conditions): (&RequestDirectives, &HeaderMap),
+    client: &RequestDirectives,
+    conditions: &HeaderMap,
     now_ms: u64,
 ) -> bool {
     accepts(&stored.freshness, client, now_ms)

@@ -24,7 +24,8 @@ const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED: HeaderName = http::header::FORWARDED;
 /// Headers that some origins prefer to the scheme and port in the forwarding headers above.
-const SCHEME_AND_PORT_OVERRIDES: [&str; 4] = ["x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl", "x-scheme"];
+const SCHEME_AND_PORT_OVERRIDES: [&str; 4] =
+    ["x-forwarded-port", "x-forwarded-scheme", "x-forwarded-ssl", "x-scheme"];
 /// Longest name in `address_header`, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -171,7 +172,11 @@ impl ForwardedRules {
         if !self.is_enabled() {
             return headers;
         }
-        for name in [FOR, PROTO, HOST, FORWARDED].iter().map(HeaderName::as_str).chain(SCHEME_AND_PORT_OVERRIDES) {
+        for name in [FOR, PROTO, HOST, FORWARDED]
+            .iter()
+            .map(HeaderName::as_str)
+            .chain(SCHEME_AND_PORT_OVERRIDES)
+        {
             headers.remove(name);
         }
         let names_client = !shared || self.shared_address;

@@ -46,8 +46,9 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
             remedy,
         }));
     };
-    let is_foreign =
-        |pattern: &str, is_prefix| has_foreign_path_syntax(&replace_escapes(pattern, is_prefix, |_| '_'));
+    let is_foreign = |pattern: &str, is_prefix| {
+        has_foreign_path_syntax(&replace_escapes(pattern, is_prefix, |_| '_'))
+    };
     let prefixes = config.path.iter().filter_map(|rule| rule.prefix.as_ref());
     report("path", WRITE_PATH, prefixes.filter(|it| is_foreign(it, true)).collect());
     let globs = config.path.iter().filter_map(|rule| rule.glob.as_ref());
@@ -55,7 +56,8 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
     report("path", WRITE_ORDER, find_covered_rules(&config.path));
     let paths = config.credentials.paths.iter();
     report("credentials.paths", WRITE_PATH, paths.filter(|it| is_foreign(it, false)).collect());
-    let unsigned = config.signed_urls.unsigned_prefixes.iter().filter(|it| has_foreign_path_syntax(it));
+    let unsigned =
+        config.signed_urls.unsigned_prefixes.iter().filter(|it| has_foreign_path_syntax(it));
     report("signed_urls.unsigned_prefixes", WRITE_UNSIGNED, unsigned.collect());
     report("key", WRITE_NAME, find_foreign_names(&config.key));
     let keys = config.path.iter().filter_map(|rule| rule.key.as_ref());

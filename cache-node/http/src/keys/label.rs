@@ -59,7 +59,8 @@ pub fn add_aliases(
     mut labels: Labels,
     secret: &[u8; 32],
     site: &str,
-    (target, urls): (&str, &[ObjectKey]),
+    target: &str,
+    urls: &[ObjectKey],
 ) -> Labels {
     let mut aliases: Vec<u64> = urls.iter().map(|url| variants_label(secret, site, url)).collect();
     let path = plain_path(target);
@@ -264,7 +265,7 @@ mod tests {
         let (target, urls) = ("/caf%C3%A9".repeat(20), [ObjectKey::new([1; 32])]);
         let all_labels = |response: &HeaderMap| {
             let found = labels(&SECRET, "docs", &target, (response, &tags()));
-            add_aliases(found, &SECRET, "docs", (&target, &urls)).hashes
+            add_aliases(found, &SECRET, "docs", &target, &urls).hashes
         };
         let untagged = all_labels(&HeaderMap::new());
         assert!(untagged.len() <= PORTABLE_LABELS_MAX);
@@ -286,7 +287,7 @@ mod tests {
     #[test]
     fn variants_are_found_by_their_url() {
         let (url, other) = (ObjectKey::new([1; 32]), ObjectKey::new([2; 32]));
-        let with_aliases = |labels| add_aliases(labels, &SECRET, "docs", ("/a", &[url]));
+        let with_aliases = |labels| add_aliases(labels, &SECRET, "docs", "/a", &[url]);
         let found = with_aliases(labels(&SECRET, "docs", "/a", (&HeaderMap::new(), &tags())));
         assert!(found.hashes.contains(&variants_label(&SECRET, "docs", &url)));
         assert!(!found.hashes.contains(&variants_label(&SECRET, "docs", &other)));

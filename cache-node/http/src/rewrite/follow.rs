@@ -265,7 +265,8 @@ pub fn judge_redirect(site: &Site, request: &HeaderMap, status: StatusCode) -> S
 /// Builds the headers of the client's response. The redirect supplies the content's identity and
 /// lifetime; the final `response` supplies the headers that describe the body.
 pub fn merge_headers(
-    (status, redirect): (StatusCode, &HeaderMap),
+    status: StatusCode,
+    redirect: &HeaderMap,
     response: &HeaderMap,
     rules: &CachingRules,
 ) -> HeaderMap {

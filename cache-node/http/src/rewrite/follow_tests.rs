@@ -185,13 +185,13 @@ fn identity_headers_come_from_the_redirect_and_others_from_the_final_response() 
         ("vary", "origin, accept"),
     ]);
     let rules = CachingRules::default();
-    assert_eq!(merge_headers((StatusCode::FOUND, &redirect), &answer, &rules), expected);
+    assert_eq!(merge_headers(StatusCode::FOUND, &redirect, &answer, &rules), expected);
     // If the redirect states no entity-tag for the file, the final response's tag is used.
     let plain =
-        merge_headers((StatusCode::FOUND, &headers(&[("etag", "\"text\"")])), &answer, &rules);
+        merge_headers(StatusCode::FOUND, &headers(&[("etag", "\"text\"")]), &answer, &rules);
     assert_eq!(plain["etag"], "\"cdn\"");
     let cookie = headers(&[("set-cookie", "user=1")]);
-    let personal = merge_headers((StatusCode::FOUND, &cookie), &answer, &rules);
+    let personal = merge_headers(StatusCode::FOUND, &cookie, &answer, &rules);
     assert_eq!(personal.get_all(SET_COOKIE).iter().collect::<Vec<_>>(), ["user=1"]);
 }
 
@@ -219,7 +219,8 @@ fn stricter_cache_limit_of_redirect_and_response_applies() {
         };
         let status = StatusCode::from_u16(status).unwrap();
         let joined = merge_headers(
-            (status, &cache_control(redirect)),
+            status,
+            &cache_control(redirect),
             &cache_control(answer),
             &CachingRules::default(),
         );

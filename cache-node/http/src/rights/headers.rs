@@ -30,7 +30,7 @@ const NEEDED_PER_CLIENT: [&str; 2] = ["content-disposition", "link"];
 
 /// Who may get a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Audience {
+enum HeaderAudience {
     /// All readers, from the stored response.
     Stored,
     /// All readers. Each gets the value from the origin's response to its own request, if that has
@@ -42,25 +42,25 @@ enum Audience {
     Request,
 }
 
-fn audience(name: &str) -> Audience {
+fn audience(name: &str) -> HeaderAudience {
     let is_in = |list: &str| list.split(' ').any(|listed| listed == name);
     let is_mark = [VARIANT_HEADER, PARTS_HEADER, TAGS_HEADER].contains(&name);
     if is_in(ABOUT_BYTES) || is_mark || name.starts_with("x-amz-checksum-") {
-        Audience::Stored
+        HeaderAudience::Stored
     } else if is_in(ABOUT_CONTENT) || TARGETED.contains(&name) || upstream::describes_content(name)
     {
-        Audience::Readers
+        HeaderAudience::Readers
     } else if NEEDED_PER_CLIENT.contains(&name) || name.starts_with("access-control-") {
-        Audience::Identity
+        HeaderAudience::Identity
     } else {
-        Audience::Request
+        HeaderAudience::Request
     }
 }
 
 /// Whether a header of a private response is stored. The headers in `NEEDED_PER_CLIENT` are stored
 /// as a sign that each client needs more than a `304`.
 pub fn is_stored(site: &Site, name: &str) -> bool {
-    audience(name) <= Audience::Readers
+    audience(name) <= HeaderAudience::Readers
         || NEEDED_PER_CLIENT.contains(&name)
         || site.rules.targeted.iter().any(|targeted| targeted == name)
 }
@@ -91,15 +91,15 @@ pub(super) fn split(response: &HeaderMap, is_complete: bool) -> (Vec<Header>, Ve
     let is_taken = |header: &Header| match header.name.as_str() {
         // Some servers send their default type with a `304`.
         "content-type" => is_complete,
-        name => audience(name) != Audience::Stored && !describes_error(response, name),
+        name => audience(name) != HeaderAudience::Stored && !describes_error(response, name),
     };
     let taken = hop::to_stored(response).into_iter().filter(is_taken);
-    taken.partition(|header| audience(&header.name) <= Audience::Identity)
+    taken.partition(|header| audience(&header.name) <= HeaderAudience::Identity)
 }
 
 /// Whether other readers of the same URL may get a remembered header.
 pub(super) fn is_for_readers(header: &Header) -> bool {
-    audience(&header.name) == Audience::Readers
+    audience(&header.name) == HeaderAudience::Readers
 }
 
 /// The headers of a response with stored bytes. `own` come from the origin's response to the
@@ -111,12 +111,12 @@ pub(super) fn combine(
     is_complete: bool,
 ) -> Vec<Header> {
     let is_kept = |header: &&Header| match audience(&header.name) {
-        Audience::Stored => true,
-        Audience::Identity if !has_fixed_metadata(policy) => false,
-        Audience::Readers | Audience::Identity => {
+        HeaderAudience::Stored => true,
+        HeaderAudience::Identity if !has_fixed_metadata(policy) => false,
+        HeaderAudience::Readers | HeaderAudience::Identity => {
             !is_complete && own.iter().all(|new| new.name != header.name)
         }
-        Audience::Request => false,
+        HeaderAudience::Request => false,
     };
     let kept: Vec<Header> = stored.iter().filter(is_kept).cloned().collect();
     [kept, own].concat()

@@ -72,8 +72,10 @@ pub enum ContentLocator {
 /// locator under whose key the response was found.
 pub fn may_serve(
     policy: &RequestPolicy,
-    (permission, basis): (&Permission, PermissionBasis),
-    (stored, place): (&ObjectHead, Option<ContentLocator>),
+    permission: &Permission,
+    basis: PermissionBasis,
+    stored: &ObjectHead,
+    place: Option<ContentLocator>,
 ) -> AccessDecision {
     let version = ContentVersion::from_stored(stored);
     let is_named = stored.status == StatusCode::OK

@@ -50,15 +50,17 @@ fn access_requires_the_same_strong_etag() {
         let expected = if is_served { AccessDecision::Serve } else { AccessDecision::OtherBytes };
         let found = may_serve(
             &policy,
-            (&permission, PermissionBasis::Current),
-            (&stored, permission.locator(&policy)),
+            &permission,
+            PermissionBasis::Current,
+            &stored,
+            permission.locator(&policy),
         );
         assert_eq!(found, expected, "{status} {lines} {length:?} {source:?}");
     }
     let bobs = permission(200, TAG, Some(10), Redirected([1; 32]));
     for place in [None, Some(ContentLocator::Redirect([2; 32]))] {
         assert_eq!(
-            may_serve(&policy, (&bobs, PermissionBasis::Current), (&stored, place)),
+            may_serve(&policy, &bobs, PermissionBasis::Current, &stored, place),
             AccessDecision::OtherBytes
         );
     }
@@ -89,8 +91,10 @@ fn blob_access_requires_its_digest_or_length() {
         let permission = permission(status, lines, length, source);
         let found = may_serve(
             &policy,
-            (&permission, PermissionBasis::Current),
-            (&ten_bytes(&[("etag", "\"1\"")]), None),
+            &permission,
+            PermissionBasis::Current,
+            &ten_bytes(&[("etag", "\"1\"")]),
+            None,
         );
         assert_eq!(
             found == AccessDecision::Serve,
@@ -126,7 +130,7 @@ fn content_under_a_digest_needs_its_length_and_a_branch_needs_a_probe() {
         let policy = RequestPolicy { digest_group: Some(group), ..Default::default() };
         let permission = permission(200, lines, length, source);
         let place = Some(ContentLocator::Digest([0xab; 32]));
-        let found = may_serve(&policy, (&permission, basis), (&stored, place));
+        let found = may_serve(&policy, &permission, basis, &stored, place);
         assert_eq!(found, expected, "{lines} {length:?} {source:?} {is_immutable} {basis:?}");
     }
 }
@@ -171,7 +175,7 @@ fn cached_permission_covers_only_responses_with_a_lifetime() {
             freshness(&headers(lines), ExchangeTimes { request_ms: 0, response_ms: 0 }, &rules);
         let stored =
             ObjectHead { headers: hop::to_stored(&headers(lines)), freshness, ..ten_bytes(&[]) };
-        let found = may_serve(&RequestPolicy::default(), (&permission, basis), (&stored, None));
+        let found = may_serve(&RequestPolicy::default(), &permission, basis, &stored, None);
         assert_eq!(found, expected, "{lines} {basis:?}");
     }
 }

@@ -32,8 +32,11 @@ const VOLATILE_HEADERS: [&str; 3] = ["age", "date", "expires"];
 /// The key by which pins list the answer to a request whose cache key is `key`.
 pub fn lookup_key(
     secret: &[u8; 32],
-    (site, policy): (&Site, &RequestPolicy),
-    (key, authority, target): (&ObjectKey, &str, &str),
+    site: &Site,
+    policy: &RequestPolicy,
+    key: &ObjectKey,
+    authority: &str,
+    target: &str,
 ) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(b"shoal pin lookup v1");
@@ -218,7 +221,7 @@ mod tests {
             let site = Arc::clone(&mirror).for_target(&target);
             let policy = classify(&site, &target, &HeaderMap::new());
             let key = object_key(&SECRET, &site, "edge", &target);
-            lookup_key(&SECRET, (&site, &policy), (&key, "edge", &target))
+            lookup_key(&SECRET, &site, &policy, &key, "edge", &target)
         };
         assert_eq!(lookup("app", ""), lookup("app", "?ns=docker.io"));
         assert_ne!(lookup("app", ""), lookup("app", "?ns=other.test"));
@@ -254,7 +257,7 @@ mod tests {
             let site = Arc::clone(&mirror).for_target(target);
             let policy = classify(&site, target, &HeaderMap::new());
             let tags = tags_target(&policy, target).unwrap();
-            lookup_key(&SECRET, (&site, &policy), (&ObjectKey::new([1; 32]), "edge", &tags))
+            lookup_key(&SECRET, &site, &policy, &ObjectKey::new([1; 32]), "edge", &tags)
         };
         let app = lookup("/v2/team/app/manifests/1");
         assert_eq!(app, lookup("/v2/team/app/manifests/2?ns=docker.io"));

@@ -76,7 +76,9 @@ impl AuthProbe {
     /// what this node has under the request's key.
     pub fn plan(
         policy: &RequestPolicy,
-        (method, target, conditions): (&Method, &str, &HeaderMap),
+        method: &Method,
+        target: &str,
+        conditions: &HeaderMap,
         stored: Option<&ObjectHead>,
     ) -> Vec<Self> {
         let probe = |own: Method, headers: HeaderMap| Self {
@@ -149,8 +151,13 @@ mod tests {
         client: &str,
         tag: &[(&str, &str)],
     ) -> Vec<AuthProbe> {
-        let request = (&method.parse().unwrap(), "/v2/a/manifests/sha256:abc", &headers(client));
-        AuthProbe::plan(policy, request, Some(&stored(tag)))
+        AuthProbe::plan(
+            policy,
+            &method.parse().unwrap(),
+            "/v2/a/manifests/sha256:abc",
+            &headers(client),
+            Some(&stored(tag)),
+        )
     }
 
     #[test]

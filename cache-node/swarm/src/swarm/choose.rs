@@ -88,7 +88,8 @@ impl Swarm {
         ordered.into_iter().find_map(|((_, outside, _), peer)| {
             let room = (peer.room(now_ms).min(left) as usize).min(REQUEST_CHUNKS_MAX);
             let offered = from(outside).common(&peer.has);
-            let allowed = offered.filter(|chunk| !outside || self.should_fetch_from_outside(now_ms, *chunk, peer));
+            let allowed = offered
+                .filter(|chunk| !outside || self.should_fetch_from_outside(now_ms, *chunk, peer));
             let chunks = self.best(allowed, room);
             let chunks =
                 if chunks.is_empty() { self.hedge_candidates(now_ms, peer, room) } else { chunks };

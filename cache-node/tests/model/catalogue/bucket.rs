@@ -9,7 +9,8 @@ impl UpstreamBuilder<'_> {
     pub(super) fn build_bucket(&mut self) {
         self.set("preset = \"s3\"");
         let by_origin = self.choose_access(80, "s3", "/bucket{run}/data*");
-        self.scenario.credential_location = self.rng.pick(&[CredentialLocation::Signature, CredentialLocation::Presigned]);
+        self.scenario.credential_location =
+            self.rng.pick(&[CredentialLocation::Signature, CredentialLocation::Presigned]);
         // Keys may look like the paths of a registry, but rights are per object.
         let like_registry = self.rng.chance(30);
         let targets = if like_registry {

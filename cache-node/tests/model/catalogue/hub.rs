@@ -11,7 +11,11 @@ impl UpstreamBuilder<'_> {
         self.set("follow = [\"{store}\"]");
         let by_origin = self.choose_access(60, "bearer", "/org{run}/*");
         if !by_origin {
-            let locations = [CredentialLocation::Bearer, CredentialLocation::Cookie, CredentialLocation::Header("x-api-key")];
+            let locations = [
+                CredentialLocation::Bearer,
+                CredentialLocation::Cookie,
+                CredentialLocation::Header("x-api-key"),
+            ];
             self.scenario.credential_location = self.rng.pick(&locations);
         }
         let revision = self.rng.pick(&[COMMIT, COMMIT, "main"]);

@@ -22,7 +22,8 @@ impl UpstreamBuilder<'_> {
         } else if self.rng.chance(15) {
             self.set("credentials = { scheme = \"registry\", token_hosts = [\"{tokens}\"] }");
         } else if !by_origin {
-            self.scenario.credential_location = self.rng.pick(&[CredentialLocation::Bearer, CredentialLocation::Cookie]);
+            self.scenario.credential_location =
+                self.rng.pick(&[CredentialLocation::Bearer, CredentialLocation::Cookie]);
         }
         let (length, team) = (self.pick_length(), self.add_private_group());
         self.add_repository(MockHost::Origin, "team{run}/app", team, length, 0);

@@ -20,10 +20,23 @@ impl UpstreamBuilder<'_> {
     pub(super) fn build_web(&mut self) {
         let scheme = self.rng.pick(&["basic", "bearer"]);
         let by_origin = self.choose_access(65, scheme, "/open{run}/*");
-        let (api_key, proxy) = (CredentialLocation::Header("x-api-key"), CredentialLocation::Header("x-forwarded-user"));
-        let (token, ticket) = (CredentialLocation::Parameter("token"), CredentialLocation::Parameter(CUSTOM_PARAMETER));
-        let locations =
-            [CredentialLocation::Bearer, CredentialLocation::Cookie, api_key, proxy, token, ticket, CredentialLocation::Address];
+        let (api_key, proxy) = (
+            CredentialLocation::Header("x-api-key"),
+            CredentialLocation::Header("x-forwarded-user"),
+        );
+        let (token, ticket) = (
+            CredentialLocation::Parameter("token"),
+            CredentialLocation::Parameter(CUSTOM_PARAMETER),
+        );
+        let locations = [
+            CredentialLocation::Bearer,
+            CredentialLocation::Cookie,
+            api_key,
+            proxy,
+            token,
+            ticket,
+            CredentialLocation::Address,
+        ];
         self.scenario.credential_location =
             self.rng.pick(&locations[..locations.len() - usize::from(!by_origin)]);
         if self.scenario.credential_location == CredentialLocation::Address {
@@ -95,8 +108,10 @@ impl UpstreamBuilder<'_> {
                 page.cache_control = self.rng.pick(&["private", "private, max-age=600"]);
             }
         }
-        let by_header =
-            matches!(self.scenario.credential_location, CredentialLocation::Bearer | CredentialLocation::Cookie | CredentialLocation::Header(_));
+        let by_header = matches!(
+            self.scenario.credential_location,
+            CredentialLocation::Bearer | CredentialLocation::Cookie | CredentialLocation::Header(_)
+        );
         let direct = usize::from(page.delivery == Delivery::Direct);
         let possible = [
             (25 * usize::from(by_header) * direct, VariesByUser),

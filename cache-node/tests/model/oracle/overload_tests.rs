@@ -18,7 +18,8 @@ const NO_CAUSE: &str = "an error without a cause";
 fn begin(settings: &[&str], caching: &'static str, quirks: &[Quirk]) -> HistoryBuilder {
     let mut scenario =
         HistoryBuilder::new(settings, caching, quirks).history.world.scenario.clone();
-    (scenario.credential_location, scenario.readers) = (CredentialLocation::Cookie, vec![User::ALL.to_vec()]);
+    (scenario.credential_location, scenario.readers) =
+        (CredentialLocation::Cookie, vec![User::ALL.to_vec()]);
     HistoryBuilder::from_scenario(scenario)
 }
 

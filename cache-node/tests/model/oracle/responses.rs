@@ -18,7 +18,9 @@ use super::site::{SiteRules, read_seconds};
 use crate::client::{FAILURE_HEADER, HUNG, site_target};
 use crate::history::{ClientExchange, HostExchange, PurgeCall, RunHistory};
 use crate::run::purged_prefix;
-use crate::scenario::{CredentialLocation, MockHost, PurgeScope, Quirk, Trouble, UpstreamKind, User};
+use crate::scenario::{
+    CredentialLocation, MockHost, PurgeScope, Quirk, Trouble, UpstreamKind, User,
+};
 use crate::wire::{NO_RESPONSE, WireRequest, path_in};
 use crate::world::{UpstreamState, repository_in};
 
@@ -405,8 +407,10 @@ impl ResponseCase<'_> {
     /// content by digest that has been in that repository.
     fn is_opened_by_repository(&self, state: &UpstreamState, request: &WireRequest) -> bool {
         let world = &self.history.world;
-        let signed = matches!(world.scenario.credential_location, CredentialLocation::Signature | CredentialLocation::Presigned)
-            && strip_credentials(request) != *request;
+        let signed = matches!(
+            world.scenario.credential_location,
+            CredentialLocation::Signature | CredentialLocation::Presigned
+        ) && strip_credentials(request) != *request;
         let repository = repository_in(request.path());
         if signed || repository.is_none() || !self.is_by_digest() {
             return false;

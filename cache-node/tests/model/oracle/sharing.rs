@@ -12,8 +12,8 @@ use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
 use crate::history::{ClientExchange, HostExchange, RunHistory};
 use crate::scenario::{
-    CredentialLocation, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
-    Validator,
+    CredentialLocation, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange,
+    UpstreamKind, User, Validator,
 };
 
 /// A lifetime that no run outlasts.
@@ -165,7 +165,8 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
     };
     for client in clients.iter().filter(|it| is_alone(it) && it.response.status < 400) {
         // A signature covers both headers, so the probe for this request cannot be made cheaper.
-        let is_probe_fixed = history.world.scenario.credential_location == CredentialLocation::Signature
+        let is_probe_fixed = history.world.scenario.credential_location
+            == CredentialLocation::Signature
             && ["range", "if-none-match"].iter().all(|name| client.request.headers.has(name));
         let Some(second) = find_shared_read(history, client).filter(|_| !is_probe_fixed) else {
             continue;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::clients::{ClientNetwork, name_site_host};
 use super::content::{CHUNK_BYTES, ContentKind};
-use super::judge::{RESPONSE_TIMEOUT, PullJudge};
+use super::judge::{PullJudge, RESPONSE_TIMEOUT};
 use super::ledger::{Expectation, Ledger};
 use super::members::{Members, STORE_BYTES};
 use super::plan::{

@@ -303,7 +303,10 @@ mod tests {
             must_abandon_tier(1, &ours(), &whois_reply(2, &[2], 0)),
             "from before tiers had names"
         );
-        assert!(!must_abandon_tier(1, &ours(), &whois_reply(2, &[2], 110)), "the other one is later");
+        assert!(
+            !must_abandon_tier(1, &ours(), &whois_reply(2, &[2], 110)),
+            "the other one is later"
+        );
         let replaces = TierId { replaces_lost: true, ..ours() };
         assert!(!must_abandon_tier(1, &replaces, &whois_reply(2, &[2, 3], 90)));
         let tier = Some(TierId { founded_us: 90, ..replaces }.into());

@@ -57,7 +57,8 @@ pub(super) fn decide_founder_action(
 pub async fn may_found(
     cluster_id: &ClusterId,
     channels: &Channels,
-    (addresses, lost_us): (&[String], Option<u64>),
+    addresses: &[String],
+    lost_us: Option<u64>,
 ) -> bool {
     let begun = clock::monotonic();
     let mut is_first = true;

@@ -22,8 +22,11 @@ impl Sheet<'_> {
             .iter()
             .map(|(met, line)| paragraph(if *met { "dim" } else { "missed" }, line))
             .collect();
-        let thresholds =
-            if thresholds.is_empty() { thresholds } else { wrap_in_section("Thresholds", &thresholds) };
+        let thresholds = if thresholds.is_empty() {
+            thresholds
+        } else {
+            wrap_in_section("Thresholds", &thresholds)
+        };
         format!(
             "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
              content=\"width=device-width,initial-scale=1\"><title>{title}</title><style>{STYLE}</style>\

@@ -152,12 +152,17 @@ fn record_passed(
         return record(UncachedReason::ClientDirective, "Not stored.");
     }
     // Built again, because a copy of the original would slow down every hit from disk.
-    let settings = (Arc::clone(site), Arc::clone(&request.policy));
     let target = site.key.target(&request.target).into_owned();
     let fetch = FetchRequest {
         headers: request.build_fill_headers(),
         conditions: hop::conditions(&request.headers),
-        ..FetchRequest::new(settings, key, target, request.authority.to_string())
+        ..FetchRequest::new(
+            Arc::clone(site),
+            Arc::clone(&request.policy),
+            key,
+            target,
+            request.authority.to_string(),
+        )
     };
     if let Err(refusal) = fetch.may_store(facts) {
         let summary = match refusal {
@@ -215,7 +220,7 @@ fn explain_cacheable(
     start: &str,
 ) -> ResponseNotes {
     explain(edge, request, || {
-        let sharing = describe_sharing(&request.site, (response.status, response.headers), fresh);
+        let sharing = describe_sharing(&request.site, response.status, response.headers, fresh);
         CacheDecision { summary: format!("{start} {sharing}."), ..CacheDecision::default() }
     })
 }

@@ -102,7 +102,9 @@ impl ClientLimiter {
     ) -> Result<(), Refusal> {
         match (gate.map(MissGate::open), fetched) {
             (Some(MissCharge::Refused), None) => return Err(Refusal::Limited(ClientLimit::Misses)),
-            (Some(MissCharge::Paid), Some(fetched)) if avoided_origin_request(&request.site, fetched) => {
+            (Some(MissCharge::Paid), Some(fetched))
+                if avoided_origin_request(&request.site, fetched) =>
+            {
                 if let Some(bucket) = self.find_bucket(request, ClientLimit::Misses) {
                     self.update(bucket, |full_ns, _| Some(bucket.rate.return_token(full_ns)));
                 }

@@ -70,7 +70,8 @@ impl AccessLog {
     /// When the file cannot be opened.
     pub async fn open(
         path: &Path,
-        (format, addresses): (AccessFormat, AccessAddresses),
+        format: AccessFormat,
+        addresses: AccessAddresses,
         lost: IntCounter,
     ) -> io::Result<(Self, AccessLines)> {
         let (sender, lines) = open_queue(path, lost).await?;
@@ -403,7 +404,7 @@ mod tests {
         let (path, mark) = (folder.path().join("access.log"), RawTargetMark::generate(|_| Ok(())));
         for format in [AccessFormat::Json, AccessFormat::Common, AccessFormat::Combined] {
             let lost = IntCounter::new("lost", "lost").unwrap();
-            let opened = AccessLog::open(&path, (format, AccessAddresses::None), lost).await;
+            let opened = AccessLog::open(&path, format, AccessAddresses::None, lost).await;
             let (log, lines) = opened.map(|(log, lines)| (Arc::new(log), lines)).unwrap();
             for (target, host) in [
                 ("http://me:hunter2@a.test/file", "a.test"),

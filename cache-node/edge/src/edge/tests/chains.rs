@@ -70,7 +70,9 @@ async fn a_parent_names_itself_only_to_children() {
 async fn a_child_names_itself_after_its_parent() {
     let (rig, _) = start("shoal-0; hit").await;
     let expected = format!("shoal-0; hit, {}; ", rig.edge.chain_id.unwrap());
-    for response in [store_page(&rig).await, get_via_fast_path(&rig, "").await, rig.get("/x", "").await] {
+    for response in
+        [store_page(&rig).await, get_via_fast_path(&rig, "").await, rig.get("/x", "").await]
+    {
         assert!(response.cache_status().starts_with(&expected), "{response:?}");
     }
 }

@@ -174,9 +174,11 @@ async fn every_response_has_a_line_in_the_access_log() {
     let (rig, _) = EdgeRig::new(|_| async { Response::new(text("0123456789")) }).await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("access.log");
-    let options = (AccessFormat::Common, AccessAddresses::Truncated);
     let lost = rig.edge.metrics.access_lines_lost.clone();
-    let (log, lines) = AccessLog::open(&path, options, lost).await.unwrap();
+    let (log, lines) =
+        AccessLog::open(&path, AccessFormat::Common, AccessAddresses::Truncated, lost)
+            .await
+            .unwrap();
     let (sites, metrics) = (rig.edge.sites.clone(), rig.edge.metrics.clone());
     let (config, fetcher) = (EdgeConfig::default(), rig.edge.fetcher.clone());
     let mut edge = crate::edge::Edge::new(config, sites, [7; 32], fetcher, metrics);

@@ -100,8 +100,13 @@ async fn logged_hits_stay_on_the_fast_path_and_get_the_same_lines() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("access.log");
     let Edge { sites, fetcher, metrics, .. } = &*rig.edge;
-    let options = (AccessFormat::Json, AccessAddresses::Truncated);
-    let opened = AccessLog::open(&path, options, metrics.access_lines_lost.clone()).await;
+    let opened = AccessLog::open(
+        &path,
+        AccessFormat::Json,
+        AccessAddresses::Truncated,
+        metrics.access_lines_lost.clone(),
+    )
+    .await;
     let (log, lines) = opened.unwrap();
     let config = EdgeConfig::default();
     let mut edge = Edge::new(config, sites.clone(), [7; 32], fetcher.clone(), metrics.clone());

@@ -125,8 +125,13 @@ async fn combined_log_has_the_trusted_address_and_a_redacted_referer() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("access.log");
     let Edge { sites, fetcher, metrics, .. } = &*rig.edge;
-    let options = (AccessFormat::Combined, AccessAddresses::Full);
-    let opened = AccessLog::open(&path, options, metrics.access_lines_lost.clone()).await;
+    let opened = AccessLog::open(
+        &path,
+        AccessFormat::Combined,
+        AccessAddresses::Full,
+        metrics.access_lines_lost.clone(),
+    )
+    .await;
     let (log, lines) = opened.unwrap();
     let config = EdgeConfig::default();
     let mut edge = Edge::new(config, sites.clone(), [7; 32], fetcher.clone(), metrics.clone());

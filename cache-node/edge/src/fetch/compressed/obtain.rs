@@ -100,9 +100,15 @@ impl FetcherState {
             return;
         }
         let key = compression::copy_key(&original.manifest().head().key, coding);
-        let rules = (Arc::clone(&cause.site), Arc::clone(&cause.policy));
         // A copy has no URL: nothing is requested from the origin.
-        let request = FetchRequest::new(rules, key, String::new(), String::new()).in_background();
+        let request = FetchRequest::new(
+            Arc::clone(&cause.site),
+            Arc::clone(&cause.policy),
+            key,
+            String::new(),
+            String::new(),
+        )
+        .in_background();
         let inner = Arc::clone(self);
         self.tasks.spawn_until_stopped("compress", async move {
             let obtained = on_heap(|| inner.obtain_copy(&original, coding, request)).await;
@@ -222,7 +228,7 @@ impl FlightJob {
     ) -> ObjectHead {
         let source = original.manifest().head();
         let (headers, freshness) =
-            compression::describe_copy((source, original.object_id()), clock::unix_ms());
+            compression::describe_copy(source, original.object_id(), clock::unix_ms());
         let (secret, site) = (&self.inner.secret, &source.site);
         ObjectHead {
             key: self.key(),
@@ -233,7 +239,7 @@ impl FlightJob {
             chunk_size: chunk_size_for(Some(length)),
             freshness,
             fence_position,
-            labels: label::add_aliases(source.labels.clone(), secret, site, ("/", &[source.key])),
+            labels: label::add_aliases(source.labels.clone(), secret, site, "/", &[source.key]),
         }
     }
 }

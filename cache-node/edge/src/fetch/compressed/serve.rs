@@ -88,8 +88,12 @@ impl Fetcher {
             self.inner.start_obtaining(original, coding, request);
             return None;
         };
-        let stored = (copy.manifest().head(), copy.object_id());
-        let head = compression::served_head(found.head(), coding, stored);
+        let head = compression::served_head(
+            found.head(),
+            coding,
+            copy.manifest().head(),
+            copy.object_id(),
+        );
         if !compression::fits_conditions(&request.conditions, &head) {
             return None;
         }
@@ -138,7 +142,7 @@ impl ServedHead {
             return None;
         }
         let head =
-            compression::served_head(source.head(), coding, (stored.head(), stored.object_id()));
+            compression::served_head(source.head(), coding, stored.head(), stored.object_id());
         let manifest = Manifest::new(head, stored.length(), stored.hashes().to_vec()).ok()?;
         let served = Hit::new(manifest, copy.body().clone());
         // The store alone decides how long the body stays in memory.

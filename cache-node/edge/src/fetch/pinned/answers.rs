@@ -50,7 +50,7 @@ impl FetcherState {
     /// The key by which pins list the answer to a request.
     pub(crate) fn lookup_key(&self, request: &FetchRequest) -> ObjectKey {
         let FetchRequest { site, policy, key, client_authority, target, .. } = request;
-        pinned::lookup_key(&self.secret, (site, policy), (key, client_authority, target))
+        pinned::lookup_key(&self.secret, site, policy, key, client_authority, target)
     }
 
     /// Whether pins may answer the request. They do not answer a node's own requests, which build pins.

@@ -34,7 +34,7 @@ impl FetcherState {
     pub(crate) fn repository_key(&self, request: &FetchRequest) -> Option<ObjectKey> {
         let FetchRequest { site, policy, key, client_authority, target, .. } = request;
         let tags = pinned::tags_target(policy, target).filter(|_| site.origin_authorizes())?;
-        Some(pinned::lookup_key(&self.secret, (site, policy), (key, client_authority, &tags)))
+        Some(pinned::lookup_key(&self.secret, site, policy, key, client_authority, &tags))
     }
 
     /// The keys of the pins that a refusal of this request affects, starting with the request's own key.
@@ -81,7 +81,7 @@ impl FetcherState {
             }
         };
         let locator = permission.locator(policy);
-        let decision = may_serve(policy, (&permission, PermissionBasis::Current), (head, locator));
+        let decision = may_serve(policy, &permission, PermissionBasis::Current, head, locator);
         // A guest may be redirected to another file with the same entity-tag.
         let is_same_place =
             locator.is_none() || request.with_locator(&self.secret, locator).key == head.key;

@@ -28,7 +28,7 @@ impl AnswerReaders {
             ((&**permission, PermissionBasis::Outage), permission.locator(&request.policy));
         // Entity-tags behind different redirects cannot be compared.
         !matches!(locator, Some(ContentLocator::Redirect(_)))
-            && may_serve(&request.policy, held, (head, locator)) == AccessDecision::Serve
+            && may_serve(&request.policy, held, head, locator) == AccessDecision::Serve
     }
 }
 

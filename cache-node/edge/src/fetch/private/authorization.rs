@@ -233,9 +233,14 @@ impl FetcherState {
     ) -> (ProbeOutcome, Option<OriginResponse>) {
         let stored = self.store.get(&request.key).await;
         let stored = stored.as_ref().map(|stored| stored.manifest().head());
-        let client_request = (&request.method, request.target.as_str(), &request.conditions);
         let mut refusal = None;
-        for probe in AuthProbe::plan(&request.policy, client_request, stored) {
+        for probe in AuthProbe::plan(
+            &request.policy,
+            &request.method,
+            request.target.as_str(),
+            &request.conditions,
+            stored,
+        ) {
             let sent = clock::monotonic();
             let probing = FetchRequest { is_probe: !probe.is_unchanged, ..request.clone() };
             let answer =

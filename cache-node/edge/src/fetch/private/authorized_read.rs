@@ -46,7 +46,7 @@ impl FetchRequest {
     fn release(&self, mut object: FetchedObject) -> Result<FetchedObject, AccessDecision> {
         let HeldPermission { permission, basis, mut once, .. } =
             self.grant().ok_or(AccessDecision::Probe)?;
-        match may_serve(&self.policy, (&permission, basis), (&object.head, self.locator)) {
+        match may_serve(&self.policy, &permission, basis, &object.head, self.locator) {
             AccessDecision::Serve => {}
             refused => return Err(refused),
         }
@@ -62,7 +62,7 @@ impl FetchRequest {
         // A part has no version of its own, and content with a digest has only one.
         let has_versions = self.part().is_none() && self.policy.digest.is_none();
         self.grant().is_some_and(|HeldPermission { permission, basis, .. }| {
-            let decision = may_serve(&self.policy, (&permission, basis), (head, self.locator));
+            let decision = may_serve(&self.policy, &permission, basis, head, self.locator);
             has_versions
                 && basis == PermissionBasis::Current
                 && decision == AccessDecision::OtherBytes

@@ -230,7 +230,9 @@ fn read_finding(request: &FetchRequest, fetched: &Fetched) -> Option<Finding> {
                 PublicRecord::new(&response.headers, response.length, response.source)
             }
             // The response may be a login page, which revokes a record but must not replace it.
-            StatusCode::OK if request.is_private_to_client(response) => return Some(Finding::Unclear),
+            StatusCode::OK if request.is_private_to_client(response) => {
+                return Some(Finding::Unclear);
+            }
             StatusCode::OK if !is_public_document(request, response) => {
                 let passed = PublicRecord::new(&response.headers, response.length, response.source);
                 return Some(Finding::Unstored(passed));

@@ -157,8 +157,13 @@ impl FetcherState {
         let FetchRequest { site, target, client_authority, .. } = request;
         let Some(body) = record.encode().map(Bytes::from) else { return };
         let (_, Some(flight)) = self.flights.join(key, true) else { return };
-        let plain = (Arc::clone(site), Arc::default());
-        let request = FetchRequest::new(plain, key, target.clone(), client_authority.clone());
+        let request = FetchRequest::new(
+            Arc::clone(site),
+            Arc::default(),
+            key,
+            target.clone(),
+            client_authority.clone(),
+        );
         let mut job = FlightJob::new(self, request, flight);
         let length = Some(body.len() as u64);
         let head = ObjectHead {

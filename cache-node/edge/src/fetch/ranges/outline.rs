@@ -109,7 +109,7 @@ impl FlightJob {
         let mut head = self.part_head(part, classified.position, classified.times.response_ms);
         let range = self.origin.requested.take().unwrap_or_else(|| part.range());
         let is_requested_range =
-            parts::is_response_for((part, &range), classified.response.head(), head.clone());
+            parts::is_response_for(part, &range, classified.response.head(), head.clone());
         // Purges match parts by the tags of the response too.
         head.labels = self.labels(&classified.response.headers);
         let other_version = FetchError::OtherVersion { origin: self.request.site.origin() };

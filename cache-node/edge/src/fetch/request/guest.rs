@@ -89,9 +89,14 @@ impl FetcherState {
 
     /// Probes the URL of a request that [`FetchRequest::for_guest`] has made.
     pub(crate) async fn probe_as_guest(&self, guest: &FetchRequest) -> GuestResult {
-        let sent = (&Method::GET, guest.target.as_str(), &HeaderMap::new());
         let mut result = GuestResult::Unavailable("the origin was not probed".to_owned());
-        for probe in AuthProbe::plan(&guest.policy, sent, None) {
+        for probe in AuthProbe::plan(
+            &guest.policy,
+            &Method::GET,
+            guest.target.as_str(),
+            &HeaderMap::new(),
+            None,
+        ) {
             let mut response = self.send_as_client(probe.method, guest, probe.conditions).await;
             // An empty file has no first byte.
             if response.as_ref().is_ok_and(|it| it.status == StatusCode::RANGE_NOT_SATISFIABLE) {

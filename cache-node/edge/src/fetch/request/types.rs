@@ -108,7 +108,8 @@ pub enum Extent {
 impl FetchRequest {
     /// Creates an internal `GET` without headers.
     pub fn new(
-        (site, policy): (Arc<Site>, Arc<RequestPolicy>),
+        site: Arc<Site>,
+        policy: Arc<RequestPolicy>,
         key: ObjectKey,
         target: String,
         client_authority: String,

@@ -60,7 +60,7 @@ impl Fetcher {
             };
             let Source { authority, target, part, .. } = copy.source.clone();
             let policy = upstream::classify(&site, &target, &HeaderMap::new());
-            let mut request = FetchRequest::new((site, policy.into()), copy.key, target, authority);
+            let mut request = FetchRequest::new(site, policy.into(), copy.key, target, authority);
             if let Some(SourcePart { number, total, tag, modified }) = part {
                 let part = Arc::new(ObjectPart { number, total, tag, modified, cut: None });
                 request.extent = Extent::Part { part, reads: None };

@@ -54,10 +54,12 @@ impl FlightJob {
         &mut self,
         filler: &RemoteFill,
     ) -> Result<Option<FlightStep>, GatherError> {
-        let fill = (self.key(), filler.lease);
         let is_copy = !self.serves_client() && !self.peers.gained_reader;
-        let follower = (self.inner.gatherer.follower(), is_copy);
-        let events = self.inner.peers.follow(&filler.node, fill, follower).await;
+        let events = self
+            .inner
+            .peers
+            .follow(&filler.node, self.key(), filler.lease, self.inner.gatherer.follower(), is_copy)
+            .await;
         let mut events = events.map_err(GatherError::FillerLost)?.boxed();
         while let Some(event) = events.next().await {
             let step = match event.map_err(GatherError::FillerLost)? {

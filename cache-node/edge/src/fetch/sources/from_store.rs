@@ -173,7 +173,7 @@ impl FetcherState {
     fn can_serve_now(&self, head: &ObjectHead, query: &HitQuery<'_>) -> bool {
         let HitQuery { client, headers, now_ms, .. } = *query;
         on_hit(&head.freshness, client, now_ms) == OnHit::Serve
-            && is_accepted(head, (client, headers), now_ms)
+            && is_accepted(head, client, headers, now_ms)
             && judge_stored(query.site, head) == SiteVerdict::Usable(head.freshness)
             && parts::total(head).is_none()
 && !is_error_for_guests(query.site, head, headers)
@@ -236,7 +236,7 @@ impl FlightJob {
         let labels = label::labels(secret, site.name(), target, (headers, &site.rules.tags));
         let mut urls = keys_of_all_versions(secret, site, &self.request.client_authority, target);
         urls.retain(|url| *url != self.key());
-        let labels = label::add_aliases(labels, secret, site.name(), (target, &urls));
+        let labels = label::add_aliases(labels, secret, site.name(), target, &urls);
         self.inner.directory.fit_labels(labels)
     }
 

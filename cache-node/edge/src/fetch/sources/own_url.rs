@@ -99,9 +99,9 @@ impl Fetcher {
 
     /// Whether a request that waits for no other one is sent with its own URL at once.
     pub(crate) fn prefers_own_url(&self, request: &FetchRequest, has_copy: bool) -> bool {
-        request
-            .usable_own_url()
-            .is_some_and(|own| (own.may_be_single_use && !has_copy) || self.inner.is_unshared(request))
+        request.usable_own_url().is_some_and(|own| {
+            (own.may_be_single_use && !has_copy) || self.inner.is_unshared(request)
+        })
     }
 }
 
@@ -111,8 +111,11 @@ impl FlightJob {
     pub(crate) async fn try_own_url(&mut self) -> Option<Result<ClassifiedResponse>> {
         let is_first =
             self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
-        let own =
-            self.request.usable_own_url().filter(|own| is_first && own.may_be_single_use).cloned()?;
+        let own = self
+            .request
+            .usable_own_url()
+            .filter(|own| is_first && own.may_be_single_use)
+            .cloned()?;
         let sent = self.prioritised_request().with_own_url(&own);
         let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
         let answer = match answer {

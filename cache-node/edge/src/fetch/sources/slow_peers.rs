@@ -105,7 +105,7 @@ impl FlightJob {
         let (mut unanswered, mut waits) = (Vec::new(), 0);
         while !is_limited || waits < MANIFEST_WAITS_MAX {
             if let Some(holder) = order.next() {
-                let manifest = peers.fetch_manifest(holder, (key, object), inline_body);
+                let manifest = peers.fetch_manifest(holder, key, object, inline_body);
                 unanswered.push(holder.id);
                 requests.push(async move { (holder, manifest.await) });
             }

@@ -209,7 +209,8 @@ mod tests {
         let request = |target: &str| {
             let policy = classify(&site, target, &http::HeaderMap::new()).into();
             FetchRequest::new(
-                (Arc::clone(&site), policy),
+                Arc::clone(&site),
+                policy,
                 key,
                 target.to_owned(),
                 "a.test".to_owned(),

@@ -175,8 +175,7 @@ fn merge_redirects(
     }
     for (status, redirect) in redirects.iter().rev() {
         let status = follow::judge_redirect(site, &request.headers, *status);
-        response.headers =
-            follow::merge_headers((status, redirect), &response.headers, &site.rules);
+        response.headers = follow::merge_headers(status, redirect, &response.headers, &site.rules);
     }
     follow::add_links(&mut response.headers, &pages);
 }

@@ -155,7 +155,10 @@ impl PlantedBug {
                 matches!(it, SimFault::Accident(SimAccident::RestoredTier { away_ms: 1.., .. }))
             }),
             Self::RestoredVoterTrustsItsLog => faults.any(|it| {
-                matches!(it, SimFault::Accident(SimAccident::RestoredFollower { other_lags: true, .. }))
+                matches!(
+                    it,
+                    SimFault::Accident(SimAccident::RestoredFollower { other_lags: true, .. })
+                )
             }),
             _ => true,
         }

@@ -112,12 +112,14 @@ impl SimFaultInjector {
         let followers: Vec<_> = self.super_ids().into_iter().filter(|id| *id != leader).collect();
         let [restored, lagging, ..] = followers[..] else { return false };
         let Some(snapshot) = self.copy_disks(restored) else { return false };
-        let links = if other_lags { vec![(leader, lagging), (lagging, leader)] } else { Vec::new() };
+        let links =
+            if other_lags { vec![(leader, lagging), (lagging, leader)] } else { Vec::new() };
         let restore = async {
             sleep_ms(age_ms).await;
             self.restore_disks(restored, snapshot);
             let unheard = if other_lags { vec![(leader, restored)] } else { Vec::new() };
-            futures::future::join(self.cut(unheard, RESTORED_CUT_OFF_MS), self.restart(restored)).await;
+            futures::future::join(self.cut(unheard, RESTORED_CUT_OFF_MS), self.restart(restored))
+                .await;
         };
         futures::future::join(self.cut(links, age_ms + LAGGING_CUT_OFF_MS), restore).await;
         true

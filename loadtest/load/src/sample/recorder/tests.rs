@@ -65,7 +65,10 @@ fn kinds_and_versions_are_counted_separately() {
     let ranges = &recorder.kinds[&RequestKind::Range];
     assert_eq!((ranges.latency.count(), ranges.failed, ranges.received_bytes), (2, 1, 30));
     assert_eq!(recorder.kinds.len(), 2);
-    assert_eq!((recorder.count_versions_per_object(), recorder.audited), (BTreeMap::from([(0, 2)]), 3));
+    assert_eq!(
+        (recorder.count_versions_per_object(), recorder.audited),
+        (BTreeMap::from([(0, 2)]), 3)
+    );
 }
 
 #[test]
