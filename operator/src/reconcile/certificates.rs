@@ -37,10 +37,9 @@ pub(super) async fn ensure<K: Writable>(
     let tls = &cluster.spec.tls;
     if tls.issuer == Issuer::CertManager {
         // cert-manager renews certificates by itself.
-        return match observe::may_act(cluster) {
-            true if !request(context, cluster, owner, name).await? => Ok(0),
-            _ => Ok(i64::MAX),
-        };
+        let is_pending =
+            observe::may_act(cluster) && !request(context, cluster, owner, name).await?;
+        return Ok(if is_pending { 0 } else { i64::MAX });
     }
     let (secret_name, now_s) = (names::certificate(name), unix_s());
     let existing =

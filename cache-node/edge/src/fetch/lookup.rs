@@ -71,6 +71,20 @@ fn pass_own_response(response: OriginResponse, request: &FetchRequest) -> ReadSt
     ReadState::Answered(LookupResult::Origin(response))
 }
 
+/// Decides how a request uses the object that another request's flight has found.
+fn share_flight_result(mut found: FoundObject, waited: bool) -> ReadState {
+    if found.lookup == Lookup::Miss {
+        found.lookup = Lookup::Collapsed;
+    }
+    if found.is_lent() {
+        ReadState::JoinWithoutLoan
+    } else if found.may_serve_other_requests(waited) {
+        ReadState::Check(found)
+    } else {
+        ReadState::Validate(Some(found))
+    }
+}
+
 impl Fetcher {
     /// Finds the response as it is stored or fetched, without assembling parts. Sets the request's
     /// key to that of the matching variant. `attempts` are the remaining attempts.
@@ -216,17 +230,7 @@ impl Fetcher {
             }
             // The request that started the flight always gets its response.
             FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
-            FlightOutcome::Found(found) if found.is_lent() => ReadState::JoinWithoutLoan,
-            FlightOutcome::Found(mut found) => {
-                if found.lookup == Lookup::Miss {
-                    found.lookup = Lookup::Collapsed;
-                }
-                if found.may_serve_other_requests(waited) {
-                    ReadState::Check(found)
-                } else {
-                    ReadState::Validate(Some(found))
-                }
-            }
+            FlightOutcome::Found(found) => share_flight_result(found, waited),
             FlightOutcome::Failed(error) => return Err(error),
             FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
             FlightOutcome::Error | FlightOutcome::Personal => ReadState::Unshared,

@@ -256,7 +256,7 @@ mod tests {
         let site = site("a", "origin");
         let purged = |target| purged_keys(&SECRET, &site, "edge", target);
         let own = |target| object_key(&SECRET, &site, "edge", target);
-        let earlier = |target| key_for_spelling(&SECRET, (SHARED, &site), "edge", target, None);
+        let earlier = |target| key_for_spelling(&SECRET, SHARED, &site, "edge", target, None);
         assert_eq!(purged("/x-y?q=1"), [own("/x-y?q=1")], "one key for most");
         for named in ["/é%2f", "/%c3%a9%2F", "/%C3%A9%2F"] {
             let found = purged(named);

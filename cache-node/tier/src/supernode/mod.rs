@@ -225,18 +225,14 @@ impl SuperNode {
         // Existing data means that an earlier process ran here, and members may still hold its
         // leases.
         let has_run_before = tokio::fs::try_exists(dir.join("raft")).await.unwrap_or(true);
-        let others = seeds.iter().filter(|seed| **seed != info.cluster_address);
+        let others: Vec<_> =
+            seeds.iter().filter(|it| **it != info.cluster_address).cloned().collect();
+        let lost_at_us = replaces_lost.then_some(lost_us);
         // Without Raft history it may have been about to join, so check again to avoid founding a
         // second tier.
         let bootstrap = config.bootstrap
             && (raft::has_history(&dir.join("raft"))
-                || may_found(
-                    &cluster_id,
-                    &channels,
-                    &*others.cloned().collect::<Vec<_>>(),
-                    replaces_lost.then_some(lost_us),
-                )
-                .await);
+                || may_found(&cluster_id, &channels, &others, lost_at_us).await);
         if config.bootstrap && !bootstrap {
             tracing::warn!("a tier already exists: joining it instead of founding one");
         }

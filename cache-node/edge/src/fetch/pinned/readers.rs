@@ -24,11 +24,11 @@ pub(super) enum AnswerReaders {
 impl AnswerReaders {
     pub(super) fn include(&self, request: &FetchRequest, head: &ObjectHead) -> bool {
         let Self::Permitted(permission) = self else { return true };
-        let (held, locator) =
-            ((&**permission, PermissionBasis::Outage), permission.locator(&request.policy));
+        let locator = permission.locator(&request.policy);
         // Entity-tags behind different redirects cannot be compared.
         !matches!(locator, Some(ContentLocator::Redirect(_)))
-            && may_serve(&request.policy, held, head, locator) == AccessDecision::Serve
+            && may_serve(&request.policy, permission, PermissionBasis::Outage, head, locator)
+                == AccessDecision::Serve
     }
 }
 

@@ -73,8 +73,9 @@ impl FetchRequest {
             guest.credentials = Credentials::default();
         }
         let headers = names::client_headers(site, target);
-        let settings = (Arc::new(guest), Arc::new(upstream::classify(site, target, &headers)));
-        let plain = Self::new(settings, *key, target.to_owned(), client_authority.clone());
+        let policy = Arc::new(upstream::classify(site, target, &headers));
+        let plain =
+            Self::new(Arc::new(guest), policy, *key, target.to_owned(), client_authority.clone());
         Self { headers, is_probe: true, ..plain }.in_background()
     }
 }

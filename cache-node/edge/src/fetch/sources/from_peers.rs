@@ -67,6 +67,16 @@ impl FlightJob {
         if let Some(loan) = self.request_loan(&manifest, &holders).await {
             return FlightEnd::found(FoundObject::lent(loan)).into_step();
         }
+        self.pull_body(manifest, body, holders).await
+    }
+
+    /// Stores the object. `body` is present if it came with the manifest.
+    async fn pull_body(
+        &mut self,
+        manifest: Arc<Manifest>,
+        body: Option<Bytes>,
+        holders: ObjectHolders,
+    ) -> FlightStep {
         let live = match self.continue_or_begin(&manifest).await {
             Ok(live) => live,
             Err(end) => return end,

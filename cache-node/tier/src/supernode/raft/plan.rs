@@ -316,9 +316,9 @@ impl ChangePlanner<'_> {
         let mut target = self.now.clone();
         if let Some(held) = target.learners.get_mut(&id) {
             if stays {
-                *held = true
+                *held = true;
             } else {
-                drop(target.learners.remove(&id))
+                target.learners.remove(&id);
             }
             return Ok(MembershipStep::Reconfigure(target));
         }

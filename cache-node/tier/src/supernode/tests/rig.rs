@@ -386,6 +386,11 @@ impl v1::peer_server::Peer for FakeFiller {
     type GetChunksStream = ReceiverStream<Result<v1::ChunkPiece, tonic::Status>>;
     type AvailabilityStream = ReceiverStream<Result<v1::AvailabilityEvent, tonic::Status>>;
     type FollowStream = ReceiverStream<Result<v1::FollowEvent, tonic::Status>>;
+    type LendStream = ReceiverStream<Result<v1::LendEvent, tonic::Status>>;
+
+    async fn lend(&self, _: tonic::Request<v1::LendRequest>) -> PeerReply<Self::LendStream> {
+        unimplemented_reply().await
+    }
 
     async fn ping(&self, _: tonic::Request<v1::PingRequest>) -> PeerReply<v1::PingReply> {
         let holds_lease = self.fills.load(Ordering::Relaxed);
