@@ -3385,7 +3385,7 @@ spec:
                 type: object
               registryMirror:
                 description: |-
-                  Makes the container runtime on each Kubernetes node pull images through the node there.
+                  Makes the container runtime on each Kubernetes node pull through the local Shoal node.
                   Needs `perMachine`.
                 nullable: true
                 properties:

@@ -354,7 +354,9 @@ impl Fetcher {
 
     /// Whether any node has the object or is fetching it.
     pub(crate) async fn is_known(&self, site: &Site, key: ObjectKey) -> bool {
-        self.inner.store.holding(&key).is_some()
+        // A purged object may still wait for its removal.
+        let stored = self.inner.store.get(&key).await;
+        stored.is_some_and(|it| !self.inner.directory.is_purged(it.manifest().head()))
             || self.inner.directory.is_known(key, site.name()).await
     }
 }

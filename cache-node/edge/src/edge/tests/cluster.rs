@@ -2,6 +2,7 @@
 //!
 //! Tests share no super-node, because their nodes would become peers and receive each other's purges.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,12 @@ use crate::store::{Store, StoreConfig};
 use crate::tasks::Tasks;
 use crate::tls::Security;
 
+thread_local! {
+    /// Deleted after the test's runtime. RocksDB stalls all databases of the process for a second if it
+    /// closes one whose folder is gone.
+    static DATA_FOLDERS: RefCell<Vec<TempDir>> = const { RefCell::new(Vec::new()) };
+}
+
 pub(super) struct OneNodeCluster {
     pub(super) fetcher: Fetcher,
     pub(super) store: Arc<Store>,
@@ -39,7 +46,6 @@ pub(super) struct OneNodeCluster {
     tasks: Tasks,
     /// Reserves the node's cluster address, which no peer calls.
     _listener: TcpListener,
-    _data: TempDir,
 }
 
 impl Drop for OneNodeCluster {
@@ -61,6 +67,7 @@ impl OneNodeCluster {
             open_store(create_folder(data.path(), "store"), &metrics),
             start_super_node(create_folder(data.path(), "tier"), &tasks),
         );
+        DATA_FOLDERS.with_borrow_mut(|folders| folders.push(data));
         let (listener, _) = bind().await;
         let me = describe_member(2, v1::Role::Node, &listener);
         let directory = join_tier(me, seed, &metrics, &tasks).await;
@@ -79,7 +86,7 @@ impl OneNodeCluster {
         };
         let fetcher = Fetcher::new(parts, tasks.clone());
         tasks.spawn_until_stopped("fences", fetcher.clone().apply_fences());
-        Self { fetcher, store, directory, fills, tasks, _listener: listener, _data: data }
+        Self { fetcher, store, directory, fills, tasks, _listener: listener }
     }
 
     pub(super) fn count_stored(&self) -> usize {

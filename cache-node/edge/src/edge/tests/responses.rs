@@ -91,9 +91,19 @@ async fn multiple_ranges_return_a_multipart_body() {
     assert_ne!(again.header("content-type"), Some(content_type), "nobody can guess a boundary");
 }
 
+/// Like [`fresh`], but refuses requests for a certain version. The edge forwards only those that its
+/// copy does not satisfy.
+async fn fresh_unless_conditional(request: Request<Incoming>) -> Response<TestBody> {
+    if ["if-match", "if-unmodified-since"].iter().any(|name| request.headers().contains_key(*name))
+    {
+        return Response::builder().status(412).header("etag", "\"1\"").body(text("")).unwrap();
+    }
+    fresh(request).await
+}
+
 #[tokio::test]
 async fn ranges_are_served_from_the_stored_object() {
-    let (rig, log) = EdgeRig::new(fresh).await;
+    let (rig, log) = EdgeRig::new(fresh_unless_conditional).await;
     rig.get("/x", "").await;
     for (lines, status, body, content_range) in [
         ("Range: bytes=2-4\r\n", 206, "234", Some("bytes 2-4/10")),
@@ -113,12 +123,12 @@ async fn ranges_are_served_from_the_stored_object() {
         assert_eq!(answer.header("content-length"), Some(&*body.len().to_string()), "{lines}");
         assert_eq!(answer.header("etag"), Some("\"1\""), "{lines}");
     }
-    assert_eq!(log.lock().unwrap().len(), 1);
+    assert_eq!(log.lock().unwrap().len(), 2, "the fill, and the request for another version");
 }
 
 #[tokio::test]
 async fn clients_preconditions_are_answered_from_the_cache() {
-    let (rig, log) = EdgeRig::new(fresh).await;
+    let (rig, log) = EdgeRig::new(fresh_unless_conditional).await;
     rig.get("/x", "").await;
     for (lines, status) in [
         ("If-None-Match: \"0\", W/\"1\"\r\n", 304),
@@ -146,7 +156,7 @@ async fn clients_preconditions_are_answered_from_the_cache() {
             assert_eq!((answer.body(), answer.header("content-length")), ("", Some("0")));
         }
     }
-    assert_eq!(log.lock().unwrap().len(), 1);
+    assert_eq!(log.lock().unwrap().len(), 4, "the fill, and three requests for another version");
 }
 
 #[tokio::test]
