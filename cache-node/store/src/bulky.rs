@@ -44,14 +44,21 @@ impl Store {
         }
         let written_bytes = self.written_bytes();
         let mut history = lock(&self.shared.bulky);
-        if written_bytes >= history.reads_expire_at_bytes || history.reads.len() >= COUNTED_KEYS_MAX
-        {
+        if history.reads.len() >= COUNTED_KEYS_MAX {
             history.reads.clear();
+        }
+        if written_bytes >= history.reads_expire_at_bytes {
+            history.reads.values_mut().for_each(|reads| *reads = 0);
             history.reads_expire_at_bytes = written_bytes + self.bulky_above_bytes();
         }
         let reads = history.reads.entry(key).or_default();
         *reads = reads.saturating_add(1);
         *reads <= UNSTORED_READS_MAX
+    }
+
+    /// Whether this node has read the key's object while it was bulky.
+    pub fn has_read_bulky(&self, key: &ObjectKey) -> bool {
+        lock(&self.shared.bulky).reads.contains_key(key)
     }
 
     /// Records that this node fetches an object from the origin.

@@ -56,6 +56,7 @@ impl Store {
                 drop(free_leftover(leftover, &shared.disk.catalog, &shared.disk.bodies));
                 return Err(error.while_writing(&shared.dir, 0));
             }
+            read(&shared.table).on_use(&key);
             // Another version may have been stored in the meantime.
             let found = shared.find(&key).filter(|found| found.body.id() == body.id());
             let found = found.ok_or(StoreError::NotFound { key })?;

@@ -268,14 +268,14 @@ impl ObjectTable {
         self.entries.get(key)
     }
 
-    /// Finds an object for a reader, which then uses it; counts a use.
+    /// Opens an object for a reader, without counting a use.
     pub(super) fn find(
         &self,
         key: &ObjectKey,
         disk: &Arc<Disk>,
         budget: &Arc<Budget>,
     ) -> Option<ObjectLookup> {
-        Some(self.on_use(key)?.open(disk, budget))
+        Some(self.get(key)?.open(disk, budget))
     }
 
     /// Counts a use of an object.

@@ -5,6 +5,7 @@
 //! store the object instead, and exchange its chunks.
 
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::client::{ChunkTarget, Peers};
+use super::produce::produce;
 use crate::clock;
 use crate::membership::Member;
 use crate::rpc::with_deadline;
@@ -39,7 +41,7 @@ pub(super) struct LentObjects {
 #[derive(Default)]
 struct LentObject {
     stored: Weak<StoredObject>,
-    /// Each loan has a receiver.
+    /// Each loan has a receiver until it is recalled.
     recalled_at: watch::Sender<Option<Instant>>,
 }
 
@@ -50,7 +52,7 @@ impl LentObject {
 }
 
 impl LentObjects {
-    /// Returns a stream without messages, which holds the object until it ends or is dropped.
+    /// Returns a stream that holds the object until it is dropped. Its only message is the recall.
     pub(super) fn lend(
         &self,
         stored: Arc<StoredObject>,
@@ -59,7 +61,7 @@ impl LentObjects {
             return Err(RpcError::new(ErrorKind::NotFound, "a part of the object was evicted"));
         }
         let mut objects = self.objects.lock();
-        objects.retain(|_, lent| lent.recalled_at.receiver_count() > 0 || lent.is_recalled());
+        objects.retain(|_, lent| lent.stored.strong_count() > 0 || lent.is_recalled());
         let lent = objects.entry((stored.manifest().head().key, stored.object_id())).or_default();
         if lent.recalled_at.receiver_count() >= LOANS_PER_OBJECT_MAX {
             lent.recalled_at.send_replace(Some(clock::monotonic()));
@@ -70,14 +72,16 @@ impl LentObjects {
         let stored = lent.stored.upgrade().unwrap_or(stored);
         lent.stored = Arc::downgrade(&stored);
         let mut recall = lent.recalled_at.subscribe();
-        let hold = async move {
+        Ok(produce(|events| async move {
             let _ = recall.changed().await;
+            drop(recall);
+            let _ = events.send(Ok(v1::LendEvent {})).await;
+            events.closed().await;
             drop(stored);
-        };
-        Ok(hold.into_stream().flat_map(|()| stream::empty()).boxed())
+        }))
     }
 
-    /// Returns a lent object. Unlike a lookup in the store, this does not count as a use.
+    /// Returns a lent object. The store may have removed it.
     pub(super) fn find(&self, key: ObjectKey, object: ObjectId) -> Option<Arc<StoredObject>> {
         self.objects.lock().get(&(key, object))?.stored.upgrade()
     }
@@ -91,7 +95,7 @@ pub struct Loan {
     pub manifest: Arc<Manifest>,
     object: ObjectId,
     peers: Peers,
-    recall: Mutex<stream::Fuse<tonic::Streaming<v1::LendEvent>>>,
+    recall: Mutex<stream::Peekable<tonic::Streaming<v1::LendEvent>>>,
 }
 
 impl Loan {
@@ -107,18 +111,20 @@ impl Loan {
         let (key, object) = (manifest.head().key, manifest.object_id());
         let request = v1::LendRequest { key: key.to_wire(), object_id: object.to_wire() };
         let events = with_deadline(LEND_DEADLINE, peers.client(holder)?.lend(request)).await?;
-        let recall = Mutex::new(events.fuse());
+        let recall = Mutex::new(events.peekable());
         Ok(Self { holder: holder.clone(), manifest, object, peers: peers.clone(), recall })
+    }
+
+    /// Whether the holder has recalled the loan, or is gone.
+    pub fn is_recalled(&self) -> bool {
+        Pin::new(&mut *self.recall.lock()).peek().now_or_never().is_some()
     }
 
     /// Fetches and verifies a chunk.
     ///
     /// # Errors
-    /// When the loan was recalled, or the holder does not send the right chunk.
+    /// When the holder does not send the right chunk.
     pub async fn fetch_chunk(&self, index: u32) -> Result<Bytes, RpcError> {
-        if self.recall.lock().next().now_or_never().is_some() {
-            return Err(RpcError::new(ErrorKind::Closed, "the holder has ended the loan"));
-        }
         let key = self.manifest.head().key;
         let target = ChunkTarget { key, object: Some(self.object), growth: 0 };
         let mut chunks = self.peers.chunks(&self.holder, target, &[index]).await?;

@@ -202,7 +202,7 @@ impl PeerService {
         object: ObjectId,
     ) -> Result<Arc<StoredObject>, RpcError> {
         let missing = || RpcError::new(ErrorKind::NotFound, "no such object here");
-        let stored = self.store.get(&key).await.ok_or_else(missing)?;
+        let stored = self.store.get_uncounted(&key).await.ok_or_else(missing)?;
         if stored.object_id() == object { Ok(stored) } else { Err(missing()) }
     }
 }
@@ -231,6 +231,8 @@ impl Peer for PeerService {
         let request = request.into_inner();
         let key = id_from("key", &request.key)?;
         let stored = self.stored(key, id_from("object_id", &request.object_id)?).await?;
+        // A transfer counts as one use, however many chunks it requests.
+        self.store.add_uses(&key, 1);
         let manifest = stored.manifest();
         let inline_max = u64::from(request.inline_body_max.min(CHUNK_BYTES_MIN));
         let has_body = manifest.length() <= inline_max;

@@ -1,32 +1,54 @@
 //! Tests objects that are too large for a second copy: other nodes read them without storing them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
+use crate::common::{
+    Cluster, ClusterSetup, ScriptedOrigin, answer, generate_bytes, until, wide_turn,
+};
 
 /// Fits into a store, but leaves no spare room. Socket buffers hold less than half of it.
-const BULKY: &str = "/o/32000000/bulky";
+const BULKY_BYTES: usize = 32_000_000;
+const BULKY: &str = "/bulky";
 const DEADLINE: Duration = Duration::from_secs(30);
 
 struct BulkyFixture {
     cluster: Cluster,
-    origin: Origin,
-    body: Vec<u8>,
+    origin: ScriptedOrigin,
+    body: Arc<Vec<u8>>,
+    /// The origin has a newer version.
+    is_replaced: Arc<AtomicBool>,
     _folder: TempDir,
 }
 
 impl BulkyFixture {
     /// Starts three nodes that all have clients. Only node 0 holds [`BULKY`].
     fn start() -> Self {
-        let (folder, origin) = (tempfile::tempdir().unwrap(), Origin::start(&[]));
-        let body = origin.body(BULKY);
+        Self::with_lifetime(3600)
+    }
+
+    fn with_lifetime(seconds: u64) -> Self {
+        let (folder, body) =
+            (tempfile::tempdir().unwrap(), Arc::new(generate_bytes(1, BULKY_BYTES)));
+        let is_replaced = Arc::<AtomicBool>::default();
+        let (whole, replaced) = (body.clone(), is_replaced.clone());
+        let origin = ScriptedOrigin::start(move |request, out| {
+            let version = usize::from(replaced.load(Ordering::Relaxed));
+            let lines = format!("Cache-Control: max-age={seconds}\r\nETag: \"{version}\"\r\n");
+            if request.header("if-none-match") == format!("\"{version}\"") {
+                return answer(request, out, 304, &lines, b"");
+            }
+            let length = if request.target == BULKY { BULKY_BYTES } else { 1_100_000 };
+            answer(request, out, 200, &lines, &whole[version..length])
+        });
         let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
         let cluster = setup.flags(&["--store-budget", "32MiB"]).start();
-        let fixture = Self { cluster, origin, body, _folder: folder };
+        let fixture = Self { cluster, origin, body, is_replaced, _folder: folder };
         for node in [1, 2] {
-            let reply = fixture.cluster.edge(node).get(&format!("/o/1100000/{node}")).unwrap();
+            let reply = fixture.cluster.edge(node).get(&format!("/other/{node}")).unwrap();
             assert_eq!(reply.head.status, 200);
         }
         let sum_metric = |name| (0..3).map(|it| fixture.metric(it, name)).sum::<f64>();
@@ -59,7 +81,7 @@ impl BulkyFixture {
             Ok(())
         };
         self.cluster.edge(node).stream("GET", BULKY, &[], &mut receive).unwrap();
-        assert!(received == self.body, "node {node} sent a wrong body");
+        assert!(received == *self.body, "node {node} sent a wrong body");
     }
 }
 
@@ -107,4 +129,30 @@ fn a_purge_covers_a_lent_object_and_cuts_no_download() {
         assert_eq!(fixture.origin.requests(), requests + 1);
     });
     assert_eq!(fixture.origin.requests(), requests + 1);
+}
+
+#[test]
+fn a_recall_cuts_no_download_of_a_replaced_object() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let recall_and_replace = || {
+        fixture.download(2, || {});
+        fixture.is_replaced.store(true, Ordering::Relaxed);
+        let purged = fixture.cluster.control("node-0", &["purge", "--site", "default", "--yes"]);
+        assert_eq!(purged.code, Some(0), "{}", purged.errors);
+    };
+    fixture.download(1, || fixture.download(1, || fixture.download(2, recall_and_replace)));
+}
+
+#[test]
+fn a_reader_of_a_bulky_object_validates_the_holders_stale_copy() {
+    const LIFETIME_S: u64 = 20;
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::with_lifetime(LIFETIME_S));
+    let assert_status = |wanted: &str| {
+        let reply = fixture.cluster.edge(1).get(BULKY).unwrap();
+        let status = reply.head.header("cache-status");
+        assert!(status.contains(wanted) && reply.body == *fixture.body, "{status}");
+    };
+    assert_status("fwd=uri-miss; detail=peer");
+    std::thread::sleep(Duration::from_secs(LIFETIME_S));
+    assert_status("fwd-status=304");
 }

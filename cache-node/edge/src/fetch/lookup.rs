@@ -133,7 +133,8 @@ impl Fetcher {
                         request.charge_miss()?;
                     }
                     let is_first = joined.replace(request.key) != Some(request.key);
-                    self.join(request, is_first && request.wants_stale_copies()).await?
+                    let seeks_stale = is_first && request.wants_stale_copies(&self.inner.store);
+                    self.join(request, seeks_stale).await?
                 }
                 ReadState::JoinWithoutLoan => {
                     request.refuses_loan = true;

@@ -143,3 +143,18 @@ impl ServesLanes for LaneLiar {
         .boxed()
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_counts_as_one_use_of_the_holders_object() {
+    for transport in TestTransport::ALL {
+        let (holder, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
+        let manifest = holder.hold(&body(LENGTH)).await;
+        let gatherer = taker.gatherer(&[]);
+        for is_popular in [false, true] {
+            gatherer.peers.manifest(&holder.me, KEY, manifest.object_id()).await.unwrap();
+            let live = taker.begin(Some(LENGTH), None).await;
+            gatherer.pull(&manifest, std::slice::from_ref(&holder.me), &live).await.unwrap();
+            assert_eq!(holder.store.is_popular(&KEY), is_popular, "{transport:?}");
+        }
+    }
+}

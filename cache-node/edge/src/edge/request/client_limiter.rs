@@ -160,7 +160,7 @@ fn avoided_origin_request(site: &Site, fetched: &Fetched) -> bool {
     let Fetched::Object(object) = fetched else { return false };
     let is_from_cluster = matches!(
         (object.tier, object.lookup),
-        (_, Lookup::Hit | Lookup::Collapsed) | (ResponseSource::Peer, Lookup::Miss)
+        (_, Lookup::Hit | Lookup::Collapsed) | (ResponseSource::Peer, Lookup::Miss | Lookup::Lent)
     );
     is_from_cluster && !site.origin_authorizes()
 }

@@ -231,7 +231,9 @@ fn add_cache_headers(
     // 5.1). A response that comes directly from the origin keeps its own `Age`, which grows.
     let is_direct = match lookup {
         Lookup::Revalidated => true,
-        Lookup::Miss | Lookup::Replaced | Lookup::NotStored => tier == ResponseSource::Origin,
+        Lookup::Miss | Lookup::Replaced | Lookup::NotStored | Lookup::Lent => {
+            tier == ResponseSource::Origin
+        }
         Lookup::Hit | Lookup::Stale(_) | Lookup::Collapsed => false,
     };
     if !is_direct || headers.contains_key(AGE) {
@@ -451,6 +453,7 @@ fn cache_status(head: &ObjectHead, tier: ResponseSource, lookup: Lookup, now_ms:
     let found = match lookup {
         Lookup::Hit | Lookup::Stale(_) => format!("hit; ttl={}", ttl_s(head, now_ms)),
         Lookup::Miss => "fwd=uri-miss; stored".to_owned(),
+        Lookup::Lent => "fwd=uri-miss".to_owned(),
         Lookup::Collapsed => "fwd=uri-miss; collapsed".to_owned(),
         Lookup::Revalidated => "fwd=stale; fwd-status=304".to_owned(),
         Lookup::Replaced => format!("fwd=stale; fwd-status={status}; stored"),

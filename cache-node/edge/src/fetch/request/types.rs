@@ -240,6 +240,8 @@ pub enum Lookup {
     Replaced,
     /// Fetched without being stored, because the disk rejects writes: `fwd=miss`.
     NotStored,
+    /// Another node streams the object, which is too bulky to be stored here.
+    Lent,
 }
 
 /// The result type of the read path.

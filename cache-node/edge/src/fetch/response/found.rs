@@ -69,7 +69,7 @@ impl FoundObject {
     /// An object that is read from its holder without being stored.
     pub(crate) fn lent(loan: Loan) -> Self {
         let object = ObjectState::Lent(Arc::new(loan));
-        Self { object, tier: ResponseSource::Peer, lookup: Lookup::Miss, confirmed: None }
+        Self { object, tier: ResponseSource::Peer, lookup: Lookup::Lent, confirmed: None }
     }
 
     pub(crate) fn is_lent(&self) -> bool {

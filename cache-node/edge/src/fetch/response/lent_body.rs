@@ -1,5 +1,6 @@
 //! Streams an object that another node has lent. If the loan is recalled, or the holder fails or is slow,
-//! the read path fetches and stores the object, and the response continues from that copy.
+//! the read path fetches and stores the object, and the response continues from that copy. If the origin
+//! has changed the object or is down, the response returns to the holder.
 //!
 //! Invariant: every chunk matches the loan's manifest, whatever its source.
 
@@ -38,17 +39,30 @@ impl LentBody {
         let indexes = range.start / size..range.end.div_ceil(size);
         let whole_chunks = indexes.start * size..length.min(indexes.end * size);
 
+        let loan = Arc::clone(&self.loan);
+        let until_recall = self.read_from_holder(whole_chunks.clone()).map(move |chunk| {
+            if loan.is_recalled() { Err(BodyError::new("the loan was recalled")) } else { chunk }
+        });
         let body = Arc::clone(&self);
-        let lent = stream::iter(indexes.clone())
-            .map(move |index| body.fetch_chunk(index as u32))
-            .buffered(FETCH_AHEAD_CHUNKS);
-        let read_rest = move |rest, error| -> BodyStream {
-            Box::pin(stream::once(on_heap(|| Arc::clone(&self).read_rest(rest, error))).flatten())
+        let from_copy = move |rest, error| -> BodyStream {
+            Box::pin(stream::once(on_heap(|| Arc::clone(&body).read_rest(rest, error))).flatten())
         };
-        let chunks = continue_after_error(Box::pin(lent), whole_chunks, Arc::new(read_rest));
+        let from_holder = move |rest, _| self.read_from_holder(rest);
+        let chunks =
+            continue_after_error(Box::pin(until_recall), whole_chunks.clone(), Arc::new(from_copy));
+        let chunks = continue_after_error(chunks, whole_chunks, Arc::new(from_holder));
         let numbered = stream::iter(indexes).zip(chunks);
         Box::pin(
             numbered.map(move |(index, chunk)| Ok(slice_to_range(&chunk?, index * size, &range))),
+        )
+    }
+
+    /// Streams the chunks that cover `range`.
+    fn read_from_holder(self: &Arc<Self>, range: Range<u64>) -> BodyStream {
+        let (body, size) = (Arc::clone(self), u64::from(self.loan.manifest.head().chunk_size));
+        let indexes = stream::iter(range.start / size..range.end.div_ceil(size));
+        Box::pin(
+            indexes.map(move |index| body.fetch_chunk(index as u32)).buffered(FETCH_AHEAD_CHUNKS),
         )
     }
 
@@ -96,9 +110,7 @@ fn verify_chunks(body: BodyStream, manifest: Arc<Manifest>, first: u32) -> BodyS
             }
             let chunk = received.split_to(length.min(received.len())).freeze();
             if Some(ChunkHash::from_chunk(&chunk)) != hash {
-                return Err(BodyError::new(
-                    "the object's holder is gone, and the origin has changed it",
-                ));
+                return Err(BodyError::new("the origin has changed the object"));
             }
             Ok(Some((chunk, (body, received, index + 1))))
         }

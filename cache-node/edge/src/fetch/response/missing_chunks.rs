@@ -5,12 +5,13 @@
 //!
 //! Invariants: a chunk is used only if it matches the hash in the manifest of the object being
 //! sent, whatever its source. Only one batch per object is fetched at a time, so concurrent readers
-//! share it. A response uses at most [`BATCH_BYTES_MAX`] of memory for this.
+//! share it. Chunks are stored as they arrive, so a batch is not held in memory.
 //!
 //! Limitation: if two nodes miss a chunk that no other node has, both request it from the origin.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
@@ -20,14 +21,19 @@ use shoal_http::message::resume::Continuation;
 use shoal_proto::{ChunkHash, ObjectId, ObjectKey, RpcError};
 use shoal_swarm::ChunkTarget;
 
+use crate::clock;
 use crate::directory::{ChunkHolder, HoldingChange};
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{BodyError, BodyPiece, Extent, FetchRequest};
 use crate::fetch::{Fetcher, FetcherState};
 use crate::store::{StoreError, StoredObject};
 
-/// Maximum bytes of chunks fetched in one batch.
-const BATCH_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// The size of a response's first batch, and of every batch of a range request.
+const BATCH_BYTES: u64 = 4 * 1024 * 1024;
+/// Each batch can cost a request to the origin, so those of a whole download grow up to this size.
+const BATCH_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// How long a batch should take, since its reader waits for all of it.
+const BATCH_TIME: Duration = Duration::from_secs(2);
 /// Holders that are tried for a batch of chunks before the origin.
 const HOLDERS_MAX: usize = 4;
 
@@ -39,6 +45,7 @@ pub(crate) struct ChunkFetcher {
     repairs_damage: bool,
     /// The object that gained chunks. The tier is notified on drop.
     stored: Mutex<Option<(ObjectKey, ObjectId)>>,
+    next_batch_bytes: Mutex<u64>,
 }
 
 /// A batch of chunks being fetched.
@@ -57,7 +64,13 @@ impl ChunkFetcher {
         request: FetchRequest,
         repairs_damage: bool,
     ) -> Self {
-        Self { inner, request, repairs_damage, stored: Mutex::default() }
+        Self {
+            inner,
+            request,
+            repairs_damage,
+            stored: Mutex::default(),
+            next_batch_bytes: Mutex::new(BATCH_BYTES),
+        }
     }
 
     /// Replaces a chunk that was damaged on disk.
@@ -119,10 +132,18 @@ impl ChunkFetcher {
             Err(StoreError::NoChunk { .. }) if index < object.manifest().chunk_count() => {}
             Err(error) => return Err(BodyError::new(error)),
         }
-        let batch_chunks = count_batch_chunks(object);
+        let batch_bytes = *self.next_batch_bytes.lock();
+        let batch_chunks = count_batch_chunks(object, batch_bytes);
         let end = wanted.end.min(index.saturating_add(batch_chunks)).max(index + 1);
         let missing = (index..end).take_while(|chunk| !object.has_chunk(*chunk)).collect();
-        self.fetch_batch(ChunkBatch { object, missing, first: index, data: None }).await
+        let begun = clock::monotonic();
+        let chunk =
+            self.fetch_batch(ChunkBatch { object, missing, first: index, data: None }).await;
+        // Chunks that the store has refused are fetched again.
+        let may_grow = self.request.range.is_none() && object.has_chunk(end - 1);
+        *self.next_batch_bytes.lock() =
+            if may_grow { scale_batch(batch_bytes, clock::since(begun)) } else { BATCH_BYTES };
+        chunk
     }
 
     /// Fetches a batch from holders, or else from the origin, and returns its first chunk.
@@ -248,15 +269,22 @@ impl Fetcher {
     /// Replaces the damaged chunks of a protected object by those of other nodes.
     pub async fn mend(&self, key: &ObjectKey) {
         let Some(object) = self.inner.store.get(key).await else { return };
-        for chunks in object.damaged_chunks().chunks(count_batch_chunks(&object) as usize) {
+        for chunks in
+            object.damaged_chunks().chunks(count_batch_chunks(&object, BATCH_BYTES) as usize)
+        {
             let mut batch = ChunkBatch::new(&object, chunks.to_vec());
             self.inner.fetch_from_holders(&mut batch).await;
         }
     }
 }
 
-fn count_batch_chunks(object: &StoredObject) -> u32 {
-    (BATCH_BYTES_MAX / u64::from(object.manifest().head().chunk_size)).max(1) as u32
+/// The bytes that arrive in [`BATCH_TIME`] at the rate of the last batch.
+fn scale_batch(bytes: u64, took: Duration) -> u64 {
+    ((bytes as f64 * BATCH_TIME.div_duration_f64(took)) as u64).clamp(BATCH_BYTES, BATCH_BYTES_MAX)
+}
+
+fn count_batch_chunks(object: &StoredObject, bytes: u64) -> u32 {
+    (bytes / u64::from(object.manifest().head().chunk_size)).max(1) as u32
 }
 
 impl FetcherState {
@@ -338,5 +366,16 @@ impl FetcherState {
         self.directory
             .announce(HoldingChange::from_stored(key, object, self.store.holding(&key)))
             .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_grow_only_for_fast_sources() {
+        let mib = [0, 500, 60_000].map(|ms| scale_batch(4 << 20, Duration::from_millis(ms)) >> 20);
+        assert_eq!(mib, [64, 16, 4]);
     }
 }
