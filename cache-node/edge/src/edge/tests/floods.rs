@@ -20,6 +20,10 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 /// RFC 9113 section 7.
 const ENHANCE_YOUR_CALM: u32 = 11;
+/// More than the socket buffers of both directions hold.
+const FLOOD_BYTES_MAX: usize = 64 << 20;
+/// Shorter than the default stall and idle timeouts.
+const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A frame (RFC 9113 section 4.1).
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -100,9 +104,16 @@ async fn ping_and_settings_floods_close_the_connection() {
         let rig = EdgeRig::with_origin("127.0.0.1:1", config).await;
         let mut stream = connect_http2(&rig).await;
         let many = flood_frame.repeat(10_000);
-        let flood = async { while stream.write_all(&many).await.is_ok() {} };
-        let closed = tokio::time::timeout(Duration::from_secs(10), flood).await;
-        assert!(closed.is_ok(), "the flood went on");
+        // Bounded in bytes, because the time to fill the socket buffers depends on the machine's load.
+        let mut sent_bytes = 0;
+        while tokio::time::timeout(WRITE_DEADLINE, stream.write_all(&many))
+            .await
+            .expect("the flood holds its connection")
+            .is_ok()
+        {
+            sent_bytes += many.len();
+            assert!(sent_bytes < FLOOD_BYTES_MAX, "the flood went on");
+        }
         until(|| rig.edge.metrics.connections.get() == 0).await;
     }
 }
