@@ -58,7 +58,40 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
 
 /// The seed that last found each bug. The test searches only if that seed is missing or no longer
 /// finds the bug, and then prints the entry for this list.
-const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[];
+const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[
+    (PlantedBug::AppendNotSynced, 1),
+    (PlantedBug::VoteNotSynced, 1),
+    (PlantedBug::LeaderRestored, 21),
+    (PlantedBug::ApplyTorn, 6),
+    (PlantedBug::SnapshotWithoutFences, 4),
+    (PlantedBug::StaleRead, 1),
+    (PlantedBug::AckBeforeCommit, 1),
+    (PlantedBug::WriteIgnoresVariants, 1),
+    (PlantedBug::PurgeForgetsOne, 98),
+    (PlantedBug::PurgeForgetsFormer, 401),
+    (PlantedBug::PurgeWithoutOthers, 4),
+    (PlantedBug::CloneAcksForBoth, 14),
+    (PlantedBug::CloneAdmitted, 2),
+    (PlantedBug::PeerTimesUnconverted, 56),
+    (PlantedBug::LifetimesFollowWallClock, 8),
+    (PlantedBug::ShadowForgotten, 3),
+    (PlantedBug::LeaseEndedBeforeApplied, 5),
+    (PlantedBug::TrustWithoutLease, 14),
+    (PlantedBug::AckWithoutFences, 1),
+    (PlantedBug::BorrowedIgnoresFences, 2),
+    (PlantedBug::ReusedNodeId, 47),
+    (PlantedBug::LeaveUnguarded, 75),
+    (PlantedBug::NewLogFromZero, 5),
+    (PlantedBug::RestoreJudgedByPosition, 79),
+    (PlantedBug::VoteDeadlineFixed, 1),
+    (PlantedBug::HeartbeatDeadlineFixed, 13),
+    (PlantedBug::HungDiskUnnoticed, 7),
+    (PlantedBug::RestoredFollowerIgnored, 19),
+    (PlantedBug::RestoredVoterTrustsItsLog, 31),
+    (PlantedBug::FounderAsksNobody, 11),
+    (PlantedBug::PinReleasedBeforeCopy, 1),
+    (PlantedBug::PinReleasedAfterConfirming, 1),
+];
 
 const DURABLE: &str = "committed is durable on a quorum";
 const IMMUTABLE: &str = "committed is immutable";
