@@ -14,7 +14,7 @@ use http::header::{CONNECTION, IF_RANGE, LOCATION, RANGE, TRANSFER_ENCODING, UPG
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::serve;
+use shoal_http::caching::{compression, serve};
 use shoal_http::message::{chain, hop};
 use shoal_http::upstream::ollama;
 
@@ -324,14 +324,14 @@ async fn look_up(
 }
 
 /// Reads a response. If the origin sends only the client's range of a body that a filter transforms,
-/// the whole body is read instead.
+/// or that the client may have begun to read compressed, the whole body is read instead.
 async fn read(edge: &Edge, request: FetchRequest) -> fetch::Result<Fetched> {
     let ranged = request.range.is_some().then(|| request.clone());
     let fetched = edge.fetcher.get(request).await?;
     let (Some(mut whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
-    if part.status != StatusCode::PARTIAL_CONTENT
-        || !filters::transforms(&whole.site, 200, &part.headers)
-    {
+    let needs_whole = filters::transforms(&whole.site, 200, &part.headers)
+        || compression::is_range_ambiguous(&whole.site, &whole.conditions, &part.headers, None);
+    if part.status != StatusCode::PARTIAL_CONTENT || !needs_whole {
         return Ok(fetched);
     }
     (whole.range, whole.interims) = (None, None);

@@ -25,7 +25,8 @@ use super::{serve, vary};
 use crate::config::compress::Coding;
 use crate::keys::invalidate;
 use crate::message::codings;
-use crate::message::hop::{self, PARTS_HEADER};
+use crate::message::hop::{self, HeaderLookup, PARTS_HEADER};
+use crate::message::range;
 use crate::rewrite::links;
 use crate::site::{Site, SiteConfig};
 
@@ -123,6 +124,30 @@ pub fn fits_conditions(conditions: &HeaderMap, served: &ObjectHead) -> bool {
     let is_own = |tag: EntityTag<'_>| Some(tag) == conditional::stored_tag(served);
     !needs_exact_bytes(conditions)
         || [IF_RANGE, IF_MATCH].iter().any(|name| conditional::any_tag(conditions, name, is_own))
+}
+
+/// Whether a range of this plain response, whole or partial, could continue a download of a copy:
+/// its `If-Range` is a date, which both forms share. The client then needs the whole response.
+/// `Accept-Encoding` proves nothing, since browsers send `identity` with every range.
+pub fn is_range_ambiguous(
+    site: &Site,
+    conditions: &HeaderMap,
+    response: &dyn HeaderLookup,
+    whole_length: Option<u64>,
+) -> bool {
+    let config = &site.compress;
+    let stated_length = || Some(range::parse_content_range(response.value("content-range")?)?.1);
+    let sizes = config.min_bytes..=config.max_bytes;
+    config.is_enabled()
+        && conditions.get(IF_RANGE).is_some_and(|it| conditional::only_tag(it.as_bytes()).is_none())
+        && may_have_listed_type(site, response.value("content-type"))
+        && whole_length.or_else(stated_length).is_none_or(|length| sizes.contains(&length))
+}
+
+fn may_have_listed_type(site: &Site, content_type: Option<&[u8]>) -> bool {
+    content_type.is_none_or(|named| {
+        site.compress.lists_type(named) || named.starts_with(b"multipart/byteranges")
+    })
 }
 
 /// Whether a condition has an entity-tag of the form that copies have.
@@ -232,9 +257,7 @@ pub fn add_vary(site: &Site, headers: &mut HeaderMap) {
         return;
     }
     let may_differ = headers.contains_key(CONTENT_ENCODING)
-        || headers.get(CONTENT_TYPE).map(|named| named.as_bytes()).is_none_or(|named| {
-            site.compress.lists_type(named) || named.starts_with(b"multipart/byteranges")
-        });
+        || may_have_listed_type(site, headers.get(CONTENT_TYPE).map(|named| named.as_bytes()));
     let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
     if !may_differ || hop::members(headers, &VARY).any(covers) {
         return;

@@ -4,6 +4,7 @@
 //! Invariants: `Date`, `Expires` and unknown headers are sent as the origin sent them, hop-by-hop
 //! headers never. `Content-Length` is sent if and only if the length is known.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use http::header::{
     RETRY_AFTER, TRAILER, VIA,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version};
+use shoal_http::caching::compression::is_range_ambiguous;
 use shoal_http::caching::conditional::{self, Preconditions};
 use shoal_http::config::client_features::accepts_trailers;
 use shoal_http::config::forwarded::ClientEndpoint;
@@ -407,7 +409,11 @@ pub(crate) fn fetched(request: &ClientRequest, fetched: Fetched, why: ForwardRea
             let kernel_sends = request.version < Version::HTTP_2 && !request.connection.secure;
             found.parts = kernel_sends.then(|| request.connection.parts.clone());
             let stale = if let Lookup::Stale(reason) = found.lookup { Some(reason) } else { None };
-            Reply { stale, ..object(&request.method, &request.headers, found, clock::unix_ms()) }
+            let mut headers = Cow::<HeaderMap>::Borrowed(&request.headers);
+            if is_range_ambiguous(&request.site, &headers, &*found.head, found.head.length) {
+                headers.to_mut().remove(RANGE);
+            }
+            Reply { stale, ..object(&request.method, &headers, found, clock::unix_ms()) }
         }
         Fetched::Pass(response) => passed(request, response, why),
     }

@@ -31,3 +31,4 @@ mod secure;
 mod statuses;
 mod trailers;
 mod tunnels;
+mod unusual_clients;

@@ -1,0 +1,27 @@
+//! Tests of clients that rely on details of HTTP which most clients ignore.
+
+use http::Response;
+
+use super::rig::*;
+
+const COMPRESS: &str = "compress.codings = [\"gzip\"]";
+
+#[tokio::test]
+async fn a_date_resumes_only_downloads_that_are_never_compressed() {
+    const MODIFIED: &str = "Mon, 01 Jan 2024 00:00:00 GMT";
+    let (origin, _) = start_origin(|request| async move {
+        let head = Response::builder()
+            .header("content-type", &request.uri().path()[1..])
+            .header("cache-control", "max-age=60")
+            .header("last-modified", MODIFIED);
+        head.body(text("x".repeat(2_000))).unwrap()
+    })
+    .await;
+    let rig = EdgeRig::with_site(&origin, COMPRESS).await;
+    let lines = format!("Range: bytes=500-\r\nIf-Range: {MODIFIED}\r\n");
+    for (path, expected) in [("/text/html", (200, 2_000)), ("/image/png", (206, 1_500))] {
+        rig.get(path, "").await;
+        let response = rig.get(path, &lines).await;
+        assert_eq!((response.status(), response.body().len()), expected, "{path}");
+    }
+}
