@@ -47,6 +47,7 @@ use std::sync::Arc;
 use http::uri::Scheme;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as _;
+use shoal_http::caching::compression;
 use shoal_http::message::chain::ChainId;
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rewrite::follow::ContentSource;
@@ -310,13 +311,22 @@ impl OriginClient {
         Ok(response)
     }
 
-    async fn send_to_site(&self, site: &Site, request: OriginRequest) -> OriginResult {
+    async fn send_to_site(&self, site: &Site, mut request: OriginRequest) -> OriginResult {
         let decodes = request.requests_gzip(site);
+        // A signature may cover the conditions.
+        let client_tags = if request.policy.is_signed {
+            None
+        } else {
+            compression::translate_read(site, &mut request.headers)
+        };
         let sent = self.try_origins(site, request).await;
-        let sent = if decodes { sent.map(gzip::decode) } else { sent };
-        match &sent {
+        let mut sent = if decodes { sent.map(gzip::decode) } else { sent };
+        match &mut sent {
             Ok(response) if response.status == StatusCode::NOT_MODIFIED => {
                 self.metrics.not_modified.inc();
+                if let Some(tags) = client_tags {
+                    compression::restore_copy_tag(&tags, &mut response.headers);
+                }
             }
             Ok(_) | Err(OriginError::Upload { .. } | OriginError::Limited { .. }) => {}
             Err(_) => self.metrics.for_site(site.label()).count_failure(),

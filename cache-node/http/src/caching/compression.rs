@@ -13,10 +13,10 @@
 
 use bytes::Bytes;
 use http::header::{
-    AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, COOKIE, IF_MATCH, IF_MODIFIED_SINCE,
+    AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, COOKIE, ETAG, IF_MATCH, IF_MODIFIED_SINCE,
     IF_NONE_MATCH, IF_RANGE, RANGE, VARY,
 };
-use http::{HeaderMap, HeaderName, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use shoal_proto::{Freshness, Header, ObjectHead, ObjectId, ObjectKey};
 
 use super::conditional::{self, EntityTag, Preconditions};
@@ -228,18 +228,45 @@ fn strip_copy_suffix(opaque: &[u8]) -> Option<&[u8]> {
 /// Replaces copies' entity-tags in the conditions of an unsafe request by the origin's own, so that
 /// a client can update a resource that it has read compressed.
 pub(crate) fn restore_origin_tag(site: &Site, method: &Method, headers: &mut HeaderMap) {
-    if !site.compress.is_enabled() || !invalidate::is_unsafe(method) {
-        return;
+    if site.compress.is_enabled() && invalidate::is_unsafe(method) {
+        replace_copy_tags(headers);
     }
-    let restore = |(member, _): (&[u8], bool)| {
-        let own = match conditional::only_tag(member.trim_ascii()) {
-            Some(EntityTag::Strong(opaque)) => {
-                strip_copy_suffix(opaque).filter(|own| !own.is_empty())
-            }
-            _ => None,
-        };
-        own.map_or(member.trim_ascii().to_vec(), |own| [b"\"", own, b"\""].concat())
+}
+
+/// Replaces copies' entity-tags in a read on its way to the origin, unless it asks for a range: the
+/// origin would send plain bytes. Returns the client's `If-None-Match` for [`restore_copy_tag`].
+pub fn translate_read(site: &Site, headers: &mut HeaderMap) -> Option<Vec<u8>> {
+    if !site.compress.is_enabled() || headers.contains_key(RANGE) {
+        return None;
+    }
+    let client_tags = hop::join_header(headers, &IF_NONE_MATCH);
+    replace_copy_tags(headers);
+    client_tags
+}
+
+/// Makes the origin's `304` name the copy, if the client has only that. The client would otherwise
+/// store the original's entity-tag with compressed bytes.
+pub fn restore_copy_tag(client_tags: &[u8], response: &mut HeaderMap) {
+    let Some(current) = response.get(ETAG).map(HeaderValue::as_bytes) else { return };
+    let tags = split_unquoted(client_tags, b',').map(|(tag, _)| tag.trim_ascii());
+    // The original's own tag is shorter than those of its copies.
+    let matched = tags.filter(|tag| to_origin_tag(tag) == current).min_by_key(|tag| tag.len());
+    if let Some(tag) = matched {
+        hop::set(response, ETAG, tag);
+    }
+}
+
+/// The original's entity-tag for that of a copy. Other tags stay as they are.
+fn to_origin_tag(tag: &[u8]) -> Vec<u8> {
+    let own = match conditional::only_tag(tag) {
+        Some(EntityTag::Strong(opaque)) => strip_copy_suffix(opaque).filter(|own| !own.is_empty()),
+        _ => None,
     };
+    own.map_or(tag.to_vec(), |own| [b"\"", own, b"\""].concat())
+}
+
+fn replace_copy_tags(headers: &mut HeaderMap) {
+    let restore = |(member, _): (&[u8], bool)| to_origin_tag(member.trim_ascii());
     for name in [IF_MATCH, IF_NONE_MATCH] {
         if names_any_copy(headers, &name)
             && let Some(list) = hop::join_header(headers, &name)
@@ -257,7 +284,7 @@ pub fn add_vary(site: &Site, headers: &mut HeaderMap) {
         return;
     }
     let may_differ = headers.contains_key(CONTENT_ENCODING)
-        || may_have_listed_type(site, headers.get(CONTENT_TYPE).map(|named| named.as_bytes()));
+        || may_have_listed_type(site, headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes));
     let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
     if !may_differ || hop::members(headers, &VARY).any(covers) {
         return;

@@ -25,3 +25,27 @@ async fn a_date_resumes_only_downloads_that_are_never_compressed() {
         assert_eq!((response.status(), response.body().len()), expected, "{path}");
     }
 }
+
+#[tokio::test]
+async fn the_origin_evaluates_the_tag_of_a_copy_except_for_ranges() {
+    const COPY: &str = "\"v1-gzip-0123456789abcdef\"";
+    let (origin, _) = start_origin(|request| async move {
+        let is_current = |name: &str| request.headers().get(name).map(|tag| tag == "\"v1\"");
+        let status: u16 = match (is_current("if-match"), is_current("if-none-match")) {
+            (Some(false), _) => 412,
+            (_, Some(true)) => 304,
+            _ => 200,
+        };
+        Response::builder().status(status).header("etag", "\"v1\"").body(text("")).unwrap()
+    })
+    .await;
+    let rig = EdgeRig::with_site(&origin, &format!("{COMPRESS}\nbypass = true")).await;
+    for (condition, status, tag) in [
+        ("If-Match", 200, "\"v1\""),
+        ("If-None-Match", 304, COPY),
+        ("Range: bytes=1-\r\nIf-Match", 412, "\"v1\""),
+    ] {
+        let response = rig.get("/", &format!("{condition}: {COPY}\r\n")).await;
+        assert_eq!((response.status(), response.header("etag")), (status, Some(tag)));
+    }
+}
