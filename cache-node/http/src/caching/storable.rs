@@ -17,6 +17,7 @@ use super::version::ContentVersion;
 use super::{serve, vary};
 use crate::config::credentials::Scheme;
 use crate::config::rules::{CachingRules, LifetimeMode};
+use crate::message::hop::HeaderLookup;
 use crate::message::resume::is_transient;
 use crate::site::Site;
 use crate::uri::target;
@@ -161,7 +162,8 @@ fn is_understood(status: StatusCode) -> bool {
 fn reusable(response: ResponseFacts<'_>, facts: &Freshness, rules: &CachingRules) -> bool {
     // Preconditions only apply to successes (RFC 9110 section 13.2.1).
     let ok = response.status == StatusCode::OK;
-    if ok && has_validator(response.headers) {
+    // A validated event stream would replay old events as new ones.
+    if ok && has_validator(response.headers) && !response.headers.is_event_stream() {
         return true;
     }
     let stated = explicit_lifetime_ms(response.headers, response.times, rules).is_some();

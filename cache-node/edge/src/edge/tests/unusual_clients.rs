@@ -49,3 +49,15 @@ async fn the_origin_evaluates_the_tag_of_a_copy_except_for_ranges() {
         assert_eq!((response.status(), response.header("etag")), (status, Some(tag)));
     }
 }
+
+#[tokio::test]
+async fn an_event_stream_with_a_validator_is_not_stored() {
+    let (rig, _) = EdgeRig::new(|_| async {
+        let head = Response::builder().header("content-type", "text/event-stream");
+        head.header("etag", "\"1\"").body(text("data: 1\n\n")).unwrap()
+    })
+    .await;
+    let response = rig.get("/events", "").await;
+    assert!(response.cache_status().ends_with("detail=pass"), "{response:?}");
+    assert_eq!(rig.cluster.count_stored(), 0);
+}
