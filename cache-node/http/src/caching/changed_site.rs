@@ -4,7 +4,8 @@
 //! Invariants: a response never lives longer than both the old and the current settings allow. A
 //! longer lifetime applies after the next validation.
 
-use http::{Method, StatusCode};
+use http::header::CACHE_CONTROL;
+use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::{Freshness, ObjectHead};
 
 use super::audience::{ClientCredentials, sets_personal_cookie};
@@ -13,6 +14,7 @@ use super::freshness::{ExchangeTimes, freshness, is_confirmed_per_use, is_immuta
 use super::serve::is_ever_fresh;
 use super::storable::{RequestFacts, ResponseFacts, storable};
 use crate::message::hop;
+use crate::rewrite::follow;
 use crate::site::{SettingGroup, Site};
 
 /// How a stored response may be used under the site's current settings.
@@ -111,13 +113,27 @@ fn judge_changed(site: &Site, head: &ObjectHead) -> SiteVerdict {
     if credentials_changed == Some(true) && (directives.is_site_ttl || site.ttl.min_s.is_some()) {
         return SiteVerdict::Unconfirmed(Freshness { never_stale: true, ..shortest });
     }
-    // Earlier releases did not record the requester, and gave a site's lifetime to anybody's response.
-    let may_be_personal =
-        credentials_changed.is_none() && (directives.is_site_ttl || !site.stamp.is_plain());
-    if is_ever_fresh(&current) && (may_be_personal || !is_ever_fresh(&stored)) {
+    // Earlier releases did not record the requester. They shared anybody's response by a site's
+    // lifetime, or by the lifetime behind a redirect, which a member's validation would renew.
+    let is_unstamped = credentials_changed.is_none();
+    if is_unstamped && !is_immutable(&stored) && may_have_redirect_lifetime(site, headers) {
+        return SiteVerdict::Unusable;
+    }
+    let has_lost_lifetime = is_ever_fresh(&stored) && !is_ever_fresh(&current);
+    let may_be_personal = is_unstamped && (directives.is_site_ttl || has_lost_lifetime);
+    let shortest = Freshness { never_stale: shortest.never_stale || may_be_personal, ..shortest };
+    let needs_validation = may_be_personal || (is_unstamped && !site.stamp.is_plain());
+    if is_ever_fresh(&current) && (needs_validation || !is_ever_fresh(&stored)) {
         return SiteVerdict::Unconfirmed(shortest);
     }
     SiteVerdict::Usable(shortest)
+}
+
+/// Whether `Cache-Control` has the form that [`follow::merge_headers`] gives to the lifetime of a
+/// redirect's target.
+fn may_have_redirect_lifetime(site: &Site, headers: &HeaderMap) -> bool {
+    let seconds = headers.get(CACHE_CONTROL).and_then(|it| it.as_bytes().strip_prefix(b"max-age="));
+    follow::is_enabled(site) && seconds.is_some_and(|it| it.iter().all(u8::is_ascii_digit))
 }
 
 #[cfg(test)]

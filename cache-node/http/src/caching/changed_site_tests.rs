@@ -96,6 +96,26 @@ fn no_outage_serves_what_a_cookie_that_was_harmless_may_have_opened() {
 }
 
 #[test]
+fn no_outage_serves_what_an_earlier_release_may_have_fetched_for_a_member() {
+    let timed = "ttl = { default_s = 600, stale_if_error_s = 600 }";
+    for keys in [timed, "ttl.stale_if_error_s = 600"] {
+        for (lines, is_closed) in [(UNDATED, true), (FRESH, false)] {
+            let verdict = judge_stored(&site(keys), &store_unstamped(timed, lines));
+            assert_eq!(verdict.freshness().unwrap().never_stale, is_closed, "{keys} {lines}");
+        }
+    }
+}
+
+#[test]
+fn what_an_earlier_release_may_have_found_behind_a_members_redirect_is_unusable() {
+    let keys = "follow = [\"store.test\"]";
+    let judge_earlier = |lines| judge_stored(&site(keys), &store_unstamped(keys, lines));
+    assert_eq!(judge_earlier(FRESH), SiteVerdict::Unusable);
+    assert!(judge_earlier("cache-control: max-age=600, public").is_fresh(0));
+    assert!(judge(keys, FRESH, &format!("{keys}\nttl.max_s = 5")).is_fresh(0));
+}
+
+#[test]
 fn a_pin_of_a_private_response_closes_with_the_forced_lifetime() {
     let forced = "ttl.forced_s = 600";
     for (lines, closes) in [("cache-control: private", true), (UNDATED, false)] {
