@@ -180,6 +180,16 @@ fn a_guests_request_uses_up_no_link() {
     assert_eq!(get(&site, 0, "/export", ANN).1.len(), 2 << 20);
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "forced_s": 600 } }));
     assert_eq!(get(&site, 0, "/login?key=1", &[ANN[0], ("accept", "text/html")]).0, 302);
+    assert_eq!(get(&site, 0, "/login?key=2", ANN).0, 302);
+    let script = [ANN[0], ("sec-fetch-dest", "script")];
+    assert_eq!(get(&site, 0, "/export.js?v=1", &script).0, 200);
+    assert_eq!(find_user(&origin.requests_for("/export.js?v=1")[0]), "guest");
+    for limit in [1, 8] {
+        let keys =
+            json!({ "ttl": { "default_s": 600 }, "budget": { "concurrent_requests": limit } });
+        let site = cluster.add_site_with(origin.url(), keys);
+        assert_eq!(get(&site, 0, &format!("/export/{limit}"), ANN).1.len(), 2 << 20);
+    }
 }
 
 #[test]

@@ -51,12 +51,12 @@ fn unshared_response_answers_the_clients_own_url() {
 
     // A link that works only once must reach the origin once.
     let before = origin.requests();
-    for start in ["/confirm?token=1&", "/reset/7c9e6679742540de/?", "/i/Ab3xK9?"] {
+    for start in ["/confirm?token=1&", "/reset/7c9e6679742540de/?", "/i/Ab3xK9?", "/i/x7k2?"] {
         let link = format!("{start}utm_id=mail");
         assert_eq!(get_text(&site, 0, &link, PAGE_LOAD), link);
     }
     assert_eq!(get_text(&site, 0, "/failing?utm_id=1", &[]), "/failing");
-    assert_eq!(origin.requests(), before + 4);
+    assert_eq!(origin.requests(), before + 5);
 
     let keys = json!({ "key": { "ignore": ["utm_*"] }, "access": "origin" });
     let private = cluster.add_site_with(origin.url(), keys);

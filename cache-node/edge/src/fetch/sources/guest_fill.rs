@@ -134,17 +134,17 @@ impl FlightJob {
         let has_own_url = self.request.usable_own_url().map(|own| own.is_answered());
         // The client wants neither a response for another URL, nor a range that this node chose.
         let is_usable = has_own_url.unwrap_or(true) && self.origin.requested.is_none();
+        // A waiting response would hold the permit that the guest's request needs.
+        let has_only_permit = self.request.site.budget.concurrent_requests == Some(1);
         let mut waiting = None;
-        if is_usable && (is_small || has_own_url.is_some()) {
+        if is_usable && (is_small || has_own_url.is_some() || has_only_permit) {
             self.send_to_client(own.response);
             let range = self.request.range.clone().map(|range| (RANGE, range));
             self.request = self.request.clone().without_client();
             self.request.conditions.extend(range);
             self.request.method = Method::GET;
         } else {
-            // A waiting response could hold the permit that the guest's request needs.
-            let may_wait = is_usable && self.request.site.budget.concurrent_requests.is_none();
-            waiting = Some(own.response).filter(|_| may_wait);
+            waiting = Some(own.response).filter(|_| is_usable);
         }
         on_heap(|| self.fetch_as_guest(credentials, expected, waiting)).await
     }

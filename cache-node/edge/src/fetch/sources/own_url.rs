@@ -24,14 +24,19 @@ use crate::origin::OriginError;
 
 /// The length of a path segment that can hold a token: 64 bits in base64.
 const TOKEN_CHARS_MIN: usize = 11;
+/// The values of `Sec-Fetch-Dest` for the static files of a page.
+const EMBEDDED_FILES: [&str; 4] = ["font", "image", "script", "style"];
 
 impl FetchRequest {
-    /// Whether a browser loads a page whose URL could contain a single-use token. The first request
-    /// for such a link must be the client's own.
+    /// Whether the URL could contain a single-use token, so that the first request for it should be
+    /// the client's own. The files that a browser embeds in a page do not count.
     pub(crate) fn may_be_single_use(&self) -> bool {
-        let (accept, target) = (self.headers.get(ACCEPT), self.own_target());
-        accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"))
+        let (purpose, target) = (self.headers.get("sec-fetch-dest"), self.own_target());
+        let is_embedded = purpose.is_some_and(|it| EMBEDDED_FILES.iter().any(|kind| it == *kind));
+        let name = target.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        !is_embedded
             && (target.contains(|it: char| it == '?' || it.is_ascii_uppercase())
+                || name.contains(|it: char| it.is_ascii_digit())
                 || target.split('/').any(|segment| segment.len() >= TOKEN_CHARS_MIN))
     }
 
@@ -46,7 +51,9 @@ impl FetchRequest {
         {
             return;
         }
-        self.own_url = Some(Arc::new(OwnUrl::new(target, self.may_be_single_use())));
+        let accept = self.headers.get(ACCEPT);
+        let is_page = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
+        self.own_url = Some(Arc::new(OwnUrl::new(target, is_page && self.may_be_single_use())));
     }
 
     /// The client's own URL, if it may be requested now. While an origin authorises the client, its
