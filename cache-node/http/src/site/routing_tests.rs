@@ -158,6 +158,22 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
 }
 
 #[test]
+fn a_near_match_is_served_unless_it_loses_a_header_that_it_must_have() {
+    let rule = |glob: &str| format!("[[path]]\nglob = '{glob}'\nrequest_headers.set.x-a = '1'\n");
+    let replaced = format!("request_headers.set.x-a = '2'\n{}", rule("/api/*"));
+    for (keys, target, is_refused) in [
+        (rule("/api/*"), "/api;jsessionid=1", false),
+        (rule("/api/*"), "/api;jsessionid=1/a", true),
+        (replaced.clone(), "/api", true),
+        (replaced, "/API/a", true),
+        (rule("*.php"), "/a.php/x", true),
+        ([rule("*.php/*"), rule("*.php")].concat(), "/a.php/x", false),
+    ] {
+        assert_eq!(route(&keys, target).refuses_path(target), is_refused, "{keys} {target}");
+    }
+}
+
+#[test]
 fn a_rule_for_scripts_protects_their_path_info() {
     let keys = "path = [{ glob = \"*.css\" }, { glob = \"*.php\", bypass = true }, \
                 { glob = \"*.js\", bypass = true }]";

@@ -41,20 +41,16 @@ impl Site {
         });
         let has_one_rival = is_cut_name && rivals.iter().all(|it| *it == folder);
         let chosen = variant(route.or(folder.filter(|_| has_one_rival)));
-        let has_one_reading = readings.others().is_some_and(<[_]>::is_empty) && !has_script;
-        let is_ordinary = has_one_reading || has_one_rival;
+        let is_ordinary = has_one_rival || (!has_script && self.is_near_match(&readings, literal));
         let rules: Vec<_> = rivals.into_iter().chain([literal]).collect();
         let candidates: Vec<&Self> = rules.iter().map(|it| &**variant(*it)).collect();
         let bypass = chosen.bypass || candidates.iter().any(|it| it.protects_more_than(chosen));
         let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
-        // An origin may rely on a header that it always gets. An ordinary name is served without it,
-        // but a suffix never removes a header that the site sets, since a client can add a suffix to
-        // any path.
+        // An origin may rely on a header that it always gets. An ordinary name is served without a
+        // rival's header, but never without one of its own rule or site.
         let loses_header = |rule: Option<usize>| {
             let (own, other) = (&chosen.request_headers, &variant(rule).request_headers);
-            let is_by_suffix = rule.is_some_and(|at| self.paths[at].paths.find_start().is_none());
-            (own.sets_more_than(other) && (is_by_suffix || !is_ordinary))
-                || (other.sets_more_than(own) && !is_ordinary)
+            own.sets_more_than(other) || (other.sets_more_than(own) && !is_ordinary)
         };
         site.is_ambiguous |=
             rules.into_iter().any(|it| variant(it).origin == chosen.origin && loses_header(it));
@@ -64,6 +60,14 @@ impl Site {
     /// Whether a request for the target, for which this is the variant, must be refused.
     pub fn refuses_path(&self, target: &str) -> bool {
         self.is_ambiguous || self.routing.may_escape(target)
+    }
+
+    /// Whether only letter case or a final slash can make the path select another rule than `literal`.
+    fn is_near_match(&self, readings: &PathReadings<'_>, literal: Option<usize>) -> bool {
+        let select = |path: &[u8]| self.paths.iter().position(|it| it.paths.matches_reading(path));
+        let mut script_rules = readings.list_all().filter_map(find_script).filter_map(select);
+        script_rules.all(|at| literal.is_some_and(|own| own <= at))
+            && readings.others().is_some_and(|all| all.iter().all(|it| select(it) == literal))
     }
 
     /// The rules other than `literal` that a reading selects; `None` is the site itself.
