@@ -38,6 +38,7 @@ pub(super) fn read_alternatives(pattern: &str) -> Option<Vec<String>> {
 /// Reads a pattern such as `/blog/.*` or `^/about$`. A wildcard within a segment, as in
 /// `/blog/post.*`, matches the whole directory, because labels exist only for whole segments. So does
 /// `/blog/post` if it `is_regex`, since a regular expression without `$` matches any ending.
+/// Returns `None` if that would widen a pattern without a wildcard, such as `^/news`, to the whole site.
 pub(super) fn read_path(pattern: &str, is_regex: bool) -> Option<PathPatternMatch> {
     if matches_everything(pattern) {
         return Some(PathPatternMatch::Below("/".to_owned()));
@@ -53,7 +54,9 @@ pub(super) fn read_path(pattern: &str, is_regex: bool) -> Option<PathPatternMatc
     Some(match start {
         None if open.len() < pattern.len() => PathPatternMatch::Exact(path),
         _ if (is_regex || start.is_some()) && !path.contains('?') => {
-            PathPatternMatch::Below(path[..=path.rfind('/')?].to_owned())
+            let last_slash =
+                path.rfind('/').filter(|at| *at > 0 || path == "/" || start.is_some())?;
+            PathPatternMatch::Below(path[..=last_slash].to_owned())
         }
         _ => PathPatternMatch::Below(path),
     })

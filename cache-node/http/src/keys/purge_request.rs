@@ -61,7 +61,7 @@ const SCOPE_REMEDY: &str =
     "this header is unknown; remove it, and send PURGE /.* for the site or /PATH/.* for a prefix";
 /// Stored objects have only the tags that their site read when they were fetched.
 const PURGE_ONCE: &str = "then purge the whole site once, since stored objects lack these tags";
-const PATH_REMEDY: &str = "write a path, or a path that ends in \".*\"";
+const PATH_REMEDY: &str = "write /PATH$ for a page, /PATH/.* for a directory, or /.* for the site";
 
 /// Something that a request purges, within its site.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -316,11 +316,12 @@ mod tests {
             ("PURGE /blog/*", "prefix /blog/"),
             ("PURGE /blog/post.*", "prefix /blog/"),
             ("PURGE /.*", "prefix /"),
+            ("PURGE /news.*", "prefix /"),
             ("PURGE /blog/\nX-VC-Purge-Method: Regex", "prefix /blog/"),
             ("BAN /blog", "prefix /blog"),
             ("BAN /", "prefix /"),
             ("BAN /\nX-Url: ^/en/news/*", "prefix /en/"),
-            ("BAN /\nX-Url: ^/news", "prefix /"),
+            ("BAN /\nX-Url: ^/", "prefix /"),
             ("BAN /\nX-Ban-Url: /en/news", "prefix /en/"),
             ("BAN /\nX-Url: ^/news/", "prefix /news/"),
             ("PURGE /en/news\nX-Purge-Method: regex", "prefix /en/"),
@@ -347,6 +348,7 @@ mod tests {
             ("BAN /\nX-Ban-Expression: obj.status == 404", "x-ban-expression"),
             ("PURGE /img/.*\\.png", "the request's path"),
             ("BAN /\nX-Url: \\.css$", "x-url"),
+            ("BAN /\nX-Url: ^/news", "x-url"),
             ("BAN /\nX-Url: /a|/b", "x-url"),
             ("BAN /\nX-Url: .*\nX-Host: ^(a\\.test|b\\.test)$", "x-host"),
             ("PURGE /\nX-Purge-Method: tags", "x-purge-method"),

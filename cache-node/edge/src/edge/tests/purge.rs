@@ -140,7 +140,7 @@ async fn plug_ins_purge_what_they_name_or_are_refused() {
         (by_address, "BAN /", "X-Host: b.test", 400, [true; 3]),
         (by_token, "PURGE /mine/.*", "Accept: */*", 200, [false, false, true]),
         (by_token, "PURGE /mine/a", "xkey: all", 403, [true; 3]),
-        (by_token, "BAN /mine/", "X-Url: /c", 403, [true; 3]),
+        (by_token, "BAN /mine/", "X-Url: /c$", 403, [true; 3]),
         (by_token, "BAN /c", "X-Url: (", 403, [true; 3]),
         ("{}", "BAN /", "xkey: all", 405, [true; 3]),
     ] {
