@@ -133,6 +133,11 @@ fn explain_refusal(error: &rustls::Error, leaf: &[u8], name: &ServerName<'_>) ->
         if other.0.downcast_ref::<webpki::Error>() == Some(&webpki::Error::CaUsedAsEndEntity));
     let fault = CertificateFault::from_error(error);
     let is_unknown = fault == CertificateFault::Authority || is_refused_as_ca;
+    let is_unsupported = matches!(
+        error,
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
+    );
     let cause = match fault {
         _ if has_no_names => {
             format!("has no subjectAltName, and a common name does not identify a host; {issue}")
@@ -140,6 +145,10 @@ fn explain_refusal(error: &rustls::Error, leaf: &[u8], name: &ServerName<'_>) ->
         _ if is_unknown && is_self_signed && !is_constrained => {
             "is self-signed and not trusted; name a copy of it in origin_tls.ca".to_owned()
         }
+        _ if is_unsupported => "is from a CA with an unsupported key or hash, such as P-521 or \
+                                SHA-1; use a CA with RSA, P-256 or P-384 and SHA-256, or name \
+                                the origin's own certificate in origin_tls.ca"
+            .to_owned(),
         _ if is_refused_as_ca => format!("is marked as a CA; {issue}"),
         CertificateFault::Authority => "is from an unknown CA; name the CA's certificate in \
                                         origin_tls.ca, or let the origin send its whole chain"
@@ -207,6 +216,18 @@ mod tests {
             let outcome = result.map_or_else(|it| it.to_string(), |_| "connected".to_owned());
             assert!(outcome.contains(expected), "{expected}: {outcome}");
         }
+    }
+
+    #[test]
+    fn an_unsupported_key_of_a_ca_is_explained() {
+        let error = CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            signature_algorithm_id: Vec::new(),
+            public_key_algorithm_id: Vec::new(),
+        };
+        let leaf = issue(&KeyPair::generate().unwrap(), |_| {});
+        let name = ServerName::try_from("a.test").unwrap();
+        let cause = explain_refusal(&error.into(), &leaf, &name).unwrap();
+        assert!(cause.contains("P-521"), "{cause}");
     }
 
     #[tokio::test]
