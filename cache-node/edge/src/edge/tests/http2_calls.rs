@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 
 use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
 use h2::SendStream;
 use h2::client::ResponseFuture;
 use http::{Request, Response};
@@ -77,4 +78,21 @@ async fn a_client_can_finish_an_upload_that_is_too_large() {
         upload.send_data(vec![0; count].into(), left == 0).unwrap();
     }
     assert_eq!(response.await.unwrap().status(), 413);
+}
+
+#[tokio::test]
+async fn open_streams_do_not_hold_up_further_calls() {
+    const CALLS: usize = 110;
+    let (rig, log) = EdgeRig::new(|_| std::future::pending::<Response<TestBody>>()).await;
+    let client = rig.http2().await;
+    let call = |_| {
+        let mut client = client.clone();
+        let request = Request::post("http://a.test/x").body(text("")).unwrap();
+        async move { client.send_request(request).await }
+    };
+    let mut calls: FuturesUnordered<_> = (0..CALLS).map(call).collect();
+    tokio::select! {
+        () = until(|| log.lock().unwrap().len() == CALLS) => {}
+        ended = calls.next() => panic!("a call ended before all had begun: {ended:?}"),
+    }
 }

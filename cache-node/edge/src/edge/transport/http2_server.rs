@@ -32,8 +32,9 @@ use crate::tasks::Tasks;
 
 /// Longest header list of a request over HTTP/2, in bytes.
 const HEADER_LIST_BYTES_MAX: u32 = 16 * 1024;
-/// Most concurrent requests per HTTP/2 connection.
-const STREAMS_MAX: u32 = 100;
+/// Most concurrent requests per HTTP/2 connection. A gRPC client keeps all its streams on one
+/// connection, and queues further calls.
+const STREAMS_MAX: u32 = 1_024;
 /// Streams that a client may open and reset before they are accepted (rapid reset).
 const PENDING_RESETS_MAX: usize = 20;
 /// Streams that may end in a client error before the connection is closed.
