@@ -15,7 +15,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
 use shoal_http::caching::{compression, serve};
-use shoal_http::message::{chain, hop};
+use shoal_http::message::chain;
+use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::upstream::ollama;
 
 use super::Edge;
@@ -31,8 +32,8 @@ use super::request::settled::{
 };
 use super::response::access_log::PendingAccessEntry;
 use super::response::body::ClientBody;
-use super::response::filters;
 use super::response::respond::{self, Reply};
+use super::response::{filters, grpc};
 use super::transport::connection::{ClientConnection, InFlightRequest};
 use super::transport::http2;
 use super::transport::upload::ClientUpload;
@@ -125,6 +126,7 @@ fn admit_request(
 struct ResponseFinisher {
     start: Instant,
     is_head: bool,
+    is_grpc: bool,
     /// The request has passed through a Shoal cluster.
     is_from_child: bool,
     version: Version,
@@ -153,6 +155,9 @@ impl ResponseFinisher {
         Self {
             start,
             is_head: *request.method() == Method::HEAD,
+            is_grpc: version == Version::HTTP_2
+                && *request.method() == Method::POST
+                && request.headers().is_grpc(),
             is_from_child: chain::is_from_child(request.headers()),
             version,
             closes: request.headers().contains_key(TRANSFER_ENCODING),
@@ -178,10 +183,11 @@ impl ResponseFinisher {
 
     /// Counts, logs and sends a response.
     fn finish(mut self, edge: &Edge, reply: Reply) -> ServiceResult {
-        let Reply { mut response, tier, failed, stale, site, .. } = reply;
+        let Reply { mut response, tier, failed, stale, site, detail } = reply;
+        let status = response.status();
         let took = clock::since(self.start);
         let label = site.as_ref().map(|site| site.label());
-        let sent = edge.metrics.record_response(label, tier, response.status().as_u16(), took);
+        let sent = edge.metrics.record_response(label, tier, status.as_u16(), took);
         if failed {
             edge.metrics.errors.inc();
         }
@@ -199,6 +205,9 @@ impl ResponseFinisher {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || is_leaving) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        if let Some(detail) = detail.filter(|_| self.is_grpc) {
+            grpc::convert_error(&mut response, detail);
+        }
         if self.is_head {
             *response.body_mut() = ClientBody::empty();
         }
@@ -207,7 +216,7 @@ impl ResponseFinisher {
         if let Some(log) = &mut self.log {
             let cache_status = response.headers().get(respond::CACHE_STATUS).cloned();
             let id = self.request_trace.id;
-            log.record_response(response.status(), tier, cache_status, id, took);
+            log.record_response(status, tier, cache_status, id, took);
             log.entry.whole = is_complete;
         }
         let body = response.body_mut();

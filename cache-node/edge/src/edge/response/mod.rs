@@ -5,6 +5,7 @@
 //! | `refusal` | responses to requests that were not admitted |
 //! | `respond` | composes responses |
 //! | `filters` | the ordered list of changes to every response |
+//! | `grpc` | Shoal's own errors for gRPC clients |
 //! | `multipart` | several ranges in one body |
 //! | `body` | bodies to and from clients |
 //! | `buffer` | buffers between slow clients and origins |
@@ -16,6 +17,7 @@ mod access_queue;
 pub(super) mod body;
 pub(super) mod buffer;
 pub(super) mod filters;
+pub(super) mod grpc;
 pub(super) mod multipart;
 mod refusal;
 pub(super) mod respond;

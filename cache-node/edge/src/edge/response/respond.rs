@@ -48,7 +48,7 @@ pub(crate) struct Reply {
     /// Why the response is stale, if it is.
     pub(crate) stale: Option<StaleReason>,
     /// The reason given in a locally generated response.
-    detail: Option<&'static str>,
+    pub(crate) detail: Option<&'static str>,
     /// The site of the request; `None` if no site serves it.
     pub(crate) site: Option<Arc<Site>>,
 }

@@ -96,3 +96,15 @@ async fn open_streams_do_not_hold_up_further_calls() {
         ended = calls.next() => panic!("a call ended before all had begun: {ended:?}"),
     }
 }
+
+#[tokio::test]
+async fn a_call_learns_the_cause_of_shoals_own_error() {
+    let (_listener, address) = bind().await;
+    let rig = EdgeRig::with_site(&address.to_string(), "methods = [\"GET\", \"HEAD\"]").await;
+    let (response, _upload) = post(&rig, &[("content-type", "application/grpc")]).await;
+    let response = response.await.unwrap();
+    assert_eq!(response.status(), 200);
+    assert_eq!(response.headers()["grpc-status"], "12");
+    assert_eq!(response.headers()["grpc-message"], "shoal: method (HTTP 405)");
+    assert!(response.body().is_end_stream());
+}
