@@ -18,6 +18,7 @@ use prometheus::IntGauge;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
 use super::fast_path::PlainClient;
@@ -26,7 +27,7 @@ use super::transport::http2::Http2Stream;
 use super::transport::http2_server::Http2Server;
 use super::transport::proxy_protocol::{ConnectionSource, read_proxy_header};
 use super::transport::stream::{ClientStream, ParkedConnection};
-use super::transport::upload::ClientUpload;
+use super::transport::upload::{ClientUpload, discard_rest};
 use super::{Edge, EdgeTls, pipeline};
 use crate::refusals::LoggedRefusals;
 use crate::socket::Socket;
@@ -231,6 +232,11 @@ impl ConnectionServer {
         let served = self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
         if let Err(error) = drive!(self, connection, served, |pinned, cx| pinned.poll(cx)) {
             tracing::debug!(%error, "a client's connection ended early");
+        }
+        let lingering = connection.lingering.lock().take();
+        if let Some(socket) = lingering {
+            let discard = discard_rest(ReaderStream::new(socket));
+            Box::pin(self.stop.run_until_cancelled(discard)).await;
         }
         connection.parked.lock().take()
     }

@@ -65,10 +65,15 @@ async fn an_upload_without_a_length_is_limited_too() {
 }
 
 #[tokio::test]
-async fn a_client_can_finish_an_upload_that_is_too_large() {
+async fn a_client_can_finish_an_upload_that_is_refused() {
+    finish_refused_upload("max_upload_bytes = 4", 413).await;
+    finish_refused_upload("methods = [\"GET\", \"HEAD\"]", 405).await;
+}
+
+async fn finish_refused_upload(keys: &str, status: u16) {
     const LENGTH: usize = 3 << 20;
     let (_listener, address) = bind().await;
-    let rig = EdgeRig::with_site(&address.to_string(), "max_upload_bytes = 4").await;
+    let rig = EdgeRig::with_site(&address.to_string(), keys).await;
     let (response, mut upload) = post(&rig, &[("content-length", &LENGTH.to_string())]).await;
     let mut left = LENGTH;
     upload.reserve_capacity(left);
@@ -77,7 +82,7 @@ async fn a_client_can_finish_an_upload_that_is_too_large() {
         left -= count;
         upload.send_data(vec![0; count].into(), left == 0).unwrap();
     }
-    assert_eq!(response.await.unwrap().status(), 413);
+    assert_eq!(response.await.unwrap().status(), status);
 }
 
 #[tokio::test]

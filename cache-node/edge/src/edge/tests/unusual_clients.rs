@@ -1,6 +1,7 @@
 //! Tests of clients that rely on details of HTTP which most clients ignore.
 
 use http::Response;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::rig::*;
 
@@ -60,4 +61,18 @@ async fn an_event_stream_with_a_validator_is_not_stored() {
     let response = rig.get("/events", "").await;
     assert!(response.cache_status().ends_with("detail=pass"), "{response:?}");
     assert_eq!(rig.cluster.count_stored(), 0);
+}
+
+#[tokio::test]
+async fn a_client_that_reads_only_after_its_upload_gets_an_early_error() {
+    const LENGTH: usize = 32 << 20;
+    let rig = EdgeRig::with_raw_origin("no HTTP\r\n\r\n", true).await;
+    for (host, expected) in [("a.test", "HTTP/1.1 502"), ("b.test", "HTTP/1.1 421")] {
+        let mut client = rig.connect().await;
+        let head = format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: {LENGTH}\r\n\r\n");
+        client.write_all(&[head.into_bytes(), vec![0; LENGTH]].concat()).await.unwrap();
+        let mut start = [0; 12];
+        client.read_exact(&mut start).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&start), expected);
+    }
 }

@@ -35,6 +35,8 @@ pub(crate) struct ClientConnection {
     pub(crate) resets: AtomicBool,
     /// The connection while it is parked, once hyper has ended.
     pub(crate) parked: Mutex<Option<ParkedConnection>>,
+    /// The socket, if hyper has closed its own side while the client may still be sending.
+    pub(crate) lingering: Mutex<Option<Socket>>,
     /// Notified when the connection was idle for too long and should end gracefully.
     pub(crate) close_requested: Notify,
     created: Instant,
@@ -64,6 +66,7 @@ impl ClientConnection {
             next_body: NextBodyLength::default(),
             resets: AtomicBool::new(false),
             parked: Mutex::default(),
+            lingering: Mutex::default(),
             close_requested: Notify::new(),
             created,
             begun: AtomicU32::new(0),

@@ -52,6 +52,7 @@ pub(crate) struct Http2Server {
     connection: Connection<Http2Stream, Bytes>,
     socket: Arc<Http2Socket>,
     executor: StreamExecutor,
+    tasks: Tasks,
     waker: Waker,
     /// Ends when a ping is not answered.
     pings: BoxFuture<'static, ()>,
@@ -73,8 +74,8 @@ impl Http2Server {
         let mut connection = handshake.await.map_err(io::Error::other)?;
         let pings = send_pings(connection.ping_pong()).boxed();
         let executor =
-            StreamExecutor::new(tasks, poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
-        Ok(Self { connection, socket, waker: executor.create_waker(), executor, pings })
+            StreamExecutor::new(tasks.clone(), poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
+        Ok(Self { connection, socket, waker: executor.create_waker(), executor, tasks, pings })
     }
 
     /// Lets running requests finish, and accepts no further ones.
@@ -102,7 +103,7 @@ impl Http2Server {
             let queue = Interims::default();
             let interims = queue.clone();
             let response = handle(request.map(|stream| ClientUpload::Http2 {
-                stream,
+                body: (!stream.is_end_stream()).then(|| (stream, self.tasks.clone())),
                 interims,
                 expects_continue,
             }));

@@ -77,6 +77,8 @@ pub(crate) struct ClientStream {
     busy_at: Option<Instant>,
     /// hyper has written something, and a flush has not completed since.
     unflushed: bool,
+    /// hyper has ended the connection in an orderly way.
+    is_shut_down: bool,
     /// Runs while the client receives nothing.
     stall: IdleTimer,
 }
@@ -96,6 +98,7 @@ impl ClientStream {
             heads,
             busy_at: None,
             unflushed: false,
+            is_shut_down: false,
             stall: IdleTimer::new(Duration::from_millis(config.stall_ms)),
         }
     }
@@ -251,6 +254,7 @@ impl AsyncWrite for ClientStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.is_shut_down = true;
         Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }
@@ -262,6 +266,12 @@ impl Drop for ClientStream {
         {
             // With a linger time of zero, closing the socket resets the connection.
             let _ = tcp(socket).set_zero_linger();
+        } else if self.is_shut_down
+            && !self.heads.is_between_requests(&self.connection.next_body)
+            && let Either::Left(socket) =
+                std::mem::replace(&mut self.socket, Either::Right(tokio::io::empty()))
+        {
+            *self.connection.lingering.lock() = Some(socket);
         }
     }
 }
