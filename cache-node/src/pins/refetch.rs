@@ -1,5 +1,6 @@
 //! Repairs a pin that has lost objects, because nodes were lost or another name was purged. The pin's
-//! auditor expands the name at the pinned digest or commit, and fetches only what is missing.
+//! auditor expands the name at the pinned digest or commit, and fetches only what is missing. A pin
+//! that a change of its site has closed, such as a new token, is fetched again as a whole.
 //!
 //! Invariants: the pin keeps its version. A purge of the pin's own name is never undone: it removes the
 //! stored response for the name's first URL (the *guard*), and a purged pin is repaired only while its
@@ -11,12 +12,13 @@ use std::time::{Duration, Instant};
 
 use shoal_base::backoff::Backoff;
 use shoal_http::names::{ContentName, Expander, NameSpec, NamedRequest};
-use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1::{PinDescription, PinRecord};
+use shoal_proto::{Manifest, ObjectHead, ObjectKey};
 use shoal_tier::pins::PinnedObject;
 
 use super::build::CaptureContext;
 use super::relist::PinRelisting;
+use super::site_changes::SITE_CHANGED;
 use super::states::{derive_state, is_disconnected};
 use super::{PinCalls, open_description};
 use crate::admin::pins::PinState;
@@ -52,8 +54,9 @@ impl PinCalls {
     /// Repairs the damaged pins that this node audits, one at a time.
     pub(crate) async fn keep_refetching(self) {
         let mut retries: HashMap<u64, RefetchRetry> = HashMap::new();
-        let is_damaged = |it: &Arc<PinRecord>| {
-            matches!(derive_state(it), PinState::Lost | PinState::Purged) && !is_disconnected(it)
+        let is_damaged = |it: &Arc<PinRecord>| match derive_state(it) {
+            PinState::Purged => !is_disconnected(it),
+            state => matches!(state, PinState::Lost),
         };
         loop {
             tokio::time::sleep(SEARCH_INTERVAL).await;
@@ -73,7 +76,7 @@ impl PinCalls {
             for record in records {
                 let first = || RefetchRetry { since: clock::monotonic(), attempts: 0 };
                 let retry = retries.entry(record.serial).or_insert_with(first);
-                let waits_for_nodes = may_return && !record.is_purged;
+                let waits_for_nodes = may_return && !record.is_purged && !is_disconnected(&record);
                 let pause = if waits_for_nodes {
                     ABSENCE_WAIT_MAX
                 } else {
@@ -100,6 +103,10 @@ impl PinCalls {
         let objects = self.content.directory.read_pins(|pins| pins.objects(serial).to_vec());
         let lookup = expander.first_url().map(|url| self.content.fetcher.derive_pin_lookup(url));
         let first = objects.iter().find(|object| Some(object.lookup) == lookup).copied();
+        // The site's keys have changed. A bucket's first URL is its listing, which is never pinned.
+        if is_disconnected(record) && first.is_none() && description.sample_target.is_empty() {
+            return;
+        }
         if record.is_purged && !self.is_kept(first, record).await {
             return;
         }
@@ -160,7 +167,10 @@ impl PinCalls {
         expander: Expander,
     ) -> Result<(RefetchPlan, Vec<NamedRequest>), String> {
         let counts = self.keeper.count_copies(objects, record.copies as usize).await;
-        let counts = counts.map_err(|error| error.message)?;
+        let mut counts = counts.map_err(|error| error.message)?;
+        if is_disconnected(record) {
+            counts.iter_mut().for_each(|(_, kept)| *kept = 0);
+        }
         let mut requests = Vec::new();
         if counts.iter().any(|(_, kept)| *kept == 0) {
             let expansion = self.content.expand_for_node(expander).await;
@@ -168,7 +178,11 @@ impl PinCalls {
         }
         let lookups = requests.iter().map(|it| self.content.fetcher.derive_pin_lookup(&it.url));
         let plan = partition_objects(&counts, &lookups.zip(0..).collect());
-        let fetched = plan.requests.iter().map(|index| requests[*index].clone()).collect();
+        let fetched: Vec<NamedRequest> =
+            plan.requests.iter().map(|index| requests[*index].clone()).collect();
+        if fetched.iter().any(|request| request.url.site.bypass) {
+            return Err(SITE_CHANGED.to_owned());
+        }
         Ok((plan, fetched))
     }
 
@@ -180,8 +194,10 @@ impl PinCalls {
         plan: &RefetchPlan,
         mut requests: &[NamedRequest],
     ) -> Result<(), String> {
-        let keeper = &self.keeper;
-
+        let (keeper, is_renewal) = (&self.keeper, is_disconnected(&relisting.wanted));
+        // New settings give the answers new keys, so each needs a successor with its lookup key.
+        let mut outdated: HashMap<ObjectKey, PinnedObject> =
+            plan.missing.iter().filter(|_| is_renewal).map(|it| (it.lookup, *it)).collect();
         let mut listed: HashSet<_> = plan.intact.iter().copied().collect();
         while !requests.is_empty() {
             let captured = keeper.capture_batch(context, requests).await?;
@@ -195,16 +211,38 @@ impl PinCalls {
                 );
                 objects.extend(request.objects);
             }
+            for object in &objects {
+                if let Some(old) = outdated.remove(&object.lookup)
+                    && context.resolved.is_none()
+                    && !self.has_same_bytes(object, &old).await
+                {
+                    return Err(OTHER_CONTENT.to_owned());
+                }
+            }
             keeper.list_objects(relisting, &new).await?;
             keeper.place_batch(context.serial, &objects).await?;
         }
         // Without a digest or commit, only the objects' own hashes identify the version.
-        if context.resolved.is_none() && !plan.missing.iter().all(|it| listed.contains(it)) {
+        let is_same_version = if is_renewal {
+            outdated.is_empty()
+        } else {
+            context.resolved.is_some() || plan.missing.iter().all(|it| listed.contains(it))
+        };
+        if !is_same_version {
             return Err(OTHER_CONTENT.to_owned());
         }
         let remains: Vec<_> =
             plan.remains.iter().copied().filter(|it| listed.insert(*it)).collect();
         keeper.list_objects(relisting, &remains).await
+    }
+
+    /// Whether an object in this node's store would have the id of `old` under the key of `old`.
+    async fn has_same_bytes(&self, captured: &PinnedObject, old: &PinnedObject) -> bool {
+        let Some(stored) = self.keeper.parts.store.get(&captured.key).await else { return false };
+        let manifest = stored.manifest();
+        let head = ObjectHead { key: old.key, ..manifest.head().clone() };
+        Manifest::new(head, manifest.length(), manifest.hashes().to_vec())
+            .is_ok_and(|rekeyed| rekeyed.object_id() == old.object)
     }
 }
 

@@ -153,6 +153,7 @@ impl Fetcher {
             version.extend(target.as_bytes());
             head.labels = merge_labels(self.inner.label_target(&request, target), &head.labels);
         }
+        request.site.stamp_answer(&mut head.headers);
         let headers = AnswerMark { body }.add_to(&request.site, head.headers, is_document);
         let lookup = self.inner.lookup_key(&request);
         let length = if body.is_some() { Some(0) } else { head.length };

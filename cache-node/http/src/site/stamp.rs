@@ -30,7 +30,8 @@ const DIGITS: usize = 8;
 /// A group of settings that has a hash of its own in the stamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SettingGroup {
-    /// On whose behalf the response was fetched: the site's credentials, and the names in its key.
+    /// On whose behalf the response was fetched: the site's credentials and request headers, and the
+    /// names in its key.
     Requester,
     /// Other settings that changed the request or the stored headers.
     Exchange,
@@ -109,6 +110,20 @@ impl SiteStamp {
     }
 }
 
+impl Site {
+    /// Stamps the headers of a pin's answer. If the origin authorises each client, stored content
+    /// outlasts a change of the site, but the answer was permitted under the current settings.
+    pub fn stamp_answer(&self, headers: &mut Vec<Header>) {
+        if self.origin_authorizes() {
+            headers
+                .retain(|it| it.name != VARIANT_HEADER || !it.value.starts_with(START.as_bytes()));
+            // A selected registry gets no `request_headers`, and may share its answers with the
+            // site's own origin, which has another stamp.
+            headers.extend(self.selected_registry().is_none().then(|| self.stamp.to_header()));
+        }
+    }
+}
+
 fn find_stamp(head: &ObjectHead) -> Option<&Bytes> {
     let last = head.headers.iter().rfind(|header| header.name == VARIANT_HEADER)?;
     last.value.starts_with(START.as_bytes()).then_some(&last.value)
@@ -136,7 +151,7 @@ fn describe_requester(site: &Site) -> Vec<String> {
         list("key.cookies", site.key.cookies.iter().map(String::as_str)),
         list("credentials", account),
         list("client_cert", site.tls.client_cert.as_deref()),
-        list("request_headers.set", site.request_headers.set.iter().map(|it| it.0.as_str())),
+        describe_set_headers(site),
     ]
     .concat()
 }
@@ -144,10 +159,13 @@ fn describe_requester(site: &Site) -> Vec<String> {
 fn describe_request_edits(site: &Site) -> Vec<String> {
     let edits = &site.request_headers;
     let mut parts = list("request_headers.remove", edits.remove.iter().map(HeaderName::as_str));
-    parts.extend(
-        edits.set.iter().map(|(name, it)| format!("{name} {}", it.as_bytes().escape_ascii())),
-    );
+    parts.extend(describe_set_headers(site));
     parts
+}
+
+fn describe_set_headers(site: &Site) -> Vec<String> {
+    let set = site.request_headers.set.iter();
+    set.map(|(name, it)| format!("{name} {}", it.as_bytes().escape_ascii())).collect()
 }
 
 fn describe_exchange(site: &Site) -> Vec<String> {

@@ -151,8 +151,8 @@ impl Fetcher {
 
     /// Whether a site with these settings serves the answer under `key`; `None` if no node sends its head.
     pub async fn is_answer_served(&self, site: &Site, key: ObjectKey) -> Option<bool> {
-        if site.bypass || site.origin_authorizes() {
-            return Some(!site.bypass);
+        if site.bypass {
+            return Some(false);
         }
         Some(!is_pin_closed(site, &*self.inner.find_head(site, key).await?))
     }
