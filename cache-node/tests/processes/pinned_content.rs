@@ -32,6 +32,7 @@ const LACKS_IMAGES: u16 = 4;
 const IS_PRIVATE: u16 = 5;
 const SHOWS_LOGIN_PAGE: u16 = 6;
 const SHOWS_LOGIN_TEXT: u16 = 7;
+const REFUSES_TAGS: u16 = 20;
 /// The headers of a client that has fetched an anonymous token.
 const GUEST: &[(&str, &str)] = &[("authorization", "Bearer guest")];
 const TAG: &str = "/v2/open/app/manifests/1";
@@ -152,6 +153,9 @@ fn answer_as_registry(request: &ScriptedRequest, state: u16, layer: &[u8]) -> Up
     if let Some(response) = registry.intercept(request, !is_private) {
         return response;
     }
+    if request.target.contains("/tags/list") && state == REFUSES_TAGS {
+        return (403, "X-Why: unlisted".to_owned(), Vec::new());
+    }
     if request.target.contains("/tags/list") || state == LACKS_IMAGES {
         let status = if request.target.contains("/tags/list") { 200 } else { 404 };
         return (status, "Content-Type: application/json".to_owned(), b"{}".to_vec());
@@ -237,6 +241,9 @@ fn an_image_that_turns_private_is_not_served_in_a_later_outage() {
     };
     show_then_fail(LACKS_IMAGES, "/v2/open/app/manifests/unknown", 404, 200);
     show_then_fail(IS_PRIVATE, "/v2/open/app/manifests/unpinned", 401, 503);
+    show_then_fail(WORKS, TAG, 200, 200);
+    show_then_fail(REFUSES_TAGS, "/v2/open/app/tags/list", 403, 200);
+    show_then_fail(IS_PRIVATE, "/v2/open/app/tags/list?n=5", 401, 503);
     show_then_fail(WORKS, TAG, 200, 200);
     for state in [SHOWS_LOGIN_PAGE, SHOWS_LOGIN_TEXT] {
         show_then_fail(state, TAG, 200, 503);

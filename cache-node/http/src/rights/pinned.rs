@@ -190,6 +190,15 @@ pub fn tags_target(policy: &RequestPolicy, target: &str) -> Option<String> {
     Some(format!("{repository}/tags/list?n=1{separator}{query}"))
 }
 
+/// For a registry's list of tags: the target of a manifest in its repository, which need not exist.
+pub fn manifest_target(target: &str) -> Option<String> {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let repository = path.strip_suffix("/tags/list")?;
+    let selection = query.split('&').find(|parameter| parameter.starts_with("ns="));
+    let query = selection.map(|parameter| format!("?{parameter}")).unwrap_or_default();
+    Some(format!("{repository}/manifests/latest{query}"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -10,7 +10,7 @@ use http::{Method, StatusCode};
 use shoal_http::caching::parts;
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::message::hop::{self, HeaderLookup};
-use shoal_http::rights::pinned::OriginLapse;
+use shoal_http::rights::pinned::{OriginLapse, manifest_target};
 use shoal_http::rights::public::{
     PublicRecord, RECORD_BYTES_MAX, is_recordable_document, outage_period_ms,
 };
@@ -23,6 +23,7 @@ use super::recording::answers_from_record;
 use super::records::RequestArrival;
 use crate::directory::GuestAccess;
 use crate::fetch::Fetcher;
+use crate::fetch::heap::on_heap;
 use crate::fetch::pinned::answers::PinnedRoute;
 use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
@@ -40,6 +41,9 @@ impl Fetcher {
         fetched: Fetched,
         lapse: Option<OriginLapse>,
     ) -> (Fetched, Option<OriginLapse>) {
+        if lapse.is_some() {
+            on_heap(|| self.check_listed_repository(request, arrival)).await;
+        }
         let keeps_records = outage_period_ms(&request.site).is_some();
         let finding = keeps_records.then(|| read_finding(request, &fetched)).flatten();
         let (route, check_reason) = self.find_route_to_check(request, &fetched, lapse).unzip();
@@ -82,6 +86,25 @@ impl Fetcher {
         let fetched =
             if keeps_records { self.record_document(request, arrival, fetched) } else { fetched };
         (fetched, lapse)
+    }
+
+    /// Checks a repository if the refused request was for its tags. Some registries list no tags
+    /// for guests who may pull, so the probe of a manifest decides.
+    async fn check_listed_repository(&self, request: &FetchRequest, arrival: RequestArrival) {
+        let Some(target) = manifest_target(&request.target) else { return };
+        let manifest = self.inner.retarget(request, target);
+        if manifest.policy.scope.is_none() || !request.site.origin_authorizes() {
+            return;
+        }
+        let mut check = PublicCheck::new(self, &manifest, arrival);
+        // No client has requested this manifest, so the probe must not record it.
+        if let Some(keys) = &mut check.keys {
+            keys.applies_to_client = false;
+        }
+        let finding = Finding::Refusal(StatusCode::FORBIDDEN);
+        if let Some(checked) = check.spawn(Some(finding), Some(GuestCheckReason::Refusal)) {
+            let _ = tokio::time::timeout(CHECK_WAIT, checked).await;
+        }
     }
 
     /// Probes the origin as a guest after a client's request has timed out.
