@@ -15,6 +15,7 @@
 //! | `refetch` | fetches what a pin has lost from its upstream |
 //! | `site_changes` | finds the pins that a changed site no longer serves |
 //! | `restore` | adds the pins of a lost index to its successor |
+//! | `missed_purges` | learns of purges from other nodes while no super-node answers |
 //! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
 //! | `roster` | PURE: the nodes that may keep objects |
 //! | `states` | PURE: the state of a pin |
@@ -27,6 +28,7 @@ mod audit;
 mod build;
 mod calls;
 mod history;
+mod missed_purges;
 mod place;
 mod quota;
 mod refetch;
@@ -156,6 +158,7 @@ impl PinKeeper {
         tasks.spawn_until_stopped("pins-mend", keeper.clone().keep_mending());
         tasks.spawn_until_stopped("pins-save", keeper.clone().keep_saving());
         tasks.spawn_until_stopped("pins-restore", keeper.clone().keep_restoring());
+        tasks.spawn_until_stopped("pins-purges", keeper.clone().keep_learning_purges());
         keeper
     }
 

@@ -56,6 +56,15 @@ impl pin_keeper_server::PinKeeper for PinKeeperService {
             inheritance: self.0.parts.directory.find_inheritance(),
         }))
     }
+
+    async fn missed_fences(
+        &self,
+        request: Request<v1::MissedFencesRequest>,
+    ) -> Result<Response<v1::MissedFencesReply>, Status> {
+        let position = request.into_inner().after_position;
+        let fences = self.0.parts.directory.fences(|known| known.list_hard_fences(position));
+        Ok(Response::new(v1::MissedFencesReply { fences }))
+    }
 }
 
 impl PinKeeper {

@@ -349,3 +349,21 @@ fn recovery_keeps_a_pin_that_the_survivor_has_missed() {
         (site.is_served(0, "/late") && site.is_served(1, "/late")).then_some(())
     });
 }
+
+#[test]
+fn a_node_without_a_super_node_learns_of_a_purge_from_its_peer() {
+    let _turn = turn();
+    let site = PinnedSite::start(1, 2);
+    for target in ["/kept", "/purged"] {
+        site.pin(target, "2");
+    }
+    site.wait_until_saved("node-1", 2);
+    site.cluster.stop_member("node-1");
+    site.command("node-0", &["purge", &site.url("/purged")]);
+    site.fail_origin();
+    site.cluster.kill("super-0");
+    let _late = site.cluster.revive("node-1");
+    until("only the other pin is served", DEADLINE, || {
+        (site.is_served(1, "/kept") && !site.is_served(1, "/purged")).then_some(())
+    });
+}

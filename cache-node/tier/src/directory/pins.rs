@@ -15,9 +15,9 @@ use shoal_proto::limits::{
 use shoal_proto::wire::v1;
 use shoal_proto::{ObjectHead, ObjectId, ObjectKey, RpcError};
 
-use super::Directory;
 use super::homes::{Deadline, SuperNodeClient};
 use super::saved_pins::PinsFile;
+use super::{Directory, FenceTable};
 use crate::membership::Member;
 use crate::pins::copies::{KeeperCandidate, select_targets};
 use crate::pins::decode_page;
@@ -43,6 +43,9 @@ pub(super) struct KnownPins {
     pub(super) purged: Mutex<HashMap<ObjectKey, u64>>,
     /// The mirror has the marks of all purges up to this position.
     checked_position: AtomicU64,
+    /// Fences that other nodes have reported since the session lease expired. The list may have gaps,
+    /// so it does not advance this node's position.
+    missed_fences: RwLock<FenceTable>,
     pub(super) file: PinsFile,
 }
 
@@ -109,6 +112,23 @@ impl Directory {
         let targets = select_targets(key, GUESSED_KEEPERS_MAX, candidates.iter());
         let others = targets.iter().filter(|target| target.id != self.node_id());
         others.filter_map(|it| nodes.iter().find(|node| node.id == it.id).cloned()).collect()
+    }
+
+    /// Adds fences that another node has reported.
+    pub fn add_missed_fences(&self, fences: &[v1::Fence]) {
+        let mut missed = self.pins.missed_fences.write();
+        fences.iter().for_each(|fence| missed.add(fence));
+    }
+
+    /// Forgets the reported fences, once a session has delivered all fences.
+    pub fn clear_missed_fences(&self) {
+        *self.pins.missed_fences.write() = FenceTable::default();
+    }
+
+    /// Like [`Directory::is_purged`], including the fences that other nodes have reported.
+    pub fn is_purged_anywhere(&self, head: &ObjectHead) -> bool {
+        self.is_purged(head)
+            || self.pins.missed_fences.read().find_hard_fence(&head.into()).is_some()
     }
 
     /// Records that a purge removes a protected object. The caller must not have locked the fences.

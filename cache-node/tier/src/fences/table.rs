@@ -217,6 +217,12 @@ impl FenceTable {
         self.kept.after(position).filter_map(|(_, fenced)| key(fenced)).collect()
     }
 
+    /// The first [`FENCES_MAX`] hard fences after `position`.
+    pub fn list_hard_fences(&self, position: u64) -> Vec<v1::Fence> {
+        let hard = self.kept.after(position).filter(|(_, fenced)| !fenced.soft).take(FENCES_MAX);
+        hard.map(|(at, fenced)| v1::Fence { position: *at, matcher: Some(fenced.into()) }).collect()
+    }
+
     /// Whether a pass is useful: there are fences without a key after `position`, too many fences
     /// are remembered, or everything old counts as gone.
     pub fn wants_pass(&self, position: u64) -> bool {

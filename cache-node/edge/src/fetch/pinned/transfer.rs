@@ -32,7 +32,7 @@ impl FetcherState {
             if let Some(stored) = self.store.get(&request.key).await
                 && stored.object_id() == object
             {
-                let is_purged = self.directory.is_purged(stored.manifest().head());
+                let is_purged = self.directory.is_purged_anywhere(stored.manifest().head());
                 return (!is_purged).then(|| FoundObject::stored(stored, Lookup::Hit));
             }
             let (mut outcome, flight) = self.flights.join(request.key, true);
@@ -45,7 +45,7 @@ impl FetcherState {
                 FlightOutcome::Found(found)
                     if found.growing().is_none_or(|it| it.expect_reader()) =>
                 {
-                    return (!self.directory.is_purged(found.head())).then_some(found);
+                    return (!self.directory.is_purged_anywhere(found.head())).then_some(found);
                 }
                 FlightOutcome::Retry | FlightOutcome::Pass if is_own => return None,
                 _ => {}
