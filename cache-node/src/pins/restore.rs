@@ -2,6 +2,9 @@
 //! [`shoal_tier::pins::saved`] decides which node restores them.
 //!
 //! A pin keeps its serial, so several nodes may restore it at the same time.
+//!
+//! A purged pin is restored without its objects. Its mark does not say which of them the lost fences
+//! covered, so they become ordinary objects, which the origin must validate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,12 +134,17 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) 
     if is_replaced {
         return changes;
     }
-    if known.is_some_and(|it| it.phase() == PinPhase::Failed) {
+    // A recovered index that has the pin's mark has the fence too.
+    let has_fence = |it: &PinRecord| it.is_purged && it.began_position == record.began_position;
+    let is_obsolete = known.is_some_and(|it| {
+        it.phase() == PinPhase::Failed || (record.is_purged && it.pages > 0 && !has_fence(it))
+    });
+    if is_obsolete {
         changes.push(Change::Remove(v1::PinMark {}));
     }
-    if known.is_none_or(|it| it.phase() != PinPhase::Complete) {
+    if is_obsolete || known.is_none_or(|it| it.phase() != PinPhase::Complete) {
         changes.push(Change::Begin(PinRecord { builder_node_id, ..record.clone() }));
-        for (number, page) in (0..).zip(&pin.pages) {
+        for (number, page) in (0..).zip(pin.pages.iter().filter(|_| !record.is_purged)) {
             changes.push(Change::AddPage(v1::PinPage {
                 serial: 0,
                 number,
@@ -155,6 +163,19 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_purged_pin_has_objects_only_in_an_index_that_has_its_fence() {
+        let phase = PinPhase::Complete.into();
+        let record = PinRecord { phase, pages: 1, is_purged: true, ..Default::default() };
+        let pin = MirroredPin { record: record.clone(), pages: vec![Vec::new()] };
+        let restored = plan_changes(&pin, &[], 0);
+        assert!(!restored.iter().any(|change| matches!(change, Change::AddPage(_))));
+        let unmarked = PinRecord { is_purged: false, ..record.clone() };
+        let replaced = [vec![Change::Remove(v1::PinMark {})], restored].concat();
+        assert_eq!(plan_changes(&pin, &[unmarked], 0), replaced);
+        assert_eq!(plan_changes(&pin, &[record], 0), [Change::Purged(v1::PinMark {})]);
+    }
 
     #[test]
     fn a_restored_pin_keeps_its_marks_and_replaces_only_older_pins() {

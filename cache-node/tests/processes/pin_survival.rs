@@ -32,7 +32,11 @@ struct PinnedSite {
 }
 
 fn body_for(target: &str) -> Vec<u8> {
-    if target == LARGE { generate_bytes(1, LARGE_BYTES) } else { target.into() }
+    match target {
+        LARGE => generate_bytes(1, LARGE_BYTES),
+        "/list.m3u8" => "#EXTM3U\n#EXTINF:1,\na.ts\n#EXTINF:1,\nb.ts\n#EXT-X-ENDLIST\n".into(),
+        _ => target.into(),
+    }
 }
 
 impl PinnedSite {
@@ -366,4 +370,22 @@ fn a_node_without_a_super_node_learns_of_a_purge_from_its_peer() {
     until("only the other pin is served", DEADLINE, || {
         (site.is_served(1, "/kept") && !site.is_served(1, "/purged")).then_some(())
     });
+}
+
+#[test]
+fn a_purge_by_a_new_tier_leaves_the_rest_of_a_restored_pin() {
+    let _turn = turn();
+    let site = PinnedSite::start(1, 2);
+    let name = format!("hls:{}", site.url("/list.m3u8"));
+    site.command("node-1", &["pin", &name, "--id", "film", "--copies", "2"]);
+    site.wait_until_saved("node-0", 1);
+    site.fail_origin();
+    let _tier = site.replace_tier();
+    let nodes = ["node-0", "node-1"];
+    nodes.iter().for_each(|node| site.wait_for_pins(node, &["film ready"]));
+    site.command("node-0", &["purge", &site.url("/a.ts")]);
+    for (index, node) in nodes.into_iter().enumerate() {
+        site.wait_for_pins(node, &["film purged"]);
+        assert_eq!(["/a.ts", "/b.ts"].map(|it| site.is_served(index, it)), [false, true], "{node}");
+    }
 }

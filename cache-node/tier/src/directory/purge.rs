@@ -104,8 +104,12 @@ impl Directory {
         // Read first, since the mirror is updated first.
         let checked = self.pins_checked_position();
         match self.read_pins(|pins| pins.are_all_purged(&head.key)) {
-            None => verdict,
-            Some(true) => self.fences(|fences| fences.verdict_of_purged_pin(&head.into())),
+            // A purged pin is restored without objects, so only an unrestored mirror has marks whose
+            // fences are lost.
+            Some(true) if self.find_inheritance().is_some_and(|it| !it.is_settled) => {
+                self.fences(|fences| fences.verdict_of_purged_pin(&head.into()))
+            }
+            None | Some(true) => verdict,
             Some(false) => self.fences(|fences| fences.verdict_after(&head.into(), checked)),
         }
     }
