@@ -125,6 +125,25 @@ impl Index {
         })
     }
 
+    /// Summarizes the applied log for [`Index::is_forked_from`]; `None` without a history.
+    pub fn summarize_log(&self) -> Option<Vec<u8>> {
+        self.read(|live| {
+            let (history, end) =
+                (live.tables.history.as_ref()?, live.tables.digests.last().position);
+            Some(spans::summarize(history.began_position, &history.spans.spans, end))
+        })
+    }
+
+    /// Whether this replica and the summarized one have each applied entries that the other lacks.
+    pub fn is_forked_from(&self, summary: &[u8]) -> bool {
+        let is_same = self.read(|live| {
+            let (history, end) =
+                (live.tables.history.as_ref()?, live.tables.digests.last().position);
+            spans::is_same_log(history.began_position, &history.spans.spans, end, summary)
+        });
+        is_same == Some(false)
+    }
+
     /// Whether the applied log has the mark. Without a history, only its position is checked.
     pub fn has_mark(&self, mark: v1::LogMark) -> bool {
         self.read(|live| {

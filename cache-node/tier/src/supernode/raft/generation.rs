@@ -21,9 +21,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use shoal_proto::{NodeId, RpcError};
 use tokio::sync::watch;
+use tonic::metadata::BinaryMetadataValue;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
+use super::forks::LOG_HEADER;
 use super::{Raft, RaftError, closed, recovery};
 use crate::clock;
 use crate::files::{self, FileError};
@@ -52,7 +54,7 @@ pub enum StopReason {
     Superseded,
     /// It founded a second tier in the cluster.
     SecondTier,
-    /// A node has seen entries that its log lacks.
+    /// A node has seen entries that its log lacks, or another super-node has committed different ones.
     Restored,
 }
 
@@ -124,6 +126,8 @@ pub(super) fn new_name(replaces_lost: bool, lost_us: u64) -> std::io::Result<Tie
 pub(super) struct IdentityHeaders {
     pub(super) generation: SharedLineage,
     pub(super) target: u64,
+    /// Lets the called super-node detect a fork.
+    pub(super) log_summary: Option<Vec<u8>>,
 }
 
 impl Interceptor for IdentityHeaders {
@@ -134,6 +138,9 @@ impl Interceptor for IdentityHeaders {
         headers.insert(TARGET_HEADER, self.target.into());
         if let Some(Ok(name)) = name.map(|name| name.to_string().parse()) {
             headers.insert(TIER_HEADER, name);
+        }
+        if let Some(summary) = &self.log_summary {
+            headers.insert_bin(LOG_HEADER, BinaryMetadataValue::from_bytes(summary));
         }
         Ok(request)
     }

@@ -22,6 +22,7 @@
 //! | `transfer` | transfers leadership |
 //! | `goals` | adds or removes a super-node, one change at a time |
 //! | `generation` | which tier the data belongs to, and whether it may take part |
+//! | `forks` | detects that two super-nodes have committed different logs |
 //! | `founding` | founds a tier that replaces a lost one |
 //! | `recovery` | continues from one survivor, offline |
 //! | `lost` | detects that the leader's process has ended before its lease expires |
@@ -33,6 +34,7 @@ mod compact;
 mod disk;
 mod disk_watch;
 mod durable;
+mod forks;
 mod founding;
 mod generation;
 mod goals;
@@ -266,7 +268,7 @@ impl Raft {
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
         let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, lost_us, .. } =
             config;
-        let me = info.node_id;
+        let (me, is_active) = (info.node_id, config.starts_active);
         let identity = v1::RaftIdentity { cluster_id: cluster_id.to_string(), node_id: me };
         let (founder, dir) = (info.clone(), dir.join("raft"));
         let (opening, status_tasks, folder) = (metrics.clone(), tasks.clone(), dir.clone());
@@ -286,7 +288,7 @@ impl Raft {
         let index = Arc::clone(&state.index);
         let (pace, lineage) = (log.durable.pace(), data_status.data.clone());
         let network =
-            RaftNetwork::new(NodeId(me), channels, lineage, config.starts_active, pace.clone());
+            RaftNetwork::new(NodeId(me), channels, lineage, is_active, pace.clone(), &index);
         let network = Arc::new(network);
         let settings = Arc::new(build_config(&cluster_id, compaction)?);
         let (log_probe, sizes) = (log.database().close_probe(), Arc::clone(&log.sizes));

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::ops::RangeInclusive;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::{Either, select};
@@ -32,6 +32,7 @@ use super::snapshot::SnapshotDir;
 use super::wire::{self, Types, Vote, WireConfig, log_id_to_wire, required_vote, vote_to_wire};
 use crate::reminder::Reminder;
 use crate::rpc::{Channels, MESSAGE_BYTES_MAX};
+use crate::supernode::index::Index;
 use crate::{clock, ms};
 
 /// The shortest and longest deadline of a heartbeat, in milliseconds. The next heartbeat waits for
@@ -45,6 +46,8 @@ pub(super) struct RaftNetwork {
     me: NodeId,
     pub(super) channels: Channels,
     generation: SharedLineage,
+    /// Weak, so that a running call does not keep the database open.
+    index: Weak<Index>,
     /// The last known addresses. They change with restarts, names and ids do not.
     known: Mutex<BTreeMap<NodeId, v1::RaftNode>>,
     is_active: AtomicBool,
@@ -62,9 +65,11 @@ impl RaftNetwork {
         generation: SharedLineage,
         is_active: bool,
         pace: SharedPace,
+        index: &Arc<Index>,
     ) -> Self {
+        let index = Arc::downgrade(index);
         let (known, failing) = Default::default();
-        Self { me, channels, generation, known, is_active: is_active.into(), pace, failing }
+        Self { me, channels, generation, index, known, is_active: is_active.into(), pace, failing }
     }
 
     /// Logs when a super-node stops and resumes answering. `failure` is the cause if a call failed.
@@ -120,7 +125,9 @@ impl RaftNetwork {
         let unknown = || RpcError::redirect(format!("no address of super-node {id}"), "");
         let at = learned.as_ref().or(member).ok_or_else(unknown)?;
         let channel = self.channels.channel_to(&at.cluster_address, &member.unwrap_or(at).name)?;
-        let stamp = IdentityHeaders { generation: self.generation.clone(), target: id.0 };
+        let log_summary = self.index.upgrade().and_then(|index| index.summarize_log());
+        let stamp =
+            IdentityHeaders { generation: self.generation.clone(), target: id.0, log_summary };
         Ok(RaftClient::new(InterceptedService::new(channel, stamp))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))

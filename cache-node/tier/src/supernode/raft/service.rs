@@ -51,6 +51,7 @@ impl RaftService {
         let node = raft.member(id).or_else(|| raft.network.find(id)).ok_or_else(unknown)?;
         rpc::check_caller(raft.network.channels.security(), request, &node.name)?;
         raft.check_identity_headers(request)?;
+        raft.check_spans(request)?;
         Ok(raft)
     }
 
@@ -71,6 +72,7 @@ impl RaftService {
 impl v1::raft_server::Raft for RaftService {
     async fn append(&self, request: Request<v1::AppendRequest>) -> RaftRpcResult<v1::AppendReply> {
         let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
+        raft.check_terms(request.get_ref()).await?;
         let request = wire::append_from_wire(request.into_inner())?;
         let reply = raft.pacemaker.answer_append(request).await?;
         Ok(Response::new(wire::append_reply_to_wire(reply)))

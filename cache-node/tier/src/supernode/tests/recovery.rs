@@ -159,3 +159,43 @@ async fn a_second_tier_ends_when_it_meets_the_first() {
     one.kill().await;
     two.kill().await;
 }
+
+fn copy_disk(data: &TempDir) -> TempDir {
+    let (copy, mut command) = (TempDir::new().unwrap(), std::process::Command::new("cp"));
+    command.arg("-a").arg(data.path().join("raft")).arg(copy.path());
+    assert!(command.status().unwrap().success());
+    copy
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_majority_does_not_continue_the_log_of_another_voter() {
+    let rig = TierRig::new();
+    let [one, two, three] = three(&rig).await;
+    for voter in [&one, &two, &three] {
+        eventually("the history has begun", || voter.node.index.mark().is_some()).await;
+    }
+    let (one_data, two_data, three_data) = (one.kill().await, two.kill().await, three.kill().await);
+    let snapshot = copy_disk(&two_data);
+
+    // Two majorities commit entries, each with its own copy of the second voter's disk.
+    let two = rig.start("s2", 2, two_data, &[]).await;
+    let three = rig.start("s3", 3, three_data, &[&two]).await;
+    eventually("the log grows", || three.node.is_registered()).await;
+    let mark = three.node.index.mark().unwrap();
+    eventually("it is in touch", || three.node.status().in_touch).await;
+    let (_lost, three_data) = (two.kill().await, three.kill().await);
+    let one = rig.start("s1", 1, one_data, &[]).await;
+    let two = rig.start("s2", 2, snapshot, &[&one]).await;
+    eventually("the restored log grows", || one.node.is_registered() && two.node.is_registered())
+        .await;
+
+    let three = rig.start("s3", 3, three_data, &[&one, &two]).await;
+    eventually("the fork is noticed", || {
+        [&one, &two, &three].iter().any(|it| it.node.status().ended == Some(StopReason::Restored))
+    })
+    .await;
+    assert!(three.node.index.has_mark(mark) && !three.node.is_registered());
+    for node in [one, two, three] {
+        node.kill().await;
+    }
+}

@@ -55,7 +55,8 @@ impl RaftTestCluster {
     ) -> RaftClient {
         let channels = Channels::new(self.authority.security(name));
         let channel = channels.channel_to(&node.info.cluster_address, &node.info.name).unwrap();
-        let stamp = IdentityHeaders { generation: SharedLineage::default(), target };
+        let stamp =
+            IdentityHeaders { generation: SharedLineage::default(), target, log_summary: None };
         RaftClient::new(InterceptedService::new(channel, stamp))
     }
 
