@@ -29,6 +29,7 @@ use super::{Fetcher, FetcherState};
 use crate::directory::{
     FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, ReportedFill, UrlPurge,
 };
+use crate::tasks::Tasks;
 
 /// Number of keys checked per batch in a pass.
 const PASS_BATCH_KEYS: usize = 256;
@@ -350,6 +351,11 @@ impl Fetcher {
             Invalidation::IfCached
         };
         self.inner.directory.invalidate(self.inner.purge_target(site, key), kind).await;
+    }
+
+    /// The group for work that outlives its request.
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.inner.tasks
     }
 
     /// Whether any node has the object or is fetching it.

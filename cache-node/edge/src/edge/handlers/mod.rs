@@ -5,6 +5,7 @@
 //! | `hit` | hits in memory |
 //! | `health` | health checks of load balancers |
 //! | `pass` | requests that do not use the cache |
+//! | `write` | unsafe requests, and what they invalidate |
 //! | `purge` | the methods `PURGE` and `BAN` |
 //! | `recorded` | responses of sites that record names |
 //! | `uncached` | counts and explains why responses are not cached |
@@ -21,3 +22,4 @@ pub(super) mod recorded;
 pub(super) mod stalled_bodies;
 pub(super) mod tunnel;
 pub(super) mod uncached;
+pub(super) mod write;

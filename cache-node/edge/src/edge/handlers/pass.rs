@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::join_all;
 use futures::{StreamExt, stream};
 use http::header::EXPECT;
-use http::{HeaderMap, Method, StatusCode};
+use http::{Method, StatusCode};
 use http_body::Body;
-use shoal_http::keys::invalidate::{self, ClientWrite};
+use shoal_http::keys::invalidate;
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::preflight;
 use tokio::time::timeout;
 
-use super::uncached;
+use super::{uncached, write};
 use crate::edge::Edge;
 use crate::edge::request::admission::is_unsigned_preflight;
 use crate::edge::request::client_request::ClientRequest;
@@ -62,9 +61,6 @@ pub(crate) async fn forward(edge: &Edge, request: &ClientRequest, upload: Client
                 preflight::keep_answer(&mut response.headers);
                 (response.length, response.body) = (Some(0), Box::pin(stream::empty()));
             }
-            if invalidate::is_unsafe(method) {
-                invalidate(edge, request, response.status, &response.headers).await;
-            }
             let notes = uncached::record_bypass(edge, request, &response);
             notes.add_to(respond::fetched(request, Fetched::Pass(response), forwarded))
         }
@@ -84,6 +80,9 @@ async fn send(edge: &Edge, request: &ClientRequest, mut body: Option<RequestBody
     }
     let interims = request.interims.clone().filter(|_| !is_unsigned_preflight(request));
     let sent = OriginRequest { interims, ..request.for_origin(body) };
+    if invalidate::is_unsafe(&request.method) {
+        return write::send(edge, request, sent).await;
+    }
     edge.fetcher.origin().fetch(&request.site, sent, false).await
 }
 
@@ -107,19 +106,4 @@ fn limit_upload(body: RequestBody, bytes_max: u64, is_too_large: &Arc<AtomicBool
         Err(BodyError::new("longer than max_upload_bytes"))
     });
     RequestBody { stream: Box::pin(stream), ..body }
-}
-
-/// Invalidates what an unsafe request has changed, before its client learns of the success.
-async fn invalidate(edge: &Edge, request: &ClientRequest, status: StatusCode, headers: &HeaderMap) {
-    let RequestParts { site, method, authority, target, .. } = &**request;
-    let write = ClientWrite { method, client_authority: authority, target };
-    // Invalidate concurrently, so that the waits do not add up.
-    let mut invalidations = Vec::new();
-    for target in invalidate::targets(site, write, status, headers) {
-        let (keys, is_named) = (request.purged_keys(edge, &target), *target != *request.target);
-        invalidations.extend(
-            keys.into_iter().map(|key| edge.fetcher.invalidate_written(site, key, is_named)),
-        );
-    }
-    join_all(invalidations).await;
 }

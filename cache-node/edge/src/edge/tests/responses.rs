@@ -1,8 +1,11 @@
 //! Tests of responses: hits, ranges, conditional requests, methods and HTTP versions.
 
+use std::time::Duration;
+
 use http::{Method, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use tokio::io::AsyncWriteExt;
 
 use super::rig::*;
 use crate::metrics::ResponseSource;
@@ -303,6 +306,24 @@ async fn a_successful_unsafe_request_invalidates_and_a_failed_one_does_not() {
     rig.get("/other", "").await;
     rig.get("/x", "").await;
     assert_eq!(log.lock().unwrap().len(), 7);
+}
+
+#[tokio::test]
+async fn a_write_invalidates_although_its_client_has_left() {
+    let (rig, log) = EdgeRig::new(|request: Request<Incoming>| async move {
+        if request.method() == Method::PUT {
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        echo(request).await
+    })
+    .await;
+    rig.get("/x", "").await;
+    assert_eq!(rig.cluster.count_stored(), 1);
+    let mut client = rig.connect().await;
+    client.write_all(b"PUT /x HTTP/1.1\r\nHost: a.test\r\n\r\n").await.unwrap();
+    until(|| log.lock().unwrap().len() == 2).await;
+    drop(client);
+    until(|| rig.cluster.count_stored() == 0).await;
 }
 
 #[tokio::test]

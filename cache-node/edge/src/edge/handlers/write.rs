@@ -1,0 +1,98 @@
+//! Sends an unsafe request to the origin, and invalidates what it has changed.
+//!
+//! An origin completes a write although the client has left, so the write outlives its client here
+//! too, within the site's timeouts. Invalidating at once instead would come before the change, and
+//! would let any visitor purge with a request that the origin refuses.
+
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, join_all};
+use shoal_http::keys::invalidate::{self, ClientWrite};
+use shoal_http::keys::key::purged_keys;
+use shoal_http::message::hop::HeaderLookup;
+use shoal_http::site::{Site, Sites};
+use shoal_proto::ObjectKey;
+use tokio::sync::Semaphore;
+
+use crate::current::Current;
+use crate::edge::Edge;
+use crate::edge::request::client_request::ClientRequest;
+use crate::fetch::{Fetcher, OriginRequest};
+use crate::origin::OriginResult;
+
+/// Most writes that continue without their clients. Further ones are cancelled.
+const ABANDONED_WRITES_MAX: usize = 256;
+static ABANDONED_WRITES: Semaphore = Semaphore::const_new(ABANDONED_WRITES_MAX);
+
+/// Moves an unfinished write to the background when it is dropped.
+struct RunningWrite<'a> {
+    fetcher: &'a Fetcher,
+    unfinished: Option<BoxFuture<'static, OriginResult>>,
+}
+
+impl Drop for RunningWrite<'_> {
+    fn drop(&mut self) {
+        if let Some(write) = self.unfinished.take()
+            && !std::thread::panicking()
+            && let Ok(permit) = ABANDONED_WRITES.try_acquire()
+        {
+            self.fetcher.tasks().spawn_until_stopped("abandoned-write", async move {
+                drop(write.await);
+                drop(permit);
+            });
+        }
+    }
+}
+
+/// Returns the origin's response after the invalidation, so that the client reads its own write.
+pub(super) async fn send(
+    edge: &Edge,
+    request: &ClientRequest,
+    sent: OriginRequest,
+) -> OriginResult {
+    let write = build_write(edge, Arc::clone(&request.site), sent);
+    // A gRPC client cancels its call by leaving.
+    if request.headers.is_grpc() {
+        return write.await;
+    }
+    let mut running = RunningWrite { fetcher: &edge.fetcher, unfinished: None };
+    let result = running.unfinished.insert(write).await;
+    drop(running.unfinished.take());
+    result
+}
+
+fn build_write(
+    edge: &Edge,
+    site: Arc<Site>,
+    sent: OriginRequest,
+) -> BoxFuture<'static, OriginResult> {
+    let (fetcher, sites, secret) = (edge.fetcher.clone(), Arc::clone(&edge.sites), edge.secret);
+    let (method, authority, target) =
+        (sent.method.clone(), sent.client_authority.clone(), sent.target.clone());
+    Box::pin(async move {
+        let response = fetcher.origin().fetch(&site, sent, false).await?;
+        let write = ClientWrite { method: &method, client_authority: &authority, target: &target };
+        // Invalidate concurrently, so that the waits do not add up.
+        let mut invalidations = Vec::new();
+        for changed in invalidate::targets(&site, write, response.status, &response.headers) {
+            for key in list_purged_keys(&sites, &secret, &site, &authority, &changed) {
+                invalidations.push(fetcher.invalidate_written(&site, key, changed != target));
+            }
+        }
+        join_all(invalidations).await;
+        Ok(response)
+    })
+}
+
+/// The keys that a write or purge of `target` covers. `site` may have the settings of another path.
+pub(crate) fn list_purged_keys(
+    sites: &Current<Sites>,
+    secret: &[u8; 32],
+    site: &Arc<Site>,
+    authority: &str,
+    target: &str,
+) -> Vec<ObjectKey> {
+    let whole = sites.with(|sites| sites.get(site.name()));
+    let site = whole.map_or_else(|| Arc::clone(site), |whole| whole.for_target(target));
+    purged_keys(secret, &site, authority, &site.key.target(target))
+}
