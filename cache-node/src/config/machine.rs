@@ -38,22 +38,45 @@ pub(crate) fn memory_bytes() -> Option<u64> {
 
 /// The lowest memory limit of the process's cgroup and those above it.
 fn cgroup_limit_bytes() -> Option<u64> {
-    let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limit = |file| std::fs::read_to_string(file).ok()?.trim().parse().ok();
-    list_limit_files(&own).into_iter().filter_map(limit).min()
+    find_cgroup_limit(|file| std::fs::read_to_string(file).unwrap_or_default())
+}
+
+/// PURE. `read` returns a file's text, which is empty if the file is missing.
+fn find_cgroup_limit(read: impl Fn(&Path) -> String) -> Option<u64> {
+    let [own, mounts] =
+        ["cgroup", "mountinfo"].map(|file| read(&Path::new("/proc/self").join(file)));
+    let limit = |file: PathBuf| {
+        let text = read(&file);
+        // In version 1, this line includes the cgroups above the container's, which have no files here.
+        let inherited =
+            text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+        inherited.unwrap_or(text.trim()).parse::<u64>().ok()
+    };
+    list_limit_files(&own, &mounts).into_iter().filter_map(limit).min()
 }
 
 /// PURE. The files that may limit a process with this `/proc/self/cgroup`, in versions 1 and 2. A
-/// container sees its own cgroup as the root.
-fn list_limit_files(own: &str) -> Vec<PathBuf> {
+/// container sees its own cgroup as the root, while `own` may have the machine's path.
+fn list_limit_files(own: &str, mounts: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for (controller, file) in
-        [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")]
-    {
+    for (controller, file) in [
+        ("", "memory.max"),
+        ("", "memory.high"),
+        ("memory", "memory.limit_in_bytes"),
+        ("memory", "memory.stat"),
+    ] {
         let mut groups = own.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
-        let path = groups.find(|(name, _)| *name == controller).map_or("", |(_, path)| path);
+        let group = groups.find(|(names, _)| names.split(',').any(|name| name == controller));
+        let path = Path::new(group.map_or("", |(_, path)| path));
         let root = Path::new("/sys/fs/cgroup").join(controller);
-        files.extend(Path::new(path).ancestors().map(|group| root.join(group).join(file)));
+        let below_mount = mounts.lines().rev().find_map(|line| {
+            let mut fields = line.split(' ').skip(3);
+            let (mounted, place) = (fields.next()?.strip_prefix('/')?, Path::new(fields.next()?));
+            path.strip_prefix(mounted).ok().filter(|_| place == root)
+        });
+        files.extend(
+            below_mount.unwrap_or(path).ancestors().map(|group| root.join(group).join(file)),
+        );
     }
     files
 }
@@ -71,7 +94,7 @@ mod tests {
 
     #[test]
     fn limits_are_read_from_every_enclosing_cgroup() {
-        let files = list_limit_files("5:cpu:/other\n4:memory:/pod\n0::/slice/unit\n");
+        let files = list_limit_files("5:cpu:/other\n4:memory:/pod\n0::/slice/unit\n", "");
         let expected = [
             "slice/unit/memory.max",
             "slice/memory.max",
@@ -81,8 +104,29 @@ mod tests {
             "memory.high",
             "memory/pod/memory.limit_in_bytes",
             "memory/memory.limit_in_bytes",
+            "memory/pod/memory.stat",
+            "memory/memory.stat",
         ];
         assert_eq!(files, expected.map(|file| Path::new("/sys/fs/cgroup").join(file)));
+    }
+
+    #[test]
+    fn limits_below_and_above_a_containers_cgroup_apply() {
+        for (limiting, text) in [
+            ("/sys/fs/cgroup/memory/unit/memory.limit_in_bytes", "256\n"),
+            ("/sys/fs/cgroup/memory/memory.stat", "rss 1\nhierarchical_memory_limit 256\n"),
+        ] {
+            let limit = find_cgroup_limit(|file| {
+                String::from(match file.to_str().unwrap() {
+                    "/proc/self/cgroup" => "4:memory:/docker/a/unit\n",
+                    "/proc/self/mountinfo" => "40 36 0:36 /docker/a /sys/fs/cgroup/memory rw\n",
+                    "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "999\n",
+                    other if other == limiting => text,
+                    _ => "",
+                })
+            });
+            assert_eq!(limit, Some(256), "{limiting}");
+        }
     }
 
     #[test]
