@@ -279,7 +279,7 @@ impl ContentCalls {
         let secret_names =
             self.sites.get().get(&site).map(|it| it.rights.credential_parameters.clone());
         let target = redact_name(&target, &secret_names.unwrap_or_else(|| vec!["*".to_owned()]));
-        let event = self.history.begin_purge(caller, by, soft, &site, &target);
+        let event = self.history.begin_purge(caller, by, soft, &site, &target).await;
         let begun = clock::monotonic();
         let done = self.execute(covered, soft).await;
         let took_ms = millis(clock::since(begun));

@@ -1,10 +1,12 @@
 //! Sends this member's events to the cluster's history: who purged or changed what, with which result.
 //!
-//! A call waits briefly for its event, and never fails because of it. Events that the tier does not
-//! accept yet wait in memory.
+//! A call waits briefly for its event, and never fails because of it. The event is on disk from
+//! before the call takes effect until the tier accepts it. If the process is killed during the call,
+//! the next process sends the event with the result `unknown`.
 //!
 //! Invariant: a URL, tag or name leaves this process only encrypted.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,6 +15,7 @@ use shoal_proto::limits::HISTORY_PAGE_MAX;
 use shoal_proto::wire::v1::HistoryEvent;
 use shoal_proto::{ObjectKey, RpcError};
 use shoal_swarm::Sealer;
+use shoal_tier::history_journal::HistoryJournal;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use crate::clock;
@@ -40,6 +43,7 @@ pub struct HistoryWriter {
     member: String,
     /// `None` on a super-node, which has no secret.
     sealer: Option<Sealer>,
+    journal: HistoryJournal,
     sender: mpsc::Sender<QueuedEvent>,
     /// The queue, and the events that were taken from it and are not committed yet.
     pending: Mutex<(mpsc::Receiver<QueuedEvent>, Vec<QueuedEvent>)>,
@@ -52,8 +56,8 @@ pub struct HistoryWriter {
 /// A running call. If it is dropped, as when its client leaves, its result is `unknown`.
 pub struct PendingEvent<'a> {
     writer: &'a HistoryWriter,
-    event: Option<HistoryEvent>,
-    _call: watch::Receiver<()>,
+    event: Option<Box<HistoryEvent>>,
+    _call: Option<watch::Receiver<()>>,
 }
 
 fn cut(text: &str, bytes_max: usize) -> String {
@@ -61,18 +65,24 @@ fn cut(text: &str, bytes_max: usize) -> String {
 }
 
 impl HistoryWriter {
-    /// Creates an empty queue for the member with this name.
-    pub fn new(member: String, sealer: Option<Sealer>) -> Arc<Self> {
+    /// Creates the queue of the member with this name, with the events that wait in `data_dir`.
+    pub fn new(member: String, sealer: Option<Sealer>, data_dir: &Path) -> Arc<Self> {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let pending = Mutex::new((receiver, Vec::new()));
-        Arc::new(Self {
+        let (journal, left) = HistoryJournal::open(data_dir);
+        let writer = Self {
             member,
             sealer,
+            journal,
             sender,
             pending,
             is_failing: false.into(),
             calls: watch::Sender::new(()),
-        })
+        };
+        for event in left {
+            drop(writer.enqueue(event));
+        }
+        Arc::new(writer)
     }
 
     /// Describes a call that begins now. `subject` names a site or a super-node. `target` names
@@ -95,12 +105,29 @@ impl HistoryWriter {
             action: action.to_owned(),
             subject: cut(subject, NAME_BYTES_MAX),
             sealed_target: sealed.unwrap_or_default(),
+            result: "unknown".to_owned(),
             ..HistoryEvent::default()
         }
     }
 
-    /// Like [`HistoryWriter::describe`] for a purge; `by` is its kind, such as `url`.
-    pub fn begin_purge(
+    /// Saves the event of a call that is about to take effect.
+    pub async fn begin(&self, event: HistoryEvent) -> PendingEvent<'_> {
+        self.begin_call(event, None).await
+    }
+
+    async fn begin_call(
+        &self,
+        event: HistoryEvent,
+        call: Option<watch::Receiver<()>>,
+    ) -> PendingEvent<'_> {
+        self.journal.put(&event);
+        let pending = PendingEvent { writer: self, event: Some(Box::new(event)), _call: call };
+        self.journal.save().await;
+        pending
+    }
+
+    /// Like [`HistoryWriter::begin`] for a purge; `by` is its kind, such as `url`.
+    pub async fn begin_purge(
         &self,
         caller: &str,
         by: &str,
@@ -109,11 +136,8 @@ impl HistoryWriter {
         target: &str,
     ) -> PendingEvent<'_> {
         let action = format!("{}purge {by}", if soft { "soft " } else { "" });
-        PendingEvent {
-            writer: self,
-            event: Some(self.describe(caller, &action, site, target)),
-            _call: self.track_call(),
-        }
+        let event = self.describe(caller, &action, site, target);
+        Box::pin(self.begin_call(event, Some(self.track_call()))).await
     }
 
     /// Marks a call as running until the result is dropped.
@@ -134,21 +158,13 @@ impl HistoryWriter {
         self.sealer.as_ref()?.open_message(&SEALING_KEY, &event.sealed_target).ok()
     }
 
-    /// Records an event with its result.
-    pub async fn record(&self, event: HistoryEvent, is_ok: bool) {
-        let committed = self.enqueue(event, if is_ok { "ok" } else { "failed" });
-        if !self.is_failing.load(Ordering::Relaxed) {
-            let _ = tokio::time::timeout(COMMIT_WAIT, committed).await;
-        }
-    }
-
-    fn enqueue(&self, event: HistoryEvent, result: &str) -> oneshot::Receiver<()> {
+    fn enqueue(&self, event: HistoryEvent) -> oneshot::Receiver<()> {
         let (done, committed) = oneshot::channel();
-        if self
-            .sender
-            .try_send((HistoryEvent { result: result.to_owned(), ..event }, done))
-            .is_err()
-        {
+        if let Ok(place) = self.sender.try_reserve() {
+            self.journal.put(&event);
+            place.send((event, done));
+        } else {
+            self.journal.remove(event.id);
             tracing::warn!(
                 waiting = QUEUE_MAX,
                 "the history lacks a call: too many wait for the tier"
@@ -164,10 +180,17 @@ impl HistoryWriter {
     {
         let (queue, taken) = &mut *self.pending.lock().await;
         while !taken.is_empty() || queue.recv_many(taken, HISTORY_PAGE_MAX).await > 0 {
+            // After a kill, the next process must repeat the same bytes, which the history lists once.
+            self.journal.save().await;
             let result = commit(taken.iter().map(|(event, _)| event.clone()).collect()).await;
             self.is_failing.store(result.is_err(), Ordering::Relaxed);
             match result {
-                Ok(()) => taken.clear(),
+                Ok(()) => {
+                    for (event, _done) in taken.drain(..) {
+                        self.journal.remove(event.id);
+                    }
+                    self.journal.save().await;
+                }
                 Err(error) => {
                     tracing::debug!(%error, "events wait for the history");
                     tokio::time::sleep(RETRY_PAUSE).await;
@@ -178,18 +201,58 @@ impl HistoryWriter {
 }
 
 impl PendingEvent<'_> {
+    /// Adds details that only the call's result has.
+    pub fn amend(&mut self, change: impl FnOnce(&mut HistoryEvent)) {
+        if let Some(event) = self.event.as_deref_mut() {
+            change(event);
+        }
+    }
+
     /// Records the call with its result.
     pub async fn finish(mut self, is_ok: bool) {
-        if let Some(event) = self.event.take() {
-            self.writer.record(event, is_ok).await;
+        let Some(mut event) = self.event.take() else { return };
+        event.result = String::from(if is_ok { "ok" } else { "failed" });
+        let committed = self.writer.enqueue(*event);
+        self.writer.journal.save().await;
+        if !self.writer.is_failing.load(Ordering::Relaxed) {
+            let _ = tokio::time::timeout(COMMIT_WAIT, committed).await;
         }
+    }
+
+    /// Forgets a call that was refused.
+    pub async fn cancel(mut self) {
+        let Some(event) = self.event.take() else { return };
+        self.writer.journal.remove(event.id);
+        self.writer.journal.save().await;
     }
 }
 
 impl Drop for PendingEvent<'_> {
     fn drop(&mut self) {
         if let Some(event) = self.event.take() {
-            drop(self.writer.enqueue(event, "unknown"));
+            drop(self.writer.enqueue(*event));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_next_process_sends_the_events_of_a_killed_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let start = || HistoryWriter::new("a".to_owned(), None, folder.path());
+        let killed = start();
+        killed.begin_purge("me", "url", false, "refused", "").await.cancel().await;
+        let _running = killed.begin_purge("me", "url", false, "running", "").await;
+        killed.begin_purge("me", "url", false, "done", "").await.finish(true).await;
+        killed.journal.save().await;
+
+        let (next, mut queued) = (start(), Vec::new());
+        while let Ok((event, _)) = next.pending.lock().await.0.try_recv() {
+            queued.push(format!("{} {}", event.subject, event.result));
+        }
+        assert_eq!(queued, ["running unknown", "done ok"]);
     }
 }

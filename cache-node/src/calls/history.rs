@@ -12,7 +12,7 @@ use super::{CallResult, json, parse_number};
 use crate::admin::changes::{HistoryList, HistoryVerdict, ListedChange, VoterVerdict};
 use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
-use crate::history::HistoryWriter;
+use crate::history::{HistoryWriter, PendingEvent};
 
 impl TierCalls {
     /// Sends this member's events to the tier; never returns.
@@ -140,27 +140,49 @@ fn compare_voter_histories(reply: &v1::VerifyHistoryReply, expects: bool) -> His
     HistoryVerdict { intact, number: reply.number, has_expected, voters }
 }
 
-/// Records a change of the sites `before`. `revision` is its result; `None` if it failed.
-pub(crate) async fn record_sites(
-    history: &HistoryWriter,
-    caller: &str,
-    before: &[v1::SiteDefinition],
-    change: &v1::ChangeSites,
-    revision: Option<u64>,
-) {
-    let puts = change.put.iter().map(|site| ("site set", &site.name, Some(site)));
-    let drops = change.drop.iter().map(|name| ("site delete", name, None));
-    let records = puts.chain(drops).map(|(action, name, after)| {
-        let event = v1::HistoryEvent {
-            site_before: before.iter().find(|site| site.name == *name).cloned(),
-            site_after: after
-                .zip(revision)
-                .map(|(site, position)| v1::SiteDefinition { position, ..site.clone() }),
-            ..history.describe(caller, action, name, "")
-        };
-        history.record(event, revision.is_some())
-    });
-    join_all(records.collect::<Vec<_>>()).await;
+/// The events of a running change of sites.
+pub(crate) struct PendingSiteEvents<'a> {
+    change: &'a v1::ChangeSites,
+    /// Those of `change.put` come first.
+    events: Vec<PendingEvent<'a>>,
+}
+
+impl<'a> PendingSiteEvents<'a> {
+    /// Saves the events of a change of the sites `before`.
+    pub(crate) async fn begin(
+        history: &'a HistoryWriter,
+        caller: &str,
+        before: &[v1::SiteDefinition],
+        change: &'a v1::ChangeSites,
+    ) -> Self {
+        let puts = change.put.iter().map(|site| ("site set", &site.name));
+        let drops = change.drop.iter().map(|name| ("site delete", name));
+        let mut begun = Vec::new();
+        for (action, name) in puts.chain(drops) {
+            begun.push(history.begin(v1::HistoryEvent {
+                site_before: before.iter().find(|site| site.name == *name).cloned(),
+                ..history.describe(caller, action, name, "")
+            }));
+        }
+        Self { change, events: join_all(begun).await }
+    }
+
+    /// Records the change. `revision` is its result; `None` if it failed.
+    pub(crate) async fn finish(mut self, revision: Option<u64>) {
+        for (pending, site) in self.events.iter_mut().zip(&self.change.put) {
+            let after = revision.map(|position| v1::SiteDefinition { position, ..site.clone() });
+            pending.amend(|event| event.site_after = after);
+        }
+        let finished: Vec<_> =
+            self.events.into_iter().map(|it| it.finish(revision.is_some())).collect();
+        join_all(finished).await;
+    }
+
+    /// Forgets a change that was refused.
+    pub(crate) async fn cancel(self) {
+        let cancelled: Vec<_> = self.events.into_iter().map(PendingEvent::cancel).collect();
+        join_all(cancelled).await;
+    }
 }
 
 #[cfg(test)]

@@ -58,10 +58,14 @@ impl MemberCalls {
         let event = self.describe_change(&change, &call);
         let (caller, text) = (call.caller(), format!("{} {}", event.action, event.subject));
         tracing::info!(caller, change = text, "{caller:?} requested the change {text:?}");
-        let reply = self.node()?.change_membership(change, expected).await;
+        let node = self.node()?;
+        let event = self.history.begin(event).await;
+        let reply = node.change_membership(change, expected).await;
         // Refusals are not recorded: they change nothing, and callers may retry until they succeed.
-        if !reply.as_ref().is_ok_and(|reply| matches!(reply.outcome, Some(Outcome::Refused(_)))) {
-            self.history.record(event, reply.is_ok()).await;
+        if reply.as_ref().is_ok_and(|reply| matches!(reply.outcome, Some(Outcome::Refused(_)))) {
+            event.cancel().await;
+        } else {
+            event.finish(reply.is_ok()).await;
         }
         match reply?.outcome {
             Some(Outcome::Position(position)) => {
@@ -73,11 +77,16 @@ impl MemberCalls {
     }
 
     pub(crate) async fn declare_lost(self, call: ControlCall) -> CallResult {
-        self.node()?.declare_lost(call.name()).await?;
+        let super_node = self.node()?;
+        let event = self.history.describe(call.caller(), "members lost", call.name(), "");
+        let event = self.history.begin(event).await;
+        if let Err(error) = super_node.declare_lost(call.name()).await {
+            event.cancel().await;
+            return Err(error.into());
+        }
         let (caller, node) = (call.caller(), call.name());
         tracing::info!(caller, node, "{caller:?} declared node {node:?} lost");
-        let event = self.history.describe(call.caller(), "members lost", call.name(), "");
-        self.history.record(event, true).await;
+        event.finish(true).await;
         Ok(serde_json::json!({ "lost": call.name() }))
     }
 

@@ -15,7 +15,7 @@ use shoal_proto::wire::v1::{self, SiteSource};
 
 use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
-use crate::calls::history::record_sites;
+use crate::calls::history::PendingSiteEvents;
 use crate::calls::tier::TierCalls;
 use crate::calls::{CallResult, check_count, parse_number};
 use crate::config::definition::{self, SiteFault};
@@ -169,20 +169,26 @@ impl TierCalls {
         for _ in 0..TRIES_MAX {
             let (put, drop) = plan(&table)?;
             let change = v1::ChangeSites { base: table.revision, put, drop };
-            let record = |revision| {
-                record_sites(&self.history, call.caller(), &table.sites, &change, revision)
+            let events =
+                PendingSiteEvents::begin(&self.history, call.caller(), &table.sites, &change).await;
+            let reply = match self.change_sites(change.clone()).await {
+                Ok(reply) => reply,
+                Err(error) => {
+                    if error.kind == ErrorKind::Invalid {
+                        events.cancel().await;
+                    } else {
+                        events.finish(None).await;
+                    }
+                    return Err(error.into());
+                }
             };
-            let reply = self.change_sites(change.clone()).await;
-            if reply.as_ref().is_err_and(|error| error.kind != ErrorKind::Invalid) {
-                record(None).await;
-            }
-            let reply = reply?;
             if !reply.refused {
-                record(Some(reply.revision)).await;
+                events.finish(Some(reply.revision)).await;
                 return Ok((table, reply));
             }
             // If the table was unchanged, the change was refused because it exceeds a limit.
             if table.revision == reply.revision {
+                events.cancel().await;
                 let remedy = format!(
                     "delete one, or shorten their definitions: at most {SITES_MAX} sites of \
                      {SITES_BYTES_MAX} bytes in all"
@@ -191,11 +197,12 @@ impl TierCalls {
             }
             let current = self.read_sites().await?;
             if let Some(base) = find_commit(&change, &current) {
-                record(Some(base)).await;
+                events.finish(Some(base)).await;
                 // An empty change only waits until the nodes have applied that revision.
                 let wait = v1::ChangeSites { base, ..Default::default() };
                 return Ok((table, self.change_sites(wait).await?));
             }
+            events.cancel().await;
             table = current;
         }
         Err(ControlError::unavailable("the sites kept changing concurrently", "try again"))

@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use shoal_http::site::{SiteConfig, Sites};
-use shoal_proto::ErrorKind;
 use shoal_proto::wire::v1::{self, SiteSource};
+use shoal_proto::{ErrorKind, RpcError};
 use tokio::sync::watch;
 
-use crate::calls::history::record_sites;
+use crate::calls::history::PendingSiteEvents;
 use crate::config::definition;
 use crate::current::Current;
 use crate::directory::{Directory, SitesHook};
@@ -192,9 +192,8 @@ impl SiteKeeper {
         let names: Vec<_> = pending.iter().map(|site| site.name.as_str()).collect();
         let (names, put) = (names.join(", "), pending.iter().map(seed).collect());
         let change = v1::ChangeSites { base, put, drop: Vec::new() };
-        match directory.change_sites(change.clone()).await {
+        match commit_change(directory, history, "(a file)", &[], &change).await {
             Ok(reply) if !reply.refused => {
-                record_sites(history, "(a file)", &[], &change, Some(reply.revision)).await;
                 tracing::info!(
                     names,
                     revision = reply.revision,
@@ -223,6 +222,23 @@ impl SiteKeeper {
             }
         }
     }
+}
+
+/// Proposes a change that this node repeats until it succeeds. The history lists no failed attempts.
+async fn commit_change(
+    directory: &Directory,
+    history: &HistoryWriter,
+    caller: &str,
+    before: &[v1::SiteDefinition],
+    change: &v1::ChangeSites,
+) -> Result<v1::ChangeSitesReply, RpcError> {
+    let events = PendingSiteEvents::begin(history, caller, before, change).await;
+    let reply = directory.change_sites(change.clone()).await;
+    match &reply {
+        Ok(reply) if !reply.refused => events.finish(Some(reply.revision)).await,
+        _ => events.cancel().await,
+    }
+    reply
 }
 
 /// Returns the paths of the settings that this version cannot read.

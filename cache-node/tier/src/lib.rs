@@ -10,6 +10,7 @@
 //! | [`fences`] | PURE: matches objects against purges |
 //! | [`pins`] | PURE: pins, and the placement of their copies |
 //! | [`facts`] | what every member reports about its own process |
+//! | [`history_journal`] | keeps a member's events on disk until they are committed |
 //! | `support` | whether members of other versions can read a site, or support pins |
 //! | `reminder` | PURE: rate-limits log lines about a lasting failure |
 //!
@@ -24,6 +25,7 @@ pub mod budget;
 pub mod directory;
 pub mod facts;
 pub mod fences;
+pub mod history_journal;
 mod home;
 pub mod pins;
 mod reminder;

@@ -155,8 +155,10 @@ async fn purge_and_record(
         PurgeTarget::Prefix(path) => ("prefix", show(path)),
         PurgeTarget::Tag(tag) => ("tag", tag.clone()),
     };
-    let event =
-        edge.history.as_ref().map(|it| it.begin_purge(caller, by, soft, site.name(), &shown));
+    let event = match &edge.history {
+        Some(history) => Some(history.begin_purge(caller, by, soft, site.name(), &shown).await),
+        None => None,
+    };
     let purged = purge_target(edge, request, target, soft).await;
     if let Some(event) = event {
         event.finish(purged.is_ok()).await;
