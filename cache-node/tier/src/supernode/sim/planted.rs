@@ -25,6 +25,7 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
     (PlantedBug::ApplyTorn, &[MACHINE, INDEX, PURGE, SITES, "a member may announce"]),
     (PlantedBug::SnapshotWithoutFences, &[MACHINE, PURGE]),
     (PlantedBug::StaleRead, &[INDEX, PURGE, SITES]),
+    // A write misses an object whose publication was acknowledged too early.
     (PlantedBug::AckBeforeCommit, &[INDEX, PURGE, SITES, super::writes::WRITE_FINDS]),
     (PlantedBug::WriteIgnoresVariants, &[super::writes::WRITE_FINDS]),
     (PlantedBug::PurgeForgetsOne, &[PURGE]),
@@ -41,9 +42,10 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
     (PlantedBug::BorrowedIgnoresFences, &[PURGE]),
     (
         PlantedBug::ReusedNodeId,
-        &[DURABLE, "one vote per term", "no panic", "election safety", INDEX, "heals"],
+        &[DURABLE, "one vote per term", "no panic", "election safety", INDEX],
     ),
     (PlantedBug::LeaveUnguarded, &["a change of members leaves a quorum"]),
+    // Such a log looks restored, so a node's first session reveals it before a purge can fail.
     (PlantedBug::NewLogFromZero, &[PURGE, super::restores::NOTICED]),
     (PlantedBug::RestoreJudgedByPosition, &[super::restores::NOTICED]),
     (PlantedBug::VoteDeadlineFixed, &[super::hardware::WORKS]),
