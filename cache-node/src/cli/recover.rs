@@ -157,7 +157,7 @@ fn format_preview(found: &RecoveryPreview, args: &RecoverArgs) -> String {
         return format!(
             "{facts}\n{lost}\
              This makes {name} the only super-node. Nothing has been changed yet.\n\n\
-             The sites return to their state in this data. Nodes keep their objects, and validate\n\
+             Nodes restore later changes of sites. They keep their objects, and validate\n\
              each once. Stop any other super-nodes, and empty their data directories first.\n\
              With role = \"auto\", remove only raft/ from them.\n\n\
              To recover:\n\n  shoal recover --restored --data-dir {dir} --confirm {token}\n"

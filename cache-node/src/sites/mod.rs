@@ -6,14 +6,17 @@
 //! |---|---|
 //! | `mod` | [`SiteKeeper`]: receives sites, writes them to disk, adds the file's to the index |
 //! | `served` | PURE: which sites of table and file are served |
+//! | `lost` | PURE: the changes that a recovered index lacks |
 //! | `disk` | the file with the last known table |
 //! | `calls` | the control calls |
 //!
 //! Invariants: a request sees one table and never a mixture, and keeps its site while it runs. If
-//! file and index differ, the index applies. A file does not bring back a deleted site.
+//! file and index differ, the index applies. A file does not bring back a deleted site. A node keeps
+//! its table if that of the index is older, since the lost changes may have restricted a site.
 
 mod calls;
 mod disk;
+mod lost;
 mod served;
 #[cfg(test)]
 mod tests;
@@ -21,6 +24,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -36,6 +40,7 @@ use crate::directory::{Directory, SitesHook};
 use crate::history::HistoryWriter;
 use crate::metrics::SiteMetrics;
 use crate::tasks;
+use lost::find_lost_change;
 use served::{ServedSites, SiteNotice};
 
 /// Interval between two attempts to add sites to the index, in milliseconds.
@@ -51,6 +56,8 @@ pub(crate) struct SiteKeeper {
     path: PathBuf,
     state: Mutex<SiteKeeperState>,
     applied: watch::Sender<u64>,
+    /// A super-node has sent an older table, so the index may have lost changes.
+    is_ahead: AtomicBool,
     metrics: SiteMetrics,
 }
 
@@ -83,7 +90,7 @@ impl SiteKeeper {
         let revision = table.revision;
         let state = Mutex::new(SiteKeeperState { table, served, logged: BTreeSet::new() });
         let applied = watch::Sender::new(revision);
-        let keeper = Self { current, file, path, state, applied, metrics };
+        let keeper = Self { current, file, path, state, applied, is_ahead: false.into(), metrics };
         keeper.update_site_metrics(&keeper.state.lock().served);
         tracing::info!(revision, count = keeper.state.lock().served.configs.len(), "loaded sites");
         Arc::new(keeper)
@@ -114,9 +121,14 @@ impl SiteKeeper {
         self.metrics.set_sites(served.sites.iter().flat_map(|site| site.labels()));
     }
 
-    /// Serves `table` from now on; returns whether all of it can be served.
+    /// Serves `table` from now on, unless it is older; returns whether all of it is served.
     fn apply(&self, table: v1::SiteTable) -> bool {
         let mut state = self.state.lock();
+        if find_lost_change(&state.table, &table).is_some() {
+            self.is_ahead.store(true, Ordering::Relaxed);
+            self.applied.send_replace(state.table.revision);
+            return false;
+        }
         let served = served::resolve(&table, &self.file, &state.served.configs);
         self.update_site_metrics(&served);
         self.current.set(served.sites.clone());
@@ -160,7 +172,8 @@ impl SiteKeeper {
             applied.borrow_and_update();
             // Seeding produces a new table. That update must not cancel this call, or the change would
             // be missing from the history.
-            let is_seeded = self.seed(directory, history).await;
+            let is_seeded =
+                self.restore(directory, history).await && self.seed(directory, history).await;
             tokio::select! {
                 Ok(()) = applied.changed() => {}
                 () = tokio::time::sleep(Duration::from_millis(SEED_PAUSE_MS)), if !is_seeded => {}
@@ -178,6 +191,25 @@ impl SiteKeeper {
             let path = self.path.display();
             tracing::error!(%path, error, "cannot save the sites; a start without the tier will use older ones");
         }
+    }
+
+    /// Repeats the changes that the index has lost; false if this must be tried again.
+    async fn restore(&self, directory: &Directory, history: &HistoryWriter) -> bool {
+        if !self.is_ahead.swap(false, Ordering::Relaxed) {
+            return true;
+        }
+        let applied = self.state.lock().table.clone();
+        // The older table may have come from a replica that only lags.
+        if let Ok(index) = directory.sites().await {
+            let Some(change) = find_lost_change(&applied, &index) else { return true };
+            let reply = commit_change(directory, history, "(a node)", &index.sites, &change).await;
+            if reply.is_ok_and(|reply| !reply.refused) {
+                tracing::warn!("restored the changes of sites that the index had lost");
+                return true;
+            }
+        }
+        self.is_ahead.store(true, Ordering::Relaxed);
+        false
     }
 
     /// Adds to the index the sites that only the file has; false if this must be repeated.

@@ -119,3 +119,20 @@ async fn a_start_without_the_tier_has_the_last_known_sites() {
     let third = open().await;
     assert_eq!(third.session_handle().revision, 0, "an unreadable file is ignored");
 }
+
+#[tokio::test]
+async fn an_older_table_is_not_served_and_gets_the_lost_changes() {
+    let folder = tempfile::tempdir().unwrap();
+    let metrics = SiteMetrics::new(&Metrics::new().unwrap()).unwrap();
+    let keeper = SiteKeeper::open(folder.path(), Vec::new(), metrics).await;
+    let apt = || indexed("apt", "apt.test", 3);
+    let older = table(&[apt(), indexed("docs", "old.test", 4), indexed("gone", "g.test", 5)], &[]);
+    let newer = table(&[apt(), indexed("docs", "new.test", 7)], &[("gone", 9)]);
+    assert!(keeper.apply(newer.clone()) && !keeper.apply(older.clone()));
+    assert!(keeper.current().get().find("old.test").is_none());
+
+    let change = find_lost_change(&newer, &older).unwrap();
+    assert_eq!((change.base, change.put.len(), change.put[0].name.as_str()), (5, 1, "docs"));
+    assert_eq!(change.drop, ["gone"]);
+    assert_eq!(find_lost_change(&newer, &v1::SiteTable::default()), None);
+}

@@ -54,6 +54,11 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
     await_purge(&cluster, &origin);
     take_snapshot(&cluster, "super-0");
     await_purge(&cluster, &origin);
+    let changed = cluster.control("node-0", &["site", "set", "default", "ttl.default_s=7654"]);
+    assert_eq!(changed.code, Some(0), "{}", changed.errors);
+    until("the node has saved the site", DEADLINE, || {
+        fs::read_to_string(cluster.member_data("node-0").join("sites.json")).ok()?.find(":7654")
+    });
     let lost = cluster.call("node-0", "GET", "/v1/history", &Value::Null)["entries"][0].clone();
     cluster.stop_member("node-0");
     let position = || cluster.metric("super-0", "shoal_index_applied_position");
@@ -96,4 +101,7 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
     assert_eq!(served, version, "a node may have missed the lost purges, so it validates");
     await_purge(&cluster, &origin);
     assert!(cluster.control("node-0", &["history"]).output.contains("recover restored"));
+    until("the node restores the site", DEADLINE, || {
+        cluster.control("super-0", &["site", "get", "default"]).output.find("7654")
+    });
 }
