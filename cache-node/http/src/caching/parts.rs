@@ -27,8 +27,8 @@ use shoal_proto::{Freshness, Header, ObjectHead, ObjectKey};
 
 use crate::hash::{add_part, to_key};
 use crate::message::hop::{self, PARTS_HEADER};
-use crate::message::range;
 use crate::message::resume::{self, Continuation, ResponseHead};
+use crate::message::{range, store_headers};
 
 /// Shortest body that is stored in parts, in bytes; shorter ones are filled as a whole.
 pub const PARTS_FROM_BYTES: u64 = 8 * 1024 * 1024;
@@ -241,6 +241,7 @@ pub fn offset_in(
 /// The headers of a response for the bytes `range`, derived from a response with more bytes.
 pub fn range_response_headers(response: &HeaderMap, range: &Range<u64>, total: u64) -> HeaderMap {
     let mut headers = whole_headers(response);
+    range::remove_digests(&mut headers);
     hop::set(&mut headers, CONTENT_RANGE, range::content_range(range, total));
     headers
 }
@@ -250,7 +251,8 @@ pub fn whole_headers(partial: &HeaderMap) -> HeaderMap {
     let mut headers = partial.clone();
     headers.remove(CONTENT_RANGE);
     headers.remove(CONTENT_LENGTH);
-    range::remove_digests(&mut headers);
+    range::remove_message_digests(&mut headers);
+    store_headers::restore_blob_md5(partial, &mut headers);
     headers
 }
 

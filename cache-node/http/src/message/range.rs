@@ -11,6 +11,7 @@ use std::ops::Range;
 use http::HeaderMap;
 
 use super::hop::retain;
+use super::store_headers::keep_blob_md5;
 
 /// Longest `Range` header that is evaluated, in bytes.
 const RANGE_BYTES_MAX: usize = 64 * 1024;
@@ -168,8 +169,15 @@ pub fn matches_request(content_range: Option<&[u8]>, requested: &Range<u64>, len
     received.is_some_and(|(range, whole)| range == *requested && whole == length)
 }
 
-/// Removes the digests of the whole body from the headers of a partial response.
+/// Removes the digests of the whole body from the headers of a partial response. Azure's MD5
+/// moves to another header instead.
 pub fn remove_digests(headers: &mut HeaderMap) {
+    keep_blob_md5(headers);
+    remove_message_digests(headers);
+}
+
+/// Removes the digests that are valid only for the bytes of the message that they came with.
+pub(crate) fn remove_message_digests(headers: &mut HeaderMap) {
     let is_digest = |name: &str| DIGESTS.contains(&name) || name.starts_with(S3_CHECKSUM);
     retain(headers, |name| !is_digest(name.as_str()));
 }

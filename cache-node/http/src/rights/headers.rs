@@ -18,7 +18,8 @@ use crate::upstream::{self, AllowedConditions, RequestPolicy};
 /// Headers that describe the stored bytes and their age. The response to a one-byte probe cannot
 /// replace them.
 const ABOUT_BYTES: &str = "accept-ranges age content-digest content-encoding content-md5 \
-                           content-range date digest repr-digest vary x-goog-hash";
+                           content-range date digest repr-digest vary x-goog-hash \
+                           x-ms-blob-content-md5";
 /// Headers that describe the content, and how browsers must treat it.
 const ABOUT_CONTENT: &str = "cache-control content-language content-security-policy content-type \
                              cross-origin-embedder-policy cross-origin-opener-policy \
