@@ -259,6 +259,10 @@ fn a_write_to_a_store_invalidates_the_urls_of_its_readers() {
         ("/s3/a", "POST", "/s3/a?uploadId=7", false),
         ("/s3/b", "PUT", "/s3/b?x-id=PutObject", false),
         ("/s3/c?x-id=GetObject", "DELETE", "/s3/c", false),
+        ("/d?sp=r&sig=reader", "PUT", "/d?sp=w&sig=writer", false),
+        ("/e?rscd=inline&sig=reader", "DELETE", "/e", false),
+        ("/s3/d?X-Amz-Date=1&X-Amz-Signature=a", "PUT", "/s3/d?X-Amz-Signature=b", false),
+        ("/f?versionid=1&sig=reader", "PUT", "/f?sig=writer", true),
         ("/c", "PUT", "/c?comp=block", true),
     ] {
         let is_hit = || site.edge(0).get(read).unwrap().head.header("cache-status").contains("hit");

@@ -13,6 +13,13 @@ use crate::upstream;
 use crate::uri::reference::{relative, split_reference, without_default_port};
 use crate::uri::target;
 
+/// Query parameters that show that a URL is one reader's link to an object, in lower case: signatures,
+/// rare fields of Azure's, and the parameters that set response headers.
+const LINK_PARAMETERS: &str = "sig signature x-amz-signature x-goog-signature scid ses suoid \
+                               rscc rscd rsce rscl rsct response-cache-control \
+                               response-content-disposition response-content-encoding \
+                               response-content-language response-content-type response-expires";
+
 /// Whether a request method may change a resource (RFC 9110 section 9.2.1); unknown methods may.
 pub fn is_unsafe(method: &Method) -> bool {
     ![Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE].contains(method)
@@ -69,6 +76,20 @@ fn list_object_urls(target: &str, response: &HeaderMap) -> Vec<String> {
     let mut urls = vec![target::with_parameters(path, &kept).into_owned(), path.to_owned()];
     urls.extend(is_s3.then(|| format!("{path}?x-id=GetObject")));
     urls
+}
+
+/// The URL of the object that a signed link reads; `None` if `target` is not such a link. A writer
+/// cannot list the links of all readers, so their responses are purged together with this URL.
+pub fn find_linked_object(site: &Site, target: &str) -> Option<String> {
+    let is_of_link = |pair: &str| {
+        let name = pair.split('=').next().unwrap_or(pair);
+        LINK_PARAMETERS.split(' ').any(|listed| listed.eq_ignore_ascii_case(name))
+    };
+    let (path, _) = target.split_once('?').filter(|(_, query)| query.split('&').any(is_of_link))?;
+    let resource = site.identity.resource(target);
+    let query = resource.split_once('?').map_or("", |(_, query)| query);
+    let kept: Vec<&str> = query.split('&').filter(|it| !it.is_empty() && !is_of_link(it)).collect();
+    Some(target::with_parameters(path, &kept).into_owned())
 }
 
 /// Resolves a reference (RFC 3986 section 5.2) to path and query, if its authority is the client's

@@ -8,6 +8,7 @@ use std::collections::HashSet;
 
 use shoal_proto::ObjectKey;
 
+use super::invalidate::find_linked_object;
 use crate::hash::{add_part, to_key};
 use crate::message::digest::UrlDigest;
 use crate::site::Site;
@@ -111,7 +112,8 @@ pub fn purged_keys(
 
 /// The keys by which a member of any version may purge `target`, starting with its current one. The
 /// first builds of release 0.1 had no keys for private content. Behind a proxy, a node may see
-/// another scheme than the client used, so a purge of a host covers the default ports of both.
+/// another scheme than the client used, so a purge of a host covers the default ports of both. A
+/// purge of an object covers the signed links to it.
 pub fn keys_of_all_versions(
     secret: &[u8; 32],
     site: &Site,
@@ -125,6 +127,9 @@ pub fn keys_of_all_versions(
     let bare = [":80", ":443"].into_iter().find_map(|port| client_authority.strip_suffix(port));
     let of_bare = bare.map(|host| object_key(secret, site, host, target));
     keys.extend(of_bare.filter(|key| !keys.contains(key)));
+    let linked = find_linked_object(site, target);
+    let of_linked = linked.map(|object| object_key(secret, site, client_authority, &object));
+    keys.extend(of_linked.filter(|key| !keys.contains(key)));
     keys
 }
 
