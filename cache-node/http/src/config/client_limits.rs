@@ -53,8 +53,8 @@ pub struct ClientLimitRules {
     pub misses: Option<TokenRate>,
     /// Requests over a limit are counted, but served.
     pub count_only: bool,
-    /// The position of the path rule with these limits. Each such rule has its own buckets.
-    pub rule: Option<usize>,
+    /// A hash of the paths of the rule with these limits. Each such rule has its own buckets.
+    pub rule: Option<blake3::Hash>,
     exempt: Vec<IpRange>,
 }
 

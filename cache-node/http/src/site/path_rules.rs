@@ -81,7 +81,7 @@ pub(super) fn read_path_rules(
         return Vec::new();
     }
     let mut read = Vec::with_capacity(config.path.len());
-    for (position, rule) in config.path.iter().enumerate() {
+    for rule in &config.path {
         let paths = match read_paths(rule) {
             Ok(paths) => paths,
             Err((value, remedy)) => {
@@ -92,11 +92,13 @@ pub(super) fn read_path_rules(
         let mut rule_errors = SiteErrors { site: config.name.clone(), errors: Vec::new() };
         let variant = build(&rule.apply_to(config), Some(rule), &mut rule_errors);
         let variant = variant.map(|(mut variant, registries)| {
-            variant.limits.rule = rule.client_limits.as_ref().map(|_| position);
+            // A rule is identified by its paths, so it keeps its counters when it is moved.
+            let id = format!("{paths:?}");
+            variant.limits.rule = rule.client_limits.as_ref().map(|_| blake3::hash(id.as_bytes()));
             let has_own_max = variant.upgrade.max != config.upgrade.max;
-            variant.own_tunnels = has_own_max.then(|| format!("{paths:?}"));
+            variant.own_tunnels = has_own_max.then(|| id.clone());
             let has_other_origin = site.is_some_and(|site| site.first != variant.first);
-            let by_rule = rule.budget.map(|_| format!("{paths:?}"));
+            let by_rule = rule.budget.map(|_| id);
             let owner = by_rule.or_else(|| has_other_origin.then(|| variant.origin()));
             variant.own_budget =
                 owner.map(|it| format!("{:.16}", blake3::hash(it.as_bytes()).to_hex()));
@@ -266,5 +268,25 @@ impl Site {
             }
         }
         site.with_stamp()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::site::Sites;
+
+    #[test]
+    fn a_moved_rule_keeps_the_buckets_of_its_clients() {
+        let find_buckets = |prefixes: [&str; 2]| {
+            let rules = prefixes
+                .map(|it| format!("[[path]]\nprefix = '{it}'\nclient_limits.requests_per_s = 1\n"));
+            let text =
+                format!("name = 'a'\nhosts = ['a']\norigin = 'http://o'\n{}", rules.concat());
+            let sites = Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap();
+            ["/a/1", "/b/1"].map(|it| sites.get("a").unwrap().for_target(it).limits.rule)
+        };
+        let buckets = find_buckets(["/a/", "/b/"]);
+        assert_ne!(buckets[0], buckets[1]);
+        assert_eq!(find_buckets(["/b/", "/a/"]), buckets);
     }
 }
