@@ -248,3 +248,16 @@ fn a_route_and_a_rule_have_budgets_of_their_own() {
     assert_eq!(["/api/a", "/login"].map(|path| lab.get(0, path).head.status), [200, 200]);
     lab.state.is_released.store(true, SeqCst);
 }
+
+#[test]
+fn a_pause_covers_the_rules_of_its_origin_unless_they_turn_pauses_off() {
+    let rules = "path=[{ prefix = '/own', budget.concurrent_requests = 4 }, \
+                 { prefix = '/off', budget = { concurrent_requests = 4, max_pause_s = 0 } }]";
+    let lab = BudgetCluster::start(
+        share_cluster(1),
+        &["budget={ max_pause_s = 200, wait_ms = 30000 }", rules],
+    );
+    assert_eq!(lab.get(0, "/closed").head.status, 503);
+    assert_refused(&lab.get(0, "/own"), "origin paused");
+    assert_eq!(lab.get(0, "/off").head.status, 200);
+}

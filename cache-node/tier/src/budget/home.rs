@@ -81,10 +81,13 @@ impl BudgetHome {
         let mut reserved: Amounts = std::array::from_fn(|at| share[at].max(held[at]));
         reserved[CONCURRENT] = reserved[CONCURRENT].max(demand.running);
         record.nodes.entry(node).and_modify(|entry| entry.reserved = reserved);
-        record.pauses.extend(now_ms, &request.pauses);
         let interval_ms = INTERVAL_MS_PER_NODE * record.nodes.len() as u64;
         let interval_ms = interval_ms.clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX);
-        Some(ShareGrant { share, interval_ms, pauses: record.pauses.list(now_ms) })
+        // The budget of a path rule is named `SITE#RULE`, and shares the pauses of its site.
+        let site = name.split_once('#').map_or(name, |(site, _)| site);
+        let pauses = &mut self.budgets.entry(site.to_owned()).or_default().pauses;
+        pauses.extend(now_ms, &request.pauses);
+        Some(ShareGrant { share, interval_ms, pauses: pauses.list(now_ms) })
     }
 }
 

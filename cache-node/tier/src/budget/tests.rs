@@ -112,3 +112,14 @@ fn a_node_falls_back_only_after_all_leases_have_expired() {
     assert_eq!(lease.usable(5_000, fallback), Some([1, 0, 0]));
     assert_eq!(lease.usable(5_000 + SHARE_LEASE_MS, fallback), None);
 }
+
+#[test]
+fn the_budgets_of_one_site_share_their_pauses() {
+    let mut home = BudgetHome::new(0);
+    let paused = ShareRequest { pauses: vec![(7, 900)], ..ShareRequest::default() };
+    home.lease(0, "a#1", NodeId(1), &paused).unwrap();
+    for (name, expected) in [("b", vec![]), ("a", vec![(7, 800)]), ("a#2", vec![(7, 800)])] {
+        let grant = home.lease(100, name, NodeId(2), &ShareRequest::default()).unwrap();
+        assert_eq!(grant.pauses, expected, "{name}");
+    }
+}

@@ -7,10 +7,12 @@
 //! | file | purpose |
 //! |---|---|
 //! | `mod` | admits a request: the wait, pauses, refusals |
+//! | `pauses` | the pauses that all budgets of a site share |
 //! | `permit` | a running request: when it ends, and the rate of its body |
 //! | `queue` | PURE: the order of requests, rates, and the node's demand |
 //! | `renewal` | leases the node's share |
 
+mod pauses;
 mod permit;
 mod queue;
 mod renewal;
@@ -22,7 +24,7 @@ use std::time::{Duration, Instant};
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
 use shoal_http::site::Site;
-use shoal_http::upstream::throttling::{PauseScopes, PausedPaths, is_anonymous_read};
+use shoal_http::upstream::throttling::{PauseScopes, is_anonymous_read};
 use shoal_tier::budget::Pauses;
 use tokio::sync::Notify;
 
@@ -32,6 +34,7 @@ use super::{OriginClient, OriginLimit, OriginRequest, Result};
 use crate::clock;
 use crate::directory::Directory;
 use crate::tasks::Tasks;
+use pauses::OriginPauses;
 use queue::{BudgetQueue, QueueTicket, REQUEST_COST};
 
 /// Most requests in the queue of one budget on one node. Background requests may fill half of it.
@@ -78,6 +81,7 @@ pub(crate) struct SiteBudgets {
     directory: Arc<Directory>,
     tasks: Tasks,
     by_name: Mutex<HashMap<String, Arc<SiteBudget>>>,
+    pauses_by_site: Mutex<HashMap<String, Arc<OriginPauses>>>,
 }
 
 /// This node's part of one budget.
@@ -85,6 +89,7 @@ struct SiteBudget {
     name: String,
     created: Instant,
     state: Mutex<BudgetState>,
+    pauses: Arc<OriginPauses>,
     /// Shortens the wait for the next renewal.
     renew_now: Notify,
 }
@@ -100,19 +105,12 @@ struct BudgetState {
     is_renewing: bool,
     /// The sequence number of the latest request for a share.
     sequence: u64,
-    /// All known pauses.
-    pauses: Pauses,
     /// Pauses that upstreams requested from this node. Only these are reported, because a pause
     /// echoed back and forth would grow with each delay.
     own_pauses: Pauses,
-    paused_paths: PausedPaths,
 }
 
 impl BudgetState {
-    fn find_pause_ms(&self, now_ms: u64, scopes: &PauseScopes) -> u64 {
-        scopes.longest_pause_ms(|scope| self.pauses.remaining_ms(now_ms, scope))
-    }
-
     fn wake_next(&self) {
         if let Some(waker) = self.queue.waiting.values().next() {
             waker.notify_one();
@@ -152,10 +150,13 @@ impl SiteBudgets {
         let create = || {
             // The home must not mistake the requests of a restarted node for delayed ones.
             let state = BudgetState { sequence: clock::unix_ms(), ..BudgetState::default() };
+            let pauses =
+                Arc::clone(self.pauses_by_site.lock().entry(site.label().to_owned()).or_default());
             Arc::new(SiteBudget {
                 name: site.budget_name(),
                 created: clock::monotonic(),
                 state: Mutex::new(state),
+                pauses,
                 renew_now: Notify::new(),
             })
         };
@@ -198,7 +199,7 @@ impl BudgetEntry {
         let was_next = state.queue.waiting.keys().next() == Some(&self.ticket);
         let was_queued = state.queue.waiting.remove(&self.ticket).is_some();
         self.ticket.is_background = is_background;
-        let pauses = upstreams.iter().map(|scopes| state.find_pause_ms(now_ms, scopes));
+        let pauses = upstreams.iter().map(|scopes| self.budget.pauses.find_pause_ms(scopes));
         let started = match pauses.min().unwrap_or(0) {
             0 => {
                 state.queue.waiting.insert(self.ticket, Arc::clone(waker));
@@ -255,7 +256,12 @@ impl OriginClient {
     /// Applies the sites' cluster-wide budgets, with shares that tasks in `tasks` lease from `directory`.
     #[must_use]
     pub fn with_budgets(self, directory: Arc<Directory>, tasks: Tasks) -> Self {
-        let budgets = SiteBudgets { directory, tasks, by_name: Mutex::default() };
+        let budgets = SiteBudgets {
+            directory,
+            tasks,
+            by_name: Mutex::default(),
+            pauses_by_site: Mutex::default(),
+        };
         Self { budgets: Some(Arc::new(budgets)), ..self }
     }
 
@@ -274,7 +280,8 @@ impl OriginClient {
         let full = || self.refuse(OriginLimit::Budget, site.budget.wait_limit_ms());
         let mut entry = budgets.enter(site, is_background).ok_or_else(full)?;
         // A client with its own account has its own quota.
-        let obeys_pauses = !headers.contains_key(AUTHORIZATION);
+        let obeys_pauses =
+            !headers.contains_key(AUTHORIZATION) && site.budget.max_pause_s != Some(0);
         let upstreams = site
             .origins()
             .filter(|_| obeys_pauses)

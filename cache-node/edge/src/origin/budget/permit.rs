@@ -43,9 +43,8 @@ impl BudgetPermit {
     pub(crate) fn skip_paused(&self, mut origins: Vec<OriginUrl>) -> Vec<OriginUrl> {
         if let Some(BudgetEntry { budget, .. }) = self.entry.as_ref().filter(|_| self.obeys_pauses)
         {
-            let (state, now_ms) = (budget.state.lock(), budget.now_ms());
             let is_open = |origin: &OriginUrl| {
-                state.find_pause_ms(now_ms, &PauseScopes::new(origin, &self.target)) == 0
+                budget.pauses.find_pause_ms(&PauseScopes::new(origin, &self.target)) == 0
             };
             if origins.iter().any(is_open) {
                 origins.retain(is_open);
@@ -62,16 +61,13 @@ impl BudgetPermit {
             return;
         };
         let (budget, scopes) = (&entry.budget, PauseScopes::new(origin, &self.target));
-        let (mut state, now_ms) = (budget.state.lock(), budget.now_ms());
-        let Some(upstream) = state.paused_paths.record(scopes, status, now_ms..now_ms + pause_ms)
-        else {
+        let Some((upstream, is_new)) = budget.pauses.begin(scopes, status, pause_ms) else {
             return;
         };
-        if state.pauses.remaining_ms(now_ms, upstream) == 0 {
+        if is_new {
             tracing::info!(site = site.name(), %origin, %status, pause_ms, "pausing an upstream");
         }
-        state.pauses.extend(now_ms, &[(upstream, pause_ms)]);
-        state.own_pauses.extend(now_ms, &[(upstream, pause_ms)]);
+        budget.state.lock().own_pauses.extend(budget.now_ms(), &[(upstream, pause_ms)]);
         budget.renew_now.notify_one();
     }
 

@@ -72,7 +72,7 @@ impl SiteBudget {
     fn accept_grant(&self, sent_ms: u64, request: &ShareRequest, grant: &ShareGrant) -> (u64, u64) {
         let mut state = self.state.lock();
         state.queue.lease.accept(sent_ms, grant.share);
-        state.pauses.extend(self.now_ms(), &grant.pauses);
+        self.pauses.extend(&grant.pauses);
         // The home reassigns the capacity that this node gives up only after the node has reported
         // its smaller share.
         let used = request.held[CONCURRENT].max(request.demand.running);
