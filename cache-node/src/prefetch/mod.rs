@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::jobs::PrefetchJobs;
 use self::run::{PlannedPrefetch, PrefetchTargets};
 use crate::admin::prefetches::{PrefetchFailure, PrefetchStatus};
+use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
 use crate::calls::{self, CallResult, check_count};
 use crate::clock;
@@ -118,6 +119,8 @@ impl PrefetchCalls {
             .map_err(|error| ControlError::unavailable(error.to_string(), "try again"))?;
         let id = format!("{number:016x}");
         let sites: BTreeSet<_> = requests.iter().map(|it| it.url.site.name()).collect();
+        let whole = sites.iter().copied().filter(|site| call.authorize(Target::Site(site)).is_ok());
+        let whole_sites = whole.map(str::to_owned).collect();
         let status = PrefetchStatus {
             id: id.clone(),
             caller: call.caller().to_owned(),
@@ -135,7 +138,7 @@ impl PrefetchCalls {
         };
         tracing::info!(caller = call.caller(), id, total, nodes = nodes.len(), "prefetching");
         let begun = json!({ "id": id, "total": total, "total_bytes": total_bytes });
-        let plan = PlannedPrefetch { id, requests, urls, nodes, login };
+        let plan = PlannedPrefetch { id, requests, urls, nodes, login, whole_sites };
         let tasks = self.content.tasks.clone();
         tasks.spawn_until_stopped("prefetch-job", self.run_prefetch(plan, cancellation));
         Ok(begun)

@@ -106,6 +106,8 @@ pub(super) struct PlannedPrefetch {
     pub(super) urls: Vec<String>,
     pub(super) nodes: Vec<Member>,
     pub(super) login: Option<CallerLogin>,
+    /// The sites in which the caller may prefetch every path, and thus the target of any redirect.
+    pub(super) whole_sites: Vec<String>,
 }
 
 impl PrefetchCalls {
@@ -147,9 +149,13 @@ impl PrefetchCalls {
 
     async fn fetch_everywhere(&self, plan: &PlannedPrefetch, index: usize) {
         let request = &plan.requests[index];
+        let follows_redirects = request.may_be_outdated
+            && plan.whole_sites.iter().any(|site| site == request.url.site.name());
         let (fetched, own_share) = match &plan.login {
             Some(login) => {
-                let fetch = Box::pin(self.content.fetcher.fetch_named(&request.url, Some(login)));
+                let fetcher = &self.content.fetcher;
+                let fetch =
+                    Box::pin(fetcher.fetch_named(&request.url, Some(login), follows_redirects));
                 let view = self.content.directory.view();
                 let own = view.member(self.content.directory.node_id());
                 let (fetched, counted) = self.with_progress(plan, request, own, fetch).await;
@@ -164,7 +170,7 @@ impl PrefetchCalls {
             let node = &plan.nodes[at];
             let fetch = async {
                 match fetched {
-                    None => self.fetch_at(request, node).await,
+                    None => self.fetch_at(request, node, follows_redirects).await,
                     Some(Ok(object)) => self.copy_to(object, node).await,
                     Some(Err(why)) => Err(why.clone()),
                 }
@@ -222,7 +228,12 @@ impl PrefetchCalls {
         Some((held, u64::from(reply.chunk_count), reply.growing))
     }
 
-    async fn fetch_at(&self, request: &NamedRequest, node: &Member) -> Result<u64, String> {
+    async fn fetch_at(
+        &self,
+        request: &NamedRequest,
+        node: &Member,
+        follows_redirects: bool,
+    ) -> Result<u64, String> {
         let url = &request.url;
         let source = Source {
             site: url.site.name().to_owned(),
@@ -232,10 +243,14 @@ impl PrefetchCalls {
             secure: url.secure,
         };
         if node.id == self.content.directory.node_id() {
-            return Box::pin(self.content.fetcher.prefetch(source)).await;
+            return Box::pin(self.content.fetcher.prefetch(source, follows_redirects)).await;
         }
         let key = url.request_key(self.content.secret.as_bytes(), &http::HeaderMap::new());
-        let result = self.content.peers.prefetch(node, key, source, OBJECT_DEADLINE).await;
+        let result = self
+            .content
+            .peers
+            .prefetch(node, key, source, follows_redirects, OBJECT_DEADLINE)
+            .await;
         result.unwrap_or_else(|error| Err(error.message))
     }
 

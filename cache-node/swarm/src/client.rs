@@ -353,10 +353,11 @@ impl Peers {
         peer: &Member,
         key: ObjectKey,
         source: Source,
+        follows_redirects: bool,
         deadline: Duration,
     ) -> Result<Result<u64, String>, RpcError> {
         let sealed_source = self.sealer.seal(&key, source)?;
-        let request = v1::PrefetchRequest { key: key.to_wire(), sealed_source };
+        let request = v1::PrefetchRequest { key: key.to_wire(), sealed_source, follows_redirects };
         let v1::PrefetchReply { bytes, failure } =
             with_deadline(deadline, self.client(peer)?.prefetch(request)).await?;
         Ok(if failure.is_empty() { Ok(bytes) } else { Err(failure) })

@@ -60,6 +60,8 @@ pub struct CopyRequest {
 pub struct PrefetchJob {
     /// The request for the origin.
     pub source: CopySource,
+    /// The target of a permanent redirect is fetched too.
+    pub follows_redirects: bool,
     /// Receives the result.
     pub done: oneshot::Sender<Result<u64, String>>,
 }
@@ -354,7 +356,8 @@ impl Peer for PeerService {
         let source = self.copies.sealer.open(&key, &request.sealed_source)?;
         let (done, outcome) = oneshot::channel();
         let full = |_| RpcError::new(ErrorKind::Retry, "too many prefetches are under way here");
-        self.copies.prefetches.try_send(PrefetchJob { source, done }).map_err(full)?;
+        let job = PrefetchJob { source, follows_redirects: request.follows_redirects, done };
+        self.copies.prefetches.try_send(job).map_err(full)?;
         let ended = |_| RpcError::new(ErrorKind::Closed, "the node is shutting down");
         let (bytes, failure) = match outcome.await.map_err(ended)? {
             Ok(bytes) => (bytes, String::new()),

@@ -18,6 +18,9 @@ fn start_server() -> ScriptedOrigin {
             "/pages" => (200, "", list("urlset", "url", "/page")),
             "/dead" => (200, "", list("urlset", "url", "/deleted")),
             "/moved" => (302, "location: /pages\r\n", String::new()),
+            "/renamed" => (200, "", list("urlset", "url", "/oldest")),
+            "/oldest" => (301, "location: /old\r\n", String::new()),
+            "/old" => (308, "location: /page\r\ncache-control: no-store\r\n", String::new()),
             "/closed" => (403, "", String::new()),
             "/page" if request.head.contains("gzip") => {
                 (200, "vary: accept-encoding\r\ncontent-encoding: gzip\r\n", "packed".to_owned())
@@ -65,4 +68,17 @@ fn a_bad_entry_of_a_sitemap_does_not_stop_the_others() {
     for path in ["/dead", "/outdated"] {
         cluster.control("node-0", &["unpin", &name(path)]);
     }
+}
+
+#[test]
+fn a_prefetch_warms_the_page_to_which_an_entry_has_moved() {
+    let (cluster, origin) = (share_cluster(2), start_server());
+    let site = cluster.add_site(origin.url());
+    let name = format!("sitemap:http://{}.test/renamed", site.name());
+    run_for(&cluster, &site, &["prefetch", &name]).unwrap();
+    let fetches = origin.requests_for("/page").len();
+    for node in 0..2 {
+        assert_eq!(site.edge(node).get("/page").unwrap().body, b"plain");
+    }
+    assert_eq!(origin.requests_for("/page").len(), fetches);
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts::{self, ObjectPart};
 use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_http::message::hop;
 use shoal_http::names::{self, CallerLogin};
 use shoal_http::rights::public::outage_period_ms;
 use shoal_http::upstream::RequestPolicy;
@@ -17,7 +18,6 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::heap::on_heap;
 use super::request::types::{FetchError, FetchRequest};
-use super::response::fetched::FetchedObject;
 use super::{Fetched, Fetcher, Lookup};
 use crate::clock;
 use crate::metrics::ResponseSource;
@@ -27,17 +27,39 @@ use crate::origin::CallerError;
 const PREFETCHES_MAX: usize = 16;
 /// Maximum number of queued prefetch requests.
 pub const PREFETCH_QUEUE_MAX: usize = 256;
+/// Most permanent redirects that are followed from one URL.
+const REDIRECTS_MAX: usize = 5;
 /// How long an object may take to be stored after its last byte, and how often that is checked.
 const STORE_WAIT: Duration = Duration::from_secs(60);
 const STORE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An object that this node has stored completely.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct NamedObject {
-    /// The keys of its parts, if it has any, and then its own key; likewise for a second variant.
+    /// The keys of its parts, if it has any, and then its own key; likewise for a second variant,
+    /// and for the target of a redirect.
     pub keys: Vec<ObjectKey>,
     /// The number of body bytes that this node lacked.
     pub fetched_bytes: u64,
+}
+
+/// The result of one request of a prefetch.
+#[derive(Default)]
+struct PrefetchedResponse {
+    object: NamedObject,
+    /// The request headers that select the browsers' variant, if that is another one.
+    browser_headers: Option<HeaderMap>,
+    /// Where the URL has moved.
+    moved: Option<ResolvedUrl>,
+    /// The status of a redirect that was not stored.
+    passed: Option<StatusCode>,
+}
+
+impl NamedObject {
+    fn append(&mut self, other: Self) {
+        self.keys.extend(other.keys);
+        self.fetched_bytes += other.fetched_bytes;
+    }
 }
 
 impl Fetcher {
@@ -45,14 +67,16 @@ impl Fetcher {
     /// when its node no longer waits for it.
     pub async fn take_prefetches(self, mut requests: mpsc::Receiver<PrefetchJob>) {
         let slots = Arc::new(Semaphore::new(PREFETCHES_MAX));
-        while let Some(PrefetchJob { source, mut done }) = requests.recv().await {
+        while let Some(PrefetchJob { source, follows_redirects, mut done }) = requests.recv().await
+        {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let fetcher = self.clone();
             self.inner.tasks.spawn("prefetch", async move {
+                let fetch = on_heap(|| fetcher.prefetch(source, follows_redirects));
                 tokio::select! {
                     biased;
                     () = done.closed() => {}
-                    fetched = fetcher.prefetch(source) => drop(done.send(fetched)),
+                    fetched = fetch => drop(done.send(fetched)),
                 }
                 drop(slot);
             });
@@ -64,17 +88,18 @@ impl Fetcher {
     ///
     /// # Errors
     /// When the object cannot be fetched or stored.
-    pub async fn prefetch(&self, source: Source) -> Result<u64, String> {
+    pub async fn prefetch(&self, source: Source, follows_redirects: bool) -> Result<u64, String> {
         let site = self.inner.sites.with(|sites| sites.get(&source.site));
         let site = site.map(|site| site.for_target(&source.target));
         let site = site.ok_or_else(|| "the node does not know the site".to_owned())?;
         let Source { authority, target, secure, .. } = source;
         let url = ResolvedUrl { site, authority, target, secure };
-        Ok(on_heap(|| self.fetch_named(&url, None)).await?.fetched_bytes)
+        Ok(on_heap(|| self.fetch_named(&url, None, follows_redirects)).await?.fetched_bytes)
     }
 
     /// Fetches an object as a client with this login would, and waits until it is stored. If browsers
-    /// get another variant, that is fetched too.
+    /// get another variant, that is fetched too. With `follows_redirects`, so is the target of a
+    /// permanent redirect.
     ///
     /// # Errors
     /// When the object cannot be fetched or stored.
@@ -82,19 +107,52 @@ impl Fetcher {
         &self,
         url: &ResolvedUrl,
         login: Option<&CallerLogin>,
+        follows_redirects: bool,
     ) -> Result<NamedObject, String> {
+        let (mut url, mut object) = (url.clone(), NamedObject::default());
+        for redirects in 0..=REDIRECTS_MAX {
+            let context = if redirects == 0 { "" } else { "after a redirect: " };
+            let fetched = on_heap(|| self.fetch_named_variants(&url, login)).await;
+            let response = fetched.map_err(|why| format!("{context}{why}"))?;
+            object.append(response.object);
+            let Some(moved) = response.moved.filter(|_| follows_redirects) else {
+                return response.passed.map_or(Ok(object), |status| {
+                    Err(format!("{context}{}", explain_pass(status)))
+                });
+            };
+            url = moved;
+        }
+        Err(format!("the origin redirects it more than {REDIRECTS_MAX} times"))
+    }
+
+    async fn fetch_named_variants(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+    ) -> Result<PrefetchedResponse, String> {
         if url.site.bypass {
             return Err("the site does not cache it".to_owned());
         }
         let plain = || self.fetch_named_once(url, login, HeaderMap::new());
-        let (mut object, head) = self.retry_while_limited(plain).await?;
-        if let Some(headers) = names::browser_headers(&url.site, &head) {
+        let mut response = self.retry_while_limited(plain).await?;
+        if let Some(headers) = response.browser_headers.take() {
             let compressed = || self.fetch_named_once(url, login, headers.clone());
-            let (variant, _) = self.retry_while_limited(compressed).await?;
-            object.keys.extend(variant.keys);
-            object.fetched_bytes += variant.fetched_bytes;
+            let variant = self.retry_while_limited(compressed).await?;
+            response.object.append(variant.object);
         }
-        Ok(object)
+        Ok(response)
+    }
+
+    /// The target of a permanent redirect within the site. A temporary one may lead to a login page,
+    /// which must not count as the content.
+    fn find_moved_url(
+        &self,
+        url: &ResolvedUrl,
+        status: u16,
+        headers: &HeaderMap,
+    ) -> Option<ResolvedUrl> {
+        let site = self.inner.sites.with(|sites| sites.get(url.site.name()));
+        url.resolve_redirect(site.filter(|_| is_permanent_redirect(status))?, headers)
     }
 
     async fn fetch_named_once(
@@ -102,13 +160,20 @@ impl Fetcher {
         url: &ResolvedUrl,
         login: Option<&CallerLogin>,
         headers: HeaderMap,
-    ) -> Result<(NamedObject, Arc<ObjectHead>), CallerError> {
+    ) -> Result<PrefetchedResponse, CallerError> {
         let mut request = self.build_named_request(url, login, Method::GET).await?;
         request.headers.extend(headers);
         // Unlike a client, a cancelled prefetch does not come back to resume a layer.
         Arc::make_mut(&mut request.policy).reader_wait = RequestPolicy::default().reader_wait;
         let before = self.missing_bytes(&request.key).await;
-        let object = self.open_object(&request, login.is_some()).await?;
+        let object = match self.open_object(&request, login.is_some()).await? {
+            Fetched::Object(object) => object,
+            Fetched::Pass(response) => {
+                let moved = self.find_moved_url(url, response.status.as_u16(), &response.headers);
+                let passed = Some(response.status);
+                return Ok(PrefetchedResponse { moved, passed, ..Default::default() });
+            }
+        };
         if object.head.status >= 400 {
             return Err(format!("the origin answers {}", object.head.status).into());
         }
@@ -133,7 +198,13 @@ impl Fetcher {
             // Only its record matters, which answers the clients' `HEAD` during an outage.
             drop(self.send_named(url, None, Method::HEAD).await);
         }
-        Ok((NamedObject { keys, fetched_bytes: absent.unwrap_or(bytes) }, Arc::clone(&object.head)))
+        let head = &object.head;
+        Ok(PrefetchedResponse {
+            object: NamedObject { keys, fetched_bytes: absent.unwrap_or(bytes) },
+            browser_headers: names::browser_headers(&url.site, head),
+            moved: self.find_moved_url(url, head.status, &hop::from_stored(&head.headers)),
+            passed: None,
+        })
     }
 
     /// Reads a response as a client, so that public content is recorded for outages. Prefetched
@@ -142,7 +213,7 @@ impl Fetcher {
         &self,
         request: &FetchRequest,
         has_login: bool,
-    ) -> Result<FetchedObject, CallerError> {
+    ) -> Result<Fetched, CallerError> {
         if !has_login && request.fills_as_site() {
             return expect_object(on_heap(|| self.read_unchecked(request)).await);
         }
@@ -197,16 +268,25 @@ impl Fetcher {
     }
 }
 
-/// The stored or growing object in a result, or why there is none.
-fn expect_object(fetched: Result<Fetched, FetchError>) -> Result<FetchedObject, CallerError> {
+/// The stored or growing object in a result, or a redirect that may lead to one.
+fn expect_object(fetched: Result<Fetched, FetchError>) -> Result<Fetched, CallerError> {
     match fetched? {
-        Fetched::Object(object) => Ok(object),
-        Fetched::Pass(response) if response.status.as_u16() >= 400 => {
-            Err(format!("the origin answers {}", response.status.as_u16()).into())
+        Fetched::Pass(response) if !is_permanent_redirect(response.status.as_u16()) => {
+            Err(explain_pass(response.status).into())
         }
-        Fetched::Pass(response) => {
-            Err(format!("the response, {}, may not be stored", response.status).into())
-        }
+        fetched => Ok(fetched),
+    }
+}
+
+fn is_permanent_redirect(status: u16) -> bool {
+    matches!(status, 301 | 308)
+}
+
+/// The error for a response that was not stored.
+fn explain_pass(status: StatusCode) -> String {
+    match status.as_u16() {
+        code @ 400.. => format!("the origin answers {code}"),
+        _ => format!("the response, {status}, may not be stored"),
     }
 }
 

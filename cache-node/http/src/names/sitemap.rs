@@ -4,7 +4,8 @@
 //! hosts are only counted. A prefetch also continues after a listed sitemap that fails. A pin or a
 //! purge does not, since it would seem complete without that sitemap's pages.
 
-use http::header::LOCATION;
+use std::sync::Arc;
+
 use http::{HeaderMap, StatusCode};
 
 use super::expander::{DocumentKind, Expander};
@@ -102,7 +103,7 @@ impl Expander {
         // A pin must store the response for its own URL, and stores no redirects.
         if status.is_redirection()
             && (is_listed || !self.is_for_pin())
-            && let Some(moved) = self.resolve_redirect(url, headers)
+            && let Some(moved) = url.resolve_redirect(Arc::clone(self.site()), headers)
         {
             return self.add_pointer(moved, DocumentKind::Sitemap { is_listed }).is_ok();
         }
@@ -114,15 +115,6 @@ impl Expander {
         is_listed
             && (self.is_for_prefetch() || is_outdated_entry(status.as_u16()))
             && self.record_fault(name_error(problem, "correct that sitemap, or its index")).is_ok()
-    }
-
-    /// Where the origin's redirect leads, if that is another URL of this site.
-    fn resolve_redirect(&self, from: &ResolvedUrl, headers: &HeaderMap) -> Option<ResolvedUrl> {
-        let location = headers.get(LOCATION)?.to_str().ok()?;
-        let is_path = location.starts_with('/') && !location.starts_with("//");
-        let mapped = from.site.routing.map_to_client(location).filter(|_| is_path);
-        let moved = self.resolve_link(from, mapped.as_deref().unwrap_or(location)).ok()?;
-        moved.filter(|moved| moved.target != from.target || moved.authority != from.authority)
     }
 
     fn record_fault(&mut self, fault: ResolveError) -> Result<(), ResolveError> {

@@ -3,10 +3,16 @@
 //! A playlist with a segment on another host is an error, since the video would be incomplete. Keys
 //! of encrypted video are never requested.
 
+use std::sync::Arc;
+
+use http::HeaderMap;
+use http::header::LOCATION;
+
 use super::base::{NameBase, has_own_host};
 use super::expander::{DocumentKind, Expander};
 use super::{NamedRequest, ReadDocument, name_error, xml};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
+use crate::site::Site;
 use crate::upstream;
 use crate::uri::reference::{relative, split_reference};
 use crate::uri::target;
@@ -87,14 +93,35 @@ impl Expander {
             let problem = format!("{} is on a mirror of several registries", self.name);
             return Err(name_error(problem, "use a site without registries"));
         }
+        self.base.resolve_reference(from, reference)
+    }
+}
+
+impl ResolvedUrl {
+    /// Where a redirect with these headers leads, if that is another URL of `site`, which must not be
+    /// a variant. On a mirror of several registries, a redirect could select another registry.
+    pub fn resolve_redirect(&self, site: Arc<Site>, headers: &HeaderMap) -> Option<Self> {
+        let location = headers.get(LOCATION).filter(|_| !upstream::routes_by_query(&site))?;
+        let location = location.to_str().ok().filter(|it| it.len() <= LINK_BYTES_MAX)?;
+        let is_path = location.starts_with('/') && !location.starts_with("//");
+        let mapped = self.site.map_reference(&self.authority, location).filter(|_| is_path);
+        let base = NameBase { site, authority: self.authority.clone(), secure: self.secure };
+        let moved = base.resolve_reference(self, mapped.as_deref().unwrap_or(location)).ok()?;
+        moved.filter(|moved| moved.target != self.target || moved.authority != self.authority)
+    }
+}
+
+impl NameBase {
+    fn resolve_reference(
+        &self,
+        from: &ResolvedUrl,
+        reference: &str,
+    ) -> Result<Option<ResolvedUrl>, ResolveError> {
         let reference = reference.replace(' ', "%20");
         let (scheme, authority, path) = split_reference(&reference);
-        let site = &self.base.site;
-        let mut base = NameBase {
-            authority: from.authority.clone(),
-            secure: from.secure,
-            ..self.base.clone()
-        };
+        let site = &self.site;
+        let mut base =
+            Self { authority: from.authority.clone(), secure: from.secure, ..self.clone() };
         let Some(authority) = authority else {
             return base.url(relative(path, &from.target)).map(Some);
         };
