@@ -193,6 +193,37 @@ fn a_guests_request_uses_up_no_link() {
 }
 
 #[test]
+fn an_ntlm_handshake_passes_and_opens_one_response() {
+    let cluster = share_cluster(2);
+    // After its challenge, a connection accepts every request.
+    let challenged = Mutex::new(HashSet::new());
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let (peer, mut challenged) = (out.peer_addr()?, challenged.lock().unwrap());
+        let head = if find_user(request) == "ntlm hello" {
+            challenged.insert(peer);
+            "401 X\r\nWWW-Authenticate: NTLM TlRMTVNTUAACAAAA"
+        } else if challenged.contains(&peer) {
+            "200 X\r\nCache-Control: private"
+        } else {
+            "401 X\r\nWWW-Authenticate: NTLM"
+        };
+        write!(out, "HTTP/1.1 {head}\r\nContent-Length: 2\r\n\r\nok")?;
+        Ok(AfterReply::Keep)
+    });
+    let (hello, proof) = ([("authorization", "NTLM hello")], [("authorization", "NTLM proof")]);
+    for bypass in [false, true] {
+        let site = cluster.add_site_with(origin.url(), json!({ "bypass": bypass }));
+        let mut client = site.edge(0);
+        let mut send = |headers: &[(&str, &str)]| {
+            client.request("GET", "/inbox", headers).unwrap().head.status
+        };
+        assert_eq!(send(&hello), 401);
+        assert_eq!(get(&site, 0, "/inbox", &proof).0, 401, "another client");
+        assert_eq!([send(&[]), send(&proof), send(&[]), send(&proof)], [401, 200, 401, 401]);
+    }
+}
+
+#[test]
 fn a_rate_limit_for_guests_does_not_stop_members() {
     let cluster = share_cluster(2);
     let is_limited = Arc::new(AtomicBool::new(false));

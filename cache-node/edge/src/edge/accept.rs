@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -29,6 +30,7 @@ use super::transport::proxy_protocol::{ConnectionSource, read_proxy_header};
 use super::transport::stream::{ClientStream, ParkedConnection};
 use super::transport::upload::{ClientUpload, discard_rest};
 use super::{Edge, EdgeTls, pipeline};
+use crate::origin::ClientConnectionId;
 use crate::refusals::LoggedRefusals;
 use crate::socket::Socket;
 use crate::tasks::Tasks;
@@ -179,8 +181,10 @@ impl ConnectionServer {
         stream: &mut TcpStream,
         peer: IpAddr,
     ) -> io::Result<ConnectionSource> {
+        static ACCEPTED: AtomicU64 = AtomicU64::new(0);
+        let id = Some(ClientConnectionId(ACCEPTED.fetch_add(1, Ordering::Relaxed)));
         if !self.edge.config.proxy_protocol_from.iter().any(|range| range.contains(peer)) {
-            return Ok(ConnectionSource { address: Some(peer), had_tls: false });
+            return Ok(ConnectionSource { address: Some(peer), had_tls: false, id });
         }
         let source = read_proxy_header(stream).await.inspect_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData && self.proxy_refusals.is_first(peer, ())
@@ -192,7 +196,7 @@ impl ConnectionServer {
                 );
             }
         })?;
-        Ok(ConnectionSource { address: source.address.or(Some(peer)), ..source })
+        Ok(ConnectionSource { address: source.address.or(Some(peer)), id, ..source })
     }
 
     /// Serves a client until its connection ends.

@@ -303,6 +303,7 @@ async fn look_up(
         client: cached.client,
         range: range.cloned(),
         interims: request.interims.clone(),
+        sender: request.connection.client.id,
         client_target: is_signed.then(|| request.target.to_string()),
         ..FetchRequest::new(Arc::clone(site), Arc::clone(policy), cached.key, target, authority)
     };

@@ -64,6 +64,7 @@ pub use message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers}
 pub(crate) use message::head::append_member;
 pub use message::interim::{Interim, Interims};
 pub(crate) use slow::{SlowOrigins, Slowness};
+pub(crate) use transport::bound_login::ClientConnectionId;
 pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
 
@@ -103,6 +104,8 @@ pub struct OriginRequest {
     pub body: Option<RequestBody>,
     /// The queue for informational responses, if a client can receive them.
     pub interims: Option<Interims>,
+    /// The client's connection, which links the steps of a login.
+    pub(crate) sender: Option<ClientConnectionId>,
     /// The origin has confirmed that the client may read the target, so that the site's own
     /// credentials may replace the client's.
     pub confirmed: bool,

@@ -59,6 +59,7 @@ impl ClientRequest {
             headers: self.build_pass_headers(self.version, body.is_some()),
             body,
             policy: Arc::clone(&self.policy),
+            sender: self.connection.client.id,
             ..OriginRequest::default()
         }
     }

@@ -14,6 +14,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
+use crate::origin::ClientConnectionId;
+
 const V1_SIGNATURE: &[u8] = b"PROXY ";
 const V2_SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Longest header of version 1. The addresses of version 2 end sooner.
@@ -36,6 +38,8 @@ pub(crate) struct ConnectionSource {
     pub(crate) address: Option<IpAddr>,
     /// The PROXY header states that the load balancer has terminated the client's TLS.
     pub(crate) had_tls: bool,
+    /// Assigned once the connection is accepted, and kept while it is parked.
+    pub(crate) id: Option<ClientConnectionId>,
 }
 
 /// The result of parsing the first bytes of a connection.
@@ -73,7 +77,7 @@ pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Conn
             ParsedProxyHeader::Valid { length, extensions_at, source } => {
                 skip(stream, extensions_at - consumed).await?;
                 let had_tls = read_extensions(stream, length - extensions_at).await?;
-                return Ok(ConnectionSource { address: source, had_tls });
+                return Ok(ConnectionSource { address: source, had_tls, id: None });
             }
         }
     }
@@ -224,7 +228,7 @@ mod tests {
                 let mut rest = String::new();
                 server.read_to_string(&mut rest).await.unwrap();
                 let had_tls = header.ends_with(&TLS_EXTENSION);
-                let expected = ConnectionSource { address: source, had_tls };
+                let expected = ConnectionSource { address: source, had_tls, id: None };
                 assert_eq!((found.unwrap(), &*rest), (expected, "GET /"), "{header:?} at {split}");
             }
         }

@@ -191,6 +191,7 @@ impl FetcherState {
             headers,
             body: None,
             interims: request.interims.clone(),
+            sender: request.sender,
             confirmed: as_site,
             is_probe: request.is_probe,
             is_as_guest: request.is_as_guest,

@@ -58,6 +58,8 @@ pub struct FetchRequest {
     pub avoid: Option<ManifestId>,
     /// Where the origin's informational responses go, if the client can receive them.
     pub interims: Option<Interims>,
+    /// The client's connection, which links the steps of a login.
+    pub(crate) sender: Option<crate::origin::ClientConnectionId>,
     /// Path and query as the client sent them, if the origin must get them instead of `target`:
     /// they are signed, or the response is not shared.
     pub client_target: Option<String>,
@@ -129,6 +131,7 @@ impl FetchRequest {
             extent: Extent::Wanted,
             avoid: None,
             interims: None,
+            sender: None,
             client_target: None,
             own_url: None,
             authorization: None,
@@ -144,9 +147,9 @@ impl FetchRequest {
         }
     }
 
-    /// The same request without the client's conditions, own URL and informational responses.
+    /// The same request without the client's conditions, connection, own URL and informational responses.
     pub(crate) fn without_client(self) -> Self {
-        Self { conditions: HeaderMap::new(), interims: None, own_url: None, ..self }
+        Self { conditions: HeaderMap::new(), interims: None, sender: None, own_url: None, ..self }
     }
 
     /// Call this before the request causes work for peers or the origin.

@@ -88,6 +88,9 @@ pub(crate) fn build_head(
         trace.write(&mut headers);
     }
     let mut head = Request::new(());
+    if let Some(sender) = request.sender {
+        head.extensions_mut().insert(sender);
+    }
     *head.method_mut() = request.method.clone();
     *head.uri_mut() = uri.build().map_err(unusable)?;
     *head.headers_mut() = headers;

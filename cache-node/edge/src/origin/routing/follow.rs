@@ -40,6 +40,7 @@ impl OriginRequest {
             headers: self.headers.clone(),
             body: None,
             interims: self.interims.clone(),
+            sender: self.sender,
             confirmed: self.confirmed,
             is_probe: self.is_probe,
             is_as_guest: self.is_as_guest,

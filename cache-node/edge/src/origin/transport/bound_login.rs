@@ -1,17 +1,31 @@
 //! PURE. Recognises logins that authenticate a connection instead of a request (RFC 4559).
 //!
-//! Invariant: a request with such a login gets a new HTTP/1.1 connection, which ends with the
-//! response. The origin would answer any further request on it as that user.
+//! Invariant: a request with such a login gets an HTTP/1.1 connection of its own, which ends with the
+//! response. The origin would answer any further request on it as that user. Only after NTLM's
+//! challenge, when nobody has logged in yet, does the connection wait for the client's next step.
 //!
-//! Decided: the origin connection is not tied to the client's connection either, because a load
-//! balancer may send several users' requests over one connection. Multi-step logins such as NTLM
-//! therefore cannot succeed.
+//! Decided: a completed login is not tied to the client's connection, because a load balancer may
+//! send several users' requests over one connection. Clients therefore log in for each request.
 
-use http::HeaderMap;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use http::{HeaderMap, StatusCode};
 
+/// The start of NTLM's challenge message in base64, in the three alignments that it can have inside
+/// a token of `Negotiate`.
+const CHALLENGE_MARKS: [&str; 3] = ["TlRMTVNTUAAC", "VExNU1NQAAIA", "TE1TU1AAAgAA"];
 /// Prefixes of the schemes' names. `nego` covers `Negotiate` and `Nego2`.
 const SCHEMES: [&[u8]; 4] = [b"kerberos", b"nego", b"ntlm", b"pku2u"];
+
+/// Identifies a client's connection within this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ClientConnectionId(pub(crate) u64);
+
+/// Whether a response has NTLM's challenge, which can only be answered on the same connection.
+pub(crate) fn has_ntlm_challenge(status: StatusCode, headers: &HeaderMap) -> bool {
+    let mut lines = headers.get_all(WWW_AUTHENTICATE).into_iter().filter_map(|it| it.to_str().ok());
+    status == StatusCode::UNAUTHORIZED
+        && lines.any(|line| CHALLENGE_MARKS.iter().any(|mark| line.contains(mark)))
+}
 
 /// Whether the headers, as they are sent, have a login that an origin binds to the connection.
 pub(crate) fn has_bound_login(headers: &HeaderMap) -> bool {

@@ -11,16 +11,18 @@ use http::header::PROXY_AUTHORIZATION;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::capture_connection;
+use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::TokioTimer;
+use parking_lot::Mutex;
 use shoal_http::site::Site;
 use shoal_http::uri::raw_target::RawTargetMark;
 
-use super::bound_login::has_bound_login;
+use super::bound_login::{ClientConnectionId, has_bound_login, has_ntlm_challenge};
 use super::connect::{ConnectionExecutor, OriginConnector};
 use super::proxy;
 use super::tracked::ConnectionState;
+use crate::generations::Generations;
 use crate::origin::message::body::{ReceivedBody, SendBody};
 use crate::origin::message::failure::{SendFailure, sleep_in_steps, wait_for_head};
 use crate::origin::{IDLE_MS, OriginClient};
@@ -28,6 +30,8 @@ use crate::tasks::Tasks;
 
 /// Idle connections kept to one origin.
 const IDLE_CONNECTIONS_MAX: usize = 64;
+/// Most unfinished logins per generation.
+const HANDSHAKES_MAX: usize = 256;
 /// Longest response head, which is also the read buffer, in bytes.
 const HEAD_BYTES_MAX: usize = 256 * 1024;
 /// Most response headers accepted.
@@ -36,13 +40,16 @@ const RESPONSE_HEADERS_MAX: usize = 256;
 type Pool = Client<OriginConnector, SendBody>;
 
 /// The connections of all origins.
-#[derive(Clone, Debug)]
 pub(crate) struct Http1 {
     pooled: Pool,
     /// Each request on a connection of its own.
     fresh: Pool,
     /// For encoded targets, which these connections decode while writing.
     raw: Pool,
+    /// The connections that wait for a client's answer to a challenge, each in a pool of its own.
+    handshakes: Mutex<Generations<ClientConnectionId, Pool, HANDSHAKES_MAX>>,
+    builder: Builder,
+    decoding: OriginConnector,
 }
 
 /// Which connections a request may take.
@@ -66,8 +73,17 @@ impl Http1 {
         let decoding = connector.with_mark(mark);
         let pooled = builder.build(connector);
         let raw = builder.build(decoding.clone());
-        let fresh = builder.pool_max_idle_per_host(0).build(decoding);
-        Self { pooled, fresh, raw }
+        let fresh = builder.clone().pool_max_idle_per_host(0).build(decoding.clone());
+        Self { pooled, fresh, raw, handshakes: Mutex::default(), builder, decoding }
+    }
+
+    /// Takes the pool of a client's unfinished login, or creates one. Once the pool is dropped, its
+    /// connection ends with the response. Boxed, to keep the futures of other requests small.
+    fn take_handshake(&self, client: ClientConnectionId) -> Box<Pool> {
+        let mut handshakes = self.handshakes.lock();
+        let waiting = handshakes.get(&client).cloned();
+        handshakes.remove(&client);
+        Box::new(waiting.unwrap_or_else(|| self.builder.build(self.decoding.clone())))
     }
 }
 
@@ -97,6 +113,10 @@ impl OriginClient {
             Reuse::Pooled => &pools.http1.pooled,
             Reuse::Fresh => &pools.http1.fresh,
         };
+        let sender = head.extensions().get::<ClientConnectionId>().copied();
+        let sender = sender.filter(|_| has_bound_login(head.headers()));
+        let handshake = sender.map(|sender| pools.http1.take_handshake(sender));
+        let client = handshake.as_deref().unwrap_or(client);
         let progress = body.progress.clone();
         let mut request = head.map(|()| body);
         let mut captured = capture_connection(&mut request);
@@ -114,6 +134,11 @@ impl OriginClient {
             answered => answered,
         };
         let answered = answered.ok_or(SendFailure::HeadTimeout)?;
+        if let (Some(sender), Ok(response)) = (sender, &answered)
+            && has_ntlm_challenge(response.status(), response.headers())
+        {
+            pools.http1.handshakes.lock().insert(sender, client.clone());
+        }
         let mut extras = http::Extensions::new();
         if let Some(connected) = &*captured.connection_metadata() {
             connected.get_extras(&mut extras);
