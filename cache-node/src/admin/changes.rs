@@ -20,7 +20,7 @@ pub struct ListedChange {
     pub number: u64,
     /// Unix milliseconds, by the clock of `member`.
     pub time_ms: u64,
-    /// The name of the caller's token, `(an address)`, `(a file)` or `(the tier)`.
+    /// The name of the caller's token, `(an address)`, `(a file)`, `(a node)` or `(the tier)`.
     pub caller: String,
     /// The member that handled the call.
     pub member: String,

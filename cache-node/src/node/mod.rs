@@ -271,7 +271,7 @@ impl RunningMember {
         let first = base.clone();
         let sealer = config.cache.as_ref().map(|cache| Sealer::new(cache.secret.as_bytes()));
         Ok(Self {
-            history: HistoryWriter::new(info.name.clone(), sealer),
+            history: HistoryWriter::new(info.name.clone(), sealer, &config.node.data_dir),
             config,
             info,
             instance,

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use http::{HeaderMap, StatusCode};
+use shoal_http::keys::invalidate::find_linked_object;
 use shoal_http::keys::key::purged_keys;
 use shoal_http::keys::label;
 use shoal_http::rights::pinned;
@@ -230,6 +231,8 @@ impl FlightJob {
         let grantor = self.origin.lease.map(|lease| lease.grantor);
         let is_leased = || {
             grantor == Some(Grantor::Tier)
+                // A writer does not know the key of a reader's signed link.
+                && find_linked_object(&request.site, &request.target).is_none()
                 && purged_keys(
                     &self.inner.secret,
                     &request.site,

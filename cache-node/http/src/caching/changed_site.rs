@@ -58,7 +58,8 @@ pub fn is_pin_closed(site: &Site, head: &ObjectHead) -> bool {
             || sets_personal_cookie(site, &headers)
             || site.stamp.may_hide_cookie(head)
     };
-    has_other_requester(site, head) || (!site.origin_authorizes() && is_forbidden())
+    site.stamp.has_changed(SettingGroup::Requester, head) == Some(true)
+        || (!site.origin_authorizes() && is_forbidden())
 }
 
 /// Judges a stored response by the site's current settings.

@@ -4,12 +4,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use http::{Request, Version};
-use shoal_http::keys::key::purged_keys;
 use shoal_http::upstream::{self, RequestPolicy};
 use shoal_proto::ObjectKey;
 
 use super::settled::{RequestParts, SettledRequest};
 use crate::edge::Edge;
+use crate::edge::handlers::write::list_purged_keys;
 use crate::edge::transport::connection::ClientConnection;
 use crate::edge::transport::upload::ClientUpload;
 use crate::fetch::{Interims, OriginRequest, RequestBody};
@@ -73,8 +73,6 @@ impl ClientRequest {
 
     /// The keys that a purge of a URL of this site covers.
     pub(crate) fn purged_keys(&self, edge: &Edge, target: &str) -> Vec<ObjectKey> {
-        let whole = edge.sites.with(|sites| sites.get(self.site.name()));
-        let site = whole.map_or_else(|| Arc::clone(&self.site), |whole| whole.for_target(target));
-        purged_keys(&edge.secret, &site, &self.authority, &site.key.target(target))
+        list_purged_keys(&edge.sites, &edge.secret, &self.site, &self.authority, target)
     }
 }
