@@ -40,7 +40,8 @@ mapfile -t monitoring < <(only monitoring/pod-monitors.yaml monitoring/rules.yam
     monitoring/dashboards.yaml)
 with_cluster=(--set cluster.enabled=true --set-json 'pools={"nodes":{"replicas":2}}')
 
-render operator/operator.yaml shoal-system --set networkPolicy.enabled=true "${operator[@]}"
+render operator/operator.yaml shoal-system --set networkPolicy.enabled=true "${operator[@]}" \
+    --show-only templates/operator/placement-policy.yaml
 render operator-namespaced/operator.yaml shoal --set networkPolicy.enabled=true \
     --set 'operator.namespaces={shoal}' --set operator.userRoles=false "${operator[@]}"
 render cluster/cluster.yaml shoal --set operator.enabled=false "${with_cluster[@]}" \

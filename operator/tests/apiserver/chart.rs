@@ -133,6 +133,34 @@ fn chart() -> String {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/helm/shoal").display().to_string()
 }
 
+/// Applies some templates of an operator that watches only the namespace `space`.
+pub(crate) fn apply_templates(
+    plane: &ControlPlane,
+    space: &str,
+    values: &[&str],
+    templates: &[&str],
+) {
+    let rendered = Command::new(tools().join("helm"))
+        .args([
+            "template",
+            "shoal",
+            chart().as_str(),
+            "--namespace",
+            space,
+            "--kube-version",
+            "1.35.0",
+        ])
+        .arg(format!("--set=operator.namespaces={{{space}}},operator.userRoles=false"))
+        .args(values)
+        .args(templates.iter().map(|name| format!("--show-only=templates/operator/{name}.yaml")))
+        .output()
+        .unwrap();
+    assert!(rendered.status.success(), "{rendered:?}");
+    let file = plane.file(&format!("{space}-templates.yaml"));
+    std::fs::write(&file, rendered.stdout).unwrap();
+    kubectl(plane, &["apply", "-f", file.to_str().unwrap()]).unwrap();
+}
+
 fn values(host: &str) -> Value {
     json!({
         "cluster": { "enabled": true },

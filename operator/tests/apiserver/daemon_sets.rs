@@ -9,6 +9,7 @@ use serde_json::json;
 use shoal_base::tasks::Tasks;
 use shoal_base::tls::claims_name;
 
+use crate::chart::apply_templates;
 use crate::fixture::OperatorFixture;
 use crate::machines::is_ready;
 use crate::members::locked;
@@ -16,6 +17,7 @@ use crate::operator::Operator;
 use crate::plane::{ControlPlane, eventually, grant};
 
 const SPACE: &str = "daemons";
+const EXCLUDE_ALL: &str = r#"patch daemonset/edge-machines -p {"spec":{"template":{"spec":{"nodeSelector":{"nowhere":"x"}}}}}"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_daemon_set_behaves_like_any_other() {
@@ -44,6 +46,7 @@ async fn the_daemon_set_behaves_like_any_other() {
     pods_get_only_the_secrets_of_their_pool(&fixture, &before[0]).await;
     let refusal = fixture.kubectl(&plane, "scale cachepool/edge --replicas=5").unwrap_err();
     assert!(refusal.contains("pod.nodeSelector"), "{refusal}");
+    the_policy_refuses_an_edited_selector(&plane, &fixture).await;
 
     kubectl("set image daemonset/edge-machines shoal=other:1");
     wait_until_gone(&kubectl, "get daemonset -o yaml", "other:1").await;
@@ -59,9 +62,8 @@ async fn the_daemon_set_behaves_like_any_other() {
     departures_are_reported(&fixture, &kubectl, &nodes[1]).await;
 
     locked(&fixture.tier).handoff_exempt.extend(nodes);
-    kubectl(
-        r#"patch daemonset/edge-machines -p {"spec":{"template":{"spec":{"nodeSelector":{"nowhere":"x"}}}}}"#,
-    );
+    kubectl("delete validatingadmissionpolicybinding shoal-operator-placement");
+    eventually("an accepted edit", || async { fixture.kubectl(&plane, EXCLUDE_ALL).ok() }).await;
     wait_until_gone(&kubectl, "get daemonset -o yaml", "nowhere").await;
     fixture.wait_for_status("two nodes", |it| is_ready(it) && it.ready_replicas == 2).await;
 
@@ -147,4 +149,13 @@ async fn a_corrected_selector_replaces_nothing(fixture: &OperatorFixture, before
         assert_eq!(fixture.wait_for_nodes(&["a", "b"]).await, before);
     }
     locked(&fixture.tier).drains_hang = false;
+}
+
+/// The policy stays in force, so later steps show that it admits other edits and the operator's.
+async fn the_policy_refuses_an_edited_selector(plane: &ControlPlane, fixture: &OperatorFixture) {
+    apply_templates(plane, SPACE, &["--set=operator.machines=true"], &["placement-policy"]);
+    let dry_run = format!("{EXCLUDE_ALL} --dry-run=server");
+    let refusal =
+        eventually("the policy", || async { fixture.kubectl(plane, &dry_run).err() }).await;
+    assert!(refusal.contains("change spec.pod of the CachePool"), "{refusal}");
 }

@@ -1,7 +1,6 @@
 //! Tests CachePin, `pinImages`, and names in prefetches and purges.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Duration;
 
 use http::Method;
@@ -15,6 +14,7 @@ use shoal_base::tasks::Tasks;
 use shoal_operator::crd::{CacheCluster, CachePin, CachePool, CachePrefetch, CachePurge};
 use shoal_proto::limits::PIN_QUOTA_REMEDY;
 
+use crate::chart::apply_templates;
 use crate::examples::kubectl;
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
@@ -291,21 +291,6 @@ async fn create_workloads(fixture: &OperatorFixture) {
     eventually("the namespace's account", || async { pods.create(&by, &pod).await.ok() }).await;
 }
 
-fn apply_chart_roles(plane: &ControlPlane, values: &[&str], templates: &[&str]) {
-    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm/shoal");
-    let rendered = Command::new(crate::chart::tools().join("helm"))
-        .args(["template", "shoal", chart, "--namespace", SPACE, "--kube-version", "1.35.0"])
-        .arg(format!("--set=operator.namespaces={{{SPACE}}},operator.userRoles=false"))
-        .args(values)
-        .args(templates.iter().map(|name| format!("--show-only=templates/operator/{name}.yaml")))
-        .output()
-        .unwrap();
-    assert!(rendered.status.success(), "{rendered:?}");
-    let file = plane.file("pin-roles.yaml");
-    std::fs::write(&file, rendered.stdout).unwrap();
-    kubectl(plane, &["apply", "-f", file.to_str().unwrap()]).unwrap();
-}
-
 async fn images_are_pinned_with_the_charts_roles(plane: &ControlPlane, fixture: &OperatorFixture) {
     let settings = json!({ "namespaceSelector": { "matchLabels": { "pin": "yes" } }, "copies": 3 });
     fixture.patch_cluster(json!({ "pinImages": settings })).await;
@@ -313,7 +298,7 @@ async fn images_are_pinned_with_the_charts_roles(plane: &ControlPlane, fixture: 
     assert_eq!(denied["reason"], "Forbidden", "{denied}");
 
     let namespaces = format!("--set=operator.pinNamespaces={{{APPS},{OTHERS}}}");
-    apply_chart_roles(plane, &[&namespaces], &["roles", "pin-roles"]);
+    apply_templates(plane, SPACE, &[&namespaces], &["roles", "pin-roles"]);
     wait_for_pins(fixture, &["by hand", APP, NGINX, "model:a/b"]).await;
     assert_eq!(last_body(fixture)["copies"], 3);
     fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "False").await;
@@ -353,7 +338,7 @@ async fn images_follow_their_use(plane: &ControlPlane, fixture: &OperatorFixture
     wait_for_pins(fixture, &["by hand", NGINX, "model:a/b"]).await;
 
     // One upgrade of the chart removes both `pinImages` and the roles for it.
-    apply_chart_roles(plane, &[], &["roles"]);
+    apply_templates(plane, SPACE, &[], &["roles"]);
     fixture.patch_cluster(json!({ "pinImages": null })).await;
     wait_for_pins(fixture, &["by hand", "model:a/b"]).await;
 }
