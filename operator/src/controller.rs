@@ -79,10 +79,17 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
     let supers = all().labels(&format!("{}={}", names::ROLE, names::SUPER));
 
     let sites: Guarded<CacheSite> = scope(client, namespace);
+    let pools: Guarded<CachePool> = scope(client, namespace);
     let clusters = controller::<CacheCluster>(client, namespace)
         .owns(scope::<CacheMember>(client, namespace), all())
         .watches(scope::<Pod>(client, namespace), supers, |pod| {
             Some(ObjectRef::new(pod.labels().get(names::CLUSTER)?).within(&pod.namespace()?))
+        })
+        // A pool without a ready node may end the cluster's Ready. The cluster then polls for nodes.
+        .watches(pools, all(), |pool| {
+            let pool = pool.0.ok()?;
+            let cluster = ObjectRef::new(&pool.spec.cluster_ref.name).within(&pool.namespace()?);
+            (pool.status?.ready_replicas == 0).then_some(cluster)
         })
         // The cluster removes the site of a deleted CacheSite.
         .watches(sites, all(), |site| {

@@ -26,6 +26,8 @@ async fn members_keep_running_if_their_next_pods_would_be_refused() {
     let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
     locked(&fixture.tier).never_run_prefix = Some("edge".to_owned());
     fixture.create_cluster_and_pool(3, json!({ "storage": { "type": "Volume" } })).await;
+    // An idle cluster is polled only every 30 seconds, so the pool must trigger this.
+    kubectl("wait --for=condition=Ready=false cachecluster/demo --timeout=20s");
     fixture.wait_for_reason("Ready", "NoNodes").await;
     locked(&fixture.tier).never_run_prefix = None;
     fixture.wait_for_status("a ready pool", is_ready).await;
