@@ -323,7 +323,7 @@ spec:
                   repository:
                     description: |-
                       Registry and repository, as in `registry.example.com/shoal`. A tag or digest in it, as
-                      Kustomize's `images` writes them, overrides the other fields.
+                      Kustomize's `images` writes them, overrides `tag`. Only a digest overrides `digest`.
                     maxLength: 255
                     minLength: 1
                     type: string
@@ -2532,7 +2532,7 @@ spec:
                   repository:
                     description: |-
                       Registry and repository, as in `registry.example.com/shoal`. A tag or digest in it, as
-                      Kustomize's `images` writes them, overrides the other fields.
+                      Kustomize's `images` writes them, overrides `tag`. Only a digest overrides `digest`.
                     maxLength: 255
                     minLength: 1
                     type: string

@@ -26,7 +26,7 @@ pub struct LocalRef {
 ))]
 pub struct Image {
     /// Registry and repository, as in `registry.example.com/shoal`. A tag or digest in it, as
-    /// Kustomize's `images` writes them, overrides the other fields.
+    /// Kustomize's `images` writes them, overrides `tag`. Only a digest overrides `digest`.
     #[schemars(length(min = 1, max = 255))]
     pub repository: String,
     /// A tag, as in `0.1.0`.
@@ -51,10 +51,11 @@ impl Image {
     pub fn reference(&self) -> String {
         let has_version = self.repository.rsplit('/').next().is_some_and(|it| it.contains(':'));
         match (&self.digest, &self.tag) {
-            _ if has_version => self.repository.clone(),
-            (Some(digest), _) => format!("{}@{digest}", self.repository),
-            (None, Some(tag)) => format!("{}:{tag}", self.repository),
-            (None, None) => self.repository.clone(),
+            (Some(digest), _) if !self.repository.contains('@') => {
+                format!("{}@{digest}", self.repository)
+            }
+            (None, Some(tag)) if !has_version => format!("{}:{tag}", self.repository),
+            _ => self.repository.clone(),
         }
     }
 }
@@ -124,4 +125,26 @@ fn quantity(rule: &str, message: &str) -> Schema {
             "message": message,
         }],
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_never_overrides_a_digest() {
+        for (repository, tag, digest, expected) in [
+            ("a:5/s", Some("1"), None, "a:5/s:1"),
+            ("s:2", Some("1"), None, "s:2"),
+            ("s@sha256:b", Some("1"), None, "s@sha256:b"),
+            ("s", None, Some("sha256:a"), "s@sha256:a"),
+            ("s:2", None, Some("sha256:a"), "s:2@sha256:a"),
+            ("s@sha256:b", None, Some("sha256:a"), "s@sha256:b"),
+        ] {
+            let (tag, digest) = (tag.map(str::to_owned), digest.map(str::to_owned));
+            let image =
+                Image { repository: repository.to_owned(), tag, digest, ..Image::default() };
+            assert_eq!(image.reference(), expected);
+        }
+    }
 }
