@@ -32,6 +32,10 @@ rules:
   - apiGroups: [shoal.dev]
     resources: [cachepurges, cacheprefetches, cachepins]
     verbs: [delete]
+  # An annotation lets a restored CachePin keep its content.
+  - apiGroups: [shoal.dev]
+    resources: [cachepins]
+    verbs: [patch]
   - apiGroups: [shoal.dev]
     resources: [cachemembers]
     verbs: [create, patch, delete]

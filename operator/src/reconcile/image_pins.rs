@@ -9,6 +9,7 @@ use kube::runtime::events::EventType;
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
+use super::node_listeners;
 use crate::clock::unix_s;
 use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
 use crate::crd::pin::PinImages;
@@ -36,7 +37,7 @@ pub(super) async fn reconcile_image_pins(
     let (namespace, name) = (names::namespace(cluster), cluster.name_any());
     let objects = context.pins.find_objects(cluster);
     let own = objects.iter().filter_map(|it| it.0.as_ref().ok());
-    let own = own.filter(|pin| is_owned(cluster, *pin));
+    let own = own.filter(|pin| is_owned(cluster, *pin) || is_restored(pin));
     let own: BTreeMap<&String, &CachePin> = own.map(|pin| (&pin.spec.content.name, pin)).collect();
     let Some(settings) = &cluster.spec.pin_images else {
         for pin in own.values().take(CHANGES_MAX) {
@@ -45,6 +46,13 @@ pub(super) async fn reconcile_image_pins(
         context.metrics.set_unpinned(&namespace, &name, 0);
         return Ok((own.is_empty(), None));
     };
+    let owners = names::owned_by(cluster).unwrap_or_default();
+    let restored: Vec<&CachePin> = own.values().copied().filter(|pin| is_restored(pin)).collect();
+    for pin in restored.into_iter().take(CHANGES_MAX) {
+        context.adopt(pin.clone(), &owners).await.during("adopt the CachePin of an image")?;
+    }
+    // A restore creates CachePins before pools. A new CachePin would displace the restored one.
+    let has_nodes = !node_listeners(context, cluster).await?.is_empty();
     let Some(used) = find_used_images(context, settings).await? else { return Ok((false, None)) };
     let facts =
         own.iter().map(|(image, pin)| ((*image).clone(), read_facts(cluster, settings, pin)));
@@ -52,14 +60,14 @@ pub(super) async fn reconcile_image_pins(
     let plan = plan_image_pins(&used, &facts.collect(), release_after_s, unix_s());
     for (image, step) in plan.steps.iter().take(CHANGES_MAX) {
         match (step, own.get(image)) {
-            (ImagePinStep::Write(marks), None) => {
+            (ImagePinStep::Write(marks), None) if has_nodes => {
                 create(context, &image_pin(cluster, settings, image, marks)).await?;
             }
             (ImagePinStep::Write(marks), Some(pin)) => {
                 update(context, pin, &image_pin(cluster, settings, image, marks)).await?;
             }
             (ImagePinStep::Release, Some(pin)) => release(context, cluster, pin).await?,
-            (ImagePinStep::Release, None) => {}
+            (_, None) => {}
         }
     }
     context.metrics.set_unpinned(&namespace, &name, count(plan.left_out + plan.failed.len()));
@@ -75,6 +83,12 @@ pub(super) async fn reconcile_image_pins(
         plan.failed.join(", ")
     );
     Ok((plan.steps.is_empty(), (!plan.failed.is_empty()).then_some(("ImagesNotPinned", message))))
+}
+
+/// Whether the operator created this CachePin, and a backup has dropped its owner.
+fn is_restored(pin: &CachePin) -> bool {
+    pin.owner_references().is_empty()
+        && pin.labels().get(names::MANAGED_BY).is_some_and(|it| it == names::MANAGER)
 }
 
 async fn create(context: &Context, pin: &CachePin) -> Result {

@@ -10,7 +10,8 @@ use kube::runtime::controller::Action;
 use serde_json::{Value, json};
 use shoal_base::backoff::Backoff;
 
-use super::pin_list::pin_id;
+use super::parts::ReconcileParts;
+use super::pin_list::{pin_id, record_first_uid};
 use super::{NODES_TRIED_MAX, call_first_nodes, get_cluster, login};
 use crate::clock::unix_s;
 use crate::context::{Context, Error, KubeResultExt, Result};
@@ -37,6 +38,10 @@ pub async fn reconcile(pin: Arc<CachePin>, context: Arc<Context>) -> Result<Acti
         return Ok(Action::await_change());
     }
     let (context, pin, generation) = (&*context, &*pin, pin.metadata.generation);
+    // This write triggers a reconciliation, which would repeat a request that no status records yet.
+    if pin.status.is_some() {
+        ReconcileParts::new(context, pin).run("id", record_first_uid(context, pin)).await;
+    }
     let mut status = pin.status.clone().unwrap_or_default();
     if context.pins.is_listed_as(pin, |listed| is_status_current(pin, listed, unix_s())) {
         return Ok(Action::requeue(choose_wait(&status, IDLE_WAIT_S_MAX, unix_s())));

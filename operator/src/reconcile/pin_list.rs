@@ -1,6 +1,6 @@
 //! Lists the pins of each cluster, and removes those of deleted CachePins.
 //!
-//! A pin's id contains the uid of its CachePin, so CachePins need no finalizer: a pin with such an
+//! A pin's id contains the first uid of its CachePin, so CachePins need no finalizer: a pin with such an
 //! id and no CachePin is obsolete. The list also shows which CachePins have an outdated status, so
 //! that the others cost no requests.
 //!
@@ -17,7 +17,7 @@ use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
 use kube::{Api, ResourceExt};
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{NODES_TRIED_MAX, call_first_nodes, node_listeners};
 use crate::clock::unix_s;
@@ -44,7 +44,24 @@ type PinsById = HashMap<String, PinResponse>;
 
 /// The id of a CachePin's pin.
 pub(super) fn pin_id(pin: &impl ResourceExt) -> String {
-    format!("{ID_PREFIX}{}", pin.uid().unwrap_or_default())
+    format!("{ID_PREFIX}{}", read_first_uid(pin).or_else(|| pin.uid()).unwrap_or_default())
+}
+
+/// The recorded uid. A copy under another name has none, so that it gets its own pin.
+fn read_first_uid(pin: &impl ResourceExt) -> Option<String> {
+    let (name, uid) = pin.annotations().get(names::PINNED_AS)?.split_once('/')?;
+    let is_uid = uid.len() == UID_BYTES && uid.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+    (is_uid && name == pin.name_any()).then(|| uid.to_owned())
+}
+
+/// Records the uid in an annotation, so that a restored CachePin keeps its pin.
+pub(super) async fn record_first_uid(context: &Context, pin: &CachePin) -> Result {
+    if read_first_uid(pin).is_some() {
+        return Ok(());
+    }
+    let value = format!("{}/{}", pin.name_any(), pin.uid().unwrap_or_default());
+    let patch = json!({ "annotations": { names::PINNED_AS: value } });
+    context.patch_metadata(pin, patch).await.during("record a pin's id")
 }
 
 /// The watched CachePins, and the last list of each cluster's pins.
@@ -168,6 +185,22 @@ async fn sweep_pins(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_valid_record_for_the_same_name_replaces_the_uid() {
+        let id_with = |record: String| {
+            let annotations = json!({ names::PINNED_AS: record });
+            let pin = json!({
+                "metadata": { "name": "app", "uid": "new", "annotations": annotations },
+                "spec": { "clusterRef": { "name": "demo" }, "name": "image:a" },
+            });
+            pin_id(&serde_json::from_value::<CachePin>(pin).unwrap())
+        };
+        let first = "0".repeat(UID_BYTES);
+        assert_eq!(id_with(format!("app/{first}")), format!("k8s-{first}"));
+        assert_eq!(id_with(format!("other/{first}")), "k8s-new");
+        assert_eq!(id_with(format!("app/{}", "/".repeat(UID_BYTES))), "k8s-new");
+    }
 
     #[test]
     fn pins_are_listed_after_a_deletion_and_otherwise_at_intervals() {

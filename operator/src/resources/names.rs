@@ -66,6 +66,8 @@ pub const FIELDS: &str = "shoal.dev/fields";
 pub const SHARE_HOSTS: &str = "shoal.dev/share-hosts-with";
 /// Annotation of an image's CachePin: since when nothing has used the image, in Unix seconds.
 pub const UNUSED_SINCE: &str = "shoal.dev/unused-since";
+/// Annotation of a CachePin: its name and first uid, as `NAME/UID`. A backup keeps no uids.
+pub const PINNED_AS: &str = "shoal.dev/pinned-as";
 /// Label of a Secret that the operator may send to upstreams: `true`.
 pub const LOGIN: &str = "shoal.dev/login";
 /// The field manager of everything that the operator writes.

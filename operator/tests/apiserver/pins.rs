@@ -37,7 +37,7 @@ pub(crate) struct FakeContent {
     /// Requests for single pins.
     reads: u64,
     /// The upstream is down.
-    is_down: bool,
+    pub(crate) is_down: bool,
     /// The number of pins that fit the quota.
     room: Option<usize>,
 }
@@ -334,6 +334,13 @@ async fn images_follow_their_use(plane: &ControlPlane, fixture: &OperatorFixture
     })
     .await;
     wait_for_pins(fixture, &["by hand", APP, NGINX, "model:a/b"]).await;
+    // A restore drops the owners.
+    let disown = Patch::Merge(json!({ "metadata": { "ownerReferences": null } }));
+    let pins = fixture.api::<CachePin>();
+    for pin in pins.list(&ListParams::default()).await.unwrap() {
+        pins.patch(&pin.name_any(), &PatchParams::default(), &disown).await.unwrap();
+    }
+    wait_for_app_pin(fixture, "its adoption", |pin| !pin.owner_references().is_empty()).await;
     fixture.patch_cluster(json!({ "pinImages": { "releaseAfterSeconds": 1 } })).await;
     wait_for_pins(fixture, &["by hand", NGINX, "model:a/b"]).await;
 

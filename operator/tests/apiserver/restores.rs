@@ -7,9 +7,9 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
-use shoal_operator::crd::CacheCluster;
+use shoal_operator::crd::{CacheCluster, CachePin};
 
-use crate::fixture::OperatorFixture;
+use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::machines::is_ready;
 use crate::members::locked;
 use crate::operator::Operator;
@@ -27,8 +27,12 @@ async fn a_restored_namespace_is_adopted_with_its_volumes() {
     let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
     fixture.create_cluster_and_pool(3, json!({ "storage": { "type": "Volume" } })).await;
     fixture.wait_for_status("a ready pool", is_ready).await;
+    let pin = with_cluster_ref(json!({ "name": "image:a.test/app:1" }));
+    fixture.create::<CachePin>(object(SPACE, "CachePin", "app", pin)).await;
+    fixture.wait_for_condition::<CachePin>("app", "Ready", "True").await;
+    wait_for_pin_with(&fixture, "shoal.dev/pinned-as").await;
     let own = format!("{BUILT_IN} -l shoal.dev/cluster");
-    let files = [&*own, "cacheclusters", "cachemembers,cachepools"].map(|kinds| {
+    let files = [&*own, "cacheclusters", "cachemembers,cachepins,cachepools"].map(|kinds| {
         let mut list: Value = kubectl(&format!("get {kinds} -o json")).parse().unwrap();
         for object in list["items"].as_array_mut().unwrap() {
             object["status"].take();
@@ -47,6 +51,8 @@ async fn a_restored_namespace_is_adopted_with_its_volumes() {
         (is_empty && locked(&fixture.tier).up.is_empty()).then_some(())
     })
     .await;
+    kubectl("delete cachepins --all");
+    locked(&fixture.tier).content.is_down = true;
     locked(&fixture.tier).faults.clear();
     locked(&fixture.tier).history.clear();
 
@@ -60,6 +66,7 @@ async fn a_restored_namespace_is_adopted_with_its_volumes() {
     fixture.wait_for_status("a ready pool", is_ready).await;
     fixture.wait_for_reason("Ready", "AsWanted").await;
     fixture.wait_for_reason("Degraded", "Sound").await;
+    wait_for_pin_with(&fixture, "the former content stays pinned").await;
     assert_eq!(kubectl(&format!("get {own} -o name")), before);
     assert_eq!(locked(&fixture.tier).voters, voters);
     assert_eq!(locked(&fixture.tier).history, [""; 0]);
@@ -69,4 +76,12 @@ async fn a_restored_namespace_is_adopted_with_its_volumes() {
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+async fn wait_for_pin_with(fixture: &OperatorFixture, text: &str) {
+    eventually(text, || async {
+        let pin = fixture.api::<CachePin>().get("app").await.unwrap();
+        json!(pin).to_string().contains(text).then_some(())
+    })
+    .await;
 }

@@ -8,6 +8,10 @@ cannot list secrets. */}}
 - apiGroups: [shoal.dev]
   resources: [cachepurges, cacheprefetches, cachepins]
   verbs: [delete]
+# An annotation lets a restored CachePin keep its content.
+- apiGroups: [shoal.dev]
+  resources: [cachepins]
+  verbs: [patch]
 - apiGroups: [shoal.dev]
   resources: [cachemembers]
   verbs: [create, patch, delete]
@@ -69,7 +73,7 @@ cannot list secrets. */}}
 # A cluster with pinImages has one CachePin per image.
 - apiGroups: [shoal.dev]
   resources: [cachepins]
-  verbs: [create, patch]
+  verbs: [create]
 {{- end }}
 {{- if .Values.operator.certManager }}
 - apiGroups: [cert-manager.io]
