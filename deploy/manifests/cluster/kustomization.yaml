@@ -7,3 +7,4 @@ resources:
   - cluster.yaml
 configurations:
   - images.yaml
+  - names.yaml

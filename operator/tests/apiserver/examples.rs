@@ -145,18 +145,38 @@ async fn all_manifests_and_examples_are_accepted() {
     assert!(taken >= 9, "only {taken} folders were found");
 }
 
-#[test]
-fn kustomize_changes_the_image_of_the_members() {
-    let (plane, folder) = (ControlPlane::shared(), tempfile::tempdir().unwrap());
+/// Renders an example with further `settings` of Kustomize, and returns its object of this kind.
+fn kustomize(example: &str, settings: &str, kind: &str) -> Value {
+    let folder = tempfile::tempdir().unwrap();
     // Kustomize accepts only relative paths.
     let up = "../".repeat(folder.path().components().count());
-    let base = format!("{up}{}/../deploy/examples/web-origin", env!("CARGO_MANIFEST_DIR"));
-    let text = format!(
-        "resources: [{base}]\nimages: [{{name: shoal, newName: 'a.test:5/s', newTag: v9}}]"
-    );
+    let base = format!("{up}{}/../deploy/examples/{example}", env!("CARGO_MANIFEST_DIR"));
+    let text = format!("resources: [{base}]\n{settings}");
     std::fs::write(folder.path().join("kustomization.yaml"), text).unwrap();
-    let rendered = kubectl(&plane, &["kustomize", folder.path().to_str().unwrap()]).unwrap();
-    let cluster = rendered.split("\n---\n").find(|it| it.contains("kind: CacheCluster")).unwrap();
-    let cluster: shoal_operator::crd::CacheCluster = serde_saphyr::from_str(cluster).unwrap();
+    let mut command = Command::new(programs().join("kubectl"));
+    let output = command.arg("kustomize").arg(folder.path()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let rendered = String::from_utf8(output.stdout).unwrap();
+    let found = rendered.split("\n---\n").find(|it| it.contains(&format!("kind: {kind}\n")));
+    serde_saphyr::from_str(found.unwrap()).unwrap()
+}
+
+#[test]
+fn kustomize_changes_the_image_of_the_members() {
+    let images = "images: [{name: shoal, newName: 'a.test:5/s', newTag: v9}]";
+    let cluster = kustomize("web-origin", images, "CacheCluster");
+    let cluster: shoal_operator::crd::CacheCluster = serde_json::from_value(cluster).unwrap();
     assert_eq!(cluster.spec.image.reference(), "a.test:5/s:v9");
+}
+
+#[test]
+fn references_follow_a_name_prefix() {
+    let spec = |example, kind| kustomize(example, "namePrefix: a-", kind)["spec"].clone();
+    for kind in ["CachePool", "CacheSite", "CachePurge"] {
+        assert_eq!(spec("web-origin", kind)["clusterRef"]["name"], "a-shoal", "{kind}");
+    }
+    assert_eq!(spec("web-origin", "CachePurge")["purges"][0]["site"], "a-docs");
+    let service = spec("registry-mirror", "Service");
+    assert_eq!(service["selector"]["shoal.dev/cluster"], "a-shoal");
+    assert_eq!(service["selector"]["shoal.dev/pool"], "a-nodes");
 }
