@@ -266,6 +266,10 @@ async fn volumes_stay_on_their_machines(fixture: &OperatorFixture) {
         (claims, fixture.list_pods("shoal.dev/pool=disks").await.remove(0))
     };
     let (claims, old) = wait_for_node().await;
+    // The claims of earlier operators do not name their Kubernetes nodes.
+    let earlier = Patch::Merge(json!({ "metadata": { "annotations": { names::MACHINE: null } } }));
+    let (claim, by) = (names::volume(&old.name_any()), PatchParams::default());
+    fixture.api::<PersistentVolumeClaim>().patch(&claim, &by, &earlier).await.unwrap();
     fixture.patch_pool("disks", json!({ "memory": "128Mi" })).await;
     let (claims_now, new) = wait_for_node().await;
     assert_eq!((claims_now, new.name_any()), (claims, old.name_any()));

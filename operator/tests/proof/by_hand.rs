@@ -85,6 +85,35 @@ fn upgrade_and_roll_back(kube: &Kube) -> StepOutcome {
     Ok(format!("{}: upgraded to {new} and back, with the nodes that were scaled", lines.join(", ")))
 }
 
+/// `helm test` fails for a cluster that has a healthy tier and no node.
+pub(crate) fn test_without_nodes(kube: &Kube) -> StepOutcome {
+    const SPACE: &str = "shoal-empty";
+    let values = json!({
+        "registry": kube.settings.registry,
+        "image": { "tag": kube.settings.versions[1], "pullPolicy": kube.settings.pull_policy },
+        "operator": { "enabled": false },
+        "cluster": { "enabled": true, "spec": {
+            "superNodes": { "replicas": 1, "storage": { "size": "1Gi" } },
+        } },
+    });
+    kube.apply(&[objects::namespace(SPACE)])?;
+    kube.helm(&["install", RELEASE, &steps::chart(), "--namespace", SPACE], &values)?;
+    let own = kube.within(SPACE);
+    let ready = kube.wait(180.0, "the tier", || own.is_ready("cachecluster", RELEASE));
+    let test = ["test", RELEASE, "--namespace", SPACE, "--timeout", "90s"];
+    let tested = kube.plain_helm("helm", &test);
+    let pod = own.get("pod", &format!("{RELEASE}-test"));
+    kube.plain_helm("helm", &["uninstall", RELEASE, "--namespace", SPACE])?;
+    kube.kubectl(&["delete", "namespace", SPACE, "--wait=false"])?;
+    ready?;
+    let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+    let request = containers.find(|it| it["name"] == "request");
+    match (tested, request.and_then(|it| it["state"]["terminated"]["exitCode"].as_u64())) {
+        (Err(_), Some(1..)) => Ok("the test's request failed, as it must".to_owned()),
+        found => Err(format!("the test and its request ended with {found:?}")),
+    }
+}
+
 fn release(kube: &Kube, helm: &str, verb: &str, namespace: &str, tag: &str) -> Result<(), String> {
     let values = json!({
         "registry": kube.settings.registry,

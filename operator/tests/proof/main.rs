@@ -81,6 +81,7 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "load test", act: runs::load_test },
     ProofStep { name: "kubectl shoal", act: by_hand::plugin },
     ProofStep { name: "Helm 3 and 4", act: by_hand::helm_upgrades },
+    ProofStep { name: "helm test without nodes", act: by_hand::test_without_nodes },
     ProofStep { name: "drain a machine", act: machines::drain_one },
     ProofStep { name: "drain two machines", act: machines::drain_two },
     ProofStep { name: "a node on every machine", act: machines::node_local },
