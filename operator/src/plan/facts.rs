@@ -227,7 +227,7 @@ impl TierReport {
     }
 
     /// Whether the voters that are up are a majority.
-    pub(super) fn has_quorum(&self) -> bool {
+    pub fn has_quorum(&self) -> bool {
         self.voters_up() > self.voters().count() / 2
     }
 

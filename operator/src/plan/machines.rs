@@ -56,7 +56,7 @@ pub fn plan(
 ) -> MachinePlan {
     let mut plan = Plan::default();
     fill_machines(observed, &machines.to_fill, wanted, &mut plan);
-    for node in observed.nodes.iter().filter(|node| node.pod && !node.terminating) {
+    for node in observed.with_pods() {
         remove_stuck(observed, node, wanted, &mut plan);
     }
     // Every leaving node with the current settings is still needed on its Kubernetes node.
@@ -143,7 +143,7 @@ fn roll(
     replacing: &mut BTreeSet<String>,
     plan: &mut Plan,
 ) {
-    let staying = || observed.nodes.iter().filter(|it| it.pod && !it.terminating && !it.leaving);
+    let staying = || observed.with_pods().filter(|it| !it.leaving);
     let reachable = || staying().filter(|node| node.running && !node.unreachable);
     let mut outdated: Vec<_> = reachable().filter(|node| !node.current).collect();
     outdated.sort_by_key(|node| (machines.excludes(node), node.ready_since_s.is_none()));

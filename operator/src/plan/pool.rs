@@ -146,11 +146,14 @@ impl PoolNodeFacts {
 }
 
 impl ObservedPool {
+    /// The nodes whose pods exist and are not terminating.
+    pub fn with_pods(&self) -> impl Iterator<Item = &PoolNodeFacts> {
+        self.nodes.iter().filter(|node| node.pod && !node.terminating)
+    }
+
     /// The nodes that are ready and not being deleted, including those that hand over.
     pub fn ready(&self) -> impl Iterator<Item = &PoolNodeFacts> {
-        let ready =
-            |node: &&PoolNodeFacts| node.pod && node.ready_since_s.is_some() && !node.terminating;
-        self.nodes.iter().filter(ready)
+        self.with_pods().filter(|node| node.ready_since_s.is_some())
     }
 
     /// The nodes that are not leaving. A node with a volume returns after its pod has stopped.

@@ -236,7 +236,7 @@ fn conditions(
     let (voters, up) =
         facts.tier.as_ref().map_or((0, 0), |tier| (tier.voters().count(), tier.voters_up()));
     let wanted = usize::try_from(cluster.spec.super_nodes.replicas).unwrap_or_default();
-    let quorum = voters > 0 && up > voters / 2;
+    let quorum = facts.tier.as_ref().is_some_and(TierReport::has_quorum);
     // The tier counts a super-node as up until some time after its pod has begun to stop.
     let runs = |it: &SuperNodeFacts| {
         it.pod.as_ref().is_some_and(|pod| pod.ready_since_s.is_some() && !pod.terminating)

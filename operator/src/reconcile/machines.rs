@@ -200,12 +200,7 @@ async fn find_obstacles(
     observed: &mut ObservedMachines,
 ) {
     let (all, options) = (context.machines.list().unwrap_or_default(), &pool.spec.pod);
-    let staying = || {
-        facts
-            .nodes
-            .iter()
-            .filter(|it| it.running && !it.terminating && !it.leaving && !it.unreachable)
-    };
+    let staying = || facts.with_pods().filter(|it| it.running && !it.leaving && !it.unreachable);
     let is_alone = staying().count() == 1;
     for node in staying().filter(|node| !node.current) {
         let Some(pod) = seen.pods.get(&node.name) else { continue };

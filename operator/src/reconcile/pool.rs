@@ -144,8 +144,7 @@ async fn decide(
         None
     };
     let count = machines.as_ref().and_then(|it| it.count);
-    let outdated =
-        || facts.nodes.iter().filter(|node| node.running && !node.current && !node.terminating);
+    let outdated = || facts.with_pods().filter(|node| node.running && !node.current);
     // A DaemonSet reports refused pods only in events.
     let missing =
         count.filter(|_| pool.spec.has_daemon_set()).unwrap_or(0).saturating_sub(seen.pods.len());
@@ -346,7 +345,7 @@ impl PoolSnapshot {
 impl PoolDecision {
     /// Whether exactly the desired nodes run, all ready and with the current spec: PURE.
     fn is_ready(&self) -> bool {
-        let pods = || self.facts.nodes.iter().filter(|node| node.pod && !node.terminating);
+        let pods = || self.facts.with_pods();
         pods().count() == self.desired.size
             && pods().all(|node| node.current && node.ready_since_s.is_some() && !node.leaving)
             && self.plan.ready().next().is_none()
@@ -365,8 +364,7 @@ fn pool_status(
     let before = pool.status.as_ref().map(|status| &*status.conditions).unwrap_or_default();
     let generation = pool.metadata.generation;
     let number = |which: &dyn Fn(&PoolNodeFacts) -> bool| {
-        let pods = facts.nodes.iter().filter(|node| node.pod && !node.terminating);
-        count(pods.filter(|node| which(node)).count())
+        count(facts.with_pods().filter(|node| which(node)).count())
     };
     let (ready, desired) = (count(facts.ready().count()), count(desired_size.size));
     let (updated, is_ready) = (number(&|node| node.current), decision.is_ready());
