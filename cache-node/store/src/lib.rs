@@ -194,14 +194,17 @@ impl Store {
     /// Returns the object stored under `key` and counts a use. Waits for the disk only if the
     /// manifest is not in memory. A damaged object is dropped and not returned.
     pub async fn get(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
-        read(&self.shared.table).on_use(key);
-        self.get_uncounted(key).await
+        self.open_object(key, true).await
     }
 
     /// Like [`Store::get`], for further calls of a transfer that has already counted as a use.
     pub async fn get_uncounted(&self, key: &ObjectKey) -> Option<Arc<StoredObject>> {
-        for _ in 0..LOOKUPS_MAX {
-            let Some(found) = self.shared.find_or_count_miss(key) else {
+        self.open_object(key, false).await
+    }
+
+    async fn open_object(&self, key: &ObjectKey, is_use: bool) -> Option<Arc<StoredObject>> {
+        for attempt in 0..LOOKUPS_MAX {
+            let Some(found) = self.shared.find_or_count_miss(key, is_use && attempt == 0) else {
                 return self.find_borrowed(key);
             };
             let mut described = self.shared.find_cached_manifest(key, &found);

@@ -78,12 +78,15 @@ impl StoreState {
 
     /// Finds an object for a reader, which then uses it. Never waits for the disk.
     pub(super) fn find(&self, key: &ObjectKey) -> Option<ObjectLookup> {
-        read(&self.table).find(key, &self.disk, &self.budget)
+        read(&self.table).get(key).map(|entry| entry.open(&self.disk, &self.budget))
     }
 
     /// Like [`StoreState::find`], but also counts misses that a larger store would have avoided.
-    pub(super) fn find_or_count_miss(&self, key: &ObjectKey) -> Option<ObjectLookup> {
-        let found = self.find(key);
+    pub(super) fn find_or_count_miss(&self, key: &ObjectKey, is_use: bool) -> Option<ObjectLookup> {
+        let table = read(&self.table);
+        let entry = if is_use { table.on_use(key) } else { table.get(key) };
+        let found = entry.map(|entry| entry.open(&self.disk, &self.budget));
+        drop(table);
         if found.is_none() {
             write(&self.table).on_miss(key);
         }

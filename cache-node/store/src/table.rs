@@ -268,16 +268,6 @@ impl ObjectTable {
         self.entries.get(key)
     }
 
-    /// Opens an object for a reader, without counting a use.
-    pub(super) fn find(
-        &self,
-        key: &ObjectKey,
-        disk: &Arc<Disk>,
-        budget: &Arc<Budget>,
-    ) -> Option<ObjectLookup> {
-        Some(self.get(key)?.open(disk, budget))
-    }
-
     /// Counts a use of an object.
     pub(super) fn on_use(&self, key: &ObjectKey) -> Option<&TableEntry> {
         let entry = self.entries.get(key)?;
