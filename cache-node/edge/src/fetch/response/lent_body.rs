@@ -8,13 +8,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, StreamExt};
 use shoal_proto::{ChunkHash, Manifest};
 use shoal_swarm::Loan;
 use tokio::sync::oneshot;
 
 use super::body::slice_to_range;
 use super::fetched::continue_after_error;
+use super::missing_chunks::cut_chunk;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream, Extent, FetchRequest};
@@ -103,15 +104,10 @@ fn verify_chunks(body: BodyStream, manifest: Arc<Manifest>, first: u32) -> BodyS
     Box::pin(stream::try_unfold(start, move |(mut body, mut received, index)| {
         let (length, hash) = (manifest.chunk_length(index) as usize, manifest.hash(index));
         async move {
-            while received.len() < length
-                && let Some(piece) = body.try_next().await?
-            {
-                received.extend_from_slice(&piece);
-            }
-            let chunk = received.split_to(length.min(received.len())).freeze();
-            if Some(ChunkHash::from_chunk(&chunk)) != hash {
+            let chunk = cut_chunk(&mut body, &mut received, length).await?;
+            let Some(chunk) = chunk.filter(|it| Some(ChunkHash::from_chunk(it)) == hash) else {
                 return Err(BodyError::new("the origin has changed the object"));
-            }
+            };
             Ok(Some((chunk, (body, received, index + 1))))
         }
     }))

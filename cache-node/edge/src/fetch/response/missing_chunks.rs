@@ -24,7 +24,7 @@ use shoal_swarm::ChunkTarget;
 use crate::clock;
 use crate::directory::{ChunkHolder, HoldingChange};
 use crate::fetch::request::remaining_range::RemainingRange;
-use crate::fetch::request::types::{BodyError, BodyPiece, Extent, FetchRequest};
+use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream, Extent, FetchRequest};
 use crate::fetch::{Fetcher, FetcherState};
 use crate::store::{StoreError, StoredObject};
 
@@ -195,11 +195,7 @@ impl ChunkFetcher {
         let mut received = BytesMut::new();
         for index in from..manifest.chunk_count() {
             let length = manifest.chunk_length(index) as usize;
-            while received.len() < length {
-                let Some(piece) = body.next().await else { return Ok(()) };
-                received.extend_from_slice(&piece?);
-            }
-            let data = received.split_to(length).freeze();
+            let Some(data) = cut_chunk(&mut body, &mut received, length).await? else { break };
             if batch.missing.contains(&index) && !batch.accept_chunk(index, &data).await {
                 // The validator matches, but the bytes differ.
                 return Err(self.remove_outdated(batch.object).await);
@@ -232,6 +228,20 @@ impl Drop for ChunkFetcher {
                 .spawn("announce-chunks", async move { inner.announce(key, object).await });
         }
     }
+}
+
+/// Returns the next `length` bytes of a body; `None` if it ends earlier. `received` keeps the surplus
+/// for the next call.
+pub(super) async fn cut_chunk(
+    body: &mut BodyStream,
+    received: &mut BytesMut,
+    length: usize,
+) -> Result<Option<Bytes>, BodyError> {
+    while received.len() < length {
+        let Some(piece) = body.next().await else { return Ok(None) };
+        received.extend_from_slice(&piece?);
+    }
+    Ok(Some(received.split_to(length).freeze()))
 }
 
 /// Whether a status describes the origin's current content, or its absence.
