@@ -21,6 +21,7 @@ struct BulkyFixture {
     body: Arc<Vec<u8>>,
     /// The origin has a newer version.
     is_replaced: Arc<AtomicBool>,
+    is_failing: Arc<AtomicBool>,
     _folder: TempDir,
 }
 
@@ -35,9 +36,16 @@ impl BulkyFixture {
             (tempfile::tempdir().unwrap(), Arc::new(generate_bytes(1, BULKY_BYTES)));
         let is_replaced = Arc::<AtomicBool>::default();
         let (whole, replaced) = (body.clone(), is_replaced.clone());
+        let is_failing = Arc::<AtomicBool>::default();
+        let failing = is_failing.clone();
         let origin = ScriptedOrigin::start(move |request, out| {
+            if failing.load(Ordering::Relaxed) {
+                return answer(request, out, 503, "", b"");
+            }
             let version = usize::from(replaced.load(Ordering::Relaxed));
-            let lines = format!("Cache-Control: max-age={seconds}\r\nETag: \"{version}\"\r\n");
+            let lines = format!(
+                "Cache-Control: max-age={seconds}, stale-if-error=600\r\nETag: \"{version}\"\r\n"
+            );
             if request.header("if-none-match") == format!("\"{version}\"") {
                 return answer(request, out, 304, &lines, b"");
             }
@@ -46,7 +54,7 @@ impl BulkyFixture {
         });
         let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
         let cluster = setup.flags(&["--store-budget", "32MiB"]).start();
-        let fixture = Self { cluster, origin, body, is_replaced, _folder: folder };
+        let fixture = Self { cluster, origin, body, is_replaced, is_failing, _folder: folder };
         for node in [1, 2] {
             let reply = fixture.cluster.edge(node).get(&format!("/other/{node}")).unwrap();
             assert_eq!(reply.head.status, 200);
@@ -155,4 +163,19 @@ fn a_reader_of_a_bulky_object_validates_the_holders_stale_copy() {
     assert_status("fwd=uri-miss; detail=peer");
     std::thread::sleep(Duration::from_secs(LIFETIME_S));
     assert_status("fwd-status=304");
+}
+
+#[test]
+fn any_node_uses_the_holders_copy_after_a_soft_purge() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let purge = ["purge", "--site", "default", "--soft", "--yes"];
+    assert_eq!(fixture.cluster.control("node-0", &purge).code, Some(0));
+    for (node, is_failing, wanted) in [(1, true, "hit"), (2, false, "fwd-status=304")] {
+        fixture.is_failing.store(is_failing, Ordering::Relaxed);
+        let requests = fixture.origin.requests();
+        let reply = fixture.cluster.edge(node).get(BULKY).unwrap();
+        let status = reply.head.header("cache-status");
+        assert!(status.contains(wanted) && reply.body == *fixture.body, "{status}");
+        assert!(is_failing || fixture.origin.requests() == requests + 1);
+    }
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use shoal_base::backoff::Backoff;
+use shoal_http::caching::parts::PARTS_FROM_BYTES;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::FetcherState;
@@ -174,6 +175,11 @@ impl FlightJob {
             {
                 directory.release(self.key(), Some(lease), 0).await;
                 return FlightEnd::found(found).into_step();
+            }
+            if let Ok(AcquireOutcome::Fill(lease)) = acquired
+                && lease.stale_bytes >= PARTS_FROM_BYTES
+            {
+                on_heap(|| self.adopt_peer_manifest()).await;
             }
             match acquired {
                 Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {

@@ -127,7 +127,12 @@ mod tests {
             let head = Some(v1::IndexHead { length: *length, ..Default::default() });
             let queued = QueuedPublication {
                 key: ObjectKey::new([1; 32]),
-                lease: GrantedLease { id: LeaseId(1), fence_position: 0, grantor: Grantor::Tier },
+                lease: GrantedLease {
+                    id: LeaseId(1),
+                    fence_position: 0,
+                    grantor: Grantor::Tier,
+                    stale_bytes: 0,
+                },
                 request: v1::PublishRequest { head, ..Default::default() },
                 current: oneshot::channel().0,
             };

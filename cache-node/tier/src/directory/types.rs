@@ -92,6 +92,8 @@ pub struct GrantedLease {
     pub fence_position: u64,
     /// The home that granted the lease, and must be notified when it ends.
     pub grantor: Grantor,
+    /// The length of the key's stale object on other nodes; 0 if they have none.
+    pub stale_bytes: u64,
 }
 
 /// The kind of home that granted a lease.
@@ -189,6 +191,7 @@ pub(crate) fn parse_acquire_reply(
             id: LeaseId(fill.lease_id),
             fence_position: fill.fence_position,
             grantor,
+            stale_bytes: fill.head.map_or(0, |head| head.length),
         })),
         Answer::Pass(_) => Ok(AcquireOutcome::Pass),
     }

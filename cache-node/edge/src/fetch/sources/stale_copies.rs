@@ -1,16 +1,21 @@
 //! Pulls a stale copy from other nodes before the request to the origin, at sites with
 //! `ttl.stale_if_error_s`. The origin then only has to confirm the copy, and every node can serve
-//! it if the origin fails. So does a node that has read a bulky object without storing it.
+//! it if the origin fails.
+//!
+//! At every site, a node that is about to fill a large object takes only the manifest of a stale copy.
+//! If the origin confirms it or fails, the chunks come from the holders as they are read.
 //!
 //! Invariant: this module serves no request from the copy. Waiting requests look in the store
 //! again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use shoal_http::caching::serve::{OriginFailure, may_serve_stale_on_error};
+use shoal_http::caching::parts::ObjectPart;
+use shoal_http::caching::serve::{OriginFailure, is_ever_fresh, may_serve_stale_on_error};
 use shoal_http::site::Site;
 use shoal_proto::wire::v1::IndexHead;
-use shoal_proto::{ObjectHead, ObjectKey};
+use shoal_proto::{Manifest, ObjectHead, ObjectKey, Refresh};
 
 use crate::clock;
 use crate::directory::AcquireOutcome;
@@ -19,11 +24,12 @@ use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::flights::state::StaleCopy;
 use crate::fetch::request::types::FetchRequest;
-use crate::store::Store;
 
 /// Largest stale object worth pulling while a client waits, given that it may be outdated or only
 /// its head may be needed.
 const COPY_BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// How long a client waits for a manifest that its request can do without.
+pub(super) const OPTIONAL_MANIFEST_WAIT: Duration = Duration::from_secs(2);
 
 fn is_usable_in_outage(head: &ObjectHead, now_ms: u64) -> bool {
     may_serve_stale_on_error(&head.freshness, OriginFailure::Unreachable, now_ms)
@@ -31,9 +37,8 @@ fn is_usable_in_outage(head: &ObjectHead, now_ms: u64) -> bool {
 
 impl FetchRequest {
     /// Whether stale copies on other nodes are of use to this request.
-    pub(crate) fn wants_stale_copies(&self, store: &Store) -> bool {
-        (self.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
-            || store.has_read_bulky(&self.key))
+    pub(crate) fn wants_stale_copies(&self) -> bool {
+        self.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
             && self.part().is_none()
             && self.avoid.is_none()
             && self.signed_range.is_none()
@@ -49,10 +54,20 @@ impl FetcherState {
         if own.is_some() {
             return own;
         }
-        let (_, holders, _) = self.find_any_holders(site, key).await?;
-        for node in &holders.nodes {
-            if let Ok((manifest, _)) = self.peers.manifest(node, key, holders.object).await {
-                return Some(manifest.shared_head()).filter(is_kept);
+        let (manifest, ..) = self.find_peer_manifest(site, key).await?;
+        Some(manifest.shared_head()).filter(is_kept)
+    }
+
+    /// Like [`FetcherState::find_any_holders`], with the manifest of the first holder that answers.
+    pub(super) async fn find_peer_manifest(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+    ) -> Option<(Manifest, ObjectHolders, u64)> {
+        let (_, holders, checked_position) = self.find_any_holders(site, key).await?;
+        for node in holders.nodes.clone() {
+            if let Ok((manifest, _)) = self.peers.manifest(&node, key, holders.object).await {
+                return Some((manifest, holders, checked_position));
             }
         }
         None
@@ -88,6 +103,42 @@ impl FetcherState {
 }
 
 impl FlightJob {
+    /// Stores the holders' stale object without its chunks, as the copy that this flight validates.
+    pub(crate) async fn adopt_peer_manifest(&mut self) -> Option<()> {
+        let (inner, key) = (Arc::clone(&self.inner), self.key());
+        let begins_download = self.reads_through()
+            && self.live.is_none()
+            && self.known.stale.is_none()
+            && self.request.avoid.is_none()
+            && self.request.signed_range.is_none()
+            && self.pending_response().is_none();
+        if !begins_download || inner.store.locate(&key).is_some() {
+            return None;
+        }
+        let search = inner.find_peer_manifest(&self.request.site, key);
+        let (manifest, _, checked_position) =
+            tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
+        let head = manifest.head();
+        // If the holders are lost, the origin must be able to send the same version.
+        ObjectPart::from_head(head, 0)?;
+        if !is_ever_fresh(&head.freshness)
+            || !inner.is_usable(head, &self.request)
+            || self.is_outdated(head)
+        {
+            return None;
+        }
+        // The copy must stay stale even if this node forgets the soft purge that covers it.
+        let ObjectHead { headers, mut freshness, fence_position, labels, .. } = head.clone();
+        freshness.lifetime_ms = freshness.lifetime_ms.min(freshness.age_ms(clock::unix_ms()));
+        let expired = manifest.refreshed(Refresh { headers, freshness, fence_position, labels });
+        let admission = inner.admit(head, checked_position).await?;
+        let stored = inner.store.outline(expired).await.ok()?;
+        drop(admission);
+        inner.remove_if_purged(head).await;
+        self.adopt_as_stale(stored);
+        Some(())
+    }
+
     /// Pulls the cluster's stale copy, unless this node's copy is at least as recent.
     pub(crate) async fn take_stale_copy(&mut self) -> FlightStep {
         self.peers.stale_copy = StaleCopy::Unwanted;
@@ -119,8 +170,6 @@ impl FlightJob {
         let is_newer = self.stale.as_ref().is_none_or(|own| {
             own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
         });
-        let is_useful =
-            is_usable_in_outage(head, now_ms) || self.inner.store.has_read_bulky(&head.key);
-        is_newer && !head.freshness.is_fresh(now_ms) && is_useful
+        is_newer && !head.freshness.is_fresh(now_ms) && is_usable_in_outage(head, now_ms)
     }
 }
