@@ -179,3 +179,20 @@ fn any_node_uses_the_holders_copy_after_a_soft_purge() {
         assert!(is_failing || fixture.origin.requests() == requests + 1);
     }
 }
+
+#[test]
+fn a_lent_object_answers_requests_that_start_no_download() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    let requests = fixture.origin.requests();
+    fixture.download(1, || {});
+    let (mut edge, only_cached) = (fixture.cluster.edge(1), [("cache-control", "only-if-cached")]);
+    assert!(edge.request("GET", BULKY, &only_cached).unwrap().body == *fixture.body);
+    let head = edge.request("HEAD", BULKY, &[]).unwrap().head;
+    assert_eq!(head.header("content-length"), BULKY_BYTES.to_string());
+    assert!(!fixture.stores_bulky(1));
+
+    let purge = ["purge", "--site", "default", "--soft", "--yes"];
+    assert_eq!(fixture.cluster.control("node-0", &purge).code, Some(0));
+    assert_eq!(edge.request("GET", BULKY, &only_cached).unwrap().head.status, 504);
+    assert_eq!(fixture.origin.requests(), requests);
+}

@@ -112,7 +112,7 @@ impl Fetcher {
                 ReadState::Join if is_fallback && !has_outage_grant => {
                     return Err(FetchError::NotCached);
                 }
-                ReadState::LookUp => match self.find_stored(request).await {
+                ReadState::LookUp => match self.find_stored_or_lent(request).await {
                     LocalLookup::Found(found) => ReadState::Check(found),
                     LocalLookup::Stale(found) => {
                         if !request.has_signed_conditions() {
@@ -166,6 +166,17 @@ impl Fetcher {
                 ReadState::Answered(answer) => return Ok(answer),
             };
         }
+    }
+
+    /// A lent object counts as stored for the requests that start no download.
+    async fn find_stored_or_lent(&self, request: &FetchRequest) -> LocalLookup {
+        if (request.client.only_if_cached || request.method == Method::HEAD)
+            && self.inner.store.locate(&request.key).is_none()
+            && let Some(lent) = on_heap(|| self.inner.find_lent(request)).await
+        {
+            return LocalLookup::Found(lent);
+        }
+        self.find_stored(request).await
     }
 
     /// Joins or starts the key's flight, and waits for its outcome. With `seeks_stale`, stale

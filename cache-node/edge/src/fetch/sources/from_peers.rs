@@ -10,19 +10,58 @@ use shoal_proto::{ChunkHash, Manifest, NodeId, ObjectHead, ObjectKey};
 use shoal_swarm::{GatherError, Live, LiveEnd, Loan};
 
 use super::followed_bytes::OTHER_VERSION;
+use super::stale_copies::OPTIONAL_MANIFEST_WAIT;
 use crate::clock;
 use crate::directory::FenceVerdict;
+use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::flights::state::StaleCopy;
 use crate::fetch::heap::on_heap;
-use crate::fetch::request::types::Lookup;
+use crate::fetch::request::types::{FetchRequest, Lookup};
 use crate::fetch::response::found::FoundObject;
 use crate::membership::{Member, placement};
 use crate::metrics::ResponseSource;
 use crate::store::{StoreError, StoredObject};
+
+impl FetcherState {
+    /// The lender must be in this zone, so that the object enters the zone once.
+    async fn request_loan(
+        &self,
+        manifest: &Arc<Manifest>,
+        holders: &ObjectHolders,
+    ) -> Option<Loan> {
+        // All readers choose the same holder, so that the holder can detect high demand.
+        let zone = self.gatherer.zone();
+        let holder = holders.nodes.iter().filter(|it| it.zone == zone).min_by_key(|it| it.id)?;
+        Loan::request(&self.peers, holder, Arc::clone(manifest)).await.ok()
+    }
+
+    /// Finds the fresh object that this node would have stored if it were not bulky, for a request that
+    /// starts no download.
+    pub(crate) async fn find_lent(&self, request: &FetchRequest) -> Option<FoundObject> {
+        if request.refuses_loan
+            || request.avoid.is_some()
+            || !self.store.has_read_bulky(&request.key)
+        {
+            return None;
+        }
+        let search = self.find_peer_manifest(&request.site, request.key);
+        let (manifest, indexed, holders, checked_position) =
+            tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
+        let loan = self.request_loan(&Arc::new(manifest), &holders).await?;
+        let head = loan.manifest.head();
+        let may_serve = request.judge(head).is_fresh(clock::unix_ms())
+            && clock::unix_ms() < indexed.fresh_until_ms
+            && parts::total(head).is_none()
+            && self.directory.has_session_lease()
+            && self.directory.verdict(head) == FenceVerdict::Clear
+            && self.directory.admits(head, checked_position);
+        may_serve.then(|| FoundObject::lent(loan))
+    }
+}
 
 impl FlightJob {
     /// Pulls a whole object from its holders.
@@ -108,8 +147,7 @@ impl FlightJob {
         }
     }
 
-    /// Requests the loan of an object that is too bulky to store. The holder must be in this zone, so
-    /// that the object enters the zone once.
+    /// Requests the loan of an object that is too bulky to store.
     async fn request_loan(
         &self,
         manifest: &Arc<Manifest>,
@@ -129,10 +167,7 @@ impl FlightJob {
         {
             return None;
         }
-        // All readers choose the same holder, so that the holder can detect high demand.
-        let zone = self.inner.gatherer.zone();
-        let holder = holders.nodes.iter().filter(|it| it.zone == zone).min_by_key(|it| it.id)?;
-        Loan::request(&self.inner.peers, holder, Arc::clone(manifest)).await.ok()
+        self.inner.request_loan(manifest, holders).await
     }
 
     /// Marks a pulled copy before the next search for duplicates: the client's next download needs room

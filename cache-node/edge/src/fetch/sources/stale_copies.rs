@@ -63,11 +63,11 @@ impl FetcherState {
         &self,
         site: &Site,
         key: ObjectKey,
-    ) -> Option<(Manifest, ObjectHolders, u64)> {
-        let (_, holders, checked_position) = self.find_any_holders(site, key).await?;
+    ) -> Option<(Manifest, IndexHead, ObjectHolders, u64)> {
+        let (head, holders, checked_position) = self.find_any_holders(site, key).await?;
         for node in holders.nodes.clone() {
             if let Ok((manifest, _)) = self.peers.manifest(&node, key, holders.object).await {
-                return Some((manifest, holders, checked_position));
+                return Some((manifest, head, holders, checked_position));
             }
         }
         None
@@ -116,7 +116,7 @@ impl FlightJob {
             return None;
         }
         let search = inner.find_peer_manifest(&self.request.site, key);
-        let (manifest, _, checked_position) =
+        let (manifest, .., checked_position) =
             tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
         let head = manifest.head();
         // If the holders are lost, the origin must be able to send the same version.
