@@ -238,3 +238,25 @@ fn a_site_serves_a_stale_copy_while_its_origin_hangs() {
     until("the late response is stored", DEADLINE, || (site.text(0, "/") == "new").then_some(()));
     assert_eq!(site.origin.requests_for("/").len(), 2);
 }
+
+#[test]
+fn an_owner_does_not_spread_a_replaced_version_in_an_outage() {
+    let (cluster, phase) = (share_cluster(3), Arc::new(AtomicU16::new(0)));
+    let current = phase.clone();
+    let origin = ScriptedOrigin::start(move |_, out| match current.load(Ordering::Relaxed) {
+        0 => write_response(out, 200, "Cache-Control: max-age=1, stale-if-error=600", "old"),
+        1 => write_response(out, 200, "Cache-Control: no-cache\r\nETag: \"1\"", "new"),
+        _ => write_response(out, 503, "Cache-Control: no-store", ""),
+    });
+    let site = cluster.add_site_with(origin.url(), json!({}));
+    let get = |node: usize, page: u32| site.edge(node).get(&format!("/{page}")).unwrap().body;
+    for body in [b"old", b"new"] {
+        (0..8).for_each(|page| assert_eq!(get(0, page), body));
+        // The first version expires, and the second is published.
+        thread::sleep(2 * EXPIRY);
+        phase.fetch_add(1, Ordering::Relaxed);
+    }
+    for page in 0..8 {
+        assert!(get(1, page) != b"old" || get(2, page) != b"old", "only one has a copy of {page}");
+    }
+}

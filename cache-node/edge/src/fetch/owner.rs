@@ -71,6 +71,9 @@ impl FetcherState {
             return own;
         };
         let object = self.exchange.read(owner, key, ExchangeKind::Read).await.ok()??;
+        if self.has_successor(&object.manifest).await {
+            return None;
+        }
         let _admission = self.admit_small(&object).await?;
         Some(self.store.borrow_whole(&object.manifest, &object.chunks))
     }

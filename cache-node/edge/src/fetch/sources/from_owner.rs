@@ -108,6 +108,9 @@ impl FlightJob {
         let object = inner.exchange.read(source, key, kind).await.ok()?;
         self.peers.is_missing_at_owner = true;
         let object = object.filter(|it| !self.is_outdated(it.manifest.head()))?;
+        if inner.has_successor(&object.manifest).await {
+            return None;
+        }
         let head = object.manifest.head();
         let stored = if inner.store.should_borrow(head) {
             let _admission = inner.admit_small(&object).await?;

@@ -23,6 +23,7 @@ use crate::fetch::FetcherState;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::flights::state::StaleCopy;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 
 /// Largest stale object worth pulling while a client waits, given that it may be outdated or only
@@ -47,6 +48,18 @@ impl FetchRequest {
 }
 
 impl FetcherState {
+    /// Whether an outage could serve an owner's stale object although the index names its successor.
+    /// Owners do not receive a successor that is never fresh.
+    pub(crate) async fn has_successor(&self, manifest: &Manifest) -> bool {
+        let (head, now_ms) = (manifest.head(), clock::unix_ms());
+        if head.freshness.is_fresh(now_ms) || !is_usable_in_outage(head, now_ms) {
+            return false;
+        }
+        let indexed = on_heap(|| self.directory.lookup(head.key, &head.site)).await;
+        let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
+        ObjectHolders::new(&head, holders).is_some_and(|it| it.object != manifest.object_id())
+    }
+
     /// The head of a key's object, here or on another node, unless a purge covers it.
     pub(crate) async fn find_head(&self, site: &Site, key: ObjectKey) -> Option<Arc<ObjectHead>> {
         let is_kept = |head: &Arc<ObjectHead>| !self.directory.is_purged(head);
