@@ -81,6 +81,7 @@ mod tests {
             absent: bits.bits(),
             chunk_size: MIB as u32,
             is_protected: false,
+            is_prefetched: false,
         };
         let budget = Budget::new(u64::MAX, prometheus::IntGauge::new("b", "b").unwrap());
         TableEntry::new(&record, budget.reserve(length).unwrap(), Weak::new())

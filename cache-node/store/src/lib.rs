@@ -368,6 +368,21 @@ impl Store {
         read(&self.shared.table).expect_use(key, self.shared.budget.limit());
     }
 
+    /// Like [`Store::expect_use`], but outlasts a restart. The next process counts the objects that were
+    /// stored later as the bytes written since.
+    pub async fn mark_prefetched(&self, keys: Vec<ObjectKey>) {
+        keys.iter().for_each(|key| self.expect_use(key));
+        let mark = move |shared: &Arc<StoreState>| {
+            keys.iter().try_for_each(|key| {
+                let _turn = shared.commit_turn();
+                shared.disk.catalog.update(key, None, |record| record.is_prefetched = true)
+            })
+        };
+        if let Err(error) = self.shared.run("store-mark", mark).await {
+            tracing::debug!(%error, "a prefetch was not recorded on disk");
+        }
+    }
+
     /// A counter that grows by the size of everything that is stored.
     pub fn written_bytes(&self) -> u64 {
         read(&self.shared.table).written_bytes()

@@ -45,6 +45,8 @@ pub(super) struct ObjectRecord {
     pub(super) chunk_size: u32,
     /// See [`super::protection`].
     pub(super) is_protected: bool,
+    /// See [`super::Store::mark_prefetched`].
+    pub(super) is_prefetched: bool,
 }
 
 impl ObjectRecord {
@@ -104,6 +106,8 @@ struct StoredRecord {
     chunk_size: u32,
     #[prost(bool, tag = "10")]
     is_protected: bool,
+    #[prost(bool, tag = "11")]
+    is_prefetched: bool,
 }
 
 impl ObjectRecord {
@@ -119,6 +123,7 @@ impl ObjectRecord {
             absent: self.absent.clone(),
             chunk_size: self.chunk_size,
             is_protected: self.is_protected,
+            is_prefetched: self.is_prefetched,
         };
         stored.encode_to_vec()
     }
@@ -144,6 +149,7 @@ impl ObjectRecord {
             absent,
             chunk_size: stored.chunk_size,
             is_protected: stored.is_protected,
+            is_prefetched: stored.is_prefetched,
         })
     }
 }
@@ -164,6 +170,7 @@ mod tests {
             absent: Vec::new(),
             chunk_size: 1 << 20,
             is_protected: true,
+            is_prefetched: true,
         };
         assert_eq!(ObjectRecord::decode(&record.encode()), Some(record.clone()));
         let some = ObjectRecord { absent: vec![7; 8192], ..record.clone() };

@@ -129,6 +129,7 @@ impl StoreState {
             absent: absent.as_ref().map(Absent::bits).unwrap_or_default(),
             chunk_size: manifest.head().chunk_size,
             is_protected,
+            is_prefetched: false,
         };
         let replaced = read(&self.table).get(&key).map(TableEntry::body);
         let inline = inline.filter(|body| !body.is_empty());

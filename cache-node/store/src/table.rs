@@ -96,7 +96,8 @@ impl TableEntry {
             generation: 0,
             reservation,
             reader: Mutex::new(reader),
-            used_at_bytes: AtomicU64::new(0),
+            // `ObjectTable::new` lowers this to the end of the wait for a first use.
+            used_at_bytes: AtomicU64::new(if record.is_prefetched { u64::MAX } else { 0 }),
         }
     }
 
@@ -238,7 +239,11 @@ impl ObjectTable {
         let mut eviction = S3Fifo::new(budget_bytes);
         eviction.reserve(objects.len());
         let (mut protected, mut protected_bytes) = (BTreeSet::new(), 0);
+        let mut newer_bytes: u64 = objects.iter().map(|(_, entry)| entry.bytes()).sum();
         for (key, entry) in objects.iter().rev() {
+            newer_bytes -= entry.bytes();
+            let wait_bytes = budget_bytes.saturating_sub(newer_bytes);
+            entry.used_at_bytes.fetch_min(wait_bytes, Ordering::Relaxed);
             if entry.is_protected {
                 protected.insert(*key);
                 protected_bytes += entry.bytes();

@@ -58,6 +58,19 @@ async fn duplicates_stay_while_they_are_read_or_expected() {
 }
 
 #[tokio::test]
+async fn prefetched_duplicate_stays_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    store.mark_prefetched(vec![key(9)]).await;
+    store.close().await;
+    drop(store);
+    let store = open(dir.path(), ROOM as usize * cost(SMALL), 0).await;
+    mark(&store, &[9, 8]);
+    put(&store, 100, SMALL).await;
+    assert_eq!(stored_numbers(&store)[7..], [7, 9]);
+}
+
+#[tokio::test]
 async fn another_version_is_no_duplicate() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path()).await;

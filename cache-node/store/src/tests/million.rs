@@ -36,6 +36,7 @@ fn record(number: u64, length: u64) -> ObjectRecord {
         absent,
         chunk_size,
         is_protected: false,
+        is_prefetched: false,
     }
 }
 
