@@ -49,6 +49,7 @@ mod generate;
 mod guards;
 mod history;
 mod hosts;
+mod loans;
 mod oracle;
 mod overload;
 mod pins;
@@ -99,6 +100,7 @@ async fn every_response_is_one_that_the_origin_would_give() {
     let count = read_number("PIN_SEEDS").map_or(share, |count| count as usize);
     let seeds: Vec<_> = select_seeds().take(count.min(PIN_SEEDS_MAX)).collect();
     pins::run_with_pins(&cluster, &seeds).await;
+    loans::run_with_loans(&cluster).await;
     cluster.assert_clean_logs();
 }
 
