@@ -165,7 +165,7 @@ impl StoreState {
         }
         self.note_full(0);
         let victim =
-            table.take_duplicate(Victims::Any, 0).or_else(|| table.take_victim(Victims::Any));
+            table.take_duplicate(Victims::Any, 0).or_else(|| table.take_victim(Victims::Any, 0));
         drop(table);
         let full = Full::Objects { objects_max: self.objects_max };
         let (key, entry) = victim.ok_or_else(|| self.full(0, full))?;

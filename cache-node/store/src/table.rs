@@ -11,6 +11,7 @@ use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::manifest::chunk_length;
 use shoal_proto::{ObjectId, ObjectKey};
 
@@ -431,7 +432,7 @@ impl ObjectTable {
         if let Some((key, entry)) = self.take_duplicate(victims, needed_bytes) {
             return Some(Victim::Whole(key, entry));
         }
-        let (key, mut entry) = self.take_victim(victims)?;
+        let (key, mut entry) = self.take_victim(victims, needed_bytes)?;
         let Some(cut) = cut::plan(&entry, needed_bytes, cut_from_bytes) else {
             return Some(Victim::Whole(key, entry));
         };
@@ -455,16 +456,26 @@ impl ObjectTable {
     }
 
     /// Removes the next victim; `None` if all are in use.
-    pub(super) fn take_victim(&mut self, victims: Victims) -> Option<(ObjectKey, TableEntry)> {
+    pub(super) fn take_victim(
+        &mut self,
+        victims: Victims,
+        needed_bytes: u64,
+    ) -> Option<(ObjectKey, TableEntry)> {
+        let bulky_above_bytes = self.cold_after_bytes.max(SMALL_OBJECT_BYTES_MAX);
         let Self { entries, eviction, departed, metrics, .. } = self;
         let (promoted, mut passed) = (eviction.promoted(), 0);
-        let victim = eviction.victim(|shortened| {
+        let is_held = |shortened: &KeyPrefix| {
             let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };
 
             let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
             passed += usize::from(is_small);
             entry.is_held() || (is_small && passed <= PASSED_MAX)
-        })?;
+        };
+        let victim = if victims == Victims::Any && needed_bytes > bulky_above_bytes {
+            eviction.victim_for_bulky(bulky_above_bytes, is_held)?
+        } else {
+            eviction.victim(is_held)?
+        };
         metrics.admitted.inc_by(eviction.promoted() - promoted);
         let key = *find_by_prefix(entries, victim)?.0;
         let entry = entries.remove(&key)?;

@@ -12,7 +12,7 @@
 //!
 //! The caller can keep a separate [`Ghost`] to learn
 //! what a larger cache would still hold. A scan of entries that are used once passes through small
-//! and never displaces main.
+//! and does not displace main, except through [`S3Fifo::victim_for_bulky`].
 //!
 //! Invariants: [`S3Fifo::bytes`] is the sum of all entries. A victim is removed from the queues.
 //! The search for a victim ends after a bounded number of steps and never returns an entry in use.

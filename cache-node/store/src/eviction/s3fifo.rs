@@ -171,7 +171,19 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
             // Small may contain all entries, or all of its entries may move to main.
             &[MAIN, SMALL, MAIN]
         };
-        order.iter().find_map(|queue| self.victim_in(*queue, &mut held))
+        order.iter().find_map(|queue| self.victim_in(*queue, None, &mut held))
+    }
+
+    /// Like [`S3Fifo::victim`], to make room for an entry above `bulky_above_bytes`. Such an entry would
+    /// flush small before the entries there had a chance to be used, so those that are not bulky move
+    /// to main. Small keeps its share, so that the newest bulky entries can wait for their readers.
+    pub fn victim_for_bulky(
+        &mut self,
+        bulky_above_bytes: u64,
+        mut held: impl FnMut(&K) -> bool,
+    ) -> Option<K> {
+        self.full = true;
+        self.victim_in(SMALL, Some(bulky_above_bytes), &mut held).or_else(|| self.victim(held))
     }
 
     /// Reinserts a victim of which only a part was evicted. The rest is evicted next, unless it is
@@ -192,7 +204,12 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
         self.entries[key].uses.load(Ordering::Relaxed)
     }
 
-    fn victim_in(&mut self, queue: usize, held: &mut impl FnMut(&K) -> bool) -> Option<K> {
+    fn victim_in(
+        &mut self,
+        queue: usize,
+        spared_bytes_max: Option<u64>,
+        held: &mut impl FnMut(&K) -> bool,
+    ) -> Option<K> {
         let mean_bytes = self.bytes() / (self.len().max(1) as u64);
         let entries = self.queues[queue].len();
         let turns = match queue {
@@ -202,6 +219,9 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
             _ => entries.saturating_mul(usize::from(USES_MAX) + 1),
         };
         for _ in 0..turns {
+            if spared_bytes_max.is_some() && self.bytes[SMALL] <= self.small_bytes {
+                break;
+            }
             let (_, key) = self.queues[queue].pop_first()?;
             let entry = self.entries.get_mut(&key)?;
             if !held(&key) {
@@ -212,7 +232,7 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
                     _ => *uses > 0,
                 };
                 self.bytes[queue] -= entry.bytes;
-                if !has_uses {
+                if !has_uses && spared_bytes_max.is_none_or(|max| entry.bytes > max) {
                     if queue == SMALL {
                         self.ghost.remember(&key, entry.bytes);
                     }
@@ -220,7 +240,7 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
                     return Some(key);
                 }
                 *uses = if queue == SMALL { 0 } else { uses.saturating_sub(1) };
-                self.promoted += u64::from(queue == SMALL);
+                self.promoted += u64::from(queue == SMALL && has_uses);
                 entry.queue = MAIN;
                 self.bytes[MAIN] += entry.bytes;
             }

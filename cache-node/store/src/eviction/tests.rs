@@ -165,3 +165,12 @@ fn only_entry_is_evicted_regardless_of_its_uses() {
     assert_eq!(cache.victim(|_| false), Some(1));
     assert!(cache.is_empty());
 }
+
+#[test]
+fn new_bulky_entry_stays_while_it_fits_into_small() {
+    let mut cache = S3Fifo::new(1000);
+    cache.on_restore("old", 800);
+    cache.on_insert("page", 30);
+    cache.on_insert("layer", 90);
+    assert_eq!(cache.victim_for_bulky(31, |_| false), Some("old"));
+}

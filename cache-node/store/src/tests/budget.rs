@@ -125,6 +125,16 @@ async fn objects_being_filled_are_bounded_in_number() {
 }
 
 #[tokio::test]
+async fn bulky_object_does_not_flush_new_small_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 4 * MIB, 0).await;
+    for (number, length) in [(0, 32 * KIB), (1, 3 * MIB), (2, 2 * MIB)] {
+        put(&store, number, length).await;
+    }
+    assert_stored(&store, 0, 32 * KIB).await;
+}
+
+#[tokio::test]
 async fn hot_objects_outlive_a_scan() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), MIB, 0).await;

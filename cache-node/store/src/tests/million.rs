@@ -65,7 +65,7 @@ fn child_that_fills_a_table() {
     let mut table = ObjectTable::new(ENTRIES * 1000, ENTRIES as usize, metrics, Vec::new());
     for number in 0..3 * ENTRIES {
         if table.len() as u64 >= ENTRIES {
-            table.take_victim(Victims::Any).unwrap();
+            table.take_victim(Victims::Any, 0).unwrap();
         }
         let record = record(number, 400);
         let reservation = budget.reserve(record.charge_bytes).unwrap();
