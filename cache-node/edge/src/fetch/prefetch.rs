@@ -240,7 +240,7 @@ impl Fetcher {
                 if stored.is_whole() && keys.iter().all(|part| self.inner.has_part(part)) {
                     let Some(_) = on_heap(|| self.inner.keep_on_disk(stored)).await else { break };
                     keys.push(key);
-                    keys.iter().for_each(|key| self.inner.store.expect_use(key));
+                    self.inner.store.mark_prefetched(keys.clone()).await;
                     return Ok(keys);
                 }
             }
