@@ -72,6 +72,8 @@ pub struct MemberReport {
     pub clock_skew_ms: Option<i64>,
     /// The disk with its Raft log; null for nodes, and without an answer.
     pub log_disk: Option<LogDiskStatus>,
+    /// Why clients or members refuse its certificates: at most 8 per listener.
+    pub certificate_problems: Vec<String>,
 }
 
 /// A recent event on a member.
@@ -208,6 +210,9 @@ impl MemberReport {
             drain: answer.and_then(|answer| answer.drain.clone()),
             clock_skew_ms: None,
             log_disk: answer.and_then(|answer| answer.log_disk.clone()),
+            certificate_problems: answer
+                .map(|it| it.certificate_problems.clone())
+                .unwrap_or_default(),
         }
     }
 

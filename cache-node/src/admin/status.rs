@@ -58,6 +58,9 @@ pub struct StatusDocument {
     /// The disk with the Raft log; `None` if no super-node runs in this process.
     #[serde(default)]
     pub log_disk: Option<LogDiskStatus>,
+    /// Why clients or members refuse its certificates: at most 8 per listener.
+    #[serde(default)]
+    pub certificate_problems: Vec<String>,
     /// Recent events in its process, oldest first.
     #[serde(default)]
     pub events: Vec<LogLine>,

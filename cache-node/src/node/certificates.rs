@@ -1,9 +1,12 @@
 //! Reloads certificates without a restart, and reports certificates that other members refuse, or
 //! soon will.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::RunningMember;
 use crate::clock;
@@ -13,9 +16,25 @@ use crate::tls::{Security, ServedTls};
 
 /// Interval between two checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Most faults that the status lists per listener. The log has all.
+const LISTED_FAULTS_MAX: usize = 8;
 
 /// The validity of a certificate in Unix seconds, and why others will refuse it.
 type CertificateState = (Option<(i64, i64)>, Vec<String>);
+
+/// Why others refuse the certificates in use, by listener, as of the last check.
+#[derive(Clone, Default)]
+pub(super) struct CertificateProblems(Arc<Mutex<BTreeMap<&'static str, Vec<String>>>>);
+
+impl CertificateProblems {
+    fn set(&self, label: &'static str, faults: &[String]) {
+        self.0.lock().insert(label, faults.iter().take(LISTED_FAULTS_MAX).cloned().collect());
+    }
+
+    pub(super) fn list(&self) -> Vec<String> {
+        self.0.lock().values().flatten().cloned().collect()
+    }
+}
 
 /// Watches the files of this member's own certificate.
 pub(super) fn follow_member(running: &RunningMember) -> impl Future<Output = ()> + Send + use<> {
@@ -84,10 +103,12 @@ where
     S: Fn() -> CertificateState + Send,
 {
     let (metrics, mut reloads) = (running.certificates.clone(), running.signals.reloads());
+    let problems = running.certificate_problems.clone();
     async move {
         let (mut reported, mut refused) = (Vec::new(), None);
         loop {
             let (lifetime, faults) = state();
+            problems.set(label, &faults);
             lifetime.into_iter().for_each(|lifetime| metrics.set(label, lifetime));
             for fault in faults.iter().filter(|fault| !reported.contains(*fault)) {
                 tracing::error!(fault, "a certificate in use will be refused");

@@ -164,6 +164,7 @@ struct RunningMember {
     base: StatusDocument,
     metrics: Metrics,
     certificates: CertificateMetrics,
+    certificate_problems: certificates::CertificateProblems,
     mode: ModeMetrics,
     /// Refused calls of other members, counted and logged.
     refusals: RefusalRecorder,
@@ -277,6 +278,7 @@ impl RunningMember {
             instance,
             base,
             certificates: CertificateMetrics::new(&metrics)?,
+            certificate_problems: certificates::CertificateProblems::default(),
             mode: ModeMetrics::new(&metrics)?,
             refusals: RefusalRecorder::new(RefusalMetrics::new(&metrics)?),
             metrics,
@@ -293,6 +295,7 @@ impl RunningMember {
         let status = self.status.subscribe();
         let super_node = self.super_node.subscribe();
         let log_disk = move || Some(super_node.borrow().upgrade()?.disk_health().into());
+        let certificate_problems = self.certificate_problems.clone();
         let state = AdminState {
             log_disk: Arc::new(log_disk.clone()),
             metrics: self.metrics.clone(),
@@ -302,6 +305,7 @@ impl RunningMember {
                 StatusDocument {
                     events: events::recent(),
                     log_disk: log_disk(),
+                    certificate_problems: certificate_problems.list(),
                     time_ms: Some(clock::wall_ms()),
                     ..role_status()
                 }

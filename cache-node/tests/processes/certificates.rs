@@ -142,6 +142,11 @@ fn certificates_that_expire_while_members_run_are_explained_and_replaced() {
             explains_expiry(&member.log(), &cluster, name, end).then_some(())
         });
     }
+    let read_status =
+        || run(&mut shoal(&["status", "--admin", cluster.admin_url("super-0")])).output;
+    until("the status explains the certificate", DEADLINE, || {
+        explains_expiry(&read_status(), &cluster, "super-0", end).then_some(())
+    });
     assert_eq!(
         cluster.edge(0).get("/o/100/before").unwrap().head.status,
         200,
@@ -155,6 +160,9 @@ fn certificates_that_expire_while_members_run_are_explained_and_replaced() {
             member.log().contains("there is a new certificate").then_some(())
         });
     }
+    until("the status has no problem", DEADLINE, || {
+        (!read_status().contains("certificate on")).then_some(())
+    });
     // The running super-node admits a node that has to reconnect.
     members[1].terminate();
     assert!(members[1].wait(DEADLINE).success());

@@ -70,6 +70,10 @@ export function troubles(report) {
   for (const { name, log_disk: disk } of report.members) {
     if (disk?.problem) found.push([disk.hung ? "bad" : "warn", `${name} has a ${disk.problem}`]);
   }
+  for (const problem of new Set(report.members.flatMap((member) => member.certificate_problems ?? []))) {
+    const affected = report.members.filter((member) => member.certificate_problems?.includes(problem));
+    found.push(["bad", `Certificate on ${names(affected)}: ${problem}`]);
+  }
   tell("info", of("draining"), "draining");
   tell("info", of("joining"), "joining");
   return found;

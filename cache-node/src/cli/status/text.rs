@@ -38,6 +38,7 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
         .into_iter()
         .flatten()
         .chain(report.members.iter().filter_map(format_disk_problem))
+        .chain(format_certificate_problems(report))
         .chain(report.sites.iter().take(SITES_SHOWN_MAX).filter_map(|site| site.problem.clone()))
         .collect::<Vec<_>>()
         .join("\n");
@@ -67,6 +68,20 @@ fn format_builds(report: &ClusterReport) -> Option<String> {
 fn format_disk_problem(member: &MemberReport) -> Option<String> {
     let problem = member.log_disk.as_ref()?.problem.as_ref()?;
     Some(format!("{} has a {problem}; check the disk of its node.data_dir", member.seen.name))
+}
+
+/// One line per problem, since nodes usually share their sites' certificates.
+fn format_certificate_problems(report: &ClusterReport) -> Vec<String> {
+    let mut members: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in &report.members {
+        for problem in &member.certificate_problems {
+            members.entry(problem.as_str()).or_default().push(&member.seen.name);
+        }
+    }
+    members
+        .iter()
+        .map(|(problem, names)| format!("certificate on {}: {problem}", names.join(", ")))
+        .collect()
 }
 
 /// The members whose clocks differ from the others.
@@ -308,5 +323,15 @@ first byte p50 < 0.5 ms, p99 9.7 ms
         report.sites[0].total.counts.requests += 10;
         let shown = format_totals(&report);
         assert!(shown.starts_with("requests 25:") && shown.contains("by Shoal 10"), "{shown}");
+    }
+
+    #[test]
+    fn a_refused_certificate_is_named_once_with_its_members() {
+        let mut report = sample();
+        for member in &mut report.members[2..] {
+            member.certificate_problems.push("a.crt has expired".into());
+        }
+        let shown = format_report(&report, false);
+        assert!(shown.contains("\ncertificate on node-2, node-10: a.crt has expired\n"), "{shown}");
     }
 }
