@@ -225,6 +225,19 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0.5}
+  - name: refusals are no offload
+    interval: 1m
+    input_series:
+      - {series: 'shoal_site_requests_total{cluster="a", site="s", tier="edge"}', values: '0+480x20'}
+      - {series: 'shoal_site_refusals_total{cluster="a", site="s"}', values: '0+240x20'}
+      - {series: 'shoal_site_responses_total{cluster="a", site="s", class="5xx"}', values: '0+60x20'}
+      - {series: 'shoal_site_origin_requests_total{cluster="a", site="s"}', values: '0+60x20'}
+      - {series: 'shoal_site_origin_responses_total{cluster="a", site="s", class="2xx"}', values: '0+60x20'}
+    promql_expr_test:
+      - expr: shoal:request_offload:ratio5m
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0.25}
   - name: errors and health checks are no offload
     interval: 1m
     input_series:

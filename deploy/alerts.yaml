@@ -21,12 +21,15 @@ groups:
           1 - shoal:origin_bytes:rate5m
             / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0)
       - record: shoal:request_offload:ratio5m
-        # Neither 5xx nor health checks are offload. Only the sites' counters lack health checks, but
-        # a scrape may drop them.
+        # Refusals, 5xx and health checks are no offload. Only the sites' counters show that, but a
+        # scrape may drop them. Within a sum, `or` adds series that may be missing.
         expr: |
           sum by (namespace, cluster) (clamp_min(
-            sum by (namespace, cluster, site) (rate(shoal_site_requests_total[5m]))
-            - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m]))
+            sum by (namespace, cluster, site) (
+              rate(shoal_site_requests_total[5m]) or -rate(shoal_site_refusals_total[5m]))
+            - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m])
+                  or rate(shoal_site_origin_responses_total{class!="5xx"}[5m])
+                  or -rate(shoal_site_origin_throttled_total[5m]))
                 > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))
               or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))), 0))
             / (sum by (namespace, cluster) (rate(shoal_site_requests_total[5m])) > 0)

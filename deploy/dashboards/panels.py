@@ -45,13 +45,21 @@ def offload():
                  rate("shoal_origin_bytes_total"))
 
 
+def offloaded_requests(by, where=BY):
+    """The rate of requests that were served without the origin, grouped by `by`."""
+    def series(name, label=""):
+        selector = narrowed(where, label) if label else where
+        return f"rate(shoal_site_{name}_total{selector}[$__rate_interval])"
+    failed, served = series("responses", 'class="5xx"'), series("origin_responses", 'class!="5xx"')
+    missed = larger(f"sum by ({by}) ({failed} or {served} or -{series('origin_throttled')})",
+                    f"sum by ({by}) ({series('origin_requests')})")
+    return f"clamp_min(sum by ({by}) ({series('requests')} or -{series('refusals')}) - {missed}, 0)"
+
+
 def request_offload():
     """As shoal:request_offload:ratio5m in alerts.yaml, for the selected clusters together."""
     requests = f"({rate('shoal_site_requests_total')} or {rate('shoal_edge_requests_total')})"
-    site = "namespace, cluster, site"
-    missed = larger(rate("shoal_site_responses_total", site, label='class="5xx"'),
-                    rate("shoal_site_origin_requests_total", site))
-    offloaded = f"sum(clamp_min({rate('shoal_site_requests_total', site)} - {missed}, 0))"
+    offloaded = f"sum({offloaded_requests('namespace, cluster, site')})"
     without_sites = saved(requests, larger(rate("shoal_edge_server_errors_total"),
                                            rate("shoal_origin_requests_total")))
     return f"{offloaded} / ({requests} > 0) or {without_sites}"

@@ -10,8 +10,8 @@ import sys
 # Bytecode beside the sources would only be in the way.
 sys.dont_write_bytecode = True
 
-from panels import (BY, CONTENT, POD, SITES, by_zone, dashboard, graph, larger, narrowed, offload,
-                    quantile, rate, request_offload, saved, stat, top)
+from panels import (BY, CONTENT, POD, SITES, by_zone, dashboard, graph, narrowed, offload,
+                    offloaded_requests, quantile, rate, request_offload, saved, stat, top)
 
 HERE = pathlib.Path(__file__).parent
 # Narrower than all series of a metric.
@@ -74,7 +74,7 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
              "Share of the delivered bytes that did not come from origins.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Offload, requests", "percentunit", request_offload(),
-             "Share of the requests served without the origin. Validations and 5xx lower it.",
+             "Share of the requests served without the origin. Validations, refusals and 5xx lower it.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Origin traffic saved", "bytes",
              f"sum(increase(shoal_edge_response_bytes_total{BY}[$__range])) "
@@ -157,12 +157,10 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
             "Share of the delivered bytes that did not come from the site's origins: the ten sites "
             "that save least.", top=1),
         graph("Request offload by site", "percentunit", [(
-            "bottomk(%d, %s)" % (SITES, saved(
-                rate("shoal_site_requests_total", "site", SITE),
-                larger(rate("shoal_site_responses_total", "site", SITE, SERVER_ERROR),
-                       rate("shoal_site_origin_requests_total", "site", SITE)))), "{{site}}")],
-            "Share of the requests served without the origin: the ten lowest. Validations and 5xx "
-            "lower it.", top=1),
+            f"bottomk({SITES}, {offloaded_requests('site', SITE)} "
+            f"/ ({rate('shoal_site_requests_total', 'site', SITE)} > 0))", "{{site}}")],
+            "Share of the requests served without the origin: the ten lowest. Validations, "
+            "refusals and 5xx lower it.", top=1),
         graph("Top reasons for not caching", "reqps",
               [(top(rate("shoal_uncached_responses_total", "site, reason", SITE)),
                 "{{site}}: {{reason}}")],

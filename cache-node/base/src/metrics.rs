@@ -136,6 +136,9 @@ impl EdgeMetrics {
             sites.with(name, |counters| {
                 counters.requests.get(tier).inc();
                 counters.responses[class as usize].inc();
+                if tier == ResponseSource::Edge && class == StatusClass::ClientError {
+                    counters.refusals.inc();
+                }
                 counters.response_bytes.get(tier).clone()
             })
         });

@@ -336,6 +336,7 @@ pub(crate) mod tests {
         let total = TrafficCounts {
             requests: 15,
             server_errors: 1,
+            refusals: 0,
             stale_responses: 2,
             content_bytes: 1000,
             origin_requests: 6,

@@ -45,6 +45,9 @@ pub struct TrafficCounts {
     pub requests: u64,
     /// Responses to clients with a status of 500 or more.
     pub server_errors: u64,
+    /// 4xx responses that Shoal generated itself, such as 403 and 429.
+    #[serde(default)]
+    pub refusals: u64,
     /// Stale responses sent to clients.
     pub stale_responses: u64,
     /// Body bytes sent to clients, without Shoal's own error pages.
@@ -76,6 +79,7 @@ impl TrafficCounts {
         Self {
             requests: apply(self.requests, other.requests),
             server_errors: apply(self.server_errors, other.server_errors),
+            refusals: apply(self.refusals, other.refusals),
             stale_responses: apply(self.stale_responses, other.stale_responses),
             content_bytes: apply(self.content_bytes, other.content_bytes),
             origin_requests: apply(self.origin_requests, other.origin_requests),
@@ -88,7 +92,8 @@ impl TrafficCounts {
     /// Requests that were not offloaded. 5xx responses count too: one failed origin request can fail
     /// many clients, and a limit rejects clients without any origin request.
     fn not_offloaded(self) -> u64 {
-        self.origin_requests.max(self.server_errors).min(self.requests)
+        let served_or_failed = self.origin_successes.saturating_add(self.server_errors);
+        self.origin_requests.max(served_or_failed).saturating_add(self.refusals).min(self.requests)
     }
 
     /// Requests to origins that have ended, with or without an error.
@@ -104,7 +109,7 @@ pub struct TrafficSummary {
     #[serde(flatten)]
     pub counts: TrafficCounts,
     /// Percentage of the requests that were served without a request to an origin; null without
-    /// requests. Validations and 5xx responses are no offload.
+    /// requests. Validations, refusals and 5xx responses are no offload.
     pub request_offload_percent: Option<f64>,
     /// Percentage of `content_bytes` that origins did not have to send; null without such bytes.
     pub byte_offload_percent: Option<f64>,
@@ -292,5 +297,23 @@ mod tests {
             sites.iter().map(|it| (it.name.as_str(), it.problem.is_some())).collect();
         assert_eq!(order, [("shop", true), ("limited", true), ("hung", false), ("busy", false)]);
         assert_eq!((sites[0].total.counts.requests, sites[0].uncached["no_store"]), (20, 4));
+    }
+
+    #[test]
+    fn refusals_are_no_offload() {
+        let offload = |refusals, server_errors| {
+            let counts = TrafficCounts {
+                requests: 10,
+                origin_requests: 2,
+                origin_successes: 2,
+                refusals,
+                server_errors,
+                ..TrafficCounts::default()
+            };
+            TrafficSummary::from(counts).request_offload_percent
+        };
+        assert_eq!(offload(7, 0), Some(10.0), "429 from a limit for clients");
+        assert_eq!(offload(0, 2), Some(60.0), "503 from the origin's budget");
+        assert_eq!(offload(9, 1), Some(0.0));
     }
 }

@@ -77,6 +77,7 @@ fn read_counts(site: &SiteCounters) -> Option<TrafficCounts> {
     let counts = TrafficCounts {
         requests: site.responses.iter().map(|counter| counter.get()).sum(),
         server_errors: site.responses[server_error].get(),
+        refusals: site.refusals.get(),
         stale_responses: site.stale_responses.iter().map(|counter| counter.get()).sum(),
         content_bytes: content_sources.map(|source| site.response_bytes.get(source).get()).sum(),
         origin_requests: site.origin_requests.get(),

@@ -148,3 +148,14 @@ fn a_broken_body_counts_as_one_failed_request() {
     });
     assert_eq!(total["origin_successes"], 0, "{total}");
 }
+
+#[test]
+fn a_refusal_counts_as_a_request_without_offload() {
+    let (cluster, (origin, _)) = (share_cluster(2), start_origin(600));
+    let site = cluster.add_site_with(origin.url(), json!({ "methods": ["GET", "HEAD"] }));
+    assert_eq!(site.edge(0).request("DELETE", "/page", &[]).unwrap().head.status, 405);
+    let (reported, listed) = fetch_site(&cluster, site.name());
+    for counts in [&reported["total"], &listed] {
+        assert_eq!(counts["request_offload_percent"], 0.0, "{counts}");
+    }
+}

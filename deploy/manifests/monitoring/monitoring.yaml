@@ -80,8 +80,11 @@ spec:
       record: shoal:offload:ratio5m
     - expr: |
         sum by (namespace, cluster) (clamp_min(
-          sum by (namespace, cluster, site) (rate(shoal_site_requests_total[5m]))
-          - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m]))
+          sum by (namespace, cluster, site) (
+            rate(shoal_site_requests_total[5m]) or -rate(shoal_site_refusals_total[5m]))
+          - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{class="5xx"}[5m])
+                or rate(shoal_site_origin_responses_total{class!="5xx"}[5m])
+                or -rate(shoal_site_origin_throttled_total[5m]))
               > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))
             or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m]))), 0))
           / (sum by (namespace, cluster) (rate(shoal_site_requests_total[5m])) > 0)
@@ -3946,7 +3949,7 @@ data:
        "id": 13,
        "type": "stat",
        "title": "Offload, requests",
-       "description": "Share of the requests served without the origin. Validations and 5xx lower it.",
+       "description": "Share of the requests served without the origin. Validations, refusals and 5xx lower it.",
        "links": [
         {
          "title": "More on sites",
@@ -4008,7 +4011,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
+         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
          "legendFormat": "__auto",
          "instant": true,
          "range": false
@@ -4620,7 +4623,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
+         "expr": "sum(clamp_min(sum by (namespace, cluster, site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) - (sum by (namespace, cluster, site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))), 0)) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0) or clamp_min(1 - (sum(rate(shoal_edge_server_errors_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) > sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) / ((sum(rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])) or sum(rate(shoal_edge_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))) > 0), 0)",
          "legendFormat": "requests"
         }
        ],
@@ -5300,7 +5303,7 @@ data:
        "id": 3,
        "type": "timeseries",
        "title": "Request offload by site",
-       "description": "Share of the requests served without the origin: the ten lowest. Validations and 5xx lower it.",
+       "description": "Share of the requests served without the origin: the ten lowest. Validations, refusals and 5xx lower it.",
        "fieldConfig": {
         "defaults": {
          "unit": "percentunit",
@@ -5338,7 +5341,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "bottomk(10, clamp_min(1 - (sum by (site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class=\"5xx\"}[$__rate_interval])) > sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) or sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]))) / (sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > 0), 0))",
+         "expr": "bottomk(10, clamp_min(sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]) or -rate(shoal_site_refusals_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) - (sum by (site) (rate(shoal_site_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class=\"5xx\"}[$__rate_interval]) or rate(shoal_site_origin_responses_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\", class!=\"5xx\"}[$__rate_interval]) or -rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) or sum by (site) (rate(shoal_site_origin_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval]))), 0) / (sum by (site) (rate(shoal_site_requests_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])) > 0))",
          "legendFormat": "{{site}}"
         }
        ],

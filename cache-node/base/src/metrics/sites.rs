@@ -42,6 +42,8 @@ pub struct SiteCounters {
     pub limited: [IntCounter; ClientLimit::ALL.len()],
     /// Requests without a valid signature.
     pub signature_refusals: IntCounter,
+    /// 4xx responses that the node generated itself.
+    pub refusals: IntCounter,
     uncached: UncachedCounters,
 }
 
@@ -110,6 +112,8 @@ metrics! {
         limited: IntCounterVec = counters("shoal_site_limited_total", "site limit");
         /// Requests that got 403 because their signature was missing, invalid or expired.
         signature_refusals: IntCounterVec = counters("shoal_site_signature_refusals_total", "site");
+        /// 4xx responses that the node generated itself.
+        refusals: IntCounterVec = counters("shoal_site_refusals_total", "site");
         /// Responses that were not cached, by site and reason. A series appears with its first response.
         uncached: IntCounterVec = counters("shoal_uncached_responses_total", "site reason");
     } and {
@@ -174,6 +178,7 @@ impl SiteMetrics {
             limited: ClientLimit::ALL
                 .map(|limit| self.limited.with_label_values(&[site, limit.name()])),
             signature_refusals: self.signature_refusals.with_label_values(&[site]),
+            refusals: self.refusals.with_label_values(&[site]),
             uncached: UncachedCounters {
                 all_sites: self.uncached.clone(),
                 site: site.to_owned(),
@@ -207,6 +212,7 @@ impl SiteMetrics {
             &self.origin_failures,
             &self.origin_throttled,
             &self.signature_refusals,
+            &self.refusals,
         ] {
             let _ = counters.remove_label_values(&[site]);
         }

@@ -60,7 +60,7 @@ fn site_series_exist_while_the_site_is_configured() {
     let by_status = 2 * StatusClass::ALL.len() + StaleReason::ALL.len();
     assert_eq!(
         each,
-        by_status + 2 * ResponseSource::ALL.len() + ClientLimit::ALL.len() + 6,
+        by_status + 2 * ResponseSource::ALL.len() + ClientLimit::ALL.len() + 7,
         "all series exist before the first request"
     );
     edge.record_response(Some("docs"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
@@ -79,6 +79,20 @@ fn site_series_exist_while_the_site_is_configured() {
     assert_eq!(lines(), each);
     edge.record_response(Some("docs"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
     assert_eq!(lines(), each, "a request that outlives its site brings no series back");
+}
+
+#[test]
+fn only_generated_client_errors_are_refusals() {
+    let m = Metrics::new().unwrap();
+    let sites = SiteMetrics::new(&m).unwrap();
+    let edge = EdgeMetrics::new(&m).unwrap().by_site(sites.clone());
+    sites.set_sites(["docs"]);
+    for source in ResponseSource::ALL {
+        for status in [304, 403, 429, 502] {
+            edge.record_response(Some("docs"), source, status, Duration::ZERO).add(0);
+        }
+    }
+    assert_eq!(sites.get("docs").unwrap().refusals.get(), 2);
 }
 
 #[test]
