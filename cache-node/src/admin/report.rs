@@ -296,6 +296,7 @@ pub(crate) mod tests {
             cached_objects: Some(7),
             budget_bytes: Some(1 << 30),
             hits: Some(Hits { memory: 5, disk: 4, peer: 3, origin: 2, pass: 1 }),
+            own_responses: None,
             response_bytes: Some(1000),
             origin_bytes: Some(125),
             peer_bytes_in: Some(11),

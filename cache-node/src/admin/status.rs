@@ -213,6 +213,9 @@ pub struct Figures {
     pub budget_bytes: Option<u64>,
     /// Answered requests by source.
     pub hits: Option<Hits>,
+    /// Responses that the node generated for its current sites, which `hits` omits: refusals, errors,
+    /// redirects and 304s.
+    pub own_responses: Option<u64>,
     /// Body bytes sent to clients.
     pub response_bytes: Option<u64>,
     /// Body bytes received from origins.

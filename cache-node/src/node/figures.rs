@@ -40,7 +40,7 @@ impl NodeCounters {
 
     /// The counters of `/status`.
     pub(super) fn figures(&self) -> Figures {
-        let Self { store, edge, origin, transfer, .. } = self;
+        let Self { store, edge, origin, transfer, sites } = self;
         let usage = store.usage();
         let waits = ResponseSource::ALL
             .map(|tier| Waits::from_histogram(edge.first_byte_seconds.get(tier)));
@@ -50,6 +50,7 @@ impl NodeCounters {
             cached_objects: Some(usage.objects as u64),
             budget_bytes: Some(usage.budget_bytes),
             hits: Some(Hits::from_counters(&edge.requests)),
+            own_responses: Some(sites.count_own_responses()),
             response_bytes: Some(sent.iter().sum()),
             origin_bytes: Some(origin.bytes.get()),
             peer_bytes_in: Some(transfer.bytes_in.get()),

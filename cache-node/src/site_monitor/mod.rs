@@ -54,6 +54,12 @@ impl SiteMonitor {
         events
     }
 
+    /// The responses that the node has generated itself. Health checks have no site, and are omitted.
+    pub(crate) fn count_own_responses(&self) -> u64 {
+        let sites = self.metrics.list();
+        sites.iter().map(|(_, counters)| counters.requests.get(ResponseSource::Edge).get()).sum()
+    }
+
     /// The current figures of the sites that have had traffic, by their names in metrics.
     pub(crate) fn list_figures(&self) -> BTreeMap<String, SiteFigures> {
         let (windows, unsampled) = (self.windows.lock(), SiteWindow::default());

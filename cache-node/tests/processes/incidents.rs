@@ -158,4 +158,6 @@ fn a_refusal_counts_as_a_request_without_offload() {
     for counts in [&reported["total"], &listed] {
         assert_eq!(counts["request_offload_percent"], 0.0, "{counts}");
     }
+    let figures = cluster.fetch_own_status("node-0").unwrap()["figures"].take();
+    assert!(figures["own_responses"].as_u64() >= Some(1), "{figures}");
 }

@@ -2,7 +2,7 @@
 
 export const TIERS = ["memory", "disk", "peer", "origin", "pass"];
 const FLOWS = ["response_bytes", "origin_bytes", "peer_bytes_in", "peer_bytes_out",
-  "server_errors", "origin_errors", "stale_responses"];
+  "server_errors", "origin_errors", "stale_responses", "own_responses"];
 
 export const sum = (counts) => counts.reduce((all, one) => all + one, 0);
 
@@ -24,10 +24,6 @@ export function rates(report, before) {
   const all = [...members.values()];
   const total = { waits: together(all.map((one) => one.waits)) };
   for (const key of ["requests", ...TIERS, ...FLOWS]) total[key] = sum(all.map((one) => one[key]));
-  // The sites' sums jump when a node begins to answer.
-  if (report.members.every((member) => !member.hits || members.has(member.node_id))) {
-    total.requests = Math.max(total.requests, (siteRequests(report) - siteRequests(before)) / seconds);
-  }
   return { members, total };
 }
 
@@ -36,8 +32,8 @@ function between(then, now, seconds) {
   const grown = (from, to) => (to < from ? 0 : (to - from) / seconds);
   const one = {};
   for (const tier of TIERS) one[tier] = grown(then.hits[tier], now.hits[tier]);
-  one.requests = sum(TIERS.map((tier) => one[tier]));
   for (const key of FLOWS) one[key] = grown(then[key] ?? 0, now[key] ?? 0);
+  one.requests = sum(TIERS.map((tier) => one[tier])) + one.own_responses;
   const [from, to] = [then.first_byte, now.first_byte];
   const same = from && to && from.counts.length === to.counts.length;
   const counts = same ? to.counts.map((count, at) => count - from.counts[at]) : [];

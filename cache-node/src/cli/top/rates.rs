@@ -80,8 +80,10 @@ fn rates_between(then: &MemberReport, now: &MemberReport, seconds: f64) -> Optio
     let rate = |of: fn(&MemberReport) -> Option<u64>| {
         of(now)?.checked_sub(of(then)?).map(|grown| grown as f64 / seconds)
     };
+    // Earlier versions lack this count, and it falls when a site is removed.
+    let own_responses = rate(|of| of.figures.own_responses).unwrap_or_default();
     Some(TrafficRates {
-        requests: rate(|of| of.figures.hits.map(Hits::sum))?,
+        requests: rate(|of| of.figures.hits.map(Hits::sum))? + own_responses,
         response_bytes: rate(|of| of.figures.response_bytes)?,
         origin_bytes: rate(|of| of.figures.origin_bytes)?,
         peer_bytes_in: rate(|of| of.figures.peer_bytes_in)?,
@@ -126,5 +128,17 @@ mod tests {
         tracker.record(report.clone());
         assert_eq!(tracker.member_rates(&report.members[at]), None);
         assert_eq!(tracker.history.len(), 2);
+    }
+
+    #[test]
+    fn the_request_rate_includes_shoals_own_responses() {
+        let node = |own_responses| {
+            let mut member = sample().members.remove(2);
+            member.figures.own_responses = Some(own_responses);
+            member
+        };
+        let rate = |from, to| rates_between(&node(from), &node(to), 2.0).map(|it| it.requests);
+        assert_eq!(rate(10, 30), Some(10.0));
+        assert_eq!(rate(30, 10), Some(0.0), "a site was removed");
     }
 }
