@@ -238,6 +238,16 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: 'shoal:request_offload:ratio5m{cluster="a"}', value: 0.25}
+  - name: a prefetch does not make the offload negative
+    interval: 1m
+    input_series:
+      - {series: 'shoal_edge_response_bytes_total{cluster="a", tier="disk"}', values: '0+60x20'}
+      - {series: 'shoal_origin_bytes_total{cluster="a"}', values: '0+600x20'}
+    promql_expr_test:
+      - expr: shoal:offload:ratio5m
+        eval_time: 15m
+        exp_samples:
+          - {labels: 'shoal:offload:ratio5m{cluster="a"}', value: 0}
   - name: errors and health checks are no offload
     interval: 1m
     input_series:

@@ -18,8 +18,8 @@ groups:
         expr: sum by (namespace, cluster) (rate(shoal_origin_bytes_total[5m]))
       - record: shoal:offload:ratio5m
         expr: |
-          1 - shoal:origin_bytes:rate5m
-            / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0)
+          clamp_min(1 - shoal:origin_bytes:rate5m
+            / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0), 0)
       - record: shoal:request_offload:ratio5m
         # Refusals, 5xx and health checks are no offload. Only the sites' counters show that, but a
         # scrape may drop them. Within a sum, `or` adds series that may be missing.

@@ -439,7 +439,7 @@ pub(crate) mod tests {
     fn offload_is_undefined_without_response_bytes() {
         assert_eq!(offload_percent(0, 0), None);
         assert_eq!(offload_percent(300, 100), Some(66.67));
-        assert_eq!(offload_percent(100, 150), Some(-50.0));
+        assert_eq!(offload_percent(100, 150), Some(0.0));
     }
 
     #[test]

@@ -130,12 +130,10 @@ impl TrafficSummary {
 
 impl From<TrafficCounts> for TrafficSummary {
     fn from(counts: TrafficCounts) -> Self {
-        // After a prefetch, origins have sent more than clients have received.
-        let share = |all: u64, from_origins: u64| offload_percent(all, from_origins.min(all));
         Self {
             counts,
             request_offload_percent: offload_percent(counts.requests, counts.not_offloaded()),
-            byte_offload_percent: share(counts.content_bytes, counts.origin_bytes),
+            byte_offload_percent: offload_percent(counts.content_bytes, counts.origin_bytes),
         }
     }
 }
@@ -232,13 +230,13 @@ pub(super) fn summarize_sites<'a>(
     sites
 }
 
-/// Rounds to two decimals. Below zero if origins sent more than clients received: aborted
-/// downloads.
+/// From 0 to 100, with two decimals. After a prefetch or an aborted download, origins have sent more
+/// than clients have received.
 pub(crate) fn offload_percent(response_bytes: u64, origin_bytes: u64) -> Option<f64> {
     if response_bytes == 0 {
         return None;
     }
-    let share = 1.0 - origin_bytes as f64 / response_bytes as f64;
+    let share = 1.0 - origin_bytes.min(response_bytes) as f64 / response_bytes as f64;
     Some((share * 10_000.0).round() / 100.0)
 }
 

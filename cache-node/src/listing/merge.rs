@@ -34,9 +34,7 @@ pub(super) fn add_traffic(rows: &mut BTreeMap<String, ListedSite>, sites: Vec<v1
         }
         // Without hits and origin bytes, clients have received only Shoal's own error pages.
         if row.hits > 0 || row.origin_bytes > 0 {
-            // After a prefetch, origins have sent more than clients have received.
-            let origin_bytes = row.origin_bytes.min(row.response_bytes);
-            row.offload_percent = offload_percent(row.response_bytes, origin_bytes);
+            row.offload_percent = offload_percent(row.response_bytes, row.origin_bytes);
         }
     }
 }

@@ -75,8 +75,8 @@ spec:
     - expr: sum by (namespace, cluster) (rate(shoal_origin_bytes_total[5m]))
       record: shoal:origin_bytes:rate5m
     - expr: |
-        1 - shoal:origin_bytes:rate5m
-          / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0)
+        clamp_min(1 - shoal:origin_bytes:rate5m
+          / (sum by (namespace, cluster) (shoal:edge_response_bytes:rate5m{tier!="edge"}) > 0), 0)
       record: shoal:offload:ratio5m
     - expr: |
         sum by (namespace, cluster) (clamp_min(
