@@ -77,7 +77,7 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
              "Share of the requests served without the origin. Validations, refusals and 5xx lower it.",
              [(0.5, "orange"), (0.8, "green")], low="red", link="sites"),
         stat("Origin traffic saved", "bytes",
-             f"sum(increase(shoal_edge_response_bytes_total{BY}[$__range])) "
+             f"sum(increase(shoal_edge_response_bytes_total{narrowed(BY, CONTENT)}[$__range])) "
              f"- sum(increase(shoal_origin_bytes_total{BY}[$__range]))",
              "Bytes that origins did not have to send, in the time that the dashboard shows. Below "
              "zero: more was fetched than delivered, as by prefetches."),

@@ -75,6 +75,9 @@ pub struct ListedSite {
     /// The sum from which the last four fields are derived.
     #[serde(skip)]
     pub figures: SiteFigures,
+    /// `response_bytes` without Shoal's own error pages, where nodes report the difference.
+    #[serde(skip)]
+    pub content_bytes: u64,
 }
 
 impl ListedSite {

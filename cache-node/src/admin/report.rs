@@ -253,7 +253,9 @@ impl Totals {
 
     fn from_figures<'a>(figures: impl Iterator<Item = &'a Figures>) -> Self {
         let (mut totals, mut waits) = (Self::default(), Waits::default());
+        let mut own_bytes = 0;
         for of in figures {
+            own_bytes += of.own_response_bytes.unwrap_or_default();
             totals.hits = totals.hits.plus(of.hits.unwrap_or_default());
             totals.cached_bytes += of.cached_bytes.unwrap_or_default();
             totals.origin_bytes += of.origin_bytes.unwrap_or_default();
@@ -264,7 +266,8 @@ impl Totals {
         // Without hits and origin bytes, clients have received only Shoal's own error pages.
         let Hits { memory, disk, peer, .. } = totals.hits;
         if totals.origin_bytes > 0 || memory + disk + peer > 0 {
-            totals.offload_percent = offload_percent(totals.response_bytes, totals.origin_bytes);
+            let content_bytes = totals.response_bytes.saturating_sub(own_bytes);
+            totals.offload_percent = offload_percent(content_bytes, totals.origin_bytes);
         }
         totals
     }
@@ -298,6 +301,7 @@ pub(crate) mod tests {
             hits: Some(Hits { memory: 5, disk: 4, peer: 3, origin: 2, pass: 1 }),
             own_responses: None,
             response_bytes: Some(1000),
+            own_response_bytes: None,
             origin_bytes: Some(125),
             peer_bytes_in: Some(11),
             peer_bytes_out: Some(12),
@@ -451,5 +455,12 @@ pub(crate) mod tests {
         };
         assert_eq!(offload(Hits { pass: 1, ..Hits::default() }), None);
         assert_eq!(offload(Hits { disk: 1, ..Hits::default() }), Some(100.0));
+    }
+
+    #[test]
+    fn error_pages_do_not_raise_the_offload_of_bytes() {
+        let mut figures = answer("a", "node", 1, None).figures.unwrap();
+        figures.own_response_bytes = Some(750);
+        assert_eq!(Totals::from_figures(std::iter::once(&figures)).offload_percent, Some(50.0));
     }
 }

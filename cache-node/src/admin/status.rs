@@ -218,6 +218,8 @@ pub struct Figures {
     pub own_responses: Option<u64>,
     /// Body bytes sent to clients.
     pub response_bytes: Option<u64>,
+    /// The part of `response_bytes` that the node generated, such as error pages.
+    pub own_response_bytes: Option<u64>,
     /// Body bytes received from origins.
     pub origin_bytes: Option<u64>,
     /// Chunk bytes received from peers.

@@ -31,10 +31,13 @@ pub(super) fn add_traffic(rows: &mut BTreeMap<String, ListedSite>, sites: Vec<v1
         row.origin_bytes += traffic.origin_bytes;
         if let Ok(figures) = serde_json::from_slice::<SiteFigures>(&traffic.figures) {
             row.add_figures(&figures);
+            row.content_bytes += figures.total.content_bytes;
+        } else {
+            row.content_bytes += traffic.response_bytes;
         }
         // Without hits and origin bytes, clients have received only Shoal's own error pages.
         if row.hits > 0 || row.origin_bytes > 0 {
-            row.offload_percent = offload_percent(row.response_bytes, row.origin_bytes);
+            row.offload_percent = offload_percent(row.content_bytes, row.origin_bytes);
         }
     }
 }
@@ -281,5 +284,21 @@ mod tests {
         survey.replace_outlines(&[7; 32]);
         assert_eq!(survey.names["a"].keys.len(), EXAMINED_MAX);
         assert_eq!(summarize(&survey), (0, 0, true));
+    }
+
+    #[test]
+    fn error_pages_do_not_raise_a_sites_offload() {
+        let mut figures = SiteFigures::default();
+        figures.total.content_bytes = 200;
+        let traffic = v1::SiteTraffic {
+            site: "a".into(),
+            response_bytes: 1_000,
+            origin_bytes: 100,
+            figures: serde_json::to_vec(&figures).unwrap().into(),
+            ..v1::SiteTraffic::default()
+        };
+        let mut rows = BTreeMap::from([("a".to_owned(), ListedSite::default())]);
+        add_traffic(&mut rows, vec![traffic]);
+        assert_eq!(rows["a"].offload_percent, Some(50.0));
     }
 }

@@ -52,6 +52,7 @@ impl NodeCounters {
             hits: Some(Hits::from_counters(&edge.requests)),
             own_responses: Some(sites.count_own_responses()),
             response_bytes: Some(sent.iter().sum()),
+            own_response_bytes: Some(edge.response_bytes.get(ResponseSource::Edge).get()),
             origin_bytes: Some(origin.bytes.get()),
             peer_bytes_in: Some(transfer.bytes_in.get()),
             peer_bytes_out: Some(transfer.bytes_out.get()),

@@ -4076,7 +4076,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(increase(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range])) - sum(increase(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range]))",
+         "expr": "sum(increase(shoal_edge_response_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\", tier!=\"edge\"}[$__range])) - sum(increase(shoal_origin_bytes_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__range]))",
          "legendFormat": "__auto",
          "instant": true,
          "range": false
