@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Real clusters under load, the real operator at a real control plane, and a real Prometheus that
 # scrapes all of it. Every alert is made to fire by its fault and clears after it; then every query
-# of every panel has data. It takes about seven minutes.
+# of every panel has data. It takes about 18 minutes.
 #
 #   FAULTS   names of functions in live/faults.py, for these alone and no judgement of the panels
 #   LIVE     the folder that is left to look at: alerts.md, dashboards.html, pictures of it, logs

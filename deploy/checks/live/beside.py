@@ -42,11 +42,11 @@ def asking(urls, at_a_time=8):
 
 
 @contextlib.contextmanager
-def by_line(stage, member):
+def by_line(stage, member, change=lambda text: text):
     """Others reach a member by a line that can be made bad, for as long as the block lasts."""
     host, port = member.address.rsplit(":", 1)
     link = Link(stage.lab, "127.0.0.2", (host, int(port)))
-    member.again(with_key("node", 'advertise = "127.0.0.2"'))
+    member.again(lambda text: with_key("node", 'advertise = "127.0.0.2"')(change(text)))
     yield link
     member.again()
     link.end()

@@ -17,8 +17,8 @@ import urllib.parse
 
 from beside import again_and_again, ask_anew, asking, by_line, many
 from ground import full_disk, lost_node, old_certificate
-from lab import BIN, SCRAPE_S, Process, Trouble, eventually, fetch, free_port, with_key
-from plane import CLUSTER, OPEN, POOL, UNREADABLE
+from lab import BIN, SCRAPE_S, Link, Process, Trouble, eventually, fetch, free_port, with_key
+from plane import ADMIN, CLUSTER, OPEN, POOL, UNREADABLE, WORKLOAD
 from wal import spoil_log
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -31,6 +31,9 @@ STILL_TURNS = 8
 STILL_OBJECTS = 12
 STILL_AFTER_S = 0.05
 STILL_S = 4
+# A super-node starts 32 sessions at a time, and waits 2 s for a member that stays silent.
+CROWD_NODES = 40
+CROWD_DELAY_S = 10
 FEW_FILES = 300
 BLOCK_BYTES = 4096
 
@@ -270,7 +273,8 @@ def slow_line(stage):
     """Two nodes ask a third for more than its line carries: chunks wait there for a slot."""
     first, *others = stage.demo.nodes
     paths = [f"/o/3000000/slow-line-{i}" for i in range(SLOW_OBJECTS)]
-    with by_line(stage, first) as link:
+    # With a second copy, the readers would fetch from each other instead.
+    with by_line(stage, first, with_key("cluster", "copies = 1")) as link:
         many(f"{first.edge}{path}" for path in paths)
         link.delay_s = SLOW_LINE_S
         with asking([f"{node.edge}{path}" for path in paths for node in others], 2 * SLOW_OBJECTS):
@@ -412,15 +416,45 @@ def sundries(stage):
 
 def a_stranger(stage):
     """A node of another cluster that comes to the wrong door."""
-    text = stage.demo.nodes[0].written.replace("/node-0/", "/stranger/")
-    text = re.sub(r'id = "up-\w+"', 'id = "another"', text)
+    return start_extra_node(stage, "stranger", r'id = "up-\w+"', 'id = "another"')
+
+
+def start_extra_node(stage, name, pattern, replacement):
+    """Starts a node that is not scraped, with the first node's configuration and one change."""
+    text = stage.demo.nodes[0].written.replace("/node-0/", f"/{name}/")
+    text = re.sub(pattern, replacement, text)
     text = re.sub(r'listen = "[^"]+"', lambda _: f'listen = "127.0.0.1:{free_port()}"', text)
-    config = stage.lab.folder / "stranger.toml"
-    config.write_text(text.replace('name = "node-0"', 'name = "stranger"'))
-    stranger = Process([BIN / "shoal", "node", "--config", config],
-                       stage.lab.folder / "stranger.log")
-    stage.lab.started.append(stranger)
-    return stranger
+    config = stage.lab.folder / f"{name}.toml"
+    config.write_text(text.replace('name = "node-0"', f'name = "{name}"'))
+    node = Process([BIN / "shoal", "node", "--config", config], stage.lab.folder / f"{name}.log")
+    stage.lab.started.append(node)
+    return node
+
+
+@contextlib.contextmanager
+def joining_crowd(stage):
+    """Many nodes join over a link that delays their welcomes. They remain as lost members, so this
+    must be the cluster's last fault."""
+    host, port = stage.demo.leader().address.rsplit(":", 1)
+    link = Link(stage.lab, "127.0.0.2", (host, int(port)))
+    link.delay_s = CROWD_DELAY_S
+    seeds = (r"super_nodes = \[[^]]*\]", f'super_nodes = ["127.0.0.2:{port}"]')
+    crowd = [start_extra_node(stage, f"crowd-{i}", *seeds) for i in range(CROWD_NODES)]
+
+    def join_together():
+        # The pause outlasts every node's attempt, so all of them retry at the same time.
+        for number in (signal.SIGSTOP, signal.SIGCONT):
+            for node in crowd:
+                node.signal(number)
+            time.sleep(3 * SCRAPE_S)
+        return stage.figure("max(max_over_time(shoal_index_sessions_waiting[1m]))")
+    try:
+        eventually("sessions wait", join_together)
+    finally:
+        for node in crowd:
+            node.kill()
+        link.end()
+    yield
 
 
 # --- the operator's ---
@@ -451,6 +485,24 @@ def few_rights(stage):
     stage.plane.make("few", CLUSTER)
     yield
     operator.end()
+
+
+@contextlib.contextmanager
+def unpinned_image(stage):
+    """A workload's image cannot be pinned, because no pod of the cluster runs."""
+    plane = stage.plane
+    plane.define()
+    plane.kubectl("create", "namespace", "images")
+    operator = plane.operator("images", ADMIN, "--pin-namespaces=images")
+    spec = {**CLUSTER["spec"], "pinImages": {"namespaceSelector": {}}}
+    try:
+        plane.make("images", WORKLOAD, {**CLUSTER, "spec": spec})
+        eventually("an image is reported as unpinned",
+                   lambda: stage.figure("sum(shoal_operator_unpinned_images)"))
+        time.sleep(2 * SCRAPE_S)
+    finally:
+        operator.end()
+    yield
 
 
 @contextlib.contextmanager
@@ -519,6 +571,7 @@ NODES = [
     (spoilt_index, ["ShoalIndexMismatch"], "a digest changed on a super-node's disk"),
     (lost_majority, ["ShoalNoLeader", "ShoalSessionDown"], "two of three super-nodes killed"),
     (lost_tier, ["ShoalWithoutTier"], "all super-nodes killed"),
+    (joining_crowd, [], f"{CROWD_NODES} nodes join at once over a slow link"),
 ]
 TIER = [
     (too_few_nodes, ["ShoalVotersMissing"], "three voters wanted, two nodes there"),
@@ -528,6 +581,7 @@ OPERATOR = [
     (no_definitions, ["ShoalOperatorWithoutDefinitions"], "an operator before its definitions"),
     (no_machines, ["ShoalStepsWaiting"], "pods that no machine runs"),
     (few_rights, ["ShoalOperatorFailing"], "an operator without rights to Secrets"),
+    (unpinned_image, [], "an image in use that no node can pin"),
 ]
 OPERATOR_LATE = [
     (quarrel, ["ShoalOperatorRunaway"], "somebody deletes what the operator makes"),

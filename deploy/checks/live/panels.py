@@ -8,9 +8,8 @@ import subprocess
 import time
 
 import page
-from lab import ROOT
+from lab import ROOT, SCRAPE_S
 
-POINTS = 240
 # Long enough for two scrapes on a busy machine.
 RATE_INTERVAL = "15s"
 ZERO = {
@@ -27,7 +26,6 @@ ZERO = {
 def panels(stage):
     """Every panel with what its queries give: `(board, row, panel, [(legend, series)])`."""
     end = time.time()
-    step = max((end - stage.began) / POINTS, 1)
     for file in sorted((ROOT / "deploy/dashboards").glob("*.json")):
         board = json.loads(file.read_text())
         row = ""
@@ -41,7 +39,7 @@ def panels(stage):
                 expr = expr.replace("$__range", f"{end - stage.began:.0f}s")
                 expr = re.sub(r"\$(namespace|cluster|pool|pod|site)\b", ".*", expr)
                 series = stage.lab.ask("query_range", query=expr, start=stage.began, end=end,
-                                       step=f"{step:.0f}")["result"]
+                                       step=SCRAPE_S)["result"]
                 answers.append((target, series))
             yield file.stem, board["title"], row, panel, answers
 

@@ -23,6 +23,10 @@ POOL = {
     "apiVersion": "shoal.dev/v1alpha1", "kind": "CachePool", "metadata": {"name": "edge"},
     "spec": {"clusterRef": {"name": "demo"}, "replicas": 3},
 }
+WORKLOAD = {
+    "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app"},
+    "spec": {"containers": [{"name": "app", "image": "registry.example.com/app:1"}]},
+}
 # Nobody can read it: a definition of another time let it in.
 UNREADABLE = {**POOL, "metadata": {"name": "bad"},
               "spec": {"clusterRef": {"name": "demo"}, "replicas": "many"}}
@@ -126,13 +130,13 @@ class Plane:
         return eventually("a token", lambda: self.kubectl(
             "create", "token", "shoal-operator", "-n", space).strip())
 
-    def operator(self, space, token):
+    def operator(self, space, token, *flags):
         port = free_port()
         kubeconfig = self.kubeconfig(f"operator-{space}", token)
         environment = {**os.environ, "KUBECONFIG": str(kubeconfig)}
         process = Process(
             [BIN / "shoal-operator", "run", "--namespaces", space, "--lease-namespace", space,
-             "--identity", space, "--listen", f"127.0.0.1:{port}"],
+             "--identity", space, "--listen", f"127.0.0.1:{port}", *flags],
             self.lab.folder / f"operator-{space}.log", env=environment)
         self.lab.started.append(process)
         url = f"http://127.0.0.1:{port}"
