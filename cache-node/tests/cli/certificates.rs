@@ -128,3 +128,16 @@ fn an_expired_or_separate_intermediate_is_named() {
     let text = check(&[("a.crt", &chain[0]), ("bundle.crt", &chain[1]), ("a.key", &key)]).output;
     assert!(text.contains("a.crt lacks its intermediate") && text.contains("bundle.crt"), "{text}");
 }
+
+#[test]
+fn a_dedicated_ca_and_its_key_cause_no_warning() {
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign];
+    let pair = rcgen::KeyPair::generate().unwrap();
+    let (ca, ca_key) = (params.self_signed(&pair).unwrap().pem(), pair.serialize_pem());
+    let (cert, key) = issue(Some("a.test"), 4000);
+    let done = check(&[("a.crt", &cert), ("a.key", &key), ("ca.crt", &ca), ("ca.key", &ca_key)]);
+    assert_eq!(done.code, Some(0), "{}", done.errors);
+    assert!(!done.output.contains("has no DNS name"), "{}", done.output);
+}

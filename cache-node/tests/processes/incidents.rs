@@ -111,6 +111,9 @@ fn the_history_of_the_charts_keeps_the_traffic_of_a_dead_node() {
     let _turn = turn();
     let (folder, (origin, _)) = (tempfile::tempdir().unwrap(), start_origin(60));
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    for sentence in ["session begun with the super-node at", "of the sites, 1 in all"] {
+        until(sentence, DEADLINE, || find_event(&cluster, sentence));
+    }
     assert_eq!(cluster.edge(1).get("/page").unwrap().head.status, 200);
     let find_traffic = |member: &str, path: &str| {
         let reply = Client::new(cluster.admin_url(member)).get(path).unwrap();

@@ -3,8 +3,10 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::common::{
@@ -26,6 +28,7 @@ fn start_origin() -> ScriptedOrigin {
             "/broken" => (500, "Server: plain"),
             "/malformed" => (1, "Server: plain"),
             "/events" => (200, "Content-Type: text/event-stream"),
+            "/part" => (206, "ETag: \"1\"\r\nContent-Range: bytes 0-1/9"),
             "/missing" => (404, "Server: plain"),
             _ => (200, "ETag: \"1\""),
         };
@@ -142,6 +145,8 @@ fn the_deciding_setting_or_failure_is_named() {
         (json!({ "forced_s": 0 }), "/fresh", PLAIN, "0 from the site's ttl.forced_s"),
         (json!({ "default_s": 60 }), "/events", PLAIN, "text/event-stream"),
         (json!({ "default_s": 60 }), "/plain", "Cookie: a=1", "fetch without credentials"),
+        (json!({ "max_s": 60 }), "/fresh", PLAIN, "60 s from the site's ttl.max_s"),
+        (json!({}), "/part", "Range: bytes=0-1", "The whole object can be stored"),
         (json!({}), "/broken", PLAIN, "read its log"),
         (json!({}), "/malformed", PLAIN, "cause      origin http://"),
     ] {
@@ -175,4 +180,32 @@ fn a_stored_response_is_explained_by_the_current_site_and_quorum() {
     assert!(cluster.metric("node-0", series) >= 1.0);
     let read = cluster.control("node-0", &["site", "get", "--timeout", "1s"]).errors;
     assert!(!read.contains("take effect"), "{read}");
+}
+
+#[test]
+fn the_failure_of_a_bypassed_request_is_explained() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let site = cluster.add_site_with(origin.url(), json!({ "bypass": true }));
+    let text = explain(&cluster, &site, "/malformed", &[]);
+    assert!(text.contains("the node generated this response"), "{text}");
+}
+
+#[test]
+fn a_slow_origin_is_named_as_the_cause_of_a_stale_response() {
+    let (cluster, gate) = (share_cluster(2), Arc::new(Mutex::new(())));
+    let origin_gate = Arc::clone(&gate);
+    let origin = ScriptedOrigin::start(move |_, out: &mut TcpStream| {
+        drop(origin_gate.try_lock_for(Duration::from_secs(3)));
+        let headers = "Cache-Control: max-age=1, stale-if-error=600\r\nContent-Length: 2";
+        write!(out, "HTTP/1.1 200 OK\r\n{headers}\r\n\r\nok")?;
+        Ok(AfterReply::Keep)
+    });
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "stale_after_ms": 100 } }));
+    until("the page is stored", Duration::from_secs(60), || {
+        site.edge(1).get("/slow").unwrap().head.header("cache-status").find("hit")
+    });
+    let _closed = gate.lock();
+    until("the cause is named", Duration::from_secs(60), || {
+        explain(&cluster, &site, "/slow", &[]).find("The origin did not respond in time")
+    });
 }
