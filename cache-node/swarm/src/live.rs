@@ -131,6 +131,10 @@ impl Live {
     /// Turns a transfer into a fill, after this node has taken over from the filling node.
     pub fn take_over(&self, lease: Option<LeaseId>) {
         *self.lease.lock() = lease;
+        // A transfer from holders has no number yet, and followers request chunks by it.
+        if self.growth() == 0 {
+            self.set_growth(lease.map_or(0, |lease| lease.0));
+        }
     }
 
     /// The object's id, if the manifest is already known.

@@ -262,6 +262,19 @@ async fn chunks_are_served_between_completion_and_the_record_of_the_result() {
     assert_eq!(chunks.next().await.unwrap().unwrap(), (0, body));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_that_becomes_a_fill_serves_chunks_to_followers() {
+    let (mate, taker) = (node(1).await, node(2).await);
+    let body = body(900);
+    let live = mate.begin(Some(900), None).await;
+    mate.fills.register_growing(&live);
+    live.take_over(Some(LeaseId(77)));
+    put(&live, &body, 0..1).await;
+    let wanted = crate::client::ChunkTarget { key: KEY, object: None, growth: live.growth() };
+    let mut chunks = taker.peers.chunks(&mate.me, wanted, &[0]).await.unwrap();
+    assert_eq!(chunks.next().await.unwrap().unwrap(), (0, body));
+}
+
 fn follower(node: &TestPeer) -> Follower {
     Follower { id: node.me.id, zone: 0 }
 }
