@@ -57,8 +57,6 @@ pub(super) struct AutoRole {
     node: watch::Sender<Option<Arc<SuperNode>>>,
     /// Shows the super-node's disk to the admin listener.
     shown: watch::Sender<Weak<SuperNode>>,
-    /// Whether the super-node has stopped, or cannot start, because of a restore.
-    awaits_recovery: watch::Sender<bool>,
 }
 
 /// One run of the super-node.
@@ -107,7 +105,6 @@ impl AutoRole {
             role: watch::channel(if wanted { Role::Super } else { Role::Node }).0,
             node: watch::channel(None).0,
             shown: running.super_node.clone(),
-            awaits_recovery: watch::Sender::new(false),
             config,
         })))
     }
@@ -115,16 +112,6 @@ impl AutoRole {
     /// The role that the node's session reports.
     pub(super) fn role(&self) -> watch::Receiver<Role> {
         self.role.subscribe()
-    }
-
-    /// Watches whether the super-node needs `shoal recover --restored`.
-    pub(super) fn awaits_recovery(&self) -> watch::Receiver<bool> {
-        self.awaits_recovery.subscribe()
-    }
-
-    fn report_stop(&self, ended: Option<raft::StopReason>) {
-        let now = ended == Some(raft::StopReason::Restored);
-        self.awaits_recovery.send_if_modified(|before| std::mem::replace(before, now) != now);
     }
 
     /// Adds the super-node's status to the node's while it runs.
@@ -194,9 +181,6 @@ impl AutoRole {
         let mut wanted = self.standby.wanted.subscribe();
         let mut pauses = RESTART_PAUSES;
         loop {
-            if !*wanted.borrow() {
-                self.report_stop(None);
-            }
             let chosen = async { wanted.wait_for(|wanted| *wanted).await.is_ok() };
             if stop.run_until_cancelled(chosen).await != Some(true) {
                 return;
@@ -291,10 +275,6 @@ impl AutoRole {
                 .map_err(|error| SuperError::Raft(error.into()))?;
             started = start().await;
         }
-        self.report_stop(match &started {
-            Err(SuperError::Raft(raft::RaftError::Ended { ended, .. })) => Some(*ended),
-            _ => None,
-        });
         let node = started?;
         self.node.send_replace(Some(node.clone()));
         self.shown.send_replace(Arc::downgrade(&node));
@@ -328,7 +308,6 @@ impl AutoRole {
         group: &Tasks,
     ) -> SuperNodeExit {
         loop {
-            self.report_stop(active.node.status().ended);
             if active.node.is_registered() {
                 self.role.send_if_modified(|role| std::mem::replace(role, Role::Super) != *role);
             }

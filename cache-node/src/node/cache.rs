@@ -104,11 +104,10 @@ pub(super) async fn run(
     // The access log ends with the last user of the edge.
     drop(node.edge);
     tokio::pin!(stop);
-    let (leaving, auto) = (node.drain.wanted(), node.auto.as_deref());
     let died = tokio::select! {
         () = &mut stop => false,
         () = any_group_stopped(&groups) => true,
-        () = ready::report_readiness(running, &node.directory, node.had_sites, leaving, auto) => true,
+        () = ready::report_readiness(running, &node.directory, node.had_sites, node.drain.wanted()) => true,
     };
     running.set_ready(false, "stopping");
     let wait = cache.edge.stop_wait;

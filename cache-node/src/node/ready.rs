@@ -6,9 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::RunningMember;
-use super::auto::AutoRole;
 use crate::directory::Directory;
-use crate::supernode::raft::StopReason;
 
 /// After this long without a super-node, a node that was in the cluster before becomes ready.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,10 +20,7 @@ pub(super) async fn report_readiness(
     directory: &Directory,
     has_stored_sites: bool,
     mut leaving: watch::Receiver<bool>,
-    auto: Option<&AutoRole>,
 ) {
-    let mut awaits_recovery =
-        auto.map_or_else(|| watch::channel(false).1, AutoRole::awaits_recovery);
     let mut welcome = std::pin::pin!(async {
         directory.wait_until_accepted().await;
         // The node may have missed pins. After a failure, it reads them in the background.
@@ -37,34 +32,17 @@ pub(super) async fn report_readiness(
         () = wait_for_tier_timeout(directory), if has_stored_sites => false,
     };
     loop {
-        let (ready, reason) = judge_readiness(
-            *leaving.borrow_and_update(),
-            *awaits_recovery.borrow_and_update(),
-            is_welcome,
-        );
-        running.set_ready(ready, reason);
+        match (*leaving.borrow_and_update(), is_welcome) {
+            (true, _) => running.set_ready(false, "draining"),
+            (false, true) => running.set_ready(true, "ready"),
+            (false, false) => running.set_ready(true, "ready; no super-node answers yet"),
+        }
         tokio::select! {
             () = welcome.as_mut(), if !is_welcome => is_welcome = true,
-            Ok(()) = awaits_recovery.changed() => {}
             changed = leaving.changed() => if changed.is_err() {
                 return std::future::pending().await;
             },
         }
-    }
-}
-
-/// PURE. Whether a node that has started is ready, and why. A node shares the disk of its super-node,
-/// so after a restore it has lost purges and changes of sites too.
-fn judge_readiness(
-    is_leaving: bool,
-    awaits_recovery: bool,
-    is_welcome: bool,
-) -> (bool, &'static str) {
-    match (is_leaving, awaits_recovery, is_welcome) {
-        (true, ..) => (false, "draining"),
-        (_, true, _) => (false, StopReason::Restored.reason()),
-        (.., true) => (true, "ready"),
-        _ => (true, "ready; no super-node answers yet"),
     }
 }
 
@@ -88,19 +66,5 @@ async fn wait_for_tier_timeout(directory: &Directory) {
     let mut refusals = directory.refusals();
     if refusals.wait_for(String::is_empty).await.is_err() {
         std::future::pending().await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_whose_super_node_was_restored_is_unready_and_names_the_command() {
-        for is_welcome in [false, true] {
-            let (ready, reason) = judge_readiness(false, true, is_welcome);
-            assert!(!ready && reason.contains("shoal recover --restored"), "{reason}");
-            assert!(judge_readiness(false, false, is_welcome).0);
-        }
     }
 }
