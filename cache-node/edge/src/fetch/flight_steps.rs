@@ -20,11 +20,14 @@ use super::flights::end::FlightEnd;
 use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::holders::{ObjectHolders, RemoteFill};
 use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
-use super::flights::state::StaleCopy;
 use super::heap::on_heap;
+use super::ranges::outline::ChosenRange;
 use super::request::classified::ClassifiedResponse;
 use super::request::types::{FetchError, FetchRequest, OriginResponse};
-use crate::directory::AcquireOutcome;
+use super::sources::follow_fill::{FillFollower, UnsharedFills};
+use super::sources::from_origin::OriginFill;
+use super::sources::from_peers::{PeerPull, PullState};
+use crate::directory::{AcquireOutcome, GrantedLease};
 use crate::trace;
 
 /// Maximum sources that a flight tries before this node fetches from the origin without a lease.
@@ -67,7 +70,7 @@ impl FlightJob {
     fn spawn_fill(mut self) {
         let tasks = self.inner.tasks.clone();
         let fill = async move {
-            let last = on_heap(|| self.fill(None)).await;
+            let last = FlightDriver::new(&mut self).fill(None).await;
             self.finish(last).await;
         };
         tasks.spawn("flight", trace::carried(fill));
@@ -79,16 +82,35 @@ impl FlightJob {
             self.flight.mark_lookup_only();
         }
         self.reads_response = true;
-        let last = self.try_sources().await;
+        let last = FlightDriver::new(&mut self).try_sources().await;
         self.finish(last).await;
+    }
+}
+
+/// Runs a flight's steps, and keeps each source's state between them.
+struct FlightDriver<'a> {
+    job: &'a mut FlightJob,
+    pulls: PullState,
+    unshared: UnsharedFills,
+    chosen_range: ChosenRange,
+}
+
+impl<'a> FlightDriver<'a> {
+    fn new(job: &'a mut FlightJob) -> Self {
+        Self {
+            job,
+            pulls: PullState::default(),
+            unshared: UnsharedFills::default(),
+            chosen_range: ChosenRange::default(),
+        }
     }
 
     /// Tries one source after the other, and returns the step that ends the flight.
     async fn try_sources(&mut self) -> FlightStep {
-        if let Some(found) = self.find_arrived_object().await {
+        if let Some(found) = self.job.find_arrived_object().await {
             return FlightEnd::found(found).into_step();
         }
-        if let Some(found) = self.read_from_owner().await {
+        if let Some(found) = self.job.read_from_owner(&mut self.pulls).await {
             return FlightEnd::found(found).into_step();
         }
         // Boxed, because most flights end above, and this future is large.
@@ -96,8 +118,8 @@ impl FlightJob {
     }
 
     async fn try_indexed_sources(&mut self) -> FlightStep {
-        if self.peers.stale_copy == StaleCopy::Wanted
-            && let end @ FlightStep::End(_) = on_heap(|| self.take_stale_copy()).await
+        if self.job.seeks_stale_copy
+            && let end @ FlightStep::End(_) = self.take_stale_copy().await
         {
             return end;
         }
@@ -105,10 +127,10 @@ impl FlightJob {
             if attempt > 0 {
                 tokio::time::sleep(SOURCE_BACKOFF.pause_after(attempt - 1)).await;
             }
-            if self.inner.tasks.is_stopped() {
+            if self.job.inner.tasks.is_stopped() {
                 return FlightEnd::failed(FetchError::Closed).into_step();
             }
-            let first = match &self.purpose {
+            let first = match &self.job.purpose {
                 FlightPurpose::Copy(copy) if attempt == 0 => FlightStep::Copy(copy.clone()),
                 _ => FlightStep::Locate,
             };
@@ -119,7 +141,8 @@ impl FlightJob {
         // No source in the cluster could provide the object: fill it without a lease as a last
         // resort.
         self.run_steps(FlightStep::Fill(None)).await.unwrap_or_else(|| {
-            FlightEnd::failed(self.unreachable("no source could be found".to_owned())).into_step()
+            FlightEnd::failed(self.job.unreachable("no source could be found".to_owned()))
+                .into_step()
         })
     }
 
@@ -130,11 +153,13 @@ impl FlightJob {
         loop {
             step = match step {
                 FlightStep::Locate => on_heap(|| self.locate()).await,
-                FlightStep::Copy(copy) => on_heap(|| self.take_copy(*copy)).await,
-                FlightStep::Pull(holders) => on_heap(|| self.pull(holders)).await,
-                FlightStep::Follow(filler) => on_heap(|| self.follow(filler)).await,
-                FlightStep::Fill(lease) => on_heap(|| self.fill(lease)).await,
-                FlightStep::FetchRest(live) => on_heap(|| self.fetch_rest(&live)).await,
+                FlightStep::Copy(copy) => {
+                    on_heap(|| self.job.take_copy(*copy, &mut self.pulls, &mut self.unshared)).await
+                }
+                FlightStep::Pull(holders) => self.pull(holders).await,
+                FlightStep::Follow(filler) => self.follow(filler).await,
+                FlightStep::Fill(lease) => self.fill(lease).await,
+                FlightStep::FetchRest(live) => on_heap(|| self.job.fetch_rest(&live)).await,
                 FlightStep::NextSource => return None,
                 FlightStep::End(_) => return Some(step),
             };
@@ -145,41 +170,41 @@ impl FlightJob {
     /// while none is reliable, the key's home node; in that case the local object is first
     /// validated with the origin.
     async fn locate(&mut self) -> FlightStep {
-        let directory = self.inner.directory.clone();
-        let site = self.request.site.name().to_owned();
-        self.flight.wait_for_release().await;
+        let directory = self.job.inner.directory.clone();
+        let site = self.job.request.site.name().to_owned();
+        self.job.flight.wait_for_release().await;
         // Followers may learn of a lease before this node does. They must wait for its fill, even
         // if this flight has tried another source before.
-        self.entry.begin(None);
-        self.tierless = directory.is_tierless().await;
-        if !self.tierless {
-            let acquired = directory.acquire(self.key(), &site, &self.known).await;
-            self.flight.mark_decided();
+        self.job.entry.begin(None);
+        self.job.tierless = directory.is_tierless().await;
+        if !self.job.tierless {
+            let acquired = directory.acquire(self.job.key(), &site, &self.job.known).await;
+            self.job.flight.mark_decided();
             // The super-node may itself be partitioned, so its reply is trusted only under a
             // session lease.
-            let trusted = directory.has_session_lease() || self.live.is_some();
+            let trusted = directory.has_session_lease() || self.job.live.is_some();
             if let Ok(AcquireOutcome::Fill(lease)) = acquired
-                && self.was_pulled_object_replaced().await
+                && PeerPull::new(self.job, &mut self.pulls).was_pulled_object_replaced().await
             {
-                self.entry.ended(Reason::Gone, "other nodes hold a newer object");
-                directory.release(self.key(), Some(lease), 0).await;
-                self.known.failed.clear();
+                self.job.entry.ended(Reason::Gone, "other nodes hold a newer object");
+                directory.release(self.job.key(), Some(lease), 0).await;
+                self.job.known.failed.clear();
                 return FlightStep::NextSource;
             }
             // As the key's owner, this node may have received the object meanwhile. A home never refers a
             // node to itself.
             if let Ok(AcquireOutcome::Fill(lease)) = acquired
-                && self.live.is_none()
-                && self.inner.store.locate(&self.key()).is_some()
-                && let Some(found) = on_heap(|| self.find_arrived_object()).await
+                && self.job.live.is_none()
+                && self.job.inner.store.locate(&self.job.key()).is_some()
+                && let Some(found) = on_heap(|| self.job.find_arrived_object()).await
             {
-                directory.release(self.key(), Some(lease), 0).await;
+                directory.release(self.job.key(), Some(lease), 0).await;
                 return FlightEnd::found(found).into_step();
             }
             if let Ok(AcquireOutcome::Fill(lease)) = acquired
                 && lease.stale_bytes >= PARTS_FROM_BYTES
             {
-                on_heap(|| self.adopt_peer_manifest()).await;
+                on_heap(|| self.job.adopt_peer_manifest()).await;
             }
             match acquired {
                 Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {
@@ -188,12 +213,12 @@ impl FlightJob {
                 Ok(_) => {}
                 Err(error) => tracing::debug!(%error, "no super-node answers"),
             }
-            self.tierless = true;
+            self.job.tierless = true;
         }
-        if let Some(step) = on_heap(|| self.validate_local()).await {
+        if let Some(step) = on_heap(|| self.job.validate_local()).await {
             return step;
         }
-        match directory.acquire_tierless(self.key(), &site, &self.known).await {
+        match directory.acquire_tierless(self.job.key(), &site, &self.job.known).await {
             Ok(acquired) => self.next_step(acquired),
             Err(error) => {
                 tracing::debug!(%error, "no home node responds; filling without a lease");
@@ -205,21 +230,41 @@ impl FlightJob {
     fn next_step(&mut self, acquired: AcquireOutcome) -> FlightStep {
         match acquired {
             AcquireOutcome::Have { head, holders, fence_position } => {
-                if !self.tierless {
-                    self.checked_position = fence_position;
+                if !self.job.tierless {
+                    self.job.checked_position = fence_position;
                 }
-                self.entry.ended(Reason::Gone, "this node pulls the object from its holders");
+                self.job.entry.ended(Reason::Gone, "this node pulls the object from its holders");
                 ObjectHolders::new(&head, holders).map_or(FlightStep::NextSource, FlightStep::Pull)
             }
             AcquireOutcome::Follow { lease, filler } => {
-                self.entry.ended(Reason::Gone, "this node follows another's fill");
+                self.job.entry.ended(Reason::Gone, "this node follows another's fill");
                 FlightStep::Follow(RemoteFill { node: filler, lease })
             }
             AcquireOutcome::Fill(lease) => FlightStep::Fill(Some(lease)),
             AcquireOutcome::Pass => {
-                self.entry.ended(Reason::NotStorable, "responses for this key are not stored");
-                self.pass_or_fill()
+                self.job.entry.ended(Reason::NotStorable, "responses for this key are not stored");
+                self.job.pass_or_fill()
             }
         }
+    }
+
+    async fn take_stale_copy(&mut self) -> FlightStep {
+        let mut source = PeerPull::new(self.job, &mut self.pulls);
+        on_heap(|| source.take_stale_copy()).await
+    }
+
+    async fn pull(&mut self, holders: ObjectHolders) -> FlightStep {
+        let mut source = PeerPull::new(self.job, &mut self.pulls);
+        on_heap(|| source.pull(holders)).await
+    }
+
+    async fn follow(&mut self, filler: RemoteFill) -> FlightStep {
+        let mut source = FillFollower::new(self.job, &mut self.pulls, &mut self.unshared);
+        on_heap(|| source.follow(filler)).await
+    }
+
+    async fn fill(&mut self, lease: Option<GrantedLease>) -> FlightStep {
+        let mut source = OriginFill { job: self.job, chosen_range: &mut self.chosen_range };
+        on_heap(|| source.fill(lease, &mut self.pulls)).await
     }
 }

@@ -16,7 +16,6 @@ use shoal_http::rights::PermissionBasis;
 use super::Fetcher;
 use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::job::FlightJob;
-use super::flights::state::StaleCopy;
 use super::heap::on_heap;
 use super::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
 use super::response::found::{FoundObject, LookupResult};
@@ -198,9 +197,7 @@ impl Fetcher {
         let mut own_response = flight.map(|flight| {
             let mut job = FlightJob::new(&self.inner, request.clone(), flight);
             *job.pending_response() = request.take_probe_response();
-            if seeks_stale && job.pending_response().is_none() {
-                job.peers.stale_copy = StaleCopy::Wanted;
-            }
+            job.seeks_stale_copy = seeks_stale && job.pending_response().is_none();
             let response = job.begin_serving();
             job.spawn("flight");
             response

@@ -375,9 +375,10 @@ impl FetcherState {
                 request.client_authority.clone(),
             );
             let mut job = FlightJob::new(self, own, flight);
-            head.labels = self
-                .directory
-                .fit_labels(merge_labels(job.labels(&HeaderMap::new()), &head.labels));
+            head.labels = self.directory.fit_labels(merge_labels(
+                self.build_labels(&job.request, &HeaderMap::new()),
+                &head.labels,
+            ));
             let partial = self.store.begin(head).await.map_err(|error| {
                 format!("{error}; the called node's store needs room for twice the file")
             })?;

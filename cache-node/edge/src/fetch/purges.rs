@@ -24,8 +24,8 @@ use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::flights::flight::FlightOutcome;
-use super::flights::job::FlightJob;
 use super::heap::on_heap;
+use super::request::types::FetchRequest;
 use super::{Fetcher, FetcherState};
 use crate::directory::{
     FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, ReportedFill, UrlPurge,
@@ -105,6 +105,40 @@ impl FetcherState {
     ) {
         if let Err(error) = self.store.remove_unprotected(key, should_remove).await {
             tracing::warn!(%error, "an object that is no longer valid could not be removed");
+        }
+    }
+
+    /// Reports a response that is about to be stored, so that writes to its URL can invalidate it.
+    /// A fill with a lease needs no report, nor does content with a digest, which cannot change.
+    pub(crate) async fn report_fill(
+        &self,
+        request: &FetchRequest,
+        grantor: Option<Grantor>,
+        status: StatusCode,
+        is_storable: bool,
+        requested_ms: u64,
+    ) {
+        let key = request.key;
+        let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
+        let is_leased = || {
+            grantor == Some(Grantor::Tier)
+                // A writer does not know the key of a reader's signed link.
+                && find_linked_object(&request.site, &request.target).is_none()
+                && purged_keys(
+                    &self.secret,
+                    &request.site,
+                    &request.client_authority,
+                    &request.target,
+                )
+                .contains(&key)
+        };
+        if may_be_stored && request.policy.digest.is_none() && !is_leased() {
+            let labels = self.build_labels(request, &HeaderMap::new()).hashes;
+            let (directory, site) = (&self.directory, request.site.name());
+            let began_with_tier =
+                grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
+            let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
+            on_heap(|| directory.report_fill(fill)).await;
         }
     }
 }
@@ -214,41 +248,6 @@ impl Fetcher {
         };
         let removed = self.inner.store.remove_where(keys, is_purged).await;
         removed.inspect_err(|error| tracing::warn!(%error, "purged objects were not removed")).ok()
-    }
-}
-
-impl FlightJob {
-    /// Reports a response that is about to be stored, so that writes to its URL can invalidate it.
-    /// A fill with a lease needs no report, nor does content with a digest, which cannot change.
-    pub(crate) async fn report_fill(
-        &self,
-        status: StatusCode,
-        is_storable: bool,
-        requested_ms: u64,
-    ) {
-        let (request, key) = (&self.request, self.key());
-        let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
-        let grantor = self.origin.lease.map(|lease| lease.grantor);
-        let is_leased = || {
-            grantor == Some(Grantor::Tier)
-                // A writer does not know the key of a reader's signed link.
-                && find_linked_object(&request.site, &request.target).is_none()
-                && purged_keys(
-                    &self.inner.secret,
-                    &request.site,
-                    &request.client_authority,
-                    &request.target,
-                )
-                .contains(&key)
-        };
-        if may_be_stored && request.policy.digest.is_none() && !is_leased() {
-            let labels = self.labels(&HeaderMap::new()).hashes;
-            let (directory, site) = (&self.inner.directory, request.site.name());
-            let began_with_tier =
-                grantor.map_or_else(|| directory.has_session_lease(), |it| it == Grantor::Tier);
-            let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
-            on_heap(|| directory.report_fill(fill)).await;
-        }
     }
 }
 

@@ -30,6 +30,8 @@ use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
+use crate::fetch::sources::from_peers::{PeerPull, PullState};
+use crate::fetch::sources::to_owner::ObjectPublisher;
 use crate::store::StoredObject;
 use crate::{clock, tasks};
 
@@ -183,10 +185,10 @@ impl FlightJob {
                     return Ok(CopyRound::Wait);
                 };
                 // The returned step is ignored: the next round checks the store first.
-                let _ = self.pull(holders).await;
+                let _ = PeerPull::new(self, &mut PullState::default()).pull(holders).await;
             }
             AcquireOutcome::Fill(lease) => {
-                self.origin.lease = Some(lease);
+                self.lease = Some(lease);
                 self.compress(original, coding).await?;
             }
             AcquireOutcome::Follow { .. } | AcquireOutcome::Pass => return Ok(CopyRound::Wait),
@@ -214,7 +216,7 @@ impl FlightJob {
         drop(encoder);
         if let Some(stored) = self.store_whole(&live, length, 0).await {
             let stored = stored.map_err(|error| error.to_string())?;
-            self.publish(stored.manifest()).await;
+            ObjectPublisher::new(self).publish(stored.manifest()).await;
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ impl FlightJob {
         if let Some((reason, message)) = end.followers {
             self.entry.ended(reason, message);
         }
-        if self.origin.lease.is_some() {
+        if self.lease.is_some() {
             self.flight.delay_next_lease();
         }
         self.flight.unregister();
@@ -37,13 +37,13 @@ impl FlightJob {
         if let Some(outcome) = end.outcome.filter(|_| self.flight.is_pending()) {
             self.flight.set(outcome);
         }
-        self.origin.validation_lock = None;
+        self.validation_lock = None;
     }
 
     /// Releases the lease, unless publishing an object has ended it.
     pub(crate) async fn release_lease(&mut self, pass_ms: u32) {
         let (directory, key) = (&self.inner.directory, self.key());
-        let lease = self.origin.lease.take().filter(|lease| directory.holds_lease(key, *lease));
+        let lease = self.lease.take().filter(|lease| directory.holds_lease(key, *lease));
         directory.release(key, lease, pass_ms).await;
     }
 }

@@ -44,15 +44,3 @@ pub(crate) struct RemoteFill {
     pub(crate) node: Member,
     pub(crate) lease: LeaseId,
 }
-
-/// How a flight handles slow holders.
-#[derive(Default)]
-pub(crate) enum SlowHolders {
-    /// Abandon them when they are slow.
-    #[default]
-    Leave,
-    /// These were abandoned; return to them if the origin cannot replace them.
-    Left(ObjectHolders),
-    /// Keep waiting for them.
-    Stay,
-}

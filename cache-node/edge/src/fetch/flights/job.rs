@@ -3,19 +3,19 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use shoal_http::caching::changed_site::SiteVerdict;
 use shoal_http::caching::parts;
 use shoal_http::rewrite::links;
-use shoal_proto::{NodeId, ObjectHead, ObjectKey};
+use shoal_proto::{ObjectHead, ObjectKey};
 use shoal_swarm::{CopyRequest, FillEntry, Live};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::end::FlightEnd;
 use super::flight::{Flight, FlightOutcome};
 use super::holders::{ObjectHolders, RemoteFill};
-use super::state::{OriginState, PeerState};
 use crate::clock;
-use crate::directory::{AcquireHints, AcquireOutcome, FenceVerdict, GrantedLease};
+use crate::directory::{AcquireHints, FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse};
@@ -61,7 +61,7 @@ pub(crate) enum FlightPurpose {
     Copy(Box<CopyRequest>),
 }
 
-/// A running flight and its state.
+/// A running flight, with the state that its sources share.
 pub(crate) struct FlightJob {
     /// The entry through which other nodes follow this fill.
     pub(crate) entry: FillEntry,
@@ -81,8 +81,20 @@ pub(crate) struct FlightJob {
     pub(crate) checked_position: u64,
     /// No super-node answers: nothing is served before the origin has confirmed it.
     pub(crate) tierless: bool,
-    pub(crate) origin: OriginState,
-    pub(crate) peers: PeerState,
+    /// The flight looks for a stale copy on other nodes before it queries the key's home.
+    pub(crate) seeks_stale_copy: bool,
+    /// The flight followed a fill without a client, and a client has since begun to read the
+    /// object.
+    pub(crate) gained_reader: bool,
+    /// When the flight began, in Unix milliseconds.
+    pub(crate) started_ms: u64,
+    /// The right to fill, while this node fills.
+    pub(crate) lease: Option<GrantedLease>,
+    /// The origin's response, if the origin was contacted before it was clear which node fills.
+    /// Never locked: the mutex only makes the job `Sync`, which a streaming body is not.
+    response: Mutex<Option<ClassifiedResponse>>,
+    /// The key's validation lock, held from before the origin request until its result is visible.
+    pub(crate) validation_lock: Option<OwnedMutexGuard<()>>,
 }
 
 impl FlightJob {
@@ -99,8 +111,12 @@ impl FlightJob {
             known: AcquireHints::default(),
             checked_position: 0,
             tierless: false,
-            origin: OriginState::default(),
-            peers: PeerState { started_ms: clock::unix_ms(), ..PeerState::default() },
+            seeks_stale_copy: false,
+            gained_reader: false,
+            started_ms: clock::unix_ms(),
+            lease: None,
+            response: Mutex::new(None),
+            validation_lock: None,
         }
     }
 
@@ -110,7 +126,7 @@ impl FlightJob {
 
     /// The origin's response, if one has already been received.
     pub(crate) fn pending_response(&mut self) -> &mut Option<ClassifiedResponse> {
-        self.origin.response.get_mut()
+        self.response.get_mut()
     }
 
     /// Marks the flight as serving a client. The returned receiver gets the response if it cannot
@@ -190,7 +206,7 @@ impl FlightJob {
         self.live = Some(live.clone());
         self.flight.register_growing(&live, tier);
         self.flight.set(FlightOutcome::Found(FoundObject::growing_from(tier, live, self.lookup())));
-        self.origin.validation_lock = None;
+        self.validation_lock = None;
     }
 
     /// Completes a growing object of `length` bytes; `None` when purges keep it out of the store.
@@ -234,33 +250,16 @@ impl FlightJob {
             && !links::is_document(&self.request.site, head.status, head)
     }
 
-    /// Whether the index names another object than the one whose holders this flight has excluded.
-    /// Those nodes may hold the new object, and the key's home did not consider them.
-    pub(crate) async fn was_pulled_object_replaced(&self) -> bool {
-        if self.known.failed.is_empty() || self.live.is_some() {
-            return false;
-        }
-        let Some(pulled) = self.peers.pulled_object else { return false };
-        let indexed = self.inner.directory.lookup(self.key(), self.request.site.name()).await;
-        let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
-        ObjectHolders::new(&head, holders).is_some_and(|holders| holders.object != pulled)
+    /// Whether the flight's request selects the object: only then may the rest of it be requested from
+    /// the origin.
+    pub(crate) fn selects(&self, head: &ObjectHead) -> bool {
+        self.inner.selects(head, &self.request)
     }
 
-    /// Excludes these holders and tries another source.
-    pub(crate) fn exclude_holders(
-        &mut self,
-        holders: impl IntoIterator<Item = NodeId>,
-    ) -> FlightStep {
-        self.note_failed(holders);
-        FlightStep::NextSource
-    }
-
-    /// Excludes these holders from the flight's further sources.
-    pub(crate) fn note_failed(&mut self, holders: impl IntoIterator<Item = NodeId>) {
-        for holder in holders {
-            if !self.known.failed.contains(&holder) {
-                self.known.failed.push(holder);
-            }
-        }
+    /// Whether this flight's client would not get the object: the origin has replaced it, or the
+    /// site has changed.
+    pub(crate) fn is_outdated(&self, head: &ObjectHead) -> bool {
+        let is_replaced = self.selects(head) && self.request.origin_confirmed_other_version(head);
+        self.live.is_none() && (is_replaced || self.judge(head) == SiteVerdict::Unusable)
     }
 }

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `flight` | starts and joins flights |
 //! | `job` | the state of a flight, and the operations that all sources use |
-//! | `state` | the state of each source |
 //! | `end` | describes the end of a flight |
 //! | `finish` | ends a flight |
 //! | `holders` | the nodes from which a flight can read |
@@ -16,4 +15,3 @@ pub(super) mod flight;
 pub(super) mod holders;
 pub(super) mod job;
 pub(super) mod priority;
-pub(super) mod state;

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use super::job::{FlightJob, FlightStep};
+use super::job::FlightJob;
 use crate::fetch::request::types::{FetchError, FetchRequest};
 use crate::origin::{OriginError, OriginLimit, PrioritySource, RequestPriority};
 
@@ -42,12 +42,5 @@ impl FlightJob {
             _ => own,
         });
         Cow::Owned(FetchRequest { priority, ..self.request.clone() })
-    }
-
-    /// Ends a flight whose followed fill was rejected by a limit on the filling node.
-    pub(crate) fn end_limited_at_filler(&self) -> FlightStep {
-        let retry_after_s = self.request.site.budget.wait_limit_ms().div_ceil(1_000);
-        let error = OriginError::Limited { limit: OriginLimit::Budget, retry_after_s };
-        self.end_with_origin_error(error.into())
     }
 }

@@ -16,6 +16,7 @@ use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::request::types::{FetchRequest, Lookup};
 use crate::fetch::response::found::FoundObject;
+use crate::fetch::sources::from_peers::{PeerPull, PullState};
 
 /// Most flights that a request waits for per pinned object.
 const FLIGHTS_MAX: u32 = 3;
@@ -79,11 +80,16 @@ impl FlightJob {
         self.vouch_for(object).await;
         let indexed = self.inner.directory.find_chunk_holders(&key, &object).await;
         let indexed = indexed.into_iter().map(|holder| holder.member).collect();
-        let mut last = self.pull(ObjectHolders::from_nodes(object, indexed)).await;
+        let mut pulls = PullState::default();
+        let mut last = PeerPull::new(&mut self, &mut pulls)
+            .pull(ObjectHolders::from_nodes(object, indexed))
+            .await;
         // The index learns late of a keeper that returns.
         if let FlightStep::NextSource = last {
             let guessed = self.inner.directory.guess_keepers(&key);
-            last = self.pull(ObjectHolders::from_nodes(object, guessed)).await;
+            last = PeerPull::new(&mut self, &mut pulls)
+                .pull(ObjectHolders::from_nodes(object, guessed))
+                .await;
         }
         // There is no next source. Without an outcome, the waiting requests see `Retry`.
         self.finish(last).await;
@@ -107,12 +113,6 @@ impl FlightJob {
             tracing::warn!(%error, "an incomplete copy of a pinned object could not be removed");
         }
         self.vouch_for(object).await;
-    }
-
-    /// Whether the flight copies a pinned object, which a soft purge must not prevent.
-    pub(crate) fn copies_pinned(&self) -> bool {
-        let FlightPurpose::Copy(copy) = &self.purpose else { return false };
-        copy.object.is_some_and(|object| self.inner.directory.is_pinned(&copy.key, object))
     }
 
     /// Has the index check an object of a purged pin, since it may be older than all purges that this

@@ -180,7 +180,7 @@ impl FetcherState {
                 ..Freshness::default()
             },
             fence_position: arrival.fence_position,
-            labels: job.labels(&HeaderMap::new()),
+            labels: self.build_labels(&job.request, &HeaderMap::new()),
         };
         let Ok(partial) = self.store.begin(head).await else { return };
         on_heap(|| job.store_body(partial, Box::pin(stream::iter([Ok(body)])))).await;

@@ -23,7 +23,7 @@ use super::parts::Assembly;
 use super::range_fill::{PartSource, RangeFill};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::end::FlightEnd;
-use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::flights::job::FlightStep;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
@@ -32,7 +32,8 @@ use crate::fetch::request::types::{
     BodyStream, Extent, FetchError, FetchRequest, OriginResponse, ReadProgress,
 };
 use crate::fetch::response::found::FoundObject;
-use crate::fetch::sources::from_origin::pass_response;
+use crate::fetch::sources::from_origin::{OriginFill, pass_response};
+use crate::fetch::sources::to_owner::ObjectPublisher;
 use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
 
@@ -40,24 +41,38 @@ use crate::store::StoredObject;
 /// the origin.
 const CHECKED_PARTS_MAX: u32 = 1024;
 
-impl FlightJob {
+/// The range that this node chose to request from the origin, as opposed to the client's.
+#[derive(Default)]
+pub(crate) struct ChosenRange(Option<Range<u64>>);
+
+impl ChosenRange {
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(crate) fn take(&mut self) -> Option<Range<u64>> {
+        self.0.take()
+    }
+}
+
+impl OriginFill<'_> {
     /// The headers that request a range from the origin; empty if the whole object is requested.
     pub(crate) fn choose_range(&mut self) -> HeaderMap {
-        if let Extent::Part { part, reads } = &self.request.extent {
+        if let Extent::Part { part, reads } = &self.job.request.extent {
             let range = self.missing_from(part, reads.as_ref());
             let headers = resume::headers(&part.whole(self.part_head(part, 0, 0)), &range);
-            self.origin.requested = Some(range);
+            self.chosen_range.0 = Some(range);
             return headers;
         }
-        let FetchRequest { site, extent, range, conditions, .. } = &self.request;
+        let FetchRequest { site, extent, range, conditions, .. } = &self.job.request;
         let range = range.as_ref();
-        self.origin.requested = match site.parts {
+        self.chosen_range.0 = match site.parts {
             _ if matches!(extent, Extent::Whole) => None,
-            _ if self.request.policy.conditions == AllowedConditions::Slice => None,
+            _ if self.job.request.policy.conditions == AllowedConditions::Slice => None,
             InParts::Off => None,
             _ if range.is_some_and(|range| !range.as_bytes().contains(&b',')) => {
                 let mut own = conditions.clone();
-                if self.stale.is_some() {
+                if self.job.stale.is_some() {
                     // Validate the stored response, not the client's copy.
                     own.remove(IF_NONE_MATCH);
                     own.remove(IF_MODIFIED_SINCE);
@@ -67,7 +82,7 @@ impl FlightJob {
             InParts::All if range.is_none() => Some(0..parts::PART_BYTES),
             InParts::Ranges | InParts::All => parts::first_range_to_request(range),
         };
-        self.origin.requested.as_ref().map(parts::range_header).unwrap_or_default()
+        self.chosen_range.0.as_ref().map(parts::range_header).unwrap_or_default()
     }
 
     /// The range, starting at `part`, that the client wants and this node lacks.
@@ -75,8 +90,8 @@ impl FlightJob {
         let Some(reads) = reads else { return part.range() };
         let is_held = |number: &u32| {
             let part = ObjectPart { number: *number, ..part.clone() };
-            let key = part.key(&self.inner.secret, &reads.whole);
-            self.inner.has_part(&key) || self.inner.flights.has(&key)
+            let key = part.key(&self.job.inner.secret, &reads.whole);
+            self.job.inner.has_part(&key) || self.job.inner.flights.has(&key)
         };
         let next = part.number + 1;
         let mut checked = next..reads.end.min(next + CHECKED_PARTS_MAX).max(next);
@@ -87,15 +102,15 @@ impl FlightJob {
     fn part_head(&self, part: &ObjectPart, fence_position: u64, response_ms: u64) -> ObjectHead {
         let range = part.range();
         ObjectHead {
-            key: self.key(),
-            site: self.request.site.name().to_owned(),
+            key: self.job.key(),
+            site: self.job.request.site.name().to_owned(),
             status: StatusCode::OK.as_u16(),
             headers: part.headers(),
             length: Some(range.end - range.start),
             chunk_size: CHUNK_BYTES_MIN,
             freshness: ObjectPart::freshness(response_ms),
             fence_position,
-            labels: self.labels(&HeaderMap::new()),
+            labels: self.job.inner.build_labels(&self.job.request, &HeaderMap::new()),
         }
     }
 
@@ -107,31 +122,34 @@ impl FlightJob {
     ) -> FlightStep {
         let status = classified.response.status;
         let mut head = self.part_head(part, classified.position, classified.times.response_ms);
-        let range = self.origin.requested.take().unwrap_or_else(|| part.range());
+        let range = self.chosen_range.take().unwrap_or_else(|| part.range());
         let is_requested_range =
             parts::is_response_for(part, &range, classified.response.head(), head.clone());
         // Purges match parts by the tags of the response too.
-        head.labels = self.labels(&classified.response.headers);
-        let other_version = FetchError::OtherVersion { origin: self.request.site.origin() };
-        if !is_requested_range || classified.headers_of_whole(&self.request, head.length).is_none()
+        head.labels = self.job.inner.build_labels(&self.job.request, &classified.response.headers);
+        let other_version = FetchError::OtherVersion { origin: self.job.request.site.origin() };
+        if !is_requested_range
+            || classified.headers_of_whole(&self.job.request, head.length).is_none()
         {
             let error = if resume::is_transient(status) {
-                self.unreachable(format!("status {status}"))
+                self.job.unreachable(format!("status {status}"))
             } else {
                 other_version
             };
             let message = error.to_string();
             return FlightEnd::failed(error).notify_followers(Reason::Origin, message).into_step();
         }
-        let begun = match self.inner.store.begin(head.clone()).await {
+        let begun = match self.job.inner.store.begin(head.clone()).await {
             // An earlier part of the same response may be stored: this one passes through memory.
-            Err(error) if error.is_disk_error() => self.inner.store.begin_unstored(head, &error),
+            Err(error) if error.is_disk_error() => {
+                self.job.inner.store.begin_unstored(head, &error)
+            }
             begun => begun,
         };
         match begun {
             Ok(partial) => {
                 let body = self.split_first_part(part, range, classified).await;
-                self.fill_with_body(partial, body).await
+                self.job.fill_with_body(partial, body).await
             }
             Err(error) => {
                 tracing::debug!(%error, "no room for a part");
@@ -148,7 +166,7 @@ impl FlightJob {
         range: Range<u64>,
         classified: ClassifiedResponse,
     ) -> BodyStream {
-        let Extent::Part { reads: Some(reads), .. } = &self.request.extent else {
+        let Extent::Part { reads: Some(reads), .. } = &self.job.request.extent else {
             return classified.response.body;
         };
         if range == part.range() {
@@ -156,7 +174,7 @@ impl FlightJob {
         }
         let whole =
             part.whole(self.part_head(part, classified.position, classified.times.response_ms));
-        let mut rest = RemainingRange::new(&self.inner, &self.request, whole, range);
+        let mut rest = RemainingRange::new(&self.job.inner, &self.job.request, whole, range);
         (rest.request.key, rest.request.extent) = (reads.whole, Extent::Wanted);
         let mut range_fill = RangeFill::new(rest, classified, reads.at.clone());
         let first = range_fill.take_first();
@@ -175,10 +193,10 @@ impl FlightJob {
         else {
             return self.retry_whole("not the requested range");
         };
-        let Some(headers) = classified.headers_of_whole(&self.request, Some(total)) else {
+        let Some(headers) = classified.headers_of_whole(&self.job.request, Some(total)) else {
             return self.retry_whole("it may not be stored");
         };
-        if self.request.has_digest(&headers) {
+        if self.job.request.has_digest(&headers) {
             return self.retry_whole("only the whole can be verified");
         }
         let facts = classified.facts(StatusCode::OK, &headers, Some(total));
@@ -188,33 +206,33 @@ impl FlightJob {
                 Ok((outline, part)) => {
                     // Start this before the outline becomes visible, so that requests for the part
                     // join this flight.
-                    let own = self.request.for_part(&self.inner, part, None);
-                    self.inner.start_part(own, || classified);
+                    let own = self.job.request.for_part(&self.job.inner, part, None);
+                    self.job.inner.start_part(own, || classified);
                     self.publish_outline(outline).await
                 }
                 Err(reason) => self.retry_whole(&reason),
             };
         }
         // The object is small: the rest is fetched too, each byte once.
-        let Ok(partial) = self.inner.store.begin(head).await else {
+        let Ok(partial) = self.job.inner.store.begin(head).await else {
             return self.retry_whole("no room in the store");
         };
-        let live = self.expose_growing(partial);
-        let mut body_end = self.write_body(&live, classified.response.body, part.clone()).await;
+        let live = self.job.expose_growing(partial);
+        let mut body_end = self.job.write_body(&live, classified.response.body, part.clone()).await;
         if body_end.as_ref().is_ok_and(|end| *end != part.end) {
             body_end = Err("the origin sent fewer bytes than it announced".to_owned());
         }
         for hole in [0..part.start, part.end..total] {
             if body_end.is_ok() {
-                body_end = on_heap(|| self.fetch_range(&live, hole)).await;
+                body_end = on_heap(|| self.job.fetch_range(&live, hole)).await;
             }
         }
-        self.finish_fill(&live, body_end.map(|_| total)).await
+        self.job.finish_fill(&live, body_end.map(|_| total)).await
     }
 
     fn retry_whole(&mut self, reason: &str) -> FlightStep {
         tracing::debug!(reason, "the partial response is unusable; requesting the whole object");
-        self.request.extent = Extent::Whole;
+        self.job.request.extent = Extent::Whole;
         FlightStep::NextSource
     }
 
@@ -235,11 +253,11 @@ impl FlightJob {
             chunk_size: CHUNK_BYTES_MIN,
             ..head
         };
-        let Some(_admission) = self.inner.admit(&outline, 0).await else {
+        let Some(_admission) = self.job.inner.admit(&outline, 0).await else {
             return Err("it is older than the purges that this node remembers".to_owned());
         };
         let stored = async {
-            let partial = self.inner.store.begin(outline).await?;
+            let partial = self.job.inner.store.begin(outline).await?;
             partial.put_chunk(0, body, hash).await?;
             partial.finish(length).await
         };
@@ -248,14 +266,14 @@ impl FlightJob {
 
     /// Lets requests find a stored outline, here and on other nodes.
     async fn publish_outline(&mut self, outline: Arc<StoredObject>) -> FlightStep {
-        self.land(FlightEnd::found(FoundObject::fetched_from(
+        self.job.land(FlightEnd::found(FoundObject::fetched_from(
             ResponseSource::Origin,
             outline.clone(),
-            self.lookup(),
+            self.job.lookup(),
         )));
-        self.publish(outline.manifest()).await;
-        if self.origin.lease.is_some() {
-            self.request_copies(Some(outline.object_id()));
+        ObjectPublisher::new(self.job).publish(outline.manifest()).await;
+        if self.job.lease.is_some() {
+            self.job.request_copies(Some(outline.object_id()));
         }
         FlightEnd::default().into_step()
     }
@@ -266,33 +284,33 @@ impl FlightJob {
         // If the origin sends a different range than the client requested, its other ranges cannot
         // be trusted either.
         let received = parts::received_range(headers, length).filter(|(range, total)| {
-            self.request.range.is_some() && self.request.ranges(*total) == [range.clone()]
+            self.job.request.range.is_some() && self.job.request.ranges(*total) == [range.clone()]
         });
-        let is_growing = self.request.is_part_of_growing_segment(headers);
+        let is_growing = self.job.request.is_part_of_growing_segment(headers);
         let total = received.as_ref().map(|(_, total)| *total);
-        let headers = classified.headers_of_whole(&self.request, total);
+        let headers = classified.headers_of_whole(&self.job.request, total);
         if is_growing && headers.is_some() {
             self.send_range_to_client(classified.response);
             return self.fetch_whole();
         }
         let (Some((range, total)), Some(headers)) = (received, headers) else {
-            self.inner.record_sharing(&self.request, status, classified.sharing);
+            self.job.inner.record_sharing(&self.job.request, status, classified.sharing);
             let reason = "a part that may not be stored";
             return pass_response(classified.response, classified.sharing, reason);
         };
         let facts = classified.facts(StatusCode::OK, &headers, Some(total));
         let head = self.build_head(facts, classified.position);
         // The rest of an object cannot be fetched with the signature of a range.
-        let can_complete = self.request.signed_range.is_none() || range == (0..total);
+        let can_complete = self.job.request.signed_range.is_none() || range == (0..total);
         let kept_whole = (total < PARTS_FROM_BYTES && can_complete)
-            || self.request.site.parts == InParts::Off
-            || self.request.has_digest(&headers);
+            || self.job.request.site.parts == InParts::Off
+            || self.job.request.has_digest(&headers);
         if !kept_whole && parts::has_strong_tag(&headers) {
             return on_heap(|| self.fill_parts(head, range, classified)).await;
         }
         if range == (0..total) {
-            return match self.inner.store.begin(head).await {
-                Ok(partial) => self.fill_with_body(partial, classified.response.body).await,
+            return match self.job.inner.store.begin(head).await {
+                Ok(partial) => self.job.fill_with_body(partial, classified.response.body).await,
                 Err(error) => self.pass_range(classified.response, &error.to_string()),
             };
         }
@@ -308,30 +326,31 @@ impl FlightJob {
     /// either.
     fn pass_range(&self, response: OriginResponse, reason: &str) -> FlightStep {
         let sharing = Some(Sharing::Unshared);
-        self.inner.record_sharing(&self.request, response.status, sharing);
+        self.job.inner.record_sharing(&self.job.request, response.status, sharing);
         pass_response(response, sharing, reason)
     }
 
     /// Sends the response to the client that started the flight, without cookies where the site strips
     /// them: later clients get it without them too.
     fn send_range_to_client(&mut self, mut response: OriginResponse) {
-        if self.request.site.rules.set_cookie == SetCookie::Strip {
+        if self.job.request.site.rules.set_cookie == SetCookie::Strip {
             response.headers.remove(SET_COOKIE);
         }
-        self.send_to_client(response);
+        self.job.send_to_client(response);
     }
 
     /// Fetches all of a small object, for later requests.
     fn fetch_whole(&mut self) -> FlightStep {
         // The waiting requests get no outcome yet, so that they join the next flight.
-        self.land(FlightEnd::default().notify_followers(Reason::Gone, "the whole is fetched anew"));
+        self.job
+            .land(FlightEnd::default().notify_followers(Reason::Gone, "the whole is fetched anew"));
         let request = FetchRequest {
             method: Method::GET,
             range: None,
             extent: Extent::Whole,
-            ..self.request.clone().without_client()
+            ..self.job.request.clone().without_client()
         };
-        self.inner.start_flight("whole", request);
+        self.job.inner.start_flight("whole", request);
         FlightEnd::default().into_step()
     }
 
@@ -347,7 +366,7 @@ impl FlightJob {
             Err(reason) => return self.pass_range(classified.response, &reason),
         };
         let whole = parts::whole(outline.manifest().head());
-        let rest = RemainingRange::new(&self.inner, &self.request, whole, range);
+        let rest = RemainingRange::new(&self.job.inner, &self.job.request, whole, range);
         let response = store_parts(rest, classified).await;
         self.send_range_to_client(response);
         self.publish_outline(outline).await

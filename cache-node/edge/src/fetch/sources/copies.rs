@@ -18,6 +18,8 @@ use shoal_proto::{ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, FOLLOWED_WHOLE_CHUNKS, Live, Source, SourcePart};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::follow_fill::{FillFollower, UnsharedFills};
+use super::from_peers::{PeerPull, PullState};
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::{ObjectHolders, RemoteFill};
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
@@ -154,7 +156,12 @@ impl FetchRequest {
 impl FlightJob {
     /// Takes a copy that another node requested. If that fails, the flight continues like any
     /// other.
-    pub(crate) async fn take_copy(&mut self, copy: CopyRequest) -> FlightStep {
+    pub(crate) async fn take_copy(
+        &mut self,
+        copy: CopyRequest,
+        pulls: &mut PullState,
+        unshared: &mut UnsharedFills,
+    ) -> FlightStep {
         // No client waits for a copy: requests for the object start a flight of their own.
         self.flight.mark_decided();
         self.flight.mark_as_copy();
@@ -168,8 +175,12 @@ impl FlightJob {
             return FlightEnd::default().into_step();
         };
         let step = match (copy.lease, copy.object) {
-            (Some(lease), _) => self.follow(RemoteFill { node, lease }).await,
-            (None, Some(object)) => self.pull(ObjectHolders::from_nodes(object, vec![node])).await,
+            (Some(lease), _) => {
+                FillFollower::new(self, pulls, unshared).follow(RemoteFill { node, lease }).await
+            }
+            (None, Some(object)) => {
+                PeerPull::new(self, pulls).pull(ObjectHolders::from_nodes(object, vec![node])).await
+            }
             (None, None) => FlightStep::NextSource,
         };
         if matches!(step, FlightStep::NextSource) {
@@ -183,7 +194,7 @@ impl FlightJob {
                 return FlightEnd::aborted("the node that offered this copy was lost").into_step();
             }
         }
-        if self.live.is_some() || self.is_hidden() {
+        if self.live.is_some() || pulls.is_hidden() {
             self.inner.peers.metrics().copies_taken.inc();
         }
         step
@@ -251,7 +262,7 @@ impl FlightJob {
             // Only needed to derive a key, and the request already carries the key.
             secure: false,
         };
-        let lease = self.origin.lease.filter(|_| object.is_none()).map(|lease| lease.id);
+        let lease = self.lease.filter(|_| object.is_none()).map(|lease| lease.id);
         let holder = self.inner.directory.node_id();
         CopyRequest {
             key: self.key(),

@@ -13,13 +13,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 
+use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::message::resume::is_nearly_complete;
 use shoal_proto::ChunkHash;
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 use shoal_swarm::{Live, Tail};
 
-use crate::fetch::flights::job::{FlightJob, FlightPurpose};
+use super::from_owner::is_sent_inline;
+use super::to_owner::ObjectPublisher;
+use crate::fetch::flights::end::FlightEnd;
+use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::BodyStream;
+use crate::metrics::ResponseSource;
+use crate::store::PartialObject;
 
 /// How long a fill waits for readers who found it just before it ended.
 const LATE_READER_WAIT: Duration = Duration::from_millis(100);
@@ -30,6 +37,71 @@ pub(super) const UNREAD: &str = "the last reader has left";
 pub(crate) type BodyEnd = Result<u64, String>;
 
 impl FlightJob {
+    /// Stores a body that this node has made, and ends the flight.
+    pub(crate) async fn store_body(&mut self, partial: Arc<PartialObject>, body: BodyStream) {
+        let last = self.fill_with_body(partial, body).await;
+        self.finish(last).await;
+    }
+
+    /// Streams a whole body into the store.
+    pub(crate) async fn fill_with_body(
+        &mut self,
+        partial: Arc<PartialObject>,
+        body: BodyStream,
+    ) -> FlightStep {
+        let live = self.expose_growing(partial);
+        let body = self.remaining_range(&live, 0..u64::MAX).resumable(body, Some(&live));
+        let body = self.request.verified(body, live.head());
+        let body_end = self.write_body(&live, body, 0..u64::MAX).await;
+        self.finish_fill(&live, body_end).await
+    }
+
+    /// Makes a body from the origin available to readers on this and other nodes.
+    pub(crate) fn expose_growing(&mut self, partial: Arc<PartialObject>) -> Arc<Live> {
+        let live = Live::new(partial, self.lease.map(|lease| lease.id));
+        self.inner.fills.register_growing(&live);
+        self.expose_to_readers(live.clone(), ResponseSource::Origin);
+        self.entry.live(live.clone());
+        // Other nodes follow the fill, so that no byte is lost with this node.
+        if is_ever_fresh(&live.head().freshness)
+            && live.lease().is_some()
+            && !is_sent_inline(live.head())
+        {
+            self.request_early_copies(&live);
+        }
+        live
+    }
+
+    /// Completes a fill: checks its length, then stores and publishes the object.
+    pub(crate) async fn finish_fill(&mut self, live: &Arc<Live>, body_end: BodyEnd) -> FlightStep {
+        let length = match body_end {
+            Ok(length) if live.head().length.is_none_or(|announced| announced == length) => length,
+            Ok(_) => {
+                return FlightEnd::aborted("the origin's body differs from its announced length")
+                    .into_step();
+            }
+            Err(reason) => {
+                tracing::info!(reason, "a fill was interrupted");
+                return FlightEnd::aborted(&reason).into_step();
+            }
+        };
+        match self.store_whole(live, length, 0).await {
+            Some(Ok(stored)) => {
+                // New requests find the object in the store from here on.
+                self.land(FlightEnd::default());
+                let publisher = ObjectPublisher::new(self);
+                on_heap(|| publisher.place_filled(&stored, live.head())).await;
+                self.request_late_copies(live, stored.object_id());
+            }
+            Some(Err(error)) if live.is_storing() => {
+                tracing::warn!(%error, "a filled object could not be stored");
+            }
+            // The store itself reports a disk that rejects writes.
+            Some(Err(_)) | None => {}
+        }
+        FlightEnd::default().into_step()
+    }
+
     /// Streams a body that begins at `part.start` into the growing object. Returns the offset at
     /// which it ended, at most `part.end`.
     pub(crate) async fn write_body(
@@ -59,8 +131,7 @@ impl FlightJob {
 
     /// Whether the fill should continue. If it has no reader, waits a grace period for one.
     async fn should_continue(&self, live: &Live, received: u64) -> bool {
-        let is_read_copy =
-            self.peers.gained_reader && matches!(self.purpose, FlightPurpose::Copy(_));
+        let is_read_copy = self.gained_reader && matches!(self.purpose, FlightPurpose::Copy(_));
         if live.readers() > 0
             || !(self.serves_client() || is_read_copy)
             || is_nearly_complete(received, live.head().length)

@@ -9,28 +9,55 @@ use shoal_proto::{LeaseId, ObjectHead};
 use shoal_swarm::{FOLLOWED_WHOLE_CHUNKS, FillEvent, GatherError, Live};
 
 use super::fill_body::UNREAD;
-use super::followed_bytes::OTHER_VERSION;
+use super::followed_bytes::{OTHER_VERSION, follow_chunk, follow_piece};
+use super::from_peers::{PeerPull, PullState};
+use super::receive::{begin_object, handle_gather_error};
 use crate::clock;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::RemoteFill;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
 use crate::metrics::ResponseSource;
-use crate::origin::OriginError;
+use crate::origin::{OriginError, OriginLimit};
 
 /// How often a follower queries the home again while a fill that stored nothing, or an outdated
 /// version, still has its lease.
 const UNSHARED_RETRIES_MAX: u32 = 5;
 
-impl FlightJob {
+/// The lease of the first followed fill whose response was not shared or was outdated, and how many
+/// such fills a flight has followed.
+#[derive(Default)]
+pub(crate) struct UnsharedFills(Option<(LeaseId, u32)>);
+
+/// One attempt of a flight to get its object from another node's fill.
+pub(crate) struct FillFollower<'a> {
+    job: &'a mut FlightJob,
+    pulls: &'a mut PullState,
+    unshared: &'a mut UnsharedFills,
+}
+
+impl<'a> FillFollower<'a> {
+    pub(crate) fn new(
+        job: &'a mut FlightJob,
+        pulls: &'a mut PullState,
+        unshared: &'a mut UnsharedFills,
+    ) -> Self {
+        Self { job, pulls, unshared }
+    }
+
+    /// A followed object is stored like a pulled one, and may complete an earlier pull.
+    fn as_pull(&mut self) -> PeerPull<'_> {
+        PeerPull::new(self.job, self.pulls)
+    }
+
     /// Follows a fill that runs on another node.
     pub(crate) async fn follow(&mut self, filler: RemoteFill) -> FlightStep {
         let followed = loop {
-            let had_reader = self.peers.gained_reader;
+            let had_reader = self.job.gained_reader;
             match self.follow_events(&filler).await {
                 // The filler pauses without readers, and counts this node as one only after it
                 // follows again.
-                Ok(None) if self.peers.gained_reader != had_reader => {}
+                Ok(None) if self.job.gained_reader != had_reader => {}
                 followed => break followed,
             }
         };
@@ -45,7 +72,7 @@ impl FlightJob {
             Err(GatherError::FillFailed(reason, message)) => {
                 self.end_with_filler(&filler, reason, message)
             }
-            Err(error) => self.handle_gather_error(error),
+            Err(error) => handle_gather_error(self.job, error),
         }
     }
 
@@ -54,12 +81,10 @@ impl FlightJob {
         &mut self,
         filler: &RemoteFill,
     ) -> Result<Option<FlightStep>, GatherError> {
-        let is_copy = !self.serves_client() && !self.peers.gained_reader;
-        let events = self
-            .inner
-            .peers
-            .follow(&filler.node, self.key(), filler.lease, self.inner.gatherer.follower(), is_copy)
-            .await;
+        let is_copy = !self.job.serves_client() && !self.job.gained_reader;
+        let (inner, key) = (&self.job.inner, self.job.key());
+        let follower = inner.gatherer.follower();
+        let events = inner.peers.follow(&filler.node, key, filler.lease, follower, is_copy).await;
         let mut events = events.map_err(GatherError::FillerLost)?.boxed();
         while let Some(event) = events.next().await {
             let step = match event.map_err(GatherError::FillerLost)? {
@@ -67,28 +92,32 @@ impl FlightJob {
                 FillEvent::Members { growth, others } => {
                     let Some(live) = self.large_growing_object() else { continue };
                     live.set_growth(growth);
-                    self.inner.fills.register_growing(&live);
-                    let gathering = self.inner.gatherer.follow(&filler.node, &live, others, events);
+                    self.job.inner.fills.register_growing(&live);
+                    let gathering =
+                        self.job.inner.gatherer.follow(&filler.node, &live, others, events);
                     let manifest = tokio::select! {
-                                           manifest = gathering => Some(manifest?),
-                                           () = live.wait_for_readers(true), if is_copy => None,
-                                           () = self.wait_until_unread(&live) => {
-                    live.give_up(UNREAD);
-                    return Ok(Some(FlightEnd::aborted(UNREAD).into_step()));
-                    }
-                                       };
+                        manifest = gathering => Some(manifest?),
+                        () = live.wait_for_readers(true), if is_copy => None,
+                        () = self.job.wait_until_unread(&live) => {
+                            live.give_up(UNREAD);
+                            return Ok(Some(FlightEnd::aborted(UNREAD).into_step()));
+                        }
+                    };
                     let Some(manifest) = manifest else {
-                        self.peers.gained_reader = true;
+                        self.job.gained_reader = true;
                         return Ok(None);
                     };
-                    return Ok(Some(self.finish_pull(&live, manifest.length()).await));
+                    return Ok(Some(self.as_pull().finish_pull(&live, manifest.length()).await));
                 }
-                FillEvent::Piece(piece) => self.follow_piece(&piece),
+                FillEvent::Piece(piece) => {
+                    self.job.live.as_ref().and_then(|live| follow_piece(live, &piece))
+                }
                 FillEvent::Chunk { index, hash, data } => {
-                    self.follow_chunk(index, hash, data).await
+                    let Some(live) = &self.job.live else { continue };
+                    follow_chunk(live, index, hash, data).await
                 }
-                FillEvent::Done(manifest) => Some(match self.live.clone() {
-                    Some(live) => self.finish_pull(&live, manifest.length()).await,
+                FillEvent::Done(manifest) => Some(match self.job.live.clone() {
+                    Some(live) => self.as_pull().finish_pull(&live, manifest.length()).await,
                     None => FlightStep::NextSource,
                 }),
                 FillEvent::Failed(reason, message) => {
@@ -104,7 +133,7 @@ impl FlightJob {
 
     /// The growing object, if it has too many chunks for one stream: they are requested one by one.
     fn large_growing_object(&self) -> Option<Arc<Live>> {
-        let live = self.live.clone()?;
+        let live = self.job.live.clone()?;
         let size = u64::from(live.head().chunk_size);
         let few = live.head().length.is_some_and(|l| l.div_ceil(size) <= FOLLOWED_WHOLE_CHUNKS);
         (!few).then_some(live)
@@ -112,53 +141,56 @@ impl FlightJob {
 
     fn continue_without_filler(&mut self, filler: &RemoteFill, reason: &str) -> FlightStep {
         tracing::info!(filler = filler.node.name, reason, "lost the filling node");
-        self.inner.peers.metrics().failures.inc();
-        self.known.suspect = Some((filler.node.id, filler.lease));
+        self.job.inner.peers.metrics().failures.inc();
+        self.job.known.suspect = Some((filler.node.id, filler.lease));
         FlightStep::NextSource
     }
 
     async fn follow_head(&mut self, head: ObjectHead, lease: LeaseId) -> Option<FlightStep> {
-        if let Some(live) = self.live.clone() {
+        if let Some(live) = self.job.live.clone() {
             let same = head.chunk_size == live.head().chunk_size
-                && self.is_same_version(live.head(), &head);
+                && self.job.request.is_same_version(live.head(), &head);
             return (!same).then(|| FlightEnd::aborted(OTHER_VERSION).into_step());
         }
-        if self.would_replace_content(head.status).await {
-            return Some(self.decline_error(head.status));
+        if self.job.would_replace_content(head.status).await {
+            return Some(self.job.decline_error(head.status));
         }
         // Once that fill is published, the home grants one fill of the new version.
-        if self.is_outdated(&head) && self.should_retry_home(lease) {
+        if self.job.is_outdated(&head) && self.should_retry_home(lease) {
             return Some(FlightStep::NextSource);
         }
         // A response that is not fresh may serve only the filler's client, unless the origin
         // confirms it for this one.
-        let waited = head.freshness.response_time_ms >= self.peers.started_ms;
+        let waited = head.freshness.response_time_ms >= self.job.started_ms;
         let fresh = serve::may_answer_other_request(&head, waited, clock::unix_ms());
-        if self.tierless || (self.serves_client() && !fresh) {
-            if self.inner.directory.is_purged(&head) {
-                return Some(self.pass_through());
+        if self.job.tierless || (self.job.serves_client() && !fresh) {
+            if self.job.inner.directory.is_purged(&head) {
+                return Some(self.job.pass_through());
             }
-            if let Err(step) = on_heap(|| self.confirm(&head)).await {
+            if let Err(step) = on_heap(|| self.job.confirm(&head)).await {
                 return Some(step);
             }
         } else if let Some(purged) =
-            self.inner.directory.fences(|fences| fences.covering(&(&head).into()))
+            self.job.inner.directory.fences(|fences| fences.covering(&(&head).into()))
         {
             // A purge arrived after that fill began, so only a newer fill is usable.
-            self.known.since = self.known.since.max(purged);
+            self.job.known.since = self.job.known.since.max(purged);
             return Some(FlightStep::NextSource);
         }
-        let begun = self.begin(head).await;
-        begun.map(|live| self.expose_to_readers(live, ResponseSource::Peer)).err()
+        let begun = begin_object(self.job, head).await;
+        begun.map(|live| self.job.expose_to_readers(live, ResponseSource::Peer)).err()
     }
 
     /// Whether to query the key's home again after the fill under `lease` stored nothing that this
     /// flight can use. The response may have been an error, private or outdated; otherwise the home
     /// reports the key as uncacheable once the lease is released.
     fn should_retry_home(&mut self, lease: LeaseId) -> bool {
-        let (first, count) = self.peers.unshared_fill.get_or_insert((lease, 0));
+        let (first, count) = self.unshared.0.get_or_insert((lease, 0));
         *count += 1;
-        *first == lease && *count <= UNSHARED_RETRIES_MAX && !self.tierless && self.live.is_none()
+        *first == lease
+            && *count <= UNSHARED_RETRIES_MAX
+            && !self.job.tierless
+            && self.job.live.is_none()
     }
 
     /// Ends the flight with the failure that the filler reported, or continues without that filler.
@@ -170,22 +202,29 @@ impl FlightJob {
     ) -> FlightStep {
         match reason {
             Reason::NotStorable if self.should_retry_home(filler.lease) => FlightStep::NextSource,
-            Reason::NotStorable => self.pass_or_fill(),
+            Reason::NotStorable => self.job.pass_or_fill(),
             Reason::Timeout => {
-                let site = &self.request.site;
+                let site = &self.job.request.site;
                 let waited_ms = site.first_byte_timeout.as_millis() as u64;
                 let error = OriginError::Timeout { origin: site.origin(), waited_ms };
-                self.end_with_origin_error(error.into())
+                self.job.end_with_origin_error(error.into())
             }
             Reason::Limited => self.end_limited_at_filler(),
-            Reason::Origin => self.end_with_origin_error(self.unreachable(message)),
+            Reason::Origin => self.job.end_with_origin_error(self.job.unreachable(message)),
             // The filler's readers left, and this node has none.
-            Reason::Unread if self.live.as_ref().is_some_and(|live| live.readers() == 0) => {
+            Reason::Unread if self.job.live.as_ref().is_some_and(|live| live.readers() == 0) => {
                 FlightEnd::aborted(&message).into_step()
             }
             Reason::Gone | Reason::Unread | Reason::Unspecified => {
                 self.continue_without_filler(filler, &message)
             }
         }
+    }
+
+    /// Ends a flight whose followed fill was rejected by a limit on the filling node.
+    fn end_limited_at_filler(&self) -> FlightStep {
+        let retry_after_s = self.job.request.site.budget.wait_limit_ms().div_ceil(1_000);
+        let error = OriginError::Limited { limit: OriginLimit::Budget, retry_after_s };
+        self.job.end_with_origin_error(error.into())
     }
 }

@@ -6,54 +6,62 @@ use std::sync::Arc;
 use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::freshness::freshness;
-use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::caching::storable::ResponseFacts;
 use shoal_http::caching::{conditional, parts};
 use shoal_http::message::hop;
+use shoal_proto::ObjectHead;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{Manifest, NodeId, ObjectHead};
-use shoal_swarm::Live;
 
-use super::fill_body::BodyEnd;
-use super::from_owner::is_sent_inline;
+use super::from_peers::PullState;
 use crate::clock;
-use crate::directory::{FenceVerdict, GrantedLease};
+use crate::directory::GrantedLease;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
+use crate::fetch::ranges::outline::ChosenRange;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
-use crate::fetch::request::types::{BodyStream, FetchError, OriginResponse};
-use crate::metrics::ResponseSource;
-use crate::store::PartialObject;
+use crate::fetch::request::types::{FetchError, OriginResponse};
+use crate::store::{PartialObject, StoreError};
 
 /// How long request collapsing is off for a key after an uncacheable response, in milliseconds.
 const PASS_MS: u32 = 5_000;
-/// Maximum attempts to publish an object. If all fail, the tier does not learn of it.
-const PUBLISH_TRIES: u32 = 3;
 
-impl FlightJob {
+/// One attempt of a flight to get its object from the origin.
+pub(crate) struct OriginFill<'a> {
+    pub(crate) job: &'a mut FlightJob,
+    pub(crate) chosen_range: &'a mut ChosenRange,
+}
+
+impl OriginFill<'_> {
     /// Fetches the object from its origin, or the rest of it, under a lease if the key's home gave one.
-    pub(crate) async fn fill(&mut self, lease: Option<GrantedLease>) -> FlightStep {
-        self.origin.lease = lease;
-        if self.request.signed_range.is_some() && self.pending_response().is_none() {
+    pub(crate) async fn fill(
+        &mut self,
+        lease: Option<GrantedLease>,
+        pulls: &mut PullState,
+    ) -> FlightStep {
+        self.job.lease = lease;
+        if self.job.request.signed_range.is_some() && self.job.pending_response().is_none() {
             // A lookup-only flight has found nothing in the cluster.
             let end = FlightEnd::new(FlightOutcome::Personal);
             return end.notify_followers(Reason::Gone, "the cluster does not have it").into_step();
         }
-        self.entry.begin(lease.map(|lease| lease.id));
-        self.inner.metrics.fills.inc();
-        let step = match self.live.clone() {
-            Some(live) if !self.selects(live.head()) => {
+        self.job.entry.begin(lease.map(|lease| lease.id));
+        self.job.inner.metrics.fills.inc();
+        let step = match self.job.live.clone() {
+            Some(live) if !self.job.selects(live.head()) => {
                 FlightEnd::aborted("the rest of another variant cannot be requested").into_step()
             }
-            Some(live) => on_heap(|| self.continue_at_origin(live)).await,
+            Some(live) => {
+                let slow_holders = pulls.take_slow_holders();
+                on_heap(|| self.job.continue_at_origin(live, slow_holders)).await
+            }
             None => self.fill_from_start().await,
         };
         if !matches!(step, FlightStep::End(_)) {
-            self.release_lease(0).await;
+            self.job.release_lease(0).await;
         }
         step
     }
@@ -61,17 +69,17 @@ impl FlightJob {
     /// Gets the response to store, or the step that ends this attempt.
     async fn obtain_response(&mut self) -> Result<ClassifiedResponse, FlightStep> {
         // Keep the fence position from before its origin request, regardless of the lease.
-        if let Some(pending) = self.pending_response().take() {
+        if let Some(pending) = self.job.pending_response().take() {
             return self.replace_with_guest_response(pending).await;
         }
-        if self.request.own_url.is_some()
+        if self.job.request.own_url.is_some()
             && let Some(own) = on_heap(|| self.try_own_url()).await
         {
-            let own = own.map_err(|error| self.end_with_origin_error(error))?;
+            let own = own.map_err(|error| self.job.end_with_origin_error(error))?;
             if own.sharing == Some(Sharing::GuestsOnly) {
                 return self.replace_with_guest_response(own).await;
             }
-            self.inner.record_sharing(&self.request, own.response.status, own.sharing);
+            self.job.inner.record_sharing(&self.job.request, own.response.status, own.sharing);
             let reason = "the response to the client's own URL is not shared";
             return Err(pass_response(own.response, own.sharing, reason));
         }
@@ -79,7 +87,7 @@ impl FlightJob {
             return of_guest;
         }
         let own = self.request_first_response().await;
-        let own = own.map_err(|error| self.end_with_origin_error(error))?;
+        let own = own.map_err(|error| self.job.end_with_origin_error(error))?;
         self.replace_with_guest_response(own).await
     }
 
@@ -90,14 +98,14 @@ impl FlightJob {
         let mut extra = self.choose_headers();
         // A passed-through response must satisfy the client's preconditions.
         for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
-            if let Some(condition) = self.request.conditions.get(&name) {
+            if let Some(condition) = self.job.request.conditions.get(&name) {
                 extra.insert(name, condition.clone());
             }
         }
-        let answer = self.fetch_for_fill(extra).await?;
+        let answer = self.job.fetch_for_fill(extra).await?;
         // Only later fences cover the response: every fence known to this node or to the lease's
         // grantor predates the origin request.
-        let lease_position = self.origin.lease.map_or(0, |lease| lease.fence_position);
+        let lease_position = self.job.lease.map_or(0, |lease| lease.fence_position);
         Ok(ClassifiedResponse { position: answer.position.max(lease_position), ..answer })
     }
 
@@ -107,39 +115,45 @@ impl FlightJob {
             Err(step) => return step,
         };
         let status = classified.response.status;
-        if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
-            return on_heap(|| self.refresh_stale(classified)).await;
+        if status == StatusCode::NOT_MODIFIED && self.job.stale.is_some() {
+            return on_heap(|| self.job.refresh_stale(classified)).await;
         }
-        if let Some(end) = self.end_with_stale_for(status) {
+        if let Some(end) = self.job.end_with_stale_for(status) {
             return end;
         }
-        if let Some(part) = self.request.part().cloned() {
+        if let Some(part) = self.job.request.part().cloned() {
             return on_heap(|| self.fill_part(classified, &part)).await;
         }
-        self.report_fill(status, classified.storable.is_ok(), classified.times.request_ms).await;
+        let grantor = self.job.lease.map(|lease| lease.grantor);
+        let (is_storable, requested_ms) =
+            (classified.storable.is_ok(), classified.times.request_ms);
+        self.job
+            .inner
+            .report_fill(&self.job.request, grantor, status, is_storable, requested_ms)
+            .await;
         let range_statuses = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
         if let Some(requested) =
-            self.origin.requested.take().filter(|_| range_statuses.contains(&status))
+            self.chosen_range.take().filter(|_| range_statuses.contains(&status))
         {
             return on_heap(|| self.fill_first(classified, requested)).await;
         }
         if status == StatusCode::PARTIAL_CONTENT {
             return on_heap(|| self.fill_range(classified)).await;
         }
-        self.inner.record_sharing(&self.request, status, classified.sharing);
+        self.job.inner.record_sharing(&self.job.request, status, classified.sharing);
         if let Err(reason) = classified.storable {
-            if self.request.invalidates_stored_copy(status, reason) {
-                on_heap(|| self.remove_stale(status)).await;
+            if self.job.request.invalidates_stored_copy(status, reason) {
+                on_heap(|| self.job.remove_stale(status)).await;
             }
             return pass_response(classified.response, classified.sharing, &reason.to_string());
         }
-        if self.would_replace_content(status.as_u16()).await {
-            return on_heap(|| self.store_error(classified)).await;
+        if self.job.would_replace_content(status.as_u16()).await {
+            return on_heap(|| self.job.store_error(classified)).await;
         }
         let (status, headers, length) = classified.response.head();
         let head = self.build_head(classified.facts(status, headers, length), classified.position);
         match self.begin_fill(head).await {
-            Ok(partial) => self.fill_with_body(partial, classified.response.body).await,
+            Ok(partial) => self.job.fill_with_body(partial, classified.response.body).await,
             Err(error) => {
                 tracing::debug!(%error, "no room for an object, passing it through");
                 let sharing = Some(Sharing::Unshared);
@@ -152,54 +166,19 @@ impl FlightJob {
     /// the client's conditions and `Range`. The latter ensure that a response that cannot be shared
     /// still matches the client's request.
     fn choose_headers(&mut self) -> HeaderMap {
-        if let Some(stale) = &self.stale {
+        if let Some(stale) = &self.job.stale {
             let mut headers = conditional::validators(&parts::whole(stale.manifest().head()));
             headers.extend(self.choose_range());
             return headers;
         }
         // Content with a digest is fetched whole, whatever range or version the client wants.
-        let shared = self.request.policy.digest.is_some()
-            || self.inner.recent.lock().is_shared(clock::unix_ms(), &self.request.key);
-        if shared || self.request.conditions.is_empty() {
+        let shared = self.job.request.policy.digest.is_some()
+            || self.job.inner.recent.lock().is_shared(clock::unix_ms(), &self.job.request.key);
+        if shared || self.job.request.conditions.is_empty() {
             self.choose_range()
         } else {
-            self.request.conditions.clone()
+            self.job.request.conditions.clone()
         }
-    }
-
-    /// Stores a body that this node has made, and ends the flight.
-    pub(crate) async fn store_body(&mut self, partial: Arc<PartialObject>, body: BodyStream) {
-        let last = self.fill_with_body(partial, body).await;
-        self.finish(last).await;
-    }
-
-    /// Streams a whole body into the store.
-    pub(crate) async fn fill_with_body(
-        &mut self,
-        partial: Arc<PartialObject>,
-        body: BodyStream,
-    ) -> FlightStep {
-        let live = self.expose_growing(partial);
-        let body = self.remaining_range(&live, 0..u64::MAX).resumable(body, Some(&live));
-        let body = self.request.verified(body, live.head());
-        let body_end = self.write_body(&live, body, 0..u64::MAX).await;
-        self.finish_fill(&live, body_end).await
-    }
-
-    /// Makes a body from the origin available to readers on this and other nodes.
-    pub(crate) fn expose_growing(&mut self, partial: Arc<PartialObject>) -> Arc<Live> {
-        let live = Live::new(partial, self.origin.lease.map(|lease| lease.id));
-        self.inner.fills.register_growing(&live);
-        self.expose_to_readers(live.clone(), ResponseSource::Origin);
-        self.entry.live(live.clone());
-        // Other nodes follow the fill, so that no byte is lost with this node.
-        if is_ever_fresh(&live.head().freshness)
-            && live.lease().is_some()
-            && !is_sent_inline(live.head())
-        {
-            self.request_early_copies(&live);
-        }
-        live
     }
 
     /// The head under which a response is stored.
@@ -210,74 +189,29 @@ impl FlightJob {
     ) -> ObjectHead {
         let ResponseFacts { status, headers, length, times } = response;
         ObjectHead {
-            key: self.key(),
-            site: self.request.site.name().to_owned(),
+            key: self.job.key(),
+            site: self.job.request.site.name().to_owned(),
             status: status.as_u16(),
-            headers: self.headers_to_store(hop::to_stored(headers)),
+            headers: self.job.inner.headers_to_store(&self.job.request, hop::to_stored(headers)),
             length,
             chunk_size: chunk_size_for(length),
-            freshness: freshness(headers, times, &self.request.rules_for(status)),
+            freshness: freshness(headers, times, &self.job.request.rules_for(status)),
             fence_position,
-            labels: self.labels(headers),
+            labels: self.job.inner.build_labels(&self.job.request, headers),
         }
     }
 
-    /// Completes a fill: checks its length, then stores and publishes the object.
-    pub(crate) async fn finish_fill(&mut self, live: &Arc<Live>, body_end: BodyEnd) -> FlightStep {
-        let length = match body_end {
-            Ok(length) if live.head().length.is_none_or(|announced| announced == length) => length,
-            Ok(_) => {
-                return FlightEnd::aborted("the origin's body differs from its announced length")
-                    .into_step();
-            }
-            Err(reason) => {
-                tracing::info!(reason, "a fill was interrupted");
-                return FlightEnd::aborted(&reason).into_step();
-            }
-        };
-        match self.store_whole(live, length, 0).await {
-            Some(Ok(stored)) => {
-                // New requests find the object in the store from here on.
-                self.land(FlightEnd::default());
-                on_heap(|| self.place_filled(&stored, live.head())).await;
-                self.request_late_copies(live, stored.object_id());
-            }
-            Some(Err(error)) if live.is_storing() => {
-                tracing::warn!(%error, "a filled object could not be stored");
-            }
-            // The store itself reports a disk that rejects writes.
-            Some(Err(_)) | None => {}
+    /// Creates the growing object for a fill.
+    async fn begin_fill(&self, head: ObjectHead) -> Result<Arc<PartialObject>, StoreError> {
+        let (inner, length) = (&self.job.inner, head.length.unwrap_or(0));
+        if !inner.store.has_spare_room(length)
+            && self.job.lease.is_some()
+            && self.job.should_borrow(&head)
+        {
+            return inner.store.begin_borrowed(head);
         }
-        FlightEnd::default().into_step()
-    }
-
-    /// Publishes a stored object to the tier, which ends the lease. Removes the object again if a
-    /// purge covers it.
-    pub(crate) async fn publish(&self, manifest: &Manifest) {
-        self.publish_for(None, manifest).await;
-    }
-
-    /// Like [`FlightJob::publish`], for an object that `holder` may have stored instead of this node.
-    pub(super) async fn publish_for(&self, holder: Option<NodeId>, manifest: &Manifest) {
-        for _ in 0..PUBLISH_TRIES {
-            let published = self.inner.directory.publish(holder, self.origin.lease, manifest);
-            let refused = match published.await {
-                Ok(published) => !published,
-                Err(error) => {
-                    tracing::warn!(%error, "an object was not published");
-                    continue;
-                }
-            };
-            if refused {
-                tracing::info!("a purge arrived while the object was filled");
-                if self.inner.directory.verdict(manifest.head()) != FenceVerdict::Stale {
-                    let position = manifest.head().fence_position;
-                    let as_old = move |head: &ObjectHead| head.fence_position <= position;
-                    self.inner.remove(self.key(), as_old).await;
-                }
-            }
-            return;
-        }
+        inner.store.note_fill(length);
+        inner.store.begin(head).await
     }
 }
 

@@ -13,6 +13,7 @@ use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1::ExchangeKind;
 use shoal_swarm::SmallObject;
 
+use super::from_peers::PullState;
 use crate::clock;
 use crate::directory::FenceVerdict;
 use crate::fetch::FetcherState;
@@ -94,7 +95,7 @@ impl FlightJob {
     }
 
     /// Returns the owner's object if it may be served. A stale one becomes the flight's stale copy.
-    pub(crate) async fn read_from_owner(&mut self) -> Option<FoundObject> {
+    pub(crate) async fn read_from_owner(&mut self, pulls: &mut PullState) -> Option<FoundObject> {
         let (inner, key) = (Arc::clone(&self.inner), self.key());
         // Only the index knows the successor of a version that this node has seen.
         if !self.reads_through() || self.known.stale.is_some() || self.request.avoid.is_some() {
@@ -106,7 +107,7 @@ impl FlightJob {
         let kind = if is_owner { ExchangeKind::Read } else { ExchangeKind::Relay };
         self.flight.mark_decided();
         let object = inner.exchange.read(source, key, kind).await.ok()?;
-        self.peers.is_missing_at_owner = true;
+        pulls.note_missing_at_owner();
         let object = object.filter(|it| !self.is_outdated(it.manifest.head()))?;
         if inner.has_successor(&object.manifest).await {
             return None;

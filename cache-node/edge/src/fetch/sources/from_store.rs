@@ -23,7 +23,6 @@ use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
 use crate::clock;
 use crate::directory::FenceVerdict;
-use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::types::{FetchRequest, HitQuery, Lookup, StaleReason};
 use crate::fetch::response::found::FoundObject;
 use crate::fetch::{FetchParts, Fetcher, FetcherState, Hit};
@@ -207,42 +206,38 @@ impl FetcherState {
         vary::key(&self.secret, url, other, &request.headers)
             .filter(|variant| *variant != request.key)
     }
-}
 
-impl FlightJob {
-    /// The headers of a response to this flight's request, as they are stored.
-    pub(crate) fn headers_to_store(&self, headers: Vec<Header>) -> Vec<Header> {
-        let rules = &self.request.site.rules;
-        let mut headers = parts::marked(tags::store_tags(&self.request.site, headers), None);
+    /// The headers of a response to `request`, as they are stored.
+    pub(crate) fn headers_to_store(
+        &self,
+        request: &FetchRequest,
+        headers: Vec<Header>,
+    ) -> Vec<Header> {
+        let rules = &request.site.rules;
+        let mut headers = parts::marked(tags::store_tags(&request.site, headers), None);
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
         }
-        let FetchRequest { site, policy, .. } = &self.request;
+        let FetchRequest { site, policy, .. } = request;
         if site.origin_authorizes() {
             // Content addressed by a digest has no variants.
             let is_variant = |name: &str| name == "vary" && policy.digest.is_some();
             headers
                 .retain(|it| rights::headers::is_stored(site, &it.name) && !is_variant(&it.name));
         }
-        let mut headers = vary::marked(headers, &self.inner.secret, &self.request.headers);
+        let mut headers = vary::marked(headers, &self.secret, &request.headers);
         headers.push(site.stamp.to_header());
         headers
     }
 
-    /// The labels by which purges match an object of this flight.
-    pub(crate) fn labels(&self, headers: &HeaderMap) -> Labels {
-        let (secret, site) = (&self.inner.secret, &self.request.site);
-        let target = &self.request.target;
+    /// The labels by which purges match the response to `request`.
+    pub(crate) fn build_labels(&self, request: &FetchRequest, headers: &HeaderMap) -> Labels {
+        let (secret, site) = (&self.secret, &request.site);
+        let target = &request.target;
         let labels = label::labels(secret, site.name(), target, (headers, &site.rules.tags));
-        let mut urls = keys_of_all_versions(secret, site, &self.request.client_authority, target);
-        urls.retain(|url| *url != self.key());
+        let mut urls = keys_of_all_versions(secret, site, &request.client_authority, target);
+        urls.retain(|url| *url != request.key);
         let labels = label::add_aliases(labels, secret, site.name(), target, &urls);
-        self.inner.directory.fit_labels(labels)
-    }
-
-    /// Whether the flight's request selects the object: only then may the rest of it be requested from
-    /// the origin.
-    pub(crate) fn selects(&self, head: &ObjectHead) -> bool {
-        self.inner.selects(head, &self.request)
+        self.directory.fit_labels(labels)
     }
 }

@@ -22,9 +22,10 @@ use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::resume::is_transient;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
+use super::from_origin::OriginFill;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
-use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::flights::job::FlightStep;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
@@ -86,12 +87,13 @@ impl ExpectedResponse {
     }
 }
 
-impl FlightJob {
+impl OriginFill<'_> {
     /// Requests the object without the credentials, if the site's lifetime is certain to apply.
     pub(super) async fn fetch_as_guest_first(
         &mut self,
     ) -> Option<Result<ClassifiedResponse, FlightStep>> {
-        let (request, stale) = (&self.request, self.stale.as_ref().map(|it| it.manifest().head()));
+        let (request, stale) =
+            (&self.job.request, self.job.stale.as_ref().map(|it| it.manifest().head()));
         let credentials = match stale {
             Some(stale) => request.list_unwanted_credentials(stale),
             None if request.site.rules.forced_ttl_s.is_some()
@@ -116,33 +118,36 @@ impl FlightJob {
         own: ClassifiedResponse,
     ) -> Result<ClassifiedResponse, FlightStep> {
         // The stale copy's headers decide about a `304` for it.
-        let is_update = own.response.status == StatusCode::NOT_MODIFIED && self.stale.is_some();
-        if own.sharing != Some(Sharing::GuestsOnly) || is_update || self.request.part().is_some() {
+        let is_update = own.response.status == StatusCode::NOT_MODIFIED && self.job.stale.is_some();
+        if own.sharing != Some(Sharing::GuestsOnly)
+            || is_update
+            || self.job.request.part().is_some()
+        {
             return Ok(own);
         }
-        let credentials = self.request.credentials().outside_vary(&own.response.headers);
+        let credentials = self.job.request.credentials().outside_vary(&own.response.headers);
         // A browser's page may differ a little from a guest's, but a download with a login may not.
         let is_browser = credentials == credentials.clone().only_cookies();
         let is_small = own.response.length.is_none_or(|length| length <= OWN_BYTES_MAX);
         let expected = ExpectedResponse::describe(&own.response, !is_browser || !is_small);
         if !expected.is_comparable() {
             return Ok(ClassifiedResponse {
-                sharing: self.request.user().map(Sharing::Personal),
+                sharing: self.job.request.user().map(Sharing::Personal),
                 ..own
             });
         }
-        let has_own_url = self.request.usable_own_url().map(|own| own.is_answered());
+        let has_own_url = self.job.request.usable_own_url().map(|own| own.is_answered());
         // The client wants neither a response for another URL, nor a range that this node chose.
-        let is_usable = has_own_url.unwrap_or(true) && self.origin.requested.is_none();
+        let is_usable = has_own_url.unwrap_or(true) && !self.chosen_range.is_set();
         // A waiting response would hold the permit that the guest's request needs.
-        let has_only_permit = self.request.site.budget.concurrent_requests == Some(1);
+        let has_only_permit = self.job.request.site.budget.concurrent_requests == Some(1);
         let mut waiting = None;
         if is_usable && (is_small || has_own_url.is_some() || has_only_permit) {
-            self.send_to_client(own.response);
-            let range = self.request.range.clone().map(|range| (RANGE, range));
-            self.request = self.request.clone().without_client();
-            self.request.conditions.extend(range);
-            self.request.method = Method::GET;
+            self.job.send_to_client(own.response);
+            let range = self.job.request.range.clone().map(|range| (RANGE, range));
+            self.job.request = self.job.request.clone().without_client();
+            self.job.request.conditions.extend(range);
+            self.job.request.method = Method::GET;
         } else {
             waiting = Some(own.response).filter(|_| is_usable);
         }
@@ -157,8 +162,8 @@ impl FlightJob {
         expected: ExpectedResponse,
         own: Option<OriginResponse>,
     ) -> Result<ClassifiedResponse, FlightStep> {
-        let guest = self.request.without(&credentials);
-        let client = std::mem::replace(&mut self.request, guest);
+        let guest = self.job.request.without(&credentials);
+        let client = std::mem::replace(&mut self.job.request, guest);
         let classified = if own.is_some() {
             match tokio::time::timeout(OWN_WAIT_MAX, self.request_first_response()).await {
                 Ok(Ok(classified)) => classified,
@@ -169,21 +174,21 @@ impl FlightJob {
                 Ok(classified) => classified,
                 // Some origins close the connections of guests, such as nginx with `return 444`.
                 Err(FetchError::Origin(OriginError::Unreachable { .. }))
-                    if self.stale.is_none() =>
+                    if self.job.stale.is_none() =>
                 {
                     return Err(leave_to_client(None));
                 }
-                Err(error) => return Err(self.end_with_origin_error(error)),
+                Err(error) => return Err(self.job.end_with_origin_error(error)),
             }
         };
         let (status, headers, _) = classified.response.head();
-        if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
+        if status == StatusCode::NOT_MODIFIED && self.job.stale.is_some() {
             return Ok(classified);
         }
         // A rate limit for guests may not apply to the client.
         if own.is_none()
             && status != StatusCode::TOO_MANY_REQUESTS
-            && let Some(end) = self.end_with_stale_for(status)
+            && let Some(end) = self.job.end_with_stale_for(status)
         {
             return Err(end);
         }
@@ -201,12 +206,12 @@ impl FlightJob {
         }
         let reason = classified.storable.err();
         drop(classified);
-        if reason.is_some_and(|reason| self.request.invalidates_stored_copy(status, reason)) {
-            self.remove_stale(status).await;
+        if reason.is_some_and(|reason| self.job.request.invalidates_stored_copy(status, reason)) {
+            self.job.remove_stale(status).await;
         }
         // The client's next attempt sends its own request. A failure says nothing about the next one.
         let personal = client.user().filter(|_| !is_transient(status)).map(Sharing::Personal);
-        self.inner.record_sharing(&client, status, personal);
+        self.job.inner.record_sharing(&client, status, personal);
         Err(leave_to_client(own))
     }
 }

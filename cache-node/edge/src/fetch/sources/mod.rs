@@ -1,5 +1,8 @@
 //! The sources of an object. Each takes a flight one step further.
 //!
+//! `PeerPull`, `FillFollower` and `OriginFill` borrow the job for one step. What they remember between
+//! steps is in `PullState`, `UnsharedFills` and `ChosenRange`, whose fields are private.
+//!
 //! | module | purpose |
 //! |---|---|
 //! | `from_store` | objects on this node, including variants and stale ones |
@@ -7,10 +10,11 @@
 //! | `from_peers` | whole objects on other nodes |
 //! | `follow_fill` | fills that run on other nodes |
 //! | `followed_bytes` | the chunks and pieces of a small object that another node fills |
+//! | `receive` | the growing object of a pull or a followed fill |
 //! | `stale_copies` | stale objects on other nodes, for validations and outages |
 //! | `slow_peers` | leaves holders that are silent or slow |
 //! | `copies` | requests, takes and hands off copies |
-//! | `to_owner` | stores small objects on other nodes |
+//! | `to_owner` | publishes objects, and stores small ones on other nodes |
 //! | `from_origin` | the origin |
 //! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |
 //! | `validate` | asks the origin whether an object is still current |
@@ -34,10 +38,11 @@ pub(super) mod from_store;
 pub(super) mod guest_fill;
 pub(super) mod individual;
 pub(super) mod own_url;
+mod receive;
 pub(super) mod resume_fill;
 pub(super) mod slow_peers;
 pub(super) mod stale_copies;
-mod to_owner;
+pub(super) mod to_owner;
 pub(super) mod validate;
 pub(super) mod verify;
 mod withdrawal;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use http::Method;
 use http::header::ACCEPT;
 
-use crate::fetch::flights::job::FlightJob;
+use super::from_origin::OriginFill;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::own_url::OwnUrl;
 use crate::fetch::request::sharing_history::Sharing;
@@ -112,19 +112,22 @@ impl Fetcher {
     }
 }
 
-impl FlightJob {
+impl OriginFill<'_> {
     /// Requests a page with the URL of the client that started the flight. Returns the response if
     /// it is for that client alone, and `None` if the key's URL is needed after all.
-    pub(crate) async fn try_own_url(&mut self) -> Option<Result<ClassifiedResponse>> {
-        let is_first =
-            self.serves_client() && self.stale.is_none() && self.pending_response().is_none();
+    pub(super) async fn try_own_url(&mut self) -> Option<Result<ClassifiedResponse>> {
+        let is_first = self.job.serves_client()
+            && self.job.stale.is_none()
+            && self.job.pending_response().is_none();
         let own = self
+            .job
             .request
             .usable_own_url()
             .filter(|own| is_first && own.may_be_single_use)
             .cloned()?;
-        let sent = self.prioritised_request().with_own_url(&own);
-        let answer = self.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
+        let sent = self.job.prioritised_request().with_own_url(&own);
+        let answer =
+            self.job.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
         let answer = match answer {
             Ok(answer) => answer,
             // The ignored parameters may have caused the error, and other clients wait for this flight.

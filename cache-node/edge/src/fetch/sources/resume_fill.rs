@@ -1,16 +1,24 @@
-//! Completes an object whose fill on another node was lost, with range requests to the origin.
+//! Completes an object whose filler was lost or whose holders are slow, with
+//! range requests to the origin.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_http::message::resume::Continuation;
 use shoal_proto::ObjectHead;
+use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_swarm::Live;
 
 use super::fill_body::BodyEnd;
+use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::remaining_range::RemainingRange;
 use crate::fetch::request::types::Result;
+
+/// How long the origin has to respond before the flight returns to the slow holders.
+const ORIGIN_DEADLINE: Duration = Duration::from_secs(5);
 
 impl FlightJob {
     /// Converts a range of a growing object into a range of the representation that it belongs to.
@@ -30,9 +38,9 @@ impl FlightJob {
     /// Continues an object whose filler was lost. The origin sends the bytes after the last chunk
     /// that the filler announced. Missing chunks before that come from other nodes that followed
     /// the filler or, if none of them has a chunk, from the origin too.
-    pub(crate) async fn resume(&mut self, live: Arc<Live>) -> FlightStep {
+    async fn resume(&mut self, live: Arc<Live>) -> FlightStep {
         self.inner.metrics.fills_resumed.inc();
-        live.take_over(self.origin.lease.map(|lease| lease.id));
+        live.take_over(self.lease.map(|lease| lease.id));
         let end = live.head().length.unwrap_or(u64::MAX);
         let known = u64::from(live.known_in_order()) * u64::from(live.head().chunk_size);
         let known = known.min(end);
@@ -76,7 +84,8 @@ impl FlightJob {
         }
         // Readers must not get the last bytes before the whole object is verified.
         let length = live.head().length.unwrap_or(u64::MAX);
-        let beginning = self.hash_beginning(live, if range.end < length { 0 } else { range.start });
+        let beginning =
+            self.request.hash_beginning(live, if range.end < length { 0 } else { range.start });
         let beginning = beginning.await?;
         let (continues, response) =
             self.remaining_range(live, range.clone()).request_with_retries().await?;
@@ -90,9 +99,44 @@ impl FlightJob {
         let mut body =
             self.remaining_range(live, from.clone()).resumable(response.body, Some(live));
         if from.end >= length {
-            body = self.verify_rest(live.head(), from.start, beginning, body);
+            body = self.request.verify_rest(live.head(), from.start, beginning, body);
         }
         self.write_body(live, body, from).await
+    }
+
+    /// Fetches the rest of an object from the origin. If the flight has left slow holders, it returns to
+    /// them unless the origin promptly sends the same version.
+    pub(crate) async fn continue_at_origin(
+        &mut self,
+        live: Arc<Live>,
+        slow_holders: Option<ObjectHolders>,
+    ) -> FlightStep {
+        let Some(holders) = slow_holders else { return on_heap(|| self.resume(live)).await };
+        let end = live.head().length.unwrap_or(u64::MAX);
+        let stored_bytes = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
+        let beginning = match self.request.hash_beginning(&live, stored_bytes.min(end)).await {
+            Ok(beginning) => beginning,
+            Err(reason) => return self.finish_fill(&live, Err(reason)).await,
+        };
+        let rest = self.remaining_range(&live, stored_bytes.min(end)..end);
+        let result = tokio::time::timeout(ORIGIN_DEADLINE, rest.request()).await;
+        let (from, body) = match result {
+            Ok(Ok((Continuation::AtOffset, response))) => (stored_bytes..end, response.body),
+            Ok(Ok((Continuation::FromStart, response))) if self.request.part().is_none() => {
+                (0..u64::MAX, response.body)
+            }
+            _ => {
+                self.entry.ended(Reason::Gone, "this node returns to the object's holders");
+                return FlightStep::Pull(holders);
+            }
+        };
+        self.inner.metrics.fills_resumed.inc();
+        live.take_over(self.lease.map(|lease| lease.id));
+        self.entry.live(live.clone());
+        let body = self.remaining_range(&live, from.clone()).resumable(body, Some(&live));
+        let body = self.request.verify_rest(live.head(), from.start, beginning, body);
+        let body_end = self.write_body(&live, body, from).await;
+        self.finish_fill(&live, body_end).await
     }
 }
 

@@ -17,12 +17,12 @@ use shoal_http::site::Site;
 use shoal_proto::wire::v1::IndexHead;
 use shoal_proto::{Manifest, ObjectHead, ObjectKey, Refresh};
 
+use super::from_peers::PeerPull;
 use crate::clock;
 use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
-use crate::fetch::flights::state::StaleCopy;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 
@@ -151,17 +151,18 @@ impl FlightJob {
         self.adopt_as_stale(stored);
         Some(())
     }
+}
 
+impl PeerPull<'_> {
     /// Pulls the cluster's stale copy, unless this node's copy is at least as recent.
     pub(crate) async fn take_stale_copy(&mut self) -> FlightStep {
-        self.peers.stale_copy = StaleCopy::Unwanted;
         let Some((head, holders, checked_position)) =
-            self.inner.find_holders(&self.request.site, self.key()).await
+            self.job.inner.find_holders(&self.job.request.site, self.job.key()).await
         else {
             return FlightStep::NextSource;
         };
         let now_ms = clock::unix_ms();
-        let has_recent_copy = self.inner.store.get(&self.key()).await.is_some_and(|own| {
+        let has_recent_copy = self.job.inner.store.get(&self.job.key()).await.is_some_and(|own| {
             let own_head = own.manifest().head();
             own_head.freshness.fresh_until_ms() >= head.fresh_until_ms
                 || (own.object_id() == holders.object && is_usable_in_outage(own_head, now_ms))
@@ -169,18 +170,16 @@ impl FlightJob {
         if has_recent_copy || now_ms < head.fresh_until_ms {
             return FlightStep::NextSource;
         }
-        (self.peers.stale_copy, self.checked_position) = (StaleCopy::Wanted, checked_position);
-        let step = self.pull(holders).await;
-        (self.peers.stale_copy, self.checked_position) = (StaleCopy::Unwanted, 0);
+        let step = self.pull_stale(holders, checked_position).await;
         // These holders may have a fresh copy soon.
-        self.known.failed.clear();
+        self.job.known.failed.clear();
         step
     }
 
-    /// Whether a holder's copy is one that [`FlightJob::take_stale_copy`] should pull. A copy that
+    /// Whether a holder's copy is one that [`PeerPull::take_stale_copy`] should pull. A copy that
     /// looks fresh was made stale by a soft purge.
-    pub(crate) fn is_wanted_stale(&self, head: &ObjectHead, now_ms: u64) -> bool {
-        let is_newer = self.stale.as_ref().is_none_or(|own| {
+    pub(super) fn is_wanted_stale(&self, head: &ObjectHead, now_ms: u64) -> bool {
+        let is_newer = self.job.stale.as_ref().is_none_or(|own| {
             own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
         });
         is_newer && !head.freshness.is_fresh(now_ms) && is_usable_in_outage(head, now_ms)

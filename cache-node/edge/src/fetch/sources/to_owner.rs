@@ -1,5 +1,7 @@
-//! Stores small objects on other nodes. A node without spare room keeps its fill in memory, and only the
-//! key's owner writes it. With spare room, the node writes it too, and others take further copies.
+//! Publishes stored objects, and stores small ones on other nodes.
+//!
+//! A node without spare room keeps its fill in memory, and only the key's owner writes it.
+//! With spare room, the node writes it too, and others take further copies.
 //!
 //! Invariants: an object is published only once it is on a disk. If the owner does not accept it,
 //! this node writes it to its own disk. Only the stored response is sent, never a request.
@@ -7,15 +9,19 @@
 use std::sync::Arc;
 
 use shoal_proto::wire::v1::ExchangeKind;
-use shoal_proto::{NodeId, ObjectHead, ObjectKey};
+use shoal_proto::{Manifest, NodeId, ObjectHead, ObjectKey};
 
 use super::from_owner::is_sent_inline;
+use crate::directory::{FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::heap::on_heap;
 use crate::membership::Member;
 use crate::membership::owners::{CopyTarget, find_owner};
-use crate::store::{PartialObject, StoreError, StoredObject};
+use crate::store::StoredObject;
+
+/// Maximum attempts to publish an object. If all fail, the tier does not learn of it.
+const PUBLISH_TRIES: u32 = 3;
 
 impl FetcherState {
     /// The key's owner, unless that is this node.
@@ -77,23 +83,29 @@ impl FetcherState {
             self.request_copy(stored, target).await;
         }
     }
+
+    pub(super) fn send_copies(
+        self: &Arc<Self>,
+        stored: &Arc<StoredObject>,
+        targets: Vec<CopyTarget>,
+    ) {
+        for target in targets {
+            let (inner, stored) = (Arc::clone(self), Arc::clone(stored));
+            self.tasks.spawn("send-copy", async move { inner.send_copy(&stored, target).await });
+        }
+    }
 }
 
-impl FlightJob {
-    /// Creates the growing object for a fill.
-    pub(super) async fn begin_fill(
-        &self,
-        head: ObjectHead,
-    ) -> Result<Arc<PartialObject>, StoreError> {
-        let (inner, length) = (&self.inner, head.length.unwrap_or(0));
-        if !inner.store.has_spare_room(length)
-            && self.origin.lease.is_some()
-            && self.should_borrow(&head)
-        {
-            return inner.store.begin_borrowed(head);
-        }
-        inner.store.note_fill(length);
-        inner.store.begin(head).await
+/// Publishes the object that a flight has stored, and gives other nodes their copies.
+pub(crate) struct ObjectPublisher<'a> {
+    inner: &'a Arc<FetcherState>,
+    key: ObjectKey,
+    lease: Option<GrantedLease>,
+}
+
+impl<'a> ObjectPublisher<'a> {
+    pub(crate) fn new(job: &'a FlightJob) -> Self {
+        Self { inner: &job.inner, key: job.key(), lease: job.lease }
     }
 
     /// Publishes a filled object. Also replicates it if it is small and its length was announced.
@@ -101,8 +113,8 @@ impl FlightJob {
         if stored.is_borrowed() {
             return self.publish_borrowed(stored).await;
         }
-        if is_sent_inline(announced) && self.origin.lease.is_some() {
-            self.send_copies(stored, self.inner.select_copy_targets(&self.key()));
+        if is_sent_inline(announced) && self.lease.is_some() {
+            self.inner.send_copies(stored, self.inner.select_copy_targets(&self.key));
         }
         self.publish(stored.manifest()).await;
     }
@@ -110,7 +122,7 @@ impl FlightJob {
     /// Publishes a validated object, and renews the owner's copy.
     pub(super) async fn place_validated(&self, stored: &Arc<StoredObject>) {
         let renew = async {
-            let owner = self.inner.find_other_owner(&self.key())?;
+            let owner = self.inner.find_other_owner(&self.key)?;
             self.inner.send_manifest(&owner, stored).await.then_some(owner.id)
         };
         if !stored.is_borrowed() {
@@ -119,27 +131,6 @@ impl FlightJob {
             self.publish_for(holder, stored.manifest()).await;
         } else {
             self.publish_borrowed(stored).await;
-        }
-    }
-
-    /// Gives the owner an object that had to be found through the index, as after a node has joined.
-    pub(super) fn place_pulled(&self, stored: &Arc<StoredObject>) {
-        if self.peers.is_missing_at_owner
-            && self.peers.pulled_object.is_some()
-            && is_sent_inline(stored.manifest().head())
-        {
-            let mut targets = self.inner.select_copy_targets(&self.key());
-            targets.retain(|target| !target.is_spare);
-            self.send_copies(stored, targets);
-        }
-    }
-
-    fn send_copies(&self, stored: &Arc<StoredObject>, targets: Vec<CopyTarget>) {
-        for target in targets {
-            let (inner, stored) = (Arc::clone(&self.inner), Arc::clone(stored));
-            self.inner
-                .tasks
-                .spawn("send-copy", async move { inner.send_copy(&stored, target).await });
         }
     }
 
@@ -153,7 +144,36 @@ impl FlightJob {
     }
 
     async fn store_at_owner(&self, stored: &StoredObject) -> Option<NodeId> {
-        let owner = self.inner.find_other_owner(&self.key())?;
+        let owner = self.inner.find_other_owner(&self.key)?;
         self.inner.send_object(&owner, stored, ExchangeKind::FirstCopy).await.then_some(owner.id)
+    }
+
+    /// Publishes a stored object to the tier, which ends the lease. Removes the object again if a
+    /// purge covers it.
+    pub(crate) async fn publish(&self, manifest: &Manifest) {
+        self.publish_for(None, manifest).await;
+    }
+
+    /// Like [`ObjectPublisher::publish`], for an object that `holder` may have stored instead of this node.
+    async fn publish_for(&self, holder: Option<NodeId>, manifest: &Manifest) {
+        for _ in 0..PUBLISH_TRIES {
+            let published = self.inner.directory.publish(holder, self.lease, manifest);
+            let refused = match published.await {
+                Ok(published) => !published,
+                Err(error) => {
+                    tracing::warn!(%error, "an object was not published");
+                    continue;
+                }
+            };
+            if refused {
+                tracing::info!("a purge arrived while the object was filled");
+                if self.inner.directory.verdict(manifest.head()) != FenceVerdict::Stale {
+                    let position = manifest.head().fence_position;
+                    let as_old = move |head: &ObjectHead| head.fence_position <= position;
+                    self.inner.remove(self.key, as_old).await;
+                }
+            }
+            return;
+        }
     }
 }

@@ -20,12 +20,13 @@ use shoal_http::keys::label;
 use shoal_http::message::{hop, resume};
 use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 
+use super::to_owner::ObjectPublisher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
-use crate::fetch::request::types::{FetchError, Lookup, Result, StaleReason};
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, Result, StaleReason};
 use crate::fetch::response::found::FoundObject;
 use crate::store::StoredObject;
 
@@ -39,6 +40,27 @@ enum Validity {
     Unknown(FetchError),
 }
 
+impl FetchRequest {
+    /// The headers of a shared object after a `304`; `None` if that is about another version.
+    fn merge_update(&self, head: &ObjectHead, answer: &ClassifiedResponse) -> Option<Vec<Header>> {
+        conditional::merge_not_modified(&head.headers, &answer.response.headers)?;
+        let facts = answer.facts(StatusCode::OK, &answer.response.headers, head.length);
+        let update = select_shared_update(&self.site, &self.credentials(), facts);
+        conditional::merge_not_modified(&head.headers, &update)
+    }
+
+    /// Whether a confirmed object may be stored with its updated `headers`.
+    fn may_store_renewed(
+        &self,
+        head: &ObjectHead,
+        headers: &[Header],
+        classified: &ClassifiedResponse,
+    ) -> Result<(), NotStorable> {
+        let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
+        self.may_store(classified.facts(status, &hop::from_stored(headers), head.length))
+    }
+}
+
 impl FlightJob {
     /// Serves the local object, growing or stored, if the origin confirms it; `None` if another
     /// node has to be queried.
@@ -46,9 +68,9 @@ impl FlightJob {
         if self.live.is_some() || self.pending_response().is_some() {
             return None;
         }
-        if self.origin.validation_lock.is_none() {
+        if self.validation_lock.is_none() {
             let lock = self.inner.flights.validation_locks.lock_for(self.key());
-            self.origin.validation_lock = Some(lock.lock_owned().await);
+            self.validation_lock = Some(lock.lock_owned().await);
         }
         if self.inner.is_unshared(&self.request) {
             return Some(self.pass_through());
@@ -204,33 +226,14 @@ impl FlightJob {
             Validity::Unknown(error) => return Err(FlightEnd::failed(error).into_step()),
         };
         let headers = match answer.response.status {
-            StatusCode::NOT_MODIFIED => self.merge_update(&head, &answer),
+            StatusCode::NOT_MODIFIED => self.request.merge_update(&head, &answer),
             _ => Some(hop::to_stored(&answer.response.headers)),
         };
-        Ok(headers.map(|headers| match self.may_store_renewed(&head, &headers, &answer) {
+        Ok(headers.map(|headers| match self.request.may_store_renewed(&head, &headers, &answer) {
             Ok(()) => manifest.refreshed(self.refresh(manifest.head(), headers, &answer)),
             // The origin has confirmed it, but with headers for this client alone.
             Err(_) => manifest,
         }))
-    }
-
-    /// The headers of a shared object after a `304`; `None` if that is about another version.
-    fn merge_update(&self, head: &ObjectHead, answer: &ClassifiedResponse) -> Option<Vec<Header>> {
-        conditional::merge_not_modified(&head.headers, &answer.response.headers)?;
-        let facts = answer.facts(StatusCode::OK, &answer.response.headers, head.length);
-        let update = select_shared_update(&self.request.site, &self.request.credentials(), facts);
-        conditional::merge_not_modified(&head.headers, &update)
-    }
-
-    /// Whether a confirmed object may be stored with its updated `headers`.
-    fn may_store_renewed(
-        &self,
-        head: &ObjectHead,
-        headers: &[Header],
-        classified: &ClassifiedResponse,
-    ) -> Result<(), NotStorable> {
-        let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
-        self.request.may_store(classified.facts(status, &hop::from_stored(headers), head.length))
     }
 
     /// Continues when responses for this key are currently not stored. This node contacts the
@@ -265,7 +268,10 @@ impl FlightJob {
         let labels = label::validated(&head.labels, &self.inner.secret, &head.site, tagged);
         Refresh {
             freshness: freshness(&hop::from_stored(&headers), classified.times, &rules),
-            headers: parts::marked(self.headers_to_store(headers), parts::total(head)),
+            headers: parts::marked(
+                self.inner.headers_to_store(&self.request, headers),
+                parts::total(head),
+            ),
             fence_position: classified.position,
             labels: self.inner.directory.fit_labels(labels),
         }
@@ -277,11 +283,11 @@ impl FlightJob {
         let Some(stale) = self.stale.take() else { return FlightStep::NextSource };
         let manifest = stale.manifest();
         let head = manifest.head();
-        let headers = self.merge_update(head, &classified);
+        let headers = self.request.merge_update(head, &classified);
         let Some(headers) = headers else {
             return self.continue_without_stale("the origin validated another version");
         };
-        if let Err(reason) = self.may_store_renewed(head, &headers, &classified) {
+        if let Err(reason) = self.request.may_store_renewed(head, &headers, &classified) {
             return on_heap(|| self.confirm_once(stale, reason)).await;
         }
         let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
@@ -291,14 +297,15 @@ impl FlightJob {
         };
         match refreshed {
             Ok(stored) => {
-                if let Some(lease) = self.origin.lease {
+                if let Some(lease) = self.lease {
                     self.inner.fills.record_grown(self.key(), lease.id.0, stored.object_id());
                 }
                 self.land(FlightEnd::found(FoundObject::stored(
                     stored.clone(),
                     Lookup::Revalidated,
                 )));
-                on_heap(|| self.place_validated(&stored)).await;
+                let publisher = ObjectPublisher::new(self);
+                on_heap(|| publisher.place_validated(&stored)).await;
                 if !stored.is_whole() {
                     // The tier assumes that a publisher has all chunks.
                     self.inner.announce(self.key(), stored.object_id()).await;

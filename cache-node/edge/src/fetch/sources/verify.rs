@@ -20,7 +20,6 @@ use shoal_http::upstream::RequestPolicy;
 use shoal_proto::ObjectHead;
 use shoal_swarm::Live;
 
-use crate::fetch::flights::job::FlightJob;
 use crate::fetch::request::types::{BodyError, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::body;
 use crate::origin::OriginError;
@@ -109,6 +108,36 @@ impl FetchRequest {
         check(&digests, self.site.name(), Context::new(&SHA256))
             .map_err(|error| OriginError::Malformed { origin: self.site.origin(), reason: error.0 })
     }
+
+    /// Hashes the bytes of a growing object before `end`, if it has a digest. Waits for missing ones.
+    pub(crate) async fn hash_beginning(
+        &self,
+        live: &Arc<Live>,
+        end: u64,
+    ) -> Result<Context, String> {
+        let mut hash = Context::new(&SHA256);
+        if end > 0 && !self.digests(live.head()).is_empty() {
+            let mut body = body::stream_growing(Arc::clone(live), Some(0..end));
+            while let Some(piece) = body.next().await {
+                hash.update(&piece.map_err(|error| error.to_string())?);
+            }
+        }
+        Ok(hash)
+    }
+
+    /// Wraps the bytes of a growing object from `start` on, so that they fail before their end if the
+    /// whole object does not match its digests. `beginning` is the hash of the bytes before them.
+    pub(crate) fn verify_rest(
+        &self,
+        head: &ObjectHead,
+        start: u64,
+        beginning: Context,
+        body: BodyStream,
+    ) -> BodyStream {
+        let hash = if start == 0 { Context::new(&SHA256) } else { beginning };
+        let left = head.length.map(|length| length.saturating_sub(start));
+        verified_after(hash, &self.site, self.digests(head), body, left)
+    }
 }
 
 impl VerifyingBody {
@@ -156,38 +185,6 @@ fn check(digests: &[Sha256], site: &str, hash: Context) -> Result<(), BodyError>
         "the origin's body does not match the SHA-256 digest in its URL or headers; nothing is stored"
     );
     Err(BodyError::new("the content does not have the digest that its URL or headers name"))
-}
-
-impl FlightJob {
-    /// Hashes the bytes of a growing object before `end`, if it has a digest. Waits for missing ones.
-    pub(crate) async fn hash_beginning(
-        &self,
-        live: &Arc<Live>,
-        end: u64,
-    ) -> Result<Context, String> {
-        let mut hash = Context::new(&SHA256);
-        if end > 0 && !self.request.digests(live.head()).is_empty() {
-            let mut body = body::stream_growing(Arc::clone(live), Some(0..end));
-            while let Some(piece) = body.next().await {
-                hash.update(&piece.map_err(|error| error.to_string())?);
-            }
-        }
-        Ok(hash)
-    }
-
-    /// Wraps the bytes of a growing object from `start` on, so that they fail before their end if the
-    /// whole object does not match its digests. `beginning` is the hash of the bytes before them.
-    pub(crate) fn verify_rest(
-        &self,
-        head: &ObjectHead,
-        start: u64,
-        beginning: Context,
-        body: BodyStream,
-    ) -> BodyStream {
-        let hash = if start == 0 { Context::new(&SHA256) } else { beginning };
-        let left = head.length.map(|length| length.saturating_sub(start));
-        verified_after(hash, &self.request.site, self.request.digests(head), body, left)
-    }
 }
 
 #[cfg(test)]
