@@ -32,8 +32,6 @@ use crate::store::{Store, StoreError, StoredObject};
 pub const FOLLOWED_WHOLE_CHUNKS: u64 = 4;
 
 type Message = Result<v1::FollowEvent, Status>;
-/// The store, the fills, and the metrics.
-pub(super) type FollowContext = (Arc<Store>, Arc<Fills>, TransferMetrics);
 
 /// What to follow.
 pub(super) enum FollowTarget {
@@ -85,7 +83,9 @@ impl From<StoreError> for FollowError {
 pub(super) fn stream(
     find: FollowTarget,
     membership: SwarmMembership,
-    (store, fills, metrics): FollowContext,
+    store: Arc<Store>,
+    fills: Arc<Fills>,
+    metrics: TransferMetrics,
 ) -> BoxStream<'static, Message> {
     produce(|messages| async move {
         let started = clock::monotonic();

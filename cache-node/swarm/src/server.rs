@@ -300,9 +300,9 @@ impl Peer for PeerService {
             self.stored(key, id_from("object_id", &request.object_id)?).await?;
             FollowTarget::Stored
         };
-        let parts = (self.store.clone(), self.fills.clone(), self.metrics.clone());
+        let (store, fills) = (self.store.clone(), self.fills.clone());
         // The response starts at once; its first message follows when the origin has sent a head.
-        Ok(timestamped(follow::stream(find, membership, parts)))
+        Ok(timestamped(follow::stream(find, membership, store, fills, self.metrics.clone())))
     }
 
     async fn lend(

@@ -29,7 +29,7 @@ pub const SUPPORTED_OPTIONS: [OptionDefinition; 19] = [
         text("^(/[^ ]*|off)$", "Path for load balancers, on all hosts, or off")
     }),
     ("edge.connections_max", "SHOAL_CONNECTIONS_MAX", || {
-        number((1, 1_000_000), "Maximum client connections at a time")
+        number(1, 1_000_000, "Maximum client connections at a time")
     }),
     ("edge.idle_timeout", "SHOAL_IDLE_TIMEOUT", || {
         text("^[0-9]+(ms|s|m|h)$", "How long a client's connection stays open without a request")
@@ -59,13 +59,13 @@ pub const SUPPORTED_OPTIONS: [OptionDefinition; 19] = [
     ("identity.google_hosts", "SHOAL_GOOGLE_HOSTS", || identity_hosts("Google")),
     ("identity.azure_hosts", "SHOAL_AZURE_HOSTS", || identity_hosts("Azure")),
     ("store.keep_free_percent", "SHOAL_STORE_KEEP_FREE_PERCENT", || {
-        number((0, 50), "Percentage of the disk that a node leaves free; 20 with Ephemeral storage")
+        number(0, 50, "Percentage of the disk that a node leaves free; 20 with Ephemeral storage")
     }),
     ("store.objects", "SHOAL_STORE_OBJECTS", || {
-        number((4_096, 67_108_864), "Maximum objects stored")
+        number(4_096, 67_108_864, "Maximum objects stored")
     }),
     ("store.pin_percent", "SHOAL_STORE_PIN_PERCENT", || {
-        number((0, 90), "Percentage of a node's store that pins may take")
+        number(0, 90, "Percentage of a node's store that pins may take")
     }),
     ("log.format", "SHOAL_LOG_FORMAT", || one_of(&["human", "json"], "Format of log lines")),
 ];
@@ -80,7 +80,7 @@ fn identity_hosts(cloud: &str) -> Value {
     json!({ "type": "string", "maxLength": 4096, "pattern": "^[^@]*$", "description": description })
 }
 
-fn number((least, most): (u64, u64), description: &str) -> Value {
+fn number(least: u64, most: u64, description: &str) -> Value {
     json!({ "type": "integer", "minimum": least, "maximum": most, "description": description })
 }
 

@@ -63,15 +63,18 @@ impl PoolModel {
         ObservedPool {
             refusal: None,
             now_s: self.now,
-            nodes: self.nodes.iter().map(|it| self.node_of(it)).collect(),
+            nodes: self.nodes.iter().map(|(name, real)| self.node_of(name, real)).collect(),
             // Another pool has a node, so a pool that shrinks to zero must hand over too.
             other_nodes: 1,
         }
     }
 
-    fn node_of(&self, (name, real): (&String, &ModelPoolNode)) -> PoolNodeFacts {
-        let seen =
-            PoolNodeFacts { name: name.clone(), volume: self.volumes, ..PoolNodeFacts::default() };
+    fn node_of(&self, name: &str, real: &ModelPoolNode) -> PoolNodeFacts {
+        let seen = PoolNodeFacts {
+            name: name.to_owned(),
+            volume: self.volumes,
+            ..PoolNodeFacts::default()
+        };
         let Some(pod) = &real.pod else { return seen };
         let answers = pod.runs() && !real.earlier;
         let ready = pod.runs() && pod.since <= self.now;

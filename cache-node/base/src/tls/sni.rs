@@ -106,7 +106,7 @@ mod tests {
     /// A moment in 2033.
     const NOW: Duration = Duration::from_secs(2_000_000_000);
 
-    fn issue(file: &str, name: &str, (from, to): (i32, i32)) -> Arc<ServedCertificate> {
+    fn issue(file: &str, name: &str, from: i32, to: i32) -> Arc<ServedCertificate> {
         let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(from, 1, 1);
         params.not_after = rcgen::date_time_ymd(to, 1, 1);
@@ -119,19 +119,19 @@ mod tests {
     #[test]
     fn exact_and_valid_certificates_take_precedence() {
         let listed = [
-            issue("wildcard", "*.a.test", (2030, 2050)),
-            issue("exact", "WWW.a.test", (2030, 2040)),
-            issue("expired", "old.a.test", (2030, 2031)),
-            issue("b-earlier", "b.test", (2030, 2035)),
-            issue("b-renewed", "b.test", (2030, 2040)),
-            issue("acme-staging-v02/b/b.crt", "b.test", (2030, 2045)),
-            issue("acme-staging-v02/c/c.crt", "c.test", (2030, 2045)),
-            issue("acme-staging-v02/x/x.crt", "x.a.test", (2030, 2045)),
-            issue("b-future", "b.test", (2039, 2050)),
-            issue("c-expired", "c.test", (2030, 2031)),
+            issue("wildcard", "*.a.test", 2030, 2050),
+            issue("exact", "WWW.a.test", 2030, 2040),
+            issue("expired", "old.a.test", 2030, 2031),
+            issue("b-earlier", "b.test", 2030, 2035),
+            issue("b-renewed", "b.test", 2030, 2040),
+            issue("acme-staging-v02/b/b.crt", "b.test", 2030, 2045),
+            issue("acme-staging-v02/c/c.crt", "c.test", 2030, 2045),
+            issue("acme-staging-v02/x/x.crt", "x.a.test", 2030, 2045),
+            issue("b-future", "b.test", 2039, 2050),
+            issue("c-expired", "c.test", 2030, 2031),
         ];
         let listed = BTreeMap::from(listed.map(|it| (it.files().cert, it)));
-        let set = CertificateSet::new(Some(issue("default", "d.a.test", (2030, 2040))), listed);
+        let set = CertificateSet::new(Some(issue("default", "d.a.test", 2030, 2040)), listed);
         let schemes = [SignatureScheme::ECDSA_NISTP256_SHA256];
         for (host, file) in [
             (Some("www.A.test."), "exact"),

@@ -44,7 +44,8 @@ impl CacheDecision {
     pub fn for_uncached(
         summary: &str,
         reason: UncachedReason,
-        (site, credentials): (&Site, &ClientCredentials),
+        site: &Site,
+        credentials: &ClientCredentials,
         response: ResponseFacts<'_>,
     ) -> Self {
         let (cause, remedy) = explain_site_lifetime(reason, site, credentials, response)

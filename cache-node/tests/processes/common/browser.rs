@@ -147,7 +147,7 @@ impl Browser {
     }
 
     /// Captures the top of the page at that width and height, as WebP.
-    pub(crate) fn capture_webp(&mut self, (width, height): (u32, u32)) -> Vec<u8> {
+    pub(crate) fn capture_webp(&mut self, width: u32, height: u32) -> Vec<u8> {
         let clip = json!({ "x": 0, "y": 0, "width": width, "height": height, "scale": 1 });
         let params = json!({
             "format": "webp", "quality": 80, "captureBeyondViewport": true, "clip": clip,

@@ -63,14 +63,24 @@ fn signature(
     signed: &str,
     header: impl Fn(&str) -> String,
 ) -> String {
-    let hash = if request.1.contains("X-Amz-") { "UNSIGNED-PAYLOAD" } else { EMPTY };
-    compute_signature((SECRET, hash), request, time_and_scope, signed, header)
+    let ((method, target), (time, scope)) = (request, time_and_scope);
+    let hash = if target.contains("X-Amz-") { "UNSIGNED-PAYLOAD" } else { EMPTY };
+    compute_signature(SECRET, SignatureInput { method, target, hash, time, scope }, signed, header)
+}
+
+/// The parts of a request that a signature covers, besides its headers.
+pub(super) struct SignatureInput<'a> {
+    pub(super) method: &'a str,
+    pub(super) target: &'a str,
+    /// The hash of the body.
+    pub(super) hash: &'a str,
+    pub(super) time: &'a str,
+    pub(super) scope: &'a str,
 }
 
 pub(super) fn compute_signature(
-    (secret, hash): (&str, &str),
-    (method, target): (&str, &str),
-    (time, scope): (&str, &str),
+    secret: &str,
+    SignatureInput { method, target, hash, time, scope }: SignatureInput<'_>,
     signed: &str,
     header: impl Fn(&str) -> String,
 ) -> String {

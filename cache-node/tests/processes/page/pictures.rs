@@ -17,7 +17,7 @@ const WIDE: u32 = 1200;
 const PICTURE_BYTES_MAX: usize = 200_000;
 
 fn save_picture(browser: &mut Browser, name: &str, height: u32) {
-    let picture = browser.capture_webp((WIDE, height));
+    let picture = browser.capture_webp(WIDE, height);
     assert!(picture.len() < PICTURE_BYTES_MAX, "{name}: {} bytes", picture.len());
     fs::write(Path::new(FOLDER).join(name), picture).unwrap();
 }

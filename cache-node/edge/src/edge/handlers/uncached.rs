@@ -208,7 +208,7 @@ fn record_reason(
     edge.metrics.count_for_site(site.label(), |counters| counters.count_uncached(reason.name()));
     explain(edge, request, || {
         let credentials = ClientCredentials::find(site, &request.build_fill_headers());
-        CacheDecision::for_uncached(summary, reason, (site, &credentials), response)
+        CacheDecision::for_uncached(summary, reason, site, &credentials, response)
     })
 }
 

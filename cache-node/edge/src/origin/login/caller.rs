@@ -97,7 +97,7 @@ async fn sign_request(
     let url = format!("{}://{host}{}", site.scheme(), site.sent_target(&request.target));
     let head = Request::builder().method(request.method.clone()).uri(url).header(HOST, &*host);
     let mut head = head.body(()).map_err(|_| "the URL cannot be signed".to_owned())?;
-    s3::sign(&mut head, key, (region, "s3"), &[]).await?;
+    s3::sign(&mut head, key, region, "s3", &[]).await?;
     head.headers_mut().remove(HOST);
     Ok(head.into_parts().0.headers)
 }

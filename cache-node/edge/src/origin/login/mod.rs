@@ -197,8 +197,8 @@ impl OriginClient {
             Login::Fixed(value) => drop(head.headers_mut().insert(AUTHORIZATION, value.clone())),
             Login::Signed(key) => {
                 let credentials = &to.site.credentials;
-                let scope = (credentials.region.as_str(), credentials.service.as_str());
-                let signed = s3::sign(&mut head, key, scope, &[]).await;
+                let signed =
+                    s3::sign(&mut head, key, &credentials.region, &credentials.service, &[]).await;
                 signed.map_err(|reason| self.logins.fail(to.site, reason))?;
             }
             Login::Registry(user) => {

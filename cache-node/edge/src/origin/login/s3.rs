@@ -31,9 +31,6 @@ pub(crate) struct AccessKey {
     pub(super) session: Option<String>,
 }
 
-/// Region and service.
-pub(super) type Scope<'a> = (&'a str, &'a str);
-
 /// The target in the encoding that signatures are computed from, with parameters sorted by name.
 /// The values of a repeated parameter keep their order, which can change the response.
 pub(super) fn canonical(target: &str) -> String {
@@ -63,7 +60,8 @@ pub(super) fn canonical(target: &str) -> String {
 pub(super) async fn sign(
     head: &mut Request<()>,
     key: &AccessKey,
-    (region, service): Scope<'_>,
+    region: &str,
+    service: &str,
     body: &[u8],
 ) -> Result<(), String> {
     let (mut signed, ()) = Request::new(()).into_parts();
@@ -144,7 +142,7 @@ mod tests {
         for (name, value) in headers {
             head.headers_mut().append(*name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
-        sign(&mut head, &key, ("us-east-1", "s3"), &[]).await.unwrap();
+        sign(&mut head, &key, "us-east-1", "s3", &[]).await.unwrap();
         let value = head.headers()[AUTHORIZATION].to_str().unwrap();
         let names = value.split(", ").find_map(|part| part.strip_prefix("SignedHeaders="));
         (head.headers().clone(), names.unwrap().to_owned())

@@ -13,7 +13,7 @@ use serde_json::json;
 use shoal_base::clock::wall_ms;
 use shoal_http::message::date;
 
-use super::super::signature::{compute_signature, hash_payload};
+use super::super::signature::{SignatureInput, compute_signature, hash_payload};
 use super::server::{CloudRequest, CloudResponse, start_server};
 
 pub(super) const CONTENT: &str = "private content";
@@ -105,9 +105,14 @@ impl CloudState {
         let mut required =
             request.headers.keys().filter(|it| it.starts_with("x-amz-") || *it == "host");
         let expected = compute_signature(
-            (&secret, &payload),
-            (&request.method, &request.target),
-            (time, &scope),
+            &secret,
+            SignatureInput {
+                method: &request.method,
+                target: &request.target,
+                hash: &payload,
+                time,
+                scope: &scope,
+            },
             signed,
             |name| request.header(name).to_owned(),
         );

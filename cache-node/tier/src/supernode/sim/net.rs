@@ -126,7 +126,8 @@ impl Net {
     /// otherwise it is dropped in that case.
     pub(super) async fn call<A, F>(
         &self,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         ms: u64,
         doubles: bool,
         arrive: F,
@@ -143,7 +144,7 @@ impl Net {
             let (net, arrive, sender) = (self.clone(), arrive.clone(), Arc::clone(&sender));
             spawn_outside(async move {
                 sleep_us(us).await;
-                net.deliver((from, to), doubles, arrive, sender).await;
+                net.deliver(from, to, doubles, arrive, sender).await;
             });
         }
         let answer = within_ms(ms, receiver).await;
@@ -151,13 +152,8 @@ impl Net {
         answer.and_then(Result::ok).flatten()
     }
 
-    async fn deliver<A, F>(
-        &self,
-        (from, to): (u64, u64),
-        doubles: bool,
-        arrive: F,
-        done: ReplySlot<A>,
-    ) where
+    async fn deliver<A, F>(&self, from: u64, to: u64, doubles: bool, arrive: F, done: ReplySlot<A>)
+    where
         A: Send + 'static,
         F: Fn() -> SimDelivery<A> + Send + 'static,
     {
@@ -165,19 +161,20 @@ impl Net {
             return;
         }
         let Some((life, work)) = arrive() else {
-            self.send_reply((to, from), None, done);
+            self.send_reply(to, from, None, done);
             return;
         };
         let net = self.clone();
         life.spawn(async move {
             let answer = work.await;
-            net.send_reply((to, from), answer, done);
+            net.send_reply(to, from, answer, done);
         });
     }
 
     fn send_reply<A: Send + 'static>(
         &self,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         answer: Option<A>,
         done: ReplySlot<A>,
     ) {

@@ -285,7 +285,7 @@ impl SimWorld {
             let (life, process) = find(&*world.upgrade()?, route.1)?;
             if life.is_dead() { None } else { delivery(life, ask(process)) }
         };
-        self.net.call(route, ms, false, arrive).await
+        self.net.call(route.0, route.1, ms, false, arrive).await
     }
 }
 
@@ -359,7 +359,7 @@ impl Transport for SimTransport {
                     within_ms(ms, raft.handle(message)).await?.ok()
                 })
             };
-            net.call((me, to), ms, true, arrive).await
+            net.call(me, to, ms, true, arrive).await
         })
     }
 }

@@ -75,7 +75,7 @@ pub(super) async fn fetch_ecr_password(
         .header("x-amz-target", ECR_OPERATION)
         .body(())
         .map_err(|error| format!("the request for ECR in region {region:?} is invalid: {error}"))?;
-    s3::sign(&mut head, key, (region, "ecr"), ECR_REQUEST_BODY).await?;
+    s3::sign(&mut head, key, region, "ecr", ECR_REQUEST_BODY).await?;
     let body = client.call(head.map(|()| Bytes::from_static(ECR_REQUEST_BODY))).await?;
     let document: Value = serde_json::from_slice(&body).unwrap_or_default();
     let data = &document["authorizationData"][0];
