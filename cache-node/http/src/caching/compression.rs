@@ -20,7 +20,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use shoal_proto::{Freshness, Header, ObjectHead, ObjectId, ObjectKey};
 
 use super::conditional::{self, EntityTag, Preconditions};
-use super::directives::split_unquoted;
+use super::syntax::split_unquoted;
 use super::{serve, vary};
 use crate::config::compress::Coding;
 use crate::keys::invalidate;

@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderName};
 use sfv::{BareItem, ListEntry};
 
 use super::surrogate;
+use super::syntax::{delta_seconds, split_unquoted};
 use crate::config::rules::{CachingRules, ClientDirectives, SURROGATE_CONTROL};
 use crate::message::hop::{HeaderLookup, members};
 
@@ -195,15 +196,6 @@ enum DirectiveValue {
 /// A directive's name and value.
 type Directive<'a> = (&'a [u8], DirectiveValue);
 
-/// Parses `delta-seconds`: digits only, saturating.
-pub(crate) fn delta_seconds(text: &[u8]) -> Option<u64> {
-    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    let add = |sum: u64, digit: &u8| sum.saturating_mul(10).saturating_add(u64::from(digit - b'0'));
-    Some(text.iter().fold(0, add))
-}
-
 /// Calls `found` for each directive in all `Cache-Control` lines. Returns false if a line ends
 /// within a quoted string.
 fn for_each(headers: &HeaderMap, mut found: impl FnMut(Directive<'_>)) -> bool {
@@ -215,27 +207,6 @@ fn for_each(headers: &HeaderMap, mut found: impl FnMut(Directive<'_>)) -> bool {
         parse_piece(piece.trim_ascii()).into_iter().for_each(&mut found);
     }
     quotes_closed
-}
-
-/// Splits a text at a separator outside quotes. Also yields whether all quotes of a piece were closed.
-pub fn split_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = (&[u8], bool)> {
-    let mut rest = text;
-    std::iter::from_fn(move || {
-        let text = Some(rest).filter(|rest| !rest.is_empty())?;
-        let (mut quoted, mut escaped) = (false, false);
-        let end = text.iter().position(|byte| {
-            let ends = *byte == separator && !quoted;
-            (quoted, escaped) = match byte {
-                _ if escaped => (quoted, false),
-                b'\\' if quoted => (quoted, true),
-                b'"' => (!quoted, false),
-                _ => (quoted, false),
-            };
-            ends
-        });
-        rest = end.map_or(&[], |end| &text[end + 1..]);
-        Some((&text[..end.unwrap_or(text.len())], end.is_some() || !quoted))
-    })
 }
 
 fn parse_piece(piece: &[u8]) -> Option<Directive<'_>> {
@@ -251,11 +222,29 @@ fn parse_piece(piece: &[u8]) -> Option<Directive<'_>> {
     (!name.is_empty()).then_some((name, value))
 }
 
+/// Reads `Surrogate-Control`; `None` if none of its directives concerns caching.
+fn read_surrogate(headers: &HeaderMap) -> Option<ResponseDirectives> {
+    let found = surrogate::parse_directives(headers)?;
+    let (no_store, max_age) = (found.no_store, found.max_age);
+    let stated = if no_store || max_age.is_some() {
+        ResponseDirectives { targeted: true, no_store, max_age, ..ResponseDirectives::default() }
+    } else {
+        let untargeted = CachingRules { targeted: Vec::new(), ..CachingRules::default() };
+        ResponseDirectives::from_headers(headers, &untargeted)
+    };
+    let window = |own: Option<u64>, stated| own.or(found.extension).or(stated);
+    Some(ResponseDirectives {
+        stale_while_revalidate: window(found.stale_while_revalidate, stated.stale_while_revalidate),
+        stale_if_error: window(found.stale_if_error, stated.stale_if_error),
+        ..stated
+    })
+}
+
 /// Reads a targeted field. It is ignored as a whole if it is empty, malformed, or has a directive
 /// of the wrong type (RFC 9213 section 2.1).
 fn targeted(headers: &HeaderMap, name: &HeaderName) -> Option<ResponseDirectives> {
     if name == SURROGATE_CONTROL {
-        return surrogate::directives(headers);
+        return read_surrogate(headers);
     }
     let lines: Vec<_> = headers.get_all(name).iter().map(|v| v.as_bytes()).collect();
     let joined = lines.join(&b", "[..]);
@@ -300,3 +289,7 @@ fn is_token(byte: u8) -> bool {
 #[cfg(test)]
 #[path = "directives_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "surrogate_tests.rs"]
+mod surrogate_tests;

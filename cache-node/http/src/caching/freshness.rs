@@ -14,7 +14,8 @@ use http::header::{AGE, DATE, ETAG, EXPIRES, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue};
 use shoal_proto::Freshness;
 
-use super::directives::{ResponseDirectives, delta_seconds};
+use super::directives::ResponseDirectives;
+use super::syntax::delta_seconds;
 use super::version::ContentVersion;
 use crate::config::rules::{CachingRules, LifetimeMode, UnclearAge};
 use crate::message::date;

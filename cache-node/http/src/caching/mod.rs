@@ -8,6 +8,7 @@
 //! | `changed_site` | applies a site's current settings to what is stored |
 //! | `serve` | decides how a stored response may be used |
 //! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
+//! | `syntax` | parses seconds and lists with quoted text |
 //! | `freshness` | lifetime and age |
 //! | `ttl_bounds` | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
 //! | `uncached` | names the reason why a response produces no cache hits |
@@ -32,6 +33,7 @@ mod response_facts;
 pub mod serve;
 pub mod storable;
 pub mod surrogate;
+pub mod syntax;
 pub mod ttl_bounds;
 pub mod uncached;
 pub mod validation;

@@ -21,7 +21,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::{Header, ObjectHead, ObjectKey};
 
-use super::directives::split_unquoted;
+use super::syntax::split_unquoted;
 use crate::hash::{add_part, to_key};
 use crate::message::codings;
 use crate::message::hop::{VARIANT_HEADER, is_alias};

@@ -4,9 +4,8 @@
 use http::StatusCode;
 use serde::Deserialize;
 
-use super::expander::{DocumentKind, Expander, PendingDocument};
+use super::expander::{DocumentKind, Expander, ManifestUse, PendingDocument};
 use super::grammar::{ImageReference, is_digest};
-use super::image::ManifestUse;
 use super::{ReadDocument, find_next_page};
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::upstream::registry_pins::{

@@ -8,11 +8,9 @@ use shoal_proto::units::format_size;
 
 use super::base::NameBase;
 use super::file_globs::matches_file;
-use super::grammar::ContentName;
-use super::image::ManifestUse;
+use super::grammar::{ContentName, check_platform};
 use super::{
-    Expansion, LoginRecipient, NameSpec, NamedRequest, ReadDocument, RequestRole, bucket, hub,
-    image, name_error,
+    Expansion, LoginRecipient, NameSpec, NamedRequest, ReadDocument, RequestRole, name_error,
 };
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 use crate::message::resume::is_transient;
@@ -67,6 +65,17 @@ impl DocumentKind {
             kind => matches!(kind, Self::Referrers { .. } | Self::Description),
         }
     }
+}
+
+/// Why a manifest is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ManifestUse {
+    /// It is the image, or one of its selected platforms.
+    Selected,
+    /// It is another platform, of which `ctr` pulls the manifest and the configuration.
+    Metadata,
+    /// It is an attestation in the index (level 0), or is attached to a manifest of the level before.
+    Attachment { level: u8 },
 }
 
 /// What an expansion is for.
@@ -224,21 +233,6 @@ impl Expander {
     /// The parsed name.
     pub fn name(&self) -> &ContentName {
         &self.name
-    }
-
-    /// The path prefixes that cover the name, if it stands for whole directories. A purge then
-    /// needs no document, and also covers files that the upstream has deleted.
-    ///
-    /// # Errors
-    /// When the site refuses such a path.
-    pub fn list_prefixes(&self) -> Result<Vec<ResolvedUrl>, ResolveError> {
-        let paths = match &self.name {
-            _ if !self.spec.include.is_empty() || !self.spec.exclude.is_empty() => Vec::new(),
-            ContentName::Repository(repository) => hub::list_prefixes(repository),
-            ContentName::Prefix(prefix) => bucket::list_prefixes(&self.base.site, prefix),
-            _ => Vec::new(),
-        };
-        paths.into_iter().map(|path| self.base.url(path)).collect()
     }
 
     /// The next document to read; `None` when the expansion is complete.
@@ -471,5 +465,5 @@ fn check_options(name: &ContentName, spec: &NameSpec) -> Result<(), ResolveError
     if !matches!(name, ContentName::Image(_)) && !spec.platforms.is_empty() {
         return Err(name_error(format!("{name} is not an image"), "remove the platforms"));
     }
-    spec.platforms.iter().try_for_each(|platform| image::check_platform(platform))
+    spec.platforms.iter().try_for_each(|platform| check_platform(platform))
 }

@@ -214,6 +214,18 @@ pub(super) fn is_digest(text: &str) -> bool {
     text.strip_prefix("sha256:").and_then(read_hex).is_some()
 }
 
+/// Selects every platform of an index.
+pub(super) const ALL_PLATFORMS: &str = "all";
+
+pub(super) fn check_platform(platform: &str) -> Result<(), ResolveError> {
+    let is_valid = matches!(platform.split('/').count(), 2 | 3) && platform.split('/').all(is_word);
+    if is_valid || platform == ALL_PLATFORMS {
+        return Ok(());
+    }
+    let remedy = "write OS/ARCHITECTURE[/VARIANT], such as linux/arm64, or all";
+    Err(name_error(format!("{platform:?} is an invalid platform"), remedy))
+}
+
 /// Whether `text` is one path segment that needs no encoding, and is not a dot segment.
 pub(super) fn is_word(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')

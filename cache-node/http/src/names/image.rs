@@ -8,28 +8,15 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
 use super::base::lists_registry;
-use super::expander::{DocumentKind, Expander};
-use super::grammar::{ContentName, ImageReference, is_digest, is_word};
+use super::expander::{DocumentKind, Expander, ManifestUse};
+use super::grammar::{ALL_PLATFORMS, ContentName, ImageReference, is_digest};
 use super::{
     Expansion, NamedRequest, ReadDocument, RequestRole, encode_component, format_digest, name_error,
 };
 use crate::keys::resolved_url::{ResolveError, ResolvedUrl};
 
-/// Selects every platform of an index.
-const ALL_PLATFORMS: &str = "all";
 /// Most platforms that an error lists.
 const LISTED_PLATFORMS_MAX: usize = 32;
-
-/// Why a manifest is read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ManifestUse {
-    /// It is the image, or one of its selected platforms.
-    Selected,
-    /// It is another platform, of which `ctr` pulls the manifest and the configuration.
-    Metadata,
-    /// It is an attestation in the index (level 0), or is attached to a manifest of the level before.
-    Attachment { level: u8 },
-}
 
 /// An index, or the manifest of one platform.
 #[derive(Deserialize)]
@@ -78,15 +65,6 @@ impl ImagePlatform {
         let variant = self.variant.as_ref().map(|variant| format!("/{variant}"));
         format!("{:.32}/{:.32}{:.32}", self.os, self.architecture, variant.unwrap_or_default())
     }
-}
-
-pub(super) fn check_platform(platform: &str) -> Result<(), ResolveError> {
-    let is_valid = matches!(platform.split('/').count(), 2 | 3) && platform.split('/').all(is_word);
-    if is_valid || platform == ALL_PLATFORMS {
-        return Ok(());
-    }
-    let remedy = "write OS/ARCHITECTURE[/VARIANT], such as linux/arm64, or all";
-    Err(name_error(format!("{platform:?} is an invalid platform"), remedy))
 }
 
 /// The platform of containers on this machine.

@@ -14,6 +14,7 @@
 //! | `file_globs` | the patterns that select files |
 //! | `clients` | what clients send, and the name that a request belongs to |
 //! | `login` | the credentials of a caller, and the one upstream that gets them |
+//! | `prefixes` | the directories that a name covers |
 //! | `shown` | removes tokens from names and messages |
 //! | `xml` | reads elements of listings and sitemaps |
 //!
@@ -31,6 +32,7 @@ mod hub;
 mod image;
 mod login;
 mod ollama;
+mod prefixes;
 mod shown;
 mod sitemap;
 mod version;

@@ -6,15 +6,11 @@ use std::sync::Arc;
 use http::header::{CONTENT_SECURITY_POLICY, X_FRAME_OPTIONS};
 use http::{HeaderName, HeaderValue};
 
-use super::{Site, SiteConfig, build};
-use crate::config::errors::{SiteError, SiteErrors};
+use super::{Site, SiteConfig};
 use crate::config::options::{HeaderEdits, PathConfig, TtlConfig};
-use crate::config::path_rules::read_paths;
 use crate::config::rules::CachingRules;
 use crate::uri::pattern::PathPattern;
 
-/// Most path rules of a site.
-const PATHS_MAX: usize = 64;
 /// Restrictive headers for which browsers enforce every line.
 const CUMULATIVE_HEADERS: [HeaderName; 2] = [CONTENT_SECURITY_POLICY, X_FRAME_OPTIONS];
 /// Other response headers that limit what browsers and caches do with a page, each with the words
@@ -69,69 +65,6 @@ pub(crate) struct PathRule {
     pub(crate) protection: RuleProtection,
 }
 
-/// Validates the path rules: each results in a complete site of its own. `site` is `None` if the
-/// site itself is invalid.
-pub(super) fn read_path_rules(
-    config: &SiteConfig,
-    site: Option<&Site>,
-    faults: &mut SiteErrors,
-) -> Vec<PathRule> {
-    if config.path.len() > PATHS_MAX {
-        faults.add("path", config.path.len(), "write at most 64 path rules");
-        return Vec::new();
-    }
-    let mut read = Vec::with_capacity(config.path.len());
-    for rule in &config.path {
-        let paths = match read_paths(rule) {
-            Ok(paths) => paths,
-            Err((value, remedy)) => {
-                faults.add("path", value, remedy);
-                continue;
-            }
-        };
-        let mut rule_errors = SiteErrors { site: config.name.clone(), errors: Vec::new() };
-        let variant = build(&rule.apply_to(config), Some(rule), &mut rule_errors);
-        let variant = variant.map(|(mut variant, registries)| {
-            // A rule is identified by its paths, so it keeps its counters when it is moved.
-            let id = format!("{paths:?}");
-            variant.limits.rule = rule.client_limits.as_ref().map(|_| blake3::hash(id.as_bytes()));
-            let has_own_max = variant.upgrade.max != config.upgrade.max;
-            variant.own_tunnels = has_own_max.then(|| id.clone());
-            let has_other_origin = site.is_some_and(|site| site.first != variant.first);
-            let by_rule = rule.budget.map(|_| id);
-            let owner = by_rule.or_else(|| has_other_origin.then(|| variant.origin()));
-            variant.own_budget =
-                owner.map(|it| format!("{:.16}", blake3::hash(it.as_bytes()).to_hex()));
-            variant.with_variants(registries)
-        });
-        // Report errors in the site itself only once.
-        rule_errors.errors.retain(|fault| !faults.errors.contains(fault));
-        let own = rule_errors.errors.into_iter();
-        faults.errors.extend(own.map(move_into_rule));
-        read.extend(variant.map(|variant| PathRule {
-            paths,
-            protection: match site {
-                Some(site) if variant.protects_more_than(site) => RuleProtection::Requests,
-                Some(site) if variant.has_other_limits_than(site) => RuleProtection::Limits,
-                Some(site) if variant.list_restrictions(site).count() > 0 => {
-                    RuleProtection::Responses
-                }
-                _ => RuleProtection::None,
-            },
-            site: Arc::new(variant),
-        }));
-    }
-    read
-}
-
-/// Reports the error of a rule's key under `path`, and names the key unless the remedy does.
-fn move_into_rule(fault: SiteError) -> SiteError {
-    let SiteError { field, value, remedy, .. } = &fault;
-    let is_named = *field == "path" || remedy.contains(field);
-    let value = if is_named { value.clone() } else { format!("{field}: {value}") };
-    SiteError { field: "path", value, ..fault }
-}
-
 fn list_restricting_words(name: &HeaderName) -> &'static [&'static str] {
     RESTRICTING_HEADERS.iter().find(|(known, _)| name == known).map_or(&[], |(_, words)| words)
 }
@@ -149,7 +82,7 @@ impl Site {
             || self.request_headers.list_differences(&other.request_headers).next().is_some()
     }
 
-    fn has_other_limits_than(&self, other: &Self) -> bool {
+    pub(super) fn has_other_limits_than(&self, other: &Self) -> bool {
         self.limits != other.limits
             || self.budget != other.budget
             || self.methods != other.methods
@@ -208,7 +141,10 @@ impl Site {
     }
 
     /// The response headers that restrict browsers, except those that `other` sets identically.
-    fn list_restrictions(&self, other: &Self) -> impl Iterator<Item = &(HeaderName, HeaderValue)> {
+    pub(super) fn list_restrictions(
+        &self,
+        other: &Self,
+    ) -> impl Iterator<Item = &(HeaderName, HeaderValue)> {
         let restricts = |(name, value): &(HeaderName, HeaderValue)| {
             let value = value.to_str().unwrap_or_default().to_ascii_lowercase();
             let words = list_restricting_words(name);

@@ -5,7 +5,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use super::{Site, SiteConfig, validate};
+use super::validation::validate;
+use super::{Site, SiteConfig};
 use crate::config::errors::{SiteError, SiteErrors};
 use crate::uri::address::{canonical, host_of};
 

@@ -5,7 +5,7 @@ use http::header::WWW_AUTHENTICATE;
 use http::uri::Scheme;
 use http::{HeaderMap, Uri};
 use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
-use shoal_http::caching::directives::split_unquoted;
+use shoal_http::caching::syntax::split_unquoted;
 use shoal_http::site::{OriginUrl, host_of};
 
 use super::s3::RESERVED;
