@@ -62,12 +62,25 @@ pub struct RpcError {
     pub message: String,
     /// The member to call instead, for [`ErrorKind::Redirect`]; empty if unknown.
     pub address: String,
+    /// What the caller can do; empty if unknown. `message` ends with it too.
+    pub remedy: Box<str>,
 }
 
 impl RpcError {
     /// Creates an error without an address.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), address: String::new() }
+        Self { kind, message: message.into(), address: String::new(), remedy: Box::default() }
+    }
+
+    /// Adds a remedy. Logs and earlier releases read only the message, so it is appended there too.
+    #[must_use]
+    pub fn with_remedy(self, remedy: &str) -> Self {
+        Self { message: format!("{}; {remedy}", self.message), remedy: remedy.into(), ..self }
+    }
+
+    /// The message without the remedy; `None` if the error has no remedy.
+    pub fn problem(&self) -> Option<&str> {
+        self.message.strip_suffix(&format!("; {}", self.remedy))
     }
 
     /// The call may succeed later or at another member.
@@ -92,13 +105,17 @@ impl RpcError {
 
     /// Creates an error that sends the caller to `address`; empty if no member is known.
     pub fn redirect(message: impl Into<String>, address: impl Into<String>) -> Self {
-        Self { kind: ErrorKind::Redirect, message: message.into(), address: address.into() }
+        Self { address: address.into(), ..Self::new(ErrorKind::Redirect, message) }
     }
 }
 
 impl From<RpcError> for Status {
     fn from(error: RpcError) -> Self {
-        let detail = v1::ErrorDetail { kind: error.kind.name().to_owned(), address: error.address };
+        let detail = v1::ErrorDetail {
+            kind: error.kind.name().to_owned(),
+            address: error.address,
+            remedy: error.remedy.into(),
+        };
         Status::with_details(error.kind.code(), error.message, detail.encode_to_vec().into())
     }
 }
@@ -109,7 +126,12 @@ impl From<Status> for RpcError {
         let named = ErrorKind::ALL.iter().find(|(_, name, _)| *name == detail.kind);
         // A status without our detail comes from the transport: lost connection or missed deadline.
         let kind = named.map_or_else(|| kind_from_code(status.code()), |(kind, ..)| *kind);
-        Self { kind, message: status.message().to_owned(), address: detail.address }
+        Self {
+            kind,
+            message: status.message().to_owned(),
+            address: detail.address,
+            remedy: detail.remedy.into(),
+        }
     }
 }
 
@@ -130,7 +152,9 @@ mod tests {
     #[test]
     fn every_kind_survives_the_wire() {
         for (kind, ..) in ErrorKind::ALL {
-            let sent = RpcError { kind, message: "why".into(), address: "10.0.0.1:7400".into() };
+            let sent = RpcError { kind, ..RpcError::redirect("why", "10.0.0.1:7400") };
+            let sent = sent.with_remedy("wait; retry");
+            assert_eq!(sent.problem(), Some("why"));
             assert_eq!(RpcError::from(Status::from(sent.clone())), sent);
         }
     }

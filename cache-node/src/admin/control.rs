@@ -15,6 +15,7 @@ use shoal_proto::{ErrorKind, RpcError};
 use tokio::runtime::Handle;
 
 use super::client::ControlRequest;
+use super::earlier_releases::split_remedy;
 use super::tokens::{Target, Token, Verb};
 use crate::config::wording;
 use crate::metrics::AdminRefusal;
@@ -210,13 +211,9 @@ impl ControlError {
 
 impl From<RpcError> for ControlError {
     fn from(error: RpcError) -> Self {
-        // gRPC gives no message for an unknown method.
-        if error.kind == ErrorKind::Invalid && error.message.is_empty() {
-            return Self::invalid("another member does not know this call", "upgrade all members");
-        }
-        // The tier appends its own remedy after a semicolon.
+        let stated = error.problem().map(|problem| (problem, &*error.remedy));
         if error.kind == ErrorKind::Invalid
-            && let Some((message, remedy)) = error.message.rsplit_once("; ")
+            && let Some((message, remedy)) = stated.or_else(|| split_remedy(&error.message))
         {
             return Self::invalid(message, remedy);
         }

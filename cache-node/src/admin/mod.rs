@@ -21,6 +21,7 @@
 //! | `page` | the status page for browsers |
 //! | `tokens` | PURE: the rights of tokens |
 //! | `control` | the table of control calls |
+//! | `earlier_releases` | PURE: reads the errors of older members |
 //! | `guard` | answers control calls, after checking the caller |
 //! | `client` | queries other admin listeners |
 //! | `client_error` | the errors of those queries |
@@ -30,6 +31,7 @@ pub mod changes;
 pub mod client;
 mod client_error;
 mod control;
+mod earlier_releases;
 pub mod gather;
 mod guard;
 mod history;

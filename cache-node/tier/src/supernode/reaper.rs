@@ -89,9 +89,8 @@ impl SuperNode {
         self.read_barrier(RPC_DEADLINE_MS).await?;
         let record = self.index.members_snapshot().find_named(name).cloned();
         let Some(record) = record.filter(|it| it.member.role == Role::Node && !it.member.up) else {
-            return Err(RpcError::invalid(format!(
-                "no node {name:?} is down; `shoal status` lists the nodes"
-            )));
+            return Err(RpcError::invalid(format!("no node {name:?} is down"))
+                .with_remedy("`shoal status` lists the nodes"));
         };
         // Two commands that earlier releases apply too.
         let node = Some(v1::NodeInfo { draining: true, ..(&*record.member).into() });

@@ -108,7 +108,7 @@ fn refuse_setting(setting: &v1::UnreadableSetting, members: &[Member]) -> RpcErr
     let version = members.first().map_or("", |member| &member.version);
     let v1::UnreadableSetting { site, field } = setting;
     RpcError::invalid(format!(
-        "site {site:?}: {field} cannot be read by {names} (version {version}); upgrade all members \
-         first, or leave the setting out"
+        "site {site:?}: {field} cannot be read by {names} (version {version})"
     ))
+    .with_remedy("upgrade all members first, or leave the setting out")
 }

@@ -39,9 +39,12 @@ pub(crate) async fn check_pin_support(
         // A build of release 0.1 may report any version, but cannot identify itself.
         if !knows_pins(version) || facts::identify(channels, member).await.is_none() {
             return Err(RpcError::invalid(format!(
-                "{name} runs version {version}, and does not confirm that it knows pins; upgrade \
-                 all super-nodes, and all nodes with the role \"auto\", before the first pin"
-            )));
+                "{name} runs version {version}, and does not confirm that it knows pins"
+            ))
+            .with_remedy(
+                "upgrade all super-nodes, and all nodes with the role \"auto\", before the \
+                 first pin",
+            ));
         }
         confirmed.insert(version);
     }
