@@ -93,8 +93,10 @@ pub const SITES_REMOVED_MAX: usize = 1_024;
 pub const PINS_MAX: usize = 10_000;
 /// Maximum number of objects in all pins together. Every node keeps their list in memory.
 pub const PINNED_OBJECTS_MAX: u64 = 500_000;
-/// The remedy for a pin that does not fit. The operator recognises that failure by this text, which
-/// members of release 0.2 send too, so the text must not change.
+/// The `rule` in the refusal of a pin that does not fit.
+pub const PIN_QUOTA_RULE: &str = "pin-quota";
+/// The remedy for a pin that does not fit. Members of release 0.2 identify that failure only by this
+/// text, so it must not change.
 pub const PIN_QUOTA_REMEDY: &str =
     "pin less or with fewer copies, unpin other content, add nodes, or raise store.pin_percent";
 /// Maximum number of copies that a pin may request.

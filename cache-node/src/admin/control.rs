@@ -152,7 +152,7 @@ pub struct ControlError {
     pub message: String,
     /// The remedy.
     pub remedy: String,
-    /// The rule under which the tier refused a membership change, such as [`STALE`].
+    /// The rule under which the tier refused a change, such as [`STALE`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub rule: Option<String>,

@@ -106,6 +106,9 @@ pub struct PinStatus {
     /// Why the last attempt to build the pin failed; kept for an hour. Otherwise why its site no
     /// longer serves it.
     pub error: Option<String>,
+    /// The cause of `error` is a lack of room.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_room: bool,
     /// Why the last attempt to fetch the pin's missing content failed. The cluster repeats it.
     #[serde(default)]
     pub refetch_error: Option<String>,

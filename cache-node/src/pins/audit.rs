@@ -139,7 +139,8 @@ impl PinKeeper {
             let builder = NodeId(record.builder_node_id);
             let has_builder = directory.view().member(builder).is_some_and(|node| node.up);
             if record.phase() == PinPhase::Building && !has_builder {
-                self.fail_build(record.serial, "the node that built the pin is down").await?;
+                self.fail_build(record.serial, "the node that built the pin is down".into())
+                    .await?;
             } else if record.phase() == PinPhase::Failed {
                 let since = *failed_since.entry(record.serial).or_insert_with(clock::monotonic);
                 if clock::since(since) >= FAILURE_KEPT {

@@ -12,13 +12,14 @@ use std::sync::atomic::Ordering;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use shoal_http::names::{CallerLogin, NamedRequest, RequestRole};
-use shoal_proto::limits::{PIN_PAGE_OBJECTS_MAX, PIN_QUOTA_REMEDY};
+use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
 
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_tier::pins::{PinnedObject, encode_page};
 
 use super::PinKeeper;
+use super::failure::PinBuildFailure;
 use super::quota::PinQuota;
 use crate::fetch::CapturedRequest;
 
@@ -72,9 +73,9 @@ impl PinKeeper {
         self.protection.lock().await.captured.remove(&serial);
         match built {
             Ok(()) => tracing::info!(serial, requests = build.requests.len(), "built a pin"),
-            Err(message) => {
+            Err(failure) => {
                 tracing::warn!(serial, "a pin was not built; `shoal pins` shows the reason");
-                if let Err(error) = self.fail_build(serial, &message).await {
+                if let Err(error) = self.fail_build(serial, failure).await {
                     tracing::debug!(%error, "the failure of a pin was not recorded");
                 }
                 self.needs_sweep.store(true, Ordering::Relaxed);
@@ -86,7 +87,7 @@ impl PinKeeper {
         drop(build.registration);
     }
 
-    async fn build_pin(&self, build: &PinBuild) -> Result<(), String> {
+    async fn build_pin(&self, build: &PinBuild) -> Result<(), PinBuildFailure> {
         let (mut rest, mut pages, mut listed) = (&build.requests[..], 0, HashSet::new());
         let (mut is_public, mut has_content) = (true, false);
         let context = CaptureContext {
@@ -109,15 +110,15 @@ impl PinKeeper {
             }
             let present = self.place_batch(context.serial, &objects).await?;
             if let Some(present) = present.filter(|present| *present < build.copies) {
-                return Err(describe_shortage(present, build.copies));
+                return Err(PinBuildFailure::too_few_copies(present, build.copies));
             }
         }
         if !has_content {
-            return Err("all its pages are missing or redirect; correct the sitemap".to_owned());
+            return Err("all its pages are missing or redirect; correct the sitemap".into());
         }
         let refusal =
             self.change_build(build, Change::Complete(v1::PinCompletion { is_public })).await?;
-        refusal.map_or(Ok(()), Err)
+        refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
     /// Captures as many of the first requests as fit a batch, in their order; at least one.
@@ -155,13 +156,13 @@ impl PinKeeper {
         build: &PinBuild,
         number: u32,
         objects: &[PinnedObject],
-    ) -> Result<(), String> {
+    ) -> Result<(), PinBuildFailure> {
         let largest_bytes = objects.iter().map(|object| object.bytes).max().unwrap_or(0);
         let fit = build.quota.check_object(largest_bytes, build.copies);
         fit.map_err(|error| format!("{}; {}", error.message, error.remedy))?;
         let page = v1::PinPage { serial: 0, number, objects: encode_page(objects) };
         let refusal = self.change_build(build, Change::AddPage(page)).await?;
-        refusal.map_or(Ok(()), |refusal| Err(format!("{refusal}; {PIN_QUOTA_REMEDY}")))
+        refusal.map_or(Ok(()), |refusal| Err(PinBuildFailure::no_room(&refusal)))
     }
 
     /// Places captured objects, which are in the index now. Returns the lowest copy count among the
@@ -218,12 +219,4 @@ impl PinKeeper {
         }
         Err(failed("the node could not keep the response in its store"))
     }
-}
-
-/// The error of a pin that lacks copies.
-pub(super) fn describe_shortage(present: usize, copies: usize) -> String {
-    format!(
-        "only {present} of {copies} copies could be placed, because nodes are full, down or \
-         draining; {PIN_QUOTA_REMEDY}"
-    )
 }

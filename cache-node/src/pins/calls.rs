@@ -8,13 +8,14 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::json;
 use shoal_http::names::{CallerLogin, NameSpec, redact_message};
-use shoal_proto::limits::{PIN_COPIES_MAX, PIN_QUOTA_REMEDY};
+use shoal_proto::limits::PIN_COPIES_MAX;
 
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_tier::pins::records::charged_bytes;
 
 use super::build::PinBuild;
+use super::failure::quota_error;
 use super::quota::PinQuota;
 use super::site_changes::{SITE_CHANGED, choose_sample};
 use super::states::{PinGroup, derive_state, group_by_id, is_disconnected};
@@ -121,7 +122,7 @@ impl PinCalls {
         if let Some(refusal) =
             self.keeper.change(serial, quota_bytes, Change::Begin(record)).await?
         {
-            return Err(ControlError::conflict(refusal, PIN_QUOTA_REMEDY));
+            return Err(quota_error(refusal));
         }
         tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
         let (requests, resolved) = (expansion.requests, expansion.resolved);
@@ -289,12 +290,13 @@ impl PinCalls {
             bytes: record.bytes,
             total_bytes: record.expected_bytes.max(record.bytes),
         });
-        let error = attempt_in(PinPhase::Failed).map(|record| {
+        let failure = attempt_in(PinPhase::Failed).map(|record| {
             let key = sealing_key(record.serial);
-            let failure = sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure);
-            redact_message(&failure.unwrap_or_default().message)
+            sealer.open_message::<v1::PinFailure>(&key, &record.sealed_failure).unwrap_or_default()
         });
         let is_automatic = attempt.is_some_and(|it| self.open_description(it).is_automatic);
+        let lacks_room = !is_automatic && failure.as_ref().is_some_and(|it| it.lacks_room);
+        let error = failure.map(|it| redact_message(&it.message));
         let (error, refetch_error) = if is_automatic { (None, error) } else { (error, None) };
         let error = error.or_else(|| is_disconnected(shown).then(|| SITE_CHANGED.to_owned()));
         let site = self.content.sites.get().get(&shown.site);
@@ -318,6 +320,7 @@ impl PinCalls {
             upstream: None,
             building,
             error,
+            lacks_room,
             refetch_error,
         }
     }

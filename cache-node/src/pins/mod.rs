@@ -16,6 +16,7 @@
 //! | `site_changes` | finds the pins that a changed site no longer serves |
 //! | `restore` | adds the pins of a lost index to its successor |
 //! | `missed_purges` | learns of purges from other nodes while no super-node answers |
+//! | `failure` | PURE: why a pin was not built |
 //! | `quota` | PURE: whether a pin fits the nodes' shares of the quota |
 //! | `roster` | PURE: the nodes that may keep objects |
 //! | `states` | PURE: the state of a pin |
@@ -27,6 +28,7 @@
 mod audit;
 mod build;
 mod calls;
+mod failure;
 mod history;
 mod missed_purges;
 mod place;
@@ -59,6 +61,7 @@ use tokio::sync::Semaphore;
 
 use self::build::BuildRegistration;
 pub(crate) use self::calls::PinCalls;
+use self::failure::PinBuildFailure;
 use self::roster::KeeperRoster;
 use crate::admin::ControlError;
 use crate::admin::pins::PinCounts;
@@ -239,7 +242,7 @@ impl PinKeeper {
             *swept_removals = if self.release_unpinned().await { removals } else { None };
         }
         for serial in self.find_own_abandoned_builds() {
-            self.fail_build(serial, "the node that built the pin was interrupted").await?;
+            self.fail_build(serial, "the node that built the pin was interrupted".into()).await?;
         }
         Ok(())
     }
@@ -296,9 +299,9 @@ impl PinKeeper {
     }
 
     /// Ends a build with an error. Does nothing if the build has ended already.
-    async fn fail_build(&self, serial: u64, message: &str) -> Result<(), RpcError> {
-        let message = redact_message(message);
-        let failure = v1::PinFailure { message: message.chars().take(FAILURE_CHARS_MAX).collect() };
+    async fn fail_build(&self, serial: u64, failure: PinBuildFailure) -> Result<(), RpcError> {
+        let message = redact_message(&failure.message).chars().take(FAILURE_CHARS_MAX).collect();
+        let failure = v1::PinFailure { message, lacks_room: failure.lacks_room };
         let sealed = self.parts.sealer.seal_message(&sealing_key(serial), &failure)?;
         self.change(serial, 0, Change::Fail(sealed)).await.map(drop)
     }

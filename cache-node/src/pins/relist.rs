@@ -9,12 +9,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use shoal_base::backoff::Backoff;
-use shoal_proto::limits::{PIN_PAGE_OBJECTS_MAX, PIN_QUOTA_REMEDY};
+use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
 use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, PinPhase, PinRecord};
 use shoal_tier::pins::{PinnedObject, encode_page};
 
-use super::build::{BuildRegistration, describe_shortage};
+use super::build::BuildRegistration;
+use super::failure::{PinBuildFailure, quota_error};
 use super::place::{SLOWEST_BYTES_S, STALLED_AFTER};
 use super::{PinKeeper, TICK, open_description, sealing_key};
 use crate::admin::ControlError;
@@ -52,7 +53,7 @@ impl PinKeeper {
             ..wanted.clone()
         };
         match self.change(registration.serial, quota_bytes, Change::Begin(record)).await? {
-            Some(refusal) => Err(ControlError::conflict(refusal, PIN_QUOTA_REMEDY)),
+            Some(refusal) => Err(quota_error(refusal)),
             None => Ok(PinRelisting { wanted, objects: Vec::new(), pages: 0, registration }),
         }
     }
@@ -120,10 +121,10 @@ impl PinKeeper {
         self.protection.lock().await.captured.remove(&serial);
         let ended = match listed {
             Ok(()) => self.complete_relisting(relisting, needed).await,
-            Err(message) => Err(message),
+            Err(message) => Err(message.into()),
         };
-        if let Err(message) = &ended
-            && let Err(error) = self.fail_build(serial, message).await
+        if let Err(failure) = &ended
+            && let Err(error) = self.fail_build(serial, failure.clone()).await
         {
             tracing::debug!(%error, "the failure of a pin was not recorded");
         }
@@ -178,7 +179,7 @@ impl PinKeeper {
         &self,
         relisting: &PinRelisting,
         needed: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), PinBuildFailure> {
         let PinRelisting { wanted, registration, .. } = relisting;
         let (directory, serial) = (&self.parts.directory, registration.serial);
         directory.update_pins().await.map_err(|error| error.message)?;
@@ -187,7 +188,7 @@ impl PinKeeper {
         directory.update_pins().await.map_err(|error| error.message)?;
         let old = self.find_record(wanted.serial).ok_or("the pin was removed meanwhile")?;
         if old.is_purged && !wanted.is_purged {
-            return Err("some of the content was purged meanwhile".to_owned());
+            return Err("some of the content was purged meanwhile".into());
         }
         let completion = v1::PinCompletion { is_public: wanted.is_public && !old.is_refused };
         self.change_or_explain(serial, Change::Complete(completion)).await?;
@@ -207,7 +208,7 @@ impl PinKeeper {
         &self,
         relisting: &PinRelisting,
         needed: usize,
-    ) -> Result<u32, String> {
+    ) -> Result<u32, PinBuildFailure> {
         let copies = relisting.wanted.copies as usize;
         let mut fewest = copies;
         for page in relisting.objects.chunks(PIN_PAGE_OBJECTS_MAX) {
@@ -229,7 +230,7 @@ impl PinKeeper {
                     counts.iter().filter(|it| it.1 < needed).map(|it| it.0.bytes).sum();
                 let patience = STALLED_AFTER + Duration::from_secs(open_bytes / SLOWEST_BYTES_S);
                 if wait.is_stalled(patience) {
-                    return Err(describe_shortage(present, copies));
+                    return Err(PinBuildFailure::too_few_copies(present, copies));
                 }
                 wait.pause().await;
             }

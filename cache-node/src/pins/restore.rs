@@ -98,7 +98,7 @@ impl PinKeeper {
             for change in plan_changes(pin, &indexed, self.parts.directory.node_id().0) {
                 // The quota was granted by the earlier index.
                 if self.change(serial, u64::MAX, change).await?.is_some() {
-                    self.fail_build(serial, "the pin could not be restored").await?;
+                    self.fail_build(serial, "the pin could not be restored".into()).await?;
                     is_done = false;
                     break;
                 }

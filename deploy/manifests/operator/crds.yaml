@@ -2196,6 +2196,9 @@ spec:
                     description: The generation of the spec that was sent.
                     format: int64
                     type: integer
+                  lacksRoom:
+                    description: It failed because the content does not fit.
+                    type: boolean
                   retries:
                     default: 0
                     description: >-

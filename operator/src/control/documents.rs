@@ -199,6 +199,8 @@ pub struct PinResponse {
     pub building: Option<Value>,
     /// Why the last attempt failed.
     pub error: Option<String>,
+    /// The cause of `error` is a lack of room.
+    pub lacks_room: bool,
 }
 
 impl PinResponse {

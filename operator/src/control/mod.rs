@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use shoal_base::exchange::{AdminExchangeError, ControlRequest, exchange};
 use shoal_base::tls::MEMBER_NAME;
+use shoal_proto::limits::PIN_QUOTA_RULE;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
@@ -59,6 +60,8 @@ pub enum CallError {
         message: String,
         /// The remedy.
         remedy: String,
+        /// The call requested a pin that does not fit.
+        lacks_room: bool,
     },
     /// The answer cannot be parsed.
     #[error("{address} sent an invalid response: {reason}")]
@@ -74,6 +77,11 @@ impl CallError {
     /// The call, or its subject, does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { status: 404, .. })
+    }
+
+    /// The call requested a pin that does not fit.
+    pub fn lacks_room(&self) -> bool {
+        matches!(self, Self::Refused { lacks_room: true, .. })
     }
 
     /// The same call would be refused again.
@@ -257,7 +265,15 @@ fn refused(address: String, status: StatusCode, bytes: &[u8]) -> CallError {
     let body: Value = serde_json::from_slice(bytes).unwrap_or_default();
     let field = |key: &str| body["error"][key].as_str().unwrap_or_default().to_owned();
     let (status, code) = (status.as_u16(), field("code"));
-    CallError::Refused { address, status, code, message: field("message"), remedy: field("remedy") }
+    let lacks_room = field("rule") == PIN_QUOTA_RULE;
+    CallError::Refused {
+        address,
+        status,
+        code,
+        message: field("message"),
+        remedy: field("remedy"),
+        lacks_room,
+    }
 }
 
 /// Creates TLS connections that accept only certificates of the CA in `pem`, which is the cluster's own.

@@ -121,6 +121,9 @@ pub struct PinAttempt {
     /// Why it was not accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// It failed because the content does not fit.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_room: bool,
 }
 
 /// Pins the images of the pods and workloads in some namespaces, with one CachePin per image.

@@ -306,6 +306,7 @@ mod tests {
             code: String::new(),
             message: String::new(),
             remedy: String::new(),
+            lacks_room: false,
         };
         assert_eq!(
             parse_consent(Err(refused(404))),

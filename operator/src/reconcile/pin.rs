@@ -107,6 +107,7 @@ async fn apply_pin(
         Ok((_, accepted)) => Some(accepted),
         Err(Error::Call(error)) => {
             attempt.error = Some(error.to_string());
+            attempt.lacks_room = error.lacks_room();
             stored
         }
         Err(error) => return Err(error),
@@ -154,7 +155,7 @@ fn next_attempt(
     PinSpecFacts { generation, has_login }: PinSpecFacts,
     now_s: i64,
 ) -> Option<PinAttempt> {
-    let attempt = |retries| PinAttempt { generation, at: now_s, retries, error: None };
+    let attempt = |retries| PinAttempt { generation, at: now_s, retries, ..PinAttempt::default() };
     let Some(last) = last.filter(|last| last.generation == generation) else {
         return Some(attempt(0));
     };
@@ -178,6 +179,9 @@ fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> Condition
     status.resolved.clone_from(&pin.resolved);
     (status.objects, status.bytes) = (whole(counted.objects), whole(counted.bytes));
     status.copies = whole(pin.copies_present);
+    if let Some(accepted) = status.last_request.as_mut().filter(|last| last.error.is_none()) {
+        accepted.lacks_room = pin.lacks_room;
+    }
     let refusal = status.last_request.as_ref().and_then(|last| last.error.as_ref());
     let is_kept = matches!(pin.state.as_str(), "ready" | "degraded");
     let kept = if is_kept { "; the former content stays pinned" } else { "" };
@@ -211,7 +215,7 @@ mod tests {
     /// Whether the operator requests generation 1 again, `after_s` after its third request.
     fn is_repeated(stored: Value, after_s: i64) -> bool {
         let stored: Option<PinResponse> = serde_json::from_value(stored).unwrap();
-        let last = PinAttempt { generation: 1, at: 0, retries: 2, error: None };
+        let last = PinAttempt { generation: 1, at: 0, retries: 2, ..PinAttempt::default() };
         next_attempt(
             stored.as_ref(),
             Some(&last),
@@ -249,6 +253,18 @@ mod tests {
         assert!(is_status_current(&object(&lost, 1), Some(&lost), 1));
         assert!(!is_status_current(&object(&lost, 1), Some(&lost), 999), "a request is due");
         assert!(!is_status_current(&object(&building, 1), Some(&building), 1));
+    }
+
+    #[test]
+    fn lack_of_room_is_recorded_whatever_the_message() {
+        let mut status =
+            PinStatus { last_request: Some(PinAttempt::default()), ..PinStatus::default() };
+        for lacks_room in [true, false] {
+            let stored =
+                PinResponse { error: Some("any".to_owned()), lacks_room, ..PinResponse::default() };
+            record_pin(&mut status, Some(&stored));
+            assert_eq!(status.last_request.as_ref().unwrap().lacks_room, lacks_room);
+        }
     }
 
     #[test]

@@ -2,9 +2,8 @@
 
 use kube::ResourceExt;
 use shoal_http::names::ContentName;
-use shoal_proto::limits::PIN_QUOTA_REMEDY;
 
-use super::names;
+use super::{earlier_releases, names};
 use crate::crd::common::LocalRef;
 use crate::crd::content::{ContentFilters, NamedContent};
 use crate::crd::pin::{CachePinSpec, PinImages};
@@ -55,11 +54,13 @@ pub fn read_facts(cluster: &CacheCluster, settings: &PinImages, pin: &CachePin) 
     let status = pin.status.as_ref().filter(|it| it.observed_generation == pin.metadata.generation);
     let ready = status.and_then(|it| it.conditions.iter().find(|it| it.type_ == "Ready"));
     let reason = ready.map_or("Fetching", |ready| &ready.reason);
-    let is_repeated =
-        status.and_then(|it| it.last_request.as_ref()).is_some_and(|it| it.retries > 0);
+    let last = status.and_then(|it| it.last_request.as_ref());
+    let lacks_room = (matches!(reason, "Refused" | "Failed")
+        && last.is_some_and(|it| it.lacks_room))
+        || ready.is_some_and(|it| earlier_releases::reports_lack_of_room(&it.message));
     ImagePinFacts {
         has_failed: !matches!(reason, "Fetching" | "Pinned" | "Repairing"),
-        lacks_room: is_repeated && ready.is_some_and(|it| it.message.contains(PIN_QUOTA_REMEDY)),
+        lacks_room: lacks_room && last.is_some_and(|it| it.retries > 0),
         is_outdated: image_pin(cluster, settings, &pin.spec.content.name, &marks).spec != pin.spec,
         resolved: pin.status.as_ref().and_then(|status| status.resolved.clone()),
         marks,

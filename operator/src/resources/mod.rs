@@ -14,6 +14,7 @@
 //! | `front` | the service, Ingress and route of a pool |
 //! | `mirror` | the container that configures containerd or CRI-O |
 //! | `image_pins` | the CachePins of a cluster's `pinImages` |
+//! | `earlier_releases` | reads the errors of older members about pins |
 //! | `monitor` | the PodMonitor of a cluster |
 //! | `shared` | services, budgets, accounts, secrets, volumes |
 //! | `foreign` | kinds of other projects |
@@ -23,6 +24,7 @@
 
 pub mod config;
 pub mod daemon_set;
+mod earlier_releases;
 pub mod foreign;
 pub mod front;
 pub mod image_pins;
