@@ -21,7 +21,7 @@ fn site(keys: &str) -> Arc<Site> {
 fn store_unstamped(keys: &str, lines: &str) -> ObjectHead {
     let (headers, times) = (headers(lines), ExchangeTimes { request_ms: 0, response_ms: 0 });
     let freshness = freshness(&headers, times, &site(keys).rules);
-    let headers = vary::marked(hop::to_stored(&headers), &[0; 32], &http::HeaderMap::new());
+    let headers = vary::marked(hop::to_stored(&headers), &[0; 32], &HeaderMap::new());
     ObjectHead { headers, freshness, ..stored(&[]) }
 }
 

@@ -37,14 +37,13 @@ const COPY_LIFETIME_MS: u64 = 365 * 24 * 3_600_000;
 /// Hexadecimal digits of a copy's object id in its entity-tag.
 const TAG_DIGITS: usize = 16;
 
-/// A request's end-to-end headers, and its conditions and range. Both may be the same map.
-pub type HeadersAndConditions<'a> = (&'a HeaderMap, &'a HeaderMap);
-
 /// The coding of the copy that a request should get instead of `original`, if any.
 /// [`fits_conditions`] must also hold once that copy is found.
+/// `conditions` has the request's conditions and range, and may be the same map as `headers`.
 pub fn choose_coding(
     site: &Site,
-    (headers, conditions): HeadersAndConditions<'_>,
+    headers: &HeaderMap,
+    conditions: &HeaderMap,
     original: &ObjectHead,
 ) -> Option<Coding> {
     // Among equal weights the last coding wins, so the site's order is reversed.

@@ -38,7 +38,7 @@ fn served(lines: &str) -> ObjectHead {
 
 fn choose(keys: &str, request: &str, original: &ObjectHead) -> Option<Coding> {
     let request = headers(request);
-    choose_coding(&site(keys), (&request, &request), original)
+    choose_coding(&site(keys), &request, &request, original)
 }
 
 #[test]

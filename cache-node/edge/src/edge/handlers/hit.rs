@@ -95,7 +95,7 @@ fn find<'a>(
         *method == Method::GET
             && wants_all(headers)
             && filters::is_same_for_all(site, head)
-            && compression::choose_coding(site, (headers, headers), head).is_none()
+            && compression::choose_coding(site, headers, headers, head).is_none()
     };
     let query =
         HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };

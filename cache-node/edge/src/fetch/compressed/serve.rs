@@ -31,7 +31,7 @@ impl Fetcher {
     /// itself. `None` if the copy is not in memory; [`Fetcher::get`] then loads or obtains it.
     pub fn select_coding(&self, site: &Site, headers: &HeaderMap, original: Hit) -> Option<Hit> {
         let head = original.manifest().head();
-        let Some(coding) = compression::choose_coding(site, (headers, headers), head) else {
+        let Some(coding) = compression::choose_coding(site, headers, headers, head) else {
             return Some(original);
         };
         let copy = self.inner.store.hit(&compression::copy_key(&head.key, coding), |_| true)?;
@@ -62,7 +62,7 @@ impl Fetcher {
     ) -> Option<FoundObject> {
         let FetchRequest { site, headers, conditions, .. } = request;
         let choose =
-            |head: &ObjectHead| compression::choose_coding(site, (headers, conditions), head);
+            |head: &ObjectHead| compression::choose_coding(site, headers, conditions, head);
         let mut found = found.clone();
         if let Some(_reading) = found.growing().filter(|live| live.is_storing()).map(Live::read) {
             let length = found.head().length.or(Some(site.compress.min_bytes));
@@ -80,8 +80,8 @@ impl Fetcher {
     }
 
     async fn serve_copy(&self, found: &FoundObject, request: &FetchRequest) -> Option<Fetched> {
-        let wishes = (&request.headers, &request.conditions);
-        let coding = compression::choose_coding(&request.site, wishes, found.head())?;
+        let FetchRequest { site, headers, conditions, .. } = request;
+        let coding = compression::choose_coding(site, headers, conditions, found.head())?;
         // An object that is still growing may never be requested again.
         let original = found.clone().into_stored()?;
         let Some(copy) = self.inner.find_copy(&original, coding).await else {

@@ -166,6 +166,7 @@ impl OriginFill<'_> {
     /// the client's conditions and `Range`. The latter ensure that a response that cannot be shared
     /// still matches the client's request.
     fn choose_headers(&mut self) -> HeaderMap {
+        *self.chosen_range = ChosenRange::default();
         if let Some(stale) = &self.job.stale {
             let mut headers = conditional::validators(&parts::whole(stale.manifest().head()));
             headers.extend(self.choose_range());
