@@ -49,11 +49,14 @@ def offloaded_requests(by, where=BY):
     """The rate of requests that were served without the origin, grouped by `by`."""
     def series(name, label=""):
         selector = narrowed(where, label) if label else where
-        return f"rate(shoal_site_{name}_total{selector}[$__rate_interval])"
-    failed, served = series("responses", 'class="5xx"'), series("origin_responses", 'class!="5xx"')
-    missed = larger(f"sum by ({by}) ({failed} or {served} or -{series('origin_throttled')})",
-                    f"sum by ({by}) ({series('origin_requests')})")
-    return f"clamp_min(sum by ({by}) ({series('requests')} or -{series('refusals')}) - {missed}, 0)"
+        return f"rate({name}{selector}[$__rate_interval])"
+    failed = series("shoal_site_responses_total", 'class="5xx"')
+    served = series("shoal_site_origin_responses_total", 'class!="5xx"')
+    throttled = series("shoal_site_origin_throttled_total")
+    missed = larger(f"sum by ({by}) ({failed} or {served} or -{throttled})",
+                    f"sum by ({by}) ({series('shoal_site_origin_requests_total')})")
+    requests, refusals = series("shoal_site_requests_total"), series("shoal_site_refusals_total")
+    return f"clamp_min(sum by ({by}) ({requests} or -{refusals}) - {missed}, 0)"
 
 
 def request_offload():
