@@ -100,7 +100,11 @@ fn find<'a>(
     let query =
         HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };
     let hit = edge.fetcher.hit(&query);
-    let hit = match hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())) {
+    let is_servable = |head: &ObjectHead| {
+        filters::is_same_for_all(site, head)
+            && !compression::is_range_ambiguous(site, headers, head, head.length)
+    };
+    let hit = match hit.filter(|hit| is_servable(hit.manifest().head())) {
         Some(hit) if site.compress.is_enabled() => edge.fetcher.select_coding(site, headers, hit),
         hit => hit,
     };
