@@ -28,10 +28,10 @@ struct BulkyFixture {
 impl BulkyFixture {
     /// Starts three nodes that all have clients. Only node 0 holds [`BULKY`].
     fn start() -> Self {
-        Self::with_lifetime(3600)
+        Self::with_headers(3600, "")
     }
 
-    fn with_lifetime(seconds: u64) -> Self {
+    fn with_headers(seconds: u64, etag_prefix: &'static str) -> Self {
         let (folder, body) =
             (tempfile::tempdir().unwrap(), Arc::new(generate_bytes(1, BULKY_BYTES)));
         let is_replaced = Arc::<AtomicBool>::default();
@@ -43,10 +43,10 @@ impl BulkyFixture {
                 return answer(request, out, 503, "", b"");
             }
             let version = usize::from(replaced.load(Ordering::Relaxed));
-            let lines = format!(
-                "Cache-Control: max-age={seconds}, stale-if-error=600\r\nETag: \"{version}\"\r\n"
-            );
-            if request.header("if-none-match") == format!("\"{version}\"") {
+            let etag = format!("{etag_prefix}\"{version}\"");
+            let lines =
+                format!("Cache-Control: max-age={seconds}, stale-if-error=600\r\nETag: {etag}\r\n");
+            if request.header("if-none-match") == etag {
                 return answer(request, out, 304, &lines, b"");
             }
             let length = if request.target == BULKY { BULKY_BYTES } else { 1_100_000 };
@@ -154,7 +154,7 @@ fn a_recall_cuts_no_download_of_a_replaced_object() {
 #[test]
 fn a_reader_of_a_bulky_object_validates_the_holders_stale_copy() {
     const LIFETIME_S: u64 = 20;
-    let (_turn, fixture) = (wide_turn(), BulkyFixture::with_lifetime(LIFETIME_S));
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::with_headers(LIFETIME_S, "W/"));
     let assert_status = |wanted: &str| {
         let reply = fixture.cluster.edge(1).get(BULKY).unwrap();
         let status = reply.head.header("cache-status");

@@ -132,7 +132,7 @@ impl Fetcher {
                         request.charge_miss()?;
                     }
                     let is_first = joined.replace(request.key) != Some(request.key);
-                    let seeks_stale = is_first && request.wants_stale_copies();
+                    let seeks_stale = is_first && request.wants_stale_copies(&self.inner.store);
                     self.join(request, seeks_stale).await?
                 }
                 ReadState::JoinWithoutLoan => {

@@ -1,6 +1,6 @@
 //! Pulls a stale copy from other nodes before the request to the origin, at sites with
 //! `ttl.stale_if_error_s`. The origin then only has to confirm the copy, and every node can serve
-//! it if the origin fails.
+//! it if the origin fails. So does a node that has read a bulky object without storing it.
 //!
 //! At every site, a node that is about to fill a large object takes only the manifest of a stale copy.
 //! If the origin confirms it or fails, the chunks come from the holders as they are read.
@@ -25,6 +25,7 @@ use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
+use crate::store::Store;
 
 /// Largest stale object worth pulling while a client waits, given that it may be outdated or only
 /// its head may be needed.
@@ -38,8 +39,9 @@ fn is_usable_in_outage(head: &ObjectHead, now_ms: u64) -> bool {
 
 impl FetchRequest {
     /// Whether stale copies on other nodes are of use to this request.
-    pub(crate) fn wants_stale_copies(&self) -> bool {
-        self.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
+    pub(crate) fn wants_stale_copies(&self, store: &Store) -> bool {
+        (self.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
+            || store.has_read_bulky(&self.key))
             && self.part().is_none()
             && self.avoid.is_none()
             && self.signed_range.is_none()
@@ -182,6 +184,8 @@ impl PeerPull<'_> {
         let is_newer = self.job.stale.as_ref().is_none_or(|own| {
             own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
         });
-        is_newer && !head.freshness.is_fresh(now_ms) && is_usable_in_outage(head, now_ms)
+        let is_useful =
+            is_usable_in_outage(head, now_ms) || self.job.inner.store.has_read_bulky(&head.key);
+        is_newer && !head.freshness.is_fresh(now_ms) && is_useful
     }
 }
