@@ -22,6 +22,18 @@ pub(super) async fn three(rig: &TierRig) -> [TestSuperNode; 3] {
     for each in &all {
         wait_for_three_voters(each).await;
     }
+    // A view lists the third voter during the joint change, when the tier still needs both others.
+    let settled = async {
+        loop {
+            match all[0].node.raft.members(TIMEOUT).await {
+                Ok(members) if !members.joint => return members.position,
+                _ => tokio::time::sleep(crate::ms(10)).await,
+            }
+        }
+    };
+    let position = tokio::time::timeout(TIMEOUT, settled).await.unwrap();
+    let is_applied = || all.iter().all(|each| each.node.status().applied >= position);
+    eventually("all have applied the membership", is_applied).await;
     all
 }
 
