@@ -139,10 +139,10 @@ impl OriginFill<'_> {
         let has_own_url = self.job.request.usable_own_url().map(|own| own.is_answered());
         // The client wants neither a response for another URL, nor a range that this node chose.
         let is_usable = has_own_url.unwrap_or(true) && !self.chosen_range.is_set();
-        // A waiting response would hold the permit that the guest's request needs.
-        let has_only_permit = self.job.request.site.budget.concurrent_requests == Some(1);
+        // Waiting responses could hold all permits, including the one that the guest's request needs.
+        let has_permit = self.job.request.site.budget.concurrent_requests.is_some();
         let mut waiting = None;
-        if is_usable && (is_small || has_own_url.is_some() || has_only_permit) {
+        if is_usable && (is_small || has_own_url.is_some() || has_permit) {
             self.job.send_to_client(own.response);
             let range = self.job.request.range.clone().map(|range| (RANGE, range));
             self.job.request = self.job.request.clone().without_client();
