@@ -136,3 +136,17 @@ async fn an_older_table_is_not_served_and_gets_the_lost_changes() {
     assert_eq!(change.drop, ["gone"]);
     assert_eq!(find_lost_change(&newer, &v1::SiteTable::default()), None);
 }
+
+#[test]
+fn a_change_after_a_recovery_outranks_only_the_lost_changes_of_its_site() {
+    let applied =
+        table(&[indexed("apt", "a.test", 6), indexed("docs", "d.test", 7)], &[("gone", 9)]);
+    let sites =
+        [indexed("apt", "b.test", 100), indexed("docs", "e.test", 4), indexed("gone", "g.test", 5)];
+    let change = find_lost_change(&applied, &table(&sites, &[])).unwrap();
+    assert_eq!((change.base, change.put.len(), change.put[0].name.as_str()), (100, 1, "docs"));
+    assert_eq!(change.drop, ["gone"]);
+
+    let recreated = table(&[indexed("gone", "g.test", 101)], &[("docs", 100)]);
+    assert_eq!(find_lost_change(&applied, &recreated), None);
+}
