@@ -46,7 +46,7 @@ impl BulkyFixture {
             let etag = format!("{etag_prefix}\"{version}\"");
             let lines =
                 format!("Cache-Control: max-age={seconds}, stale-if-error=600\r\nETag: {etag}\r\n");
-            if request.header("if-none-match") == etag {
+            if request.header("if-none-match").eq_ignore_ascii_case(&etag) {
                 return answer(request, out, 304, &lines, b"");
             }
             let length = if request.target == BULKY { BULKY_BYTES } else { 1_100_000 };
