@@ -70,7 +70,9 @@ pub(super) async fn reconcile_image_pins(
             (_, None) => {}
         }
     }
-    context.metrics.set_unpinned(&namespace, &name, count(plan.left_out + plan.failed.len()));
+    let waiting = plan.steps.iter().filter(|(image, _)| !has_nodes && !own.contains_key(image));
+    let unpinned = plan.left_out + plan.failed.len() + waiting.count();
+    context.metrics.set_unpinned(&namespace, &name, count(unpinned));
     if plan.left_out > 0 {
         return Err(report(format!(
             "{} images are not pinned, because the limit is {IMAGE_PINS_MAX}; narrow \
