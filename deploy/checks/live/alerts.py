@@ -31,8 +31,10 @@ class Run:
 
     def one(self, fault, names, words):
         """Puts a fault in, waits for its alerts, and takes it back."""
-        for name in names:
-            self.watch.clears(name, time.monotonic())
+        # That fault exists from the cluster's start, so its alert may be firing already.
+        if fault is not faults.too_few_nodes:
+            for name in names:
+                self.watch.clears(name, time.monotonic())
         entered = time.monotonic()
         print(f"      {words}", flush=True)
         rows = [Row(name, words) for name in names]
