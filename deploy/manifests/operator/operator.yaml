@@ -422,6 +422,12 @@ spec:
       message: >-
         a change of nodeSelector, nodeName, affinity or tolerations can stop Shoal nodes without a drain;
         change spec.pod of the CachePool instead
+    - expression: >-
+        object.spec.updateStrategy.type == 'OnDelete' ||
+        object.spec == oldObject.spec
+      message: >-
+        an updateStrategy other than OnDelete stops Shoal nodes without a drain;
+        change spec.updateStrategy of the CachePool instead
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

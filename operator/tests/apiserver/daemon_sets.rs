@@ -158,4 +158,8 @@ async fn the_policy_refuses_an_edited_selector(plane: &ControlPlane, fixture: &O
     let refusal =
         eventually("the policy", || async { fixture.kubectl(plane, &dry_run).err() }).await;
     assert!(refusal.contains("change spec.pod of the CachePool"), "{refusal}");
+    let rolling = json!({ "spec": { "updateStrategy": { "type": "RollingUpdate" } } });
+    let line = format!("patch daemonset/edge-machines -p {rolling} --dry-run=server");
+    let refusal = fixture.kubectl(plane, &line).unwrap_err();
+    assert!(refusal.contains("other than OnDelete"), "{refusal}");
 }
