@@ -68,7 +68,7 @@ impl Context {
                     // The API server refused to let the operator adopt this object.
                     body["metadata"]["ownerReferences"] = json!([]);
                 }
-                if covers(&body, &to_json(&existing)?) {
+                if is_applied(&body, &to_json(&existing)?) {
                     return Ok(());
                 }
             }
@@ -278,6 +278,13 @@ impl Context {
     }
 }
 
+/// Whether `existing` needs no apply. A further key in a Service's selector excludes pods, so the
+/// selectors must be equal. That map is atomic: a forced apply replaces all of it.
+fn is_applied(wanted: &Value, existing: &Value) -> bool {
+    let selector = wanted.pointer("/spec/selector").filter(|_| wanted["kind"] == "Service");
+    covers(wanted, existing) && selector.is_none_or(|it| *it == existing["spec"]["selector"])
+}
+
 /// Hashes the field names of an object, ignoring their values. Only this record of the previous
 /// apply distinguishes a field that the operator has removed from one that someone else added.
 fn field_names_hash(object: &Value) -> String {
@@ -347,6 +354,16 @@ mod tests {
     use k8s_openapi::api::core::v1::Secret;
 
     use super::*;
+
+    #[test]
+    fn a_further_selector_key_needs_an_apply() {
+        let wanted = json!({ "kind": "Service", "spec": { "selector": { "a": "1" } } });
+        let mut existing = wanted.clone();
+        existing["spec"]["clusterIP"] = json!("None");
+        assert!(is_applied(&wanted, &existing));
+        existing["spec"]["selector"]["b"] = json!("2");
+        assert!(!is_applied(&wanted, &existing));
+    }
 
     #[test]
     fn removing_a_field_changes_the_hash() {
