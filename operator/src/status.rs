@@ -120,6 +120,7 @@ fn mask_numbers(detail: &str) -> String {
         .map(|word| if is_number(word) { "…" } else { word })
         .collect::<Vec<_>>()
         .join(" ")
+        .replace("… objects", "some objects")
 }
 
 /// The condition Progressing: the first step of the plan.
@@ -190,5 +191,6 @@ mod tests {
     #[test]
     fn changing_numbers_are_masked() {
         assert_eq!(mask_numbers("seen for 15 s of 30 s, 2 of 3"), "seen for … s of … s, 2 of 3");
+        assert_eq!(mask_numbers("a has 120 objects"), "a has some objects");
     }
 }
