@@ -62,8 +62,10 @@ impl FakeContent {
             return (200, json!({ "pins": self.pins.values().collect::<Vec<_>>() }));
         }
         self.bodies.push(body.clone());
+        // The operator may repeat a request, and content that is already pinned needs no room.
+        let is_new = body["id"].as_str().is_none_or(|id| !self.pins.contains_key(id));
         match path {
-            _ if self.room.is_some_and(|room| self.pins.len() >= room) => {
+            _ if is_new && self.room.is_some_and(|room| self.pins.len() >= room) => {
                 refusal(409, PIN_QUOTA_REMEDY)
             }
             _ if self.is_down => refusal(503, "the registry is down"),
@@ -360,7 +362,8 @@ async fn an_unused_image_makes_room(
     for (image, pinned) in [("a=nginx:2", "image:docker.io/library/nginx:2"), ("a=nginx:1", NGINX)]
     {
         set_image(image).unwrap();
-        assert!(fixture.wait_for_reason("Degraded", "ImagesNotPinned").await.contains(pinned));
+        let message = fixture.wait_for_reason("Degraded", "ImagesNotPinned").await;
+        assert!(message.contains(pinned), "{pinned}: {message}");
         assert_eq!(operator.metric("shoal_operator_unpinned_images"), 1.0);
         wait_for_pins(fixture, &["by hand", APP, pinned, "model:a/b"]).await;
         fixture.wait_for_reason("Degraded", "Sound").await;
