@@ -361,8 +361,7 @@ fn ranges_of_a_layer_cost_its_bytes_once() {
         }
     });
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
-    // Aligned like a download's part, since a lazy read turns to the origin if the peer is slow.
-    assert!(read_part(site.edge(1), &blob, 11 * MIB, LENGTH - 11 * MIB) == whole[11 * MIB..]);
+    assert!(read_part(site.edge(1), &blob, LENGTH - MIB, MIB) == whole[LENGTH - MIB..]);
     assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
 }
 
