@@ -31,10 +31,3 @@ if [ -z "${ROCKSDB_COMPILE:-}" ] && [ -e "$rocksdb_folder/librocksdb.so" ]; then
     export ROCKSDB_LIB_DIR="$rocksdb_folder"
     export LD_LIBRARY_PATH="$ROCKSDB_LIB_DIR${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
 fi
-
-# A clean checkout in CI finds what the last one built.
-if [ -n "${CI:-}" ]; then
-    export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$shoal_cache/target}"
-    # Every clone is built once: what would make a second build of it fast only fills the disk.
-    export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
-fi
