@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, PodStatus};
-use kube::api::ObjectMeta;
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Resource, ResourceExt};
@@ -198,7 +197,10 @@ fn strip_unused_fields(mut pod: Pod) -> Pod {
     {
         pod.annotations_mut().insert(names::MACHINE.to_owned(), machine);
     }
-    let mut metadata = ObjectMeta { managed_fields: None, ..pod.metadata };
+    if !super::pods::has_edited_image(&pod) {
+        pod.metadata.managed_fields = None;
+    }
+    let mut metadata = pod.metadata;
     let is_used = |key: &str| {
         names::is_own(key) || [names::ZONE, names::GENERATION, names::RESTARTED_AT].contains(&key)
     };

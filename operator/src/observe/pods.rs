@@ -56,9 +56,14 @@ pub fn machine(pod: &Pod) -> Option<String> {
     pod.annotations().get(names::MACHINE).or(scheduled).cloned()
 }
 
-/// Whether a node belongs to this cluster and was created from the settings with this hash.
-pub fn is_current(cluster: &CacheCluster, node: &Pod, template: &str) -> bool {
-    facts(node, template).current && !is_from_earlier_cluster(cluster, node)
+/// Whether somebody has changed a container's image, as `kubectl set image` does. The pod's creator
+/// then still manages the container's command, but not its image. A comparison with the spec would
+/// also match the images that webhooks rewrite on admission.
+pub fn has_edited_image(pod: &Pod) -> bool {
+    let managed = pod.managed_fields().iter().filter_map(|entry| entry.fields_v1.as_ref());
+    let lists = managed.filter_map(|fields| fields.0["f:spec"]["f:containers"].as_object());
+    let mut containers = lists.flat_map(|list| list.values());
+    containers.any(|fields| fields.get("f:command").is_some() && fields.get("f:image").is_none())
 }
 
 /// The admin listener of a pod's member, if it can be called.
@@ -111,13 +116,16 @@ fn since(pod: &Pod, condition: Option<&PodCondition>) -> Option<i64> {
 pub fn facts(pod: &Pod, template: &str) -> PodFacts {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     let ready = condition(pod, "Ready").filter(|condition| condition.status == "True");
+    // An edit restarts the container. An outdated pod that does not run is deleted without a drain.
+    let is_edited = is_running(pod) && has_edited_image(pod);
     PodFacts {
         running: is_running(pod),
         ready_since_s: ready.map(|it| it.last_transition_time.as_ref().map_or(0, seconds)),
         created_s: pod.metadata.creation_timestamp.as_ref().map_or(0, seconds),
         terminating: pod.metadata.deletion_timestamp.is_some(),
         ended: matches!(phase, Some("Failed" | "Succeeded")),
-        current: pod.annotations().get(names::TEMPLATE).is_some_and(|hash| hash == template),
+        current: pod.annotations().get(names::TEMPLATE).is_some_and(|hash| hash == template)
+            && !is_edited,
         machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
     }
 }

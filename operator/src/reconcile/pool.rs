@@ -300,8 +300,8 @@ impl PoolSnapshot {
         let with_pod = self.pods.iter().map(|(name, pod)| {
             let facts = pods::facts(pod, &template);
             let is_of = |set| daemon_set::selects(set, pod) && !daemon_set::needs_restart(set, pod);
-            let current = pods::is_current(cluster, pod, &template)
-                && self.daemon_set.as_ref().is_none_or(is_of);
+            let earlier = pods::is_from_earlier_cluster(cluster, pod);
+            let current = facts.current && !earlier && self.daemon_set.as_ref().is_none_or(is_of);
             let volume = self.volumes.get(&names::volume(name));
 
             PoolNodeFacts {
@@ -315,7 +315,7 @@ impl PoolSnapshot {
                 // A pod that has never started has no copies to wait for.
                 unready_since_s: pods::unready_since(pod).filter(|_| !pods::is_pending(pod)),
                 current,
-                earlier: pods::is_from_earlier_cluster(cluster, pod),
+                earlier,
                 volume: volume.is_some(),
                 away_since_s: pods::stranded_since(pod, volume, self.now_s),
                 drain: self.drains.get(name).copied(),

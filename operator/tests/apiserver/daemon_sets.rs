@@ -88,7 +88,7 @@ async fn the_daemon_set_behaves_like_any_other() {
     tasks.shutdown(Duration::from_secs(5)).await;
 }
 
-async fn wait_until_gone(kubectl: &impl Fn(&str) -> String, line: &str, text: &str) {
+pub(crate) async fn wait_until_gone(kubectl: &impl Fn(&str) -> String, line: &str, text: &str) {
     eventually(&format!("{line} without {text}"), || async {
         tokio::time::sleep(Duration::from_millis(500)).await;
         (!kubectl(line).contains(text)).then_some(())

@@ -13,6 +13,7 @@ mod examples;
 mod fixture;
 mod fronts;
 mod https;
+mod interventions;
 mod kubelet;
 mod lifecycle;
 mod machines;

@@ -1,0 +1,49 @@
+//! Tests manual changes to a running pool: edited pods and selectors, restarts, cordons and taints.
+
+use std::time::Duration;
+
+use serde_json::json;
+use shoal_base::tasks::Tasks;
+
+use crate::daemon_sets::wait_until_gone;
+use crate::fixture::OperatorFixture;
+use crate::machines::is_ready;
+use crate::operator::Operator;
+use crate::plane::{ControlPlane, grant};
+
+const SPACE: &str = "interventions";
+const MACHINES: [&str; 3] = ["a", "b", "c"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn manual_changes_are_undone_or_reported() {
+    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
+    let verbs = ["get", "list", "watch"];
+    let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": verbs });
+    grant(&fixture.client, SPACE, read_nodes).await;
+    let operator = Operator::start(&plane, SPACE, &operator_env);
+    for name in MACHINES {
+        fixture.add_machine(name, 9).await;
+    }
+    let mut pod = fixture.on_own_machines();
+    let tolerate = |key| json!({ "key": key, "operator": "Exists" });
+    pod["tolerations"] = json!(["reserved-for", "node.kubernetes.io/not-ready"].map(tolerate));
+    fixture.create_cluster_and_pool(3, json!({ "perMachine": true, "pod": pod })).await;
+    fixture.wait_for_status("a ready pool", is_ready).await;
+
+    pods_with_edited_images_are_replaced(&plane, &fixture).await;
+    fixture.assert_no_faults();
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+async fn pods_with_edited_images_are_replaced(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
+    let before = fixture.wait_for_nodes(&MACHINES).await;
+    let super_node = fixture.pods("super").await.remove(0);
+    kubectl(&format!("set image pod/{} pod/{super_node} shoal=other:1", before[0]));
+    wait_until_gone(&kubectl, "get pods -o yaml", "other:1").await;
+    let after = fixture.wait_for_nodes(&MACHINES).await;
+    assert_eq!(after[1..], before[1..]);
+    fixture.wait_for_status("a ready pool", is_ready).await;
+}
