@@ -278,10 +278,10 @@ impl Context {
     }
 }
 
-/// Whether `existing` needs no apply. A further key in a Service's selector excludes pods, so the
-/// selectors must be equal. That map is atomic: a forced apply replaces all of it.
+/// Whether `existing` needs no apply. A further key in a selector excludes pods, so the selectors
+/// must be equal. Selectors are atomic: a forced apply replaces all of their keys.
 fn is_applied(wanted: &Value, existing: &Value) -> bool {
-    let selector = wanted.pointer("/spec/selector").filter(|_| wanted["kind"] == "Service");
+    let selector = wanted.pointer("/spec/selector");
     covers(wanted, existing) && selector.is_none_or(|it| *it == existing["spec"]["selector"])
 }
 
@@ -363,6 +363,14 @@ mod tests {
         assert!(is_applied(&wanted, &existing));
         existing["spec"]["selector"]["b"] = json!("2");
         assert!(!is_applied(&wanted, &existing));
+        for kind in ["PodDisruptionBudget", "PodMonitor"] {
+            let selector = json!({ "matchLabels": { "a": "1" } });
+            let wanted = json!({ "kind": kind, "spec": { "selector": selector } });
+            let mut existing = wanted.clone();
+            assert!(is_applied(&wanted, &existing), "{kind}");
+            existing["spec"]["selector"]["matchLabels"]["b"] = json!("2");
+            assert!(!is_applied(&wanted, &existing), "{kind}");
+        }
     }
 
     #[test]

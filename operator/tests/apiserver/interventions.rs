@@ -32,6 +32,7 @@ async fn manual_changes_are_undone_or_reported() {
     fixture.wait_for_status("a ready pool", is_ready).await;
 
     pods_with_edited_images_are_replaced(&plane, &fixture).await;
+    an_added_selector_key_is_removed(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -46,4 +47,12 @@ async fn pods_with_edited_images_are_replaced(plane: &ControlPlane, fixture: &Op
     let after = fixture.wait_for_nodes(&MACHINES).await;
     assert_eq!(after[1..], before[1..]);
     fixture.wait_for_status("a ready pool", is_ready).await;
+}
+
+async fn an_added_selector_key_is_removed(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
+    let patch = json!({ "spec": { "selector": { "matchLabels": { "stray": "x" } } } });
+    kubectl(&format!("patch pdb/demo-super --type=merge -p {patch}"));
+    fixture.touch().await;
+    wait_until_gone(&kubectl, "get pdb/demo-super -o jsonpath={.spec}", "stray").await;
 }
