@@ -146,6 +146,24 @@ fn a_cordoned_node_hands_over_but_stays_ready_and_a_lost_one_is_replaced_at_once
 }
 
 #[test]
+fn the_only_copy_outlives_nodes_that_are_cordoned_and_killed_in_turn() {
+    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, origin.url());
+    read_report(&pin(&cluster, TARGET, &["--id", "a", "--copies", "1"]));
+    drop(origin);
+    let mut left = NODES.to_vec();
+    while left.len() > 1 {
+        let keeper = wait_for_bodies(&cluster, &left, 1)[0];
+        cluster.call(keeper, "POST", "/v1/cordon", &json!({}));
+        wait_for_bodies(&cluster, &[keeper], 0);
+        cluster.kill(keeper);
+        left.retain(|node| *node != keeper);
+    }
+    wait_for_bodies(&cluster, &left, 1);
+    wait_for_state(&cluster, left[0], "a", "ready");
+}
+
+#[test]
 fn every_object_has_a_copy_in_each_zone() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
     let origin = start_pages(usize::MAX, OriginGate::default());

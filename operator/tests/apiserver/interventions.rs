@@ -8,8 +8,9 @@ use shoal_base::tasks::Tasks;
 use crate::daemon_sets::wait_until_gone;
 use crate::fixture::OperatorFixture;
 use crate::machines::is_ready;
+use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, grant};
+use crate::plane::{ControlPlane, eventually, grant};
 
 const SPACE: &str = "interventions";
 const MACHINES: [&str; 3] = ["a", "b", "c"];
@@ -33,6 +34,7 @@ async fn manual_changes_are_undone_or_reported() {
 
     pods_with_edited_images_are_replaced(&plane, &fixture).await;
     an_added_selector_key_is_removed(&plane, &fixture).await;
+    successive_cordons_reach_each_node(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -55,4 +57,19 @@ async fn an_added_selector_key_is_removed(plane: &ControlPlane, fixture: &Operat
     kubectl(&format!("patch pdb/demo-super --type=merge -p {patch}"));
     fixture.touch().await;
     wait_until_gone(&kubectl, "get pdb/demo-super -o jsonpath={.spec}", "stray").await;
+}
+
+/// Earlier nodes stay cordoned, so that pinned copies never move back to them.
+async fn successive_cordons_reach_each_node(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
+    let nodes = fixture.wait_for_nodes(&MACHINES).await;
+    for (index, machine) in MACHINES.into_iter().enumerate() {
+        kubectl(&format!("cordon {SPACE}-{machine}"));
+        let mut expected = nodes[..=index].to_vec();
+        expected.sort();
+        eventually(&format!("cordons of {expected:?}"), || async {
+            locked(&fixture.tier).cordoned.iter().eq(&expected).then_some(())
+        })
+        .await;
+    }
 }
