@@ -50,6 +50,8 @@ pub struct ObservedPool {
     pub nodes: Vec<PoolNodeFacts>,
     /// Nodes of the cluster's other pools that can take copies.
     pub other_nodes: usize,
+    /// The cluster has nodes that are not leaving, but all are cordoned and take no copies.
+    pub is_cordoned: bool,
     /// Why the API server would refuse a pod with the current settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
@@ -306,10 +308,18 @@ fn may_delete(observed: &ObservedPool, node: &PoolNodeFacts, wanted: &DesiredPoo
     let Some(DrainReport { state, objects_left, stalled }) = node.drain else {
         return shut(Gate::HandOff, format!("{name} does not report the progress of its drain"));
     };
+    if observed.is_cordoned && state == DrainState::Draining {
+        let by = if stalled { Gate::Stalled } else { Gate::HandOff };
+        return gate(by, stalled && wanted.force, || {
+            format!(
+                "only cordoned nodes could take the copies of {name}; uncordon or add a Kubernetes node"
+            )
+        });
+    }
     if stalled && state == DrainState::Draining {
         return gate(Gate::Stalled, wanted.force, || {
             let cause = match objects_left {
-                0 => "begin its drain without the super-nodes; repair them".to_owned(),
+                0 => "finish its drain; make room for its pins, repair the super-nodes".to_owned(),
                 _ => format!("hand off {objects_left} objects; make room"),
             };
             format!("{name} cannot {cause}, or set the cluster's spec.drain.onStall to Force")

@@ -11,7 +11,7 @@ use kube::{Resource, ResourceExt};
 use serde_json::json;
 use tokio::sync::MutexGuard;
 
-use super::pool::PoolSnapshot;
+use super::pool::{PoolSnapshot, list_staying};
 use super::{departures, nodes};
 use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
 use crate::crd::{CacheCluster, CachePool};
@@ -182,8 +182,7 @@ pub(super) async fn observe_machines(
         to_fill,
         replacing: replacing.into_iter().collect(),
         has_other_pods: !seen.others.is_empty(),
-        has_other_recipient: seen
-            .list_staying_others()
+        has_other_recipient: list_staying(&seen.others)
             .any(|pod| pods::unready_since(pod).is_none()),
         ..Default::default()
     };

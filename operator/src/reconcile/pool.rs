@@ -279,14 +279,13 @@ fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> DesiredPool 
     }
 }
 
-impl PoolSnapshot {
-    /// The running nodes of the cluster's other pools that are not leaving.
-    pub(super) fn list_staying_others(&self) -> impl Iterator<Item = &Pod> {
-        let running =
-            self.others.values().map(|pod| &**pod).filter(|pod| pods::address(pod).is_some());
-        running.filter(|pod| !pod.annotations().contains_key(names::LEAVING))
-    }
+/// The running nodes that are not leaving.
+pub(super) fn list_staying(all: &Pods) -> impl Iterator<Item = &Pod> {
+    let running = all.values().map(|pod| &**pod).filter(|pod| pods::address(pod).is_some());
+    running.filter(|pod| !pod.annotations().contains_key(names::LEAVING))
+}
 
+impl PoolSnapshot {
     /// The number of pods that the DaemonSet counts but that are missing from this snapshot.
     fn count_unknown_pods(&self) -> i32 {
         let Some(set) = &self.daemon_set else { return 0 };
@@ -333,10 +332,13 @@ impl PoolSnapshot {
             })
         });
         let nodes = with_pod.chain(alone).collect();
+        let staying = || list_staying(&self.pods).chain(list_staying(&self.others));
+        let is_cordoned = |pod: &Pod| pod.annotations().contains_key(names::CORDONED);
         ObservedPool {
             now_s: self.now_s,
             nodes,
-            other_nodes: self.list_staying_others().count(),
+            other_nodes: list_staying(&self.others).count(),
+            is_cordoned: staying().next().is_some() && staying().all(is_cordoned),
             refusal: None,
         }
     }

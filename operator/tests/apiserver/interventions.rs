@@ -35,6 +35,7 @@ async fn manual_changes_are_undone_or_reported() {
     pods_with_edited_images_are_replaced(&plane, &fixture).await;
     an_added_selector_key_is_removed(&plane, &fixture).await;
     successive_cordons_reach_each_node(&plane, &fixture).await;
+    a_roll_names_the_cordons_that_block_it(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -72,4 +73,14 @@ async fn successive_cordons_reach_each_node(plane: &ControlPlane, fixture: &Oper
         })
         .await;
     }
+}
+
+/// Leaves a restart waiting for its first drain.
+async fn a_roll_names_the_cordons_that_block_it(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
+    locked(&fixture.tier).drains_hang = true;
+    kubectl("rollout restart daemonset/edge-machines");
+    fixture.wait_for_status("the remedy", |it| json!(it).to_string().contains("uncordon")).await;
+    kubectl(&format!("uncordon -l reserved-for={SPACE}"));
+    fixture.wait_for_status("no cordon", |it| !json!(it).to_string().contains("uncordon")).await;
 }

@@ -8,7 +8,7 @@ use shoal_operator::plan::machines::{ObservedMachines, plan};
 use shoal_operator::plan::pool::{
     DesiredPool, DrainReport, DrainState, ObservedPool, PoolNodeFacts,
 };
-use shoal_operator::plan::{Op, Plan};
+use shoal_operator::plan::{Gate, Op, Plan};
 
 const ROUNDS_MAX: usize = 400;
 
@@ -246,4 +246,24 @@ fn a_machine_that_dies_in_its_drain_frees_its_place() {
     assert_eq!(list_ready_ops(&nodes, &machines, 3), [drain("1")]);
     (nodes[0].leaving, nodes[0].running, nodes[0].current) = (false, false, true);
     assert_eq!(list_ready_ops(&nodes, &machines, 3), [drain("1")], "a pending successor");
+}
+
+#[test]
+fn a_drain_among_cordoned_nodes_names_the_remedy() {
+    for (state, stalled, force, expected) in [
+        (DrainState::Draining, false, true, Some(Gate::HandOff)),
+        (DrainState::Draining, true, false, Some(Gate::Stalled)),
+        (DrainState::Draining, true, true, None),
+        (DrainState::Drained, false, false, None),
+    ] {
+        let mut nodes = list_outdated(3);
+        nodes[0].leaving = true;
+        nodes[0].drain = Some(DrainReport { state, objects_left: 0, stalled });
+        let observed = ObservedPool { nodes, is_cordoned: true, ..ObservedPool::default() };
+        let wanted = DesiredPool { size: 3, force, ..DesiredPool::default() };
+        let planned = plan(&observed, &ObservedMachines::default(), &wanted);
+        let blocked = planned.plan.steps[0].blocked.as_ref();
+        assert_eq!(blocked.map(|it| it.by), expected, "{planned:?}");
+        assert!(blocked.is_none_or(|it| it.detail.contains("uncordon")), "{planned:?}");
+    }
 }

@@ -66,6 +66,7 @@ impl PoolModel {
             nodes: self.nodes.iter().map(|(name, real)| self.node_of(name, real)).collect(),
             // Another pool has a node, so a pool that shrinks to zero must hand over too.
             other_nodes: 1,
+            is_cordoned: false,
         }
     }
 
