@@ -3851,6 +3851,10 @@ spec:
                 description: All nodes, including those that are leaving.
                 format: int32
                 type: integer
+              restartedAt:
+                description: The time of the last `kubectl rollout restart` that the operator has seen.
+                nullable: true
+                type: string
               selector:
                 default: ""
                 description: Selects the nodes, for autoscalers.

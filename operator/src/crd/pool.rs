@@ -312,6 +312,8 @@ pub struct PoolStatus {
     /// With `perMachine`: the Kubernetes nodes whose nodes an update is replacing now.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replacing: Vec<String>,
+    /// The time of the last `kubectl rollout restart` that the operator has seen.
+    pub restarted_at: Option<String>,
     /// The last decision of autoscaling.
     pub autoscaling: Option<AutoscalingStatus>,
     /// What the operator does next, and what that waits for.

@@ -117,7 +117,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
         .or(mirror_problem);
     let silent = seen.pods.values().filter(|pod| !seen.drains.contains_key(&pod.name_any()));
     let overdue = starting::first_overdue(seen.now_s, cluster, silent);
-    let status = pool_status(pool, &decision, trouble, overdue);
+    let status = pool_status(pool, &seen, &decision, trouble, overdue);
     context.write_status(pool, &status).await.during("write the pool's status")?;
     steps.execute_all(plan).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
@@ -296,11 +296,14 @@ impl PoolSnapshot {
     /// The observed state: PURE.
     fn facts(&self, cluster: &CacheCluster, pool: &CachePool) -> ObservedPool {
         let template = template::node_template(cluster, pool);
+        let restart = daemon_set::find_restart(pool, self.daemon_set.as_ref());
         let with_pod = self.pods.iter().map(|(name, pod)| {
             let facts = pods::facts(pod, &template);
-            let is_of = |set| daemon_set::selects(set, pod) && !daemon_set::needs_restart(set, pod);
             let earlier = pods::is_from_earlier_cluster(cluster, pod);
-            let current = facts.current && !earlier && self.daemon_set.as_ref().is_none_or(is_of);
+            let current = facts.current
+                && !earlier
+                && self.daemon_set.as_ref().is_none_or(|set| daemon_set::selects(set, pod))
+                && restart.is_none_or(|at| pod.annotations().get(names::RESTARTED_AT) == Some(at));
             let volume = self.volumes.get(&names::volume(name));
 
             PoolNodeFacts {
@@ -358,6 +361,7 @@ impl PoolDecision {
 /// The pool's status: PURE. `overdue` is a pod that has missed the progress deadline.
 fn pool_status(
     pool: &CachePool,
+    seen: &PoolSnapshot,
     decision: &PoolDecision,
     problem: Option<ConditionReason>,
     overdue: Option<ConditionReason>,
@@ -397,6 +401,7 @@ fn pool_status(
         selector: format!("{}={cluster},{}={name}", names::CLUSTER, names::POOL),
         storage_requested: sizes::requests_storage(pool),
         replacing: decision.replacing.iter().cloned().collect(),
+        restarted_at: daemon_set::find_restart(pool, seen.daemon_set.as_ref()).cloned(),
         autoscaling: desired_size.status.clone(),
         plan: status::planned(plan),
         conditions: status::conditions(before, facts.now_s, generation, conditions),

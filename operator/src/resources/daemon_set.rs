@@ -26,7 +26,7 @@ pub fn build(pool: &CachePool, mut pod: Pod, existing: Option<&DaemonSet>) -> Da
     let selector =
         names::map([(names::PLACEMENT, existing.and_then(read_selector).unwrap_or(&name))]);
     pod.labels_mut().extend(selector.clone());
-    if let Some(at) = existing.and_then(read_restart) {
+    if let Some(at) = find_restart(pool, existing) {
         pod.annotations_mut().entry(names::RESTARTED_AT.to_owned()).or_insert_with(|| at.clone());
     }
     let spec = json!({
@@ -54,7 +54,11 @@ pub fn read_selector(set: &DaemonSet) -> Option<&String> {
     set.spec.as_ref()?.selector.match_labels.as_ref()?.get(names::PLACEMENT)
 }
 
-fn read_restart(set: &DaemonSet) -> Option<&String> {
+/// The time of the last `kubectl rollout restart`. The pool's status keeps it without a DaemonSet.
+pub fn find_restart<'a>(pool: &'a CachePool, set: Option<&'a DaemonSet>) -> Option<&'a String> {
+    let Some(set) = set else {
+        return pool.status.as_ref()?.restarted_at.as_ref().filter(|_| pool.spec.has_daemon_set());
+    };
     set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(names::RESTARTED_AT)
 }
 
@@ -79,11 +83,6 @@ pub fn has_same_placement(existing: &DaemonSet, wanted: &DaemonSet) -> bool {
 /// Whether the pod is one of the DaemonSet's.
 pub fn selects(set: &DaemonSet, pod: &Pod) -> bool {
     pod.labels().get(names::PLACEMENT) == read_selector(set)
-}
-
-/// Whether `kubectl rollout restart` has run since the pod was created.
-pub fn needs_restart(set: &DaemonSet, pod: &Pod) -> bool {
-    read_restart(set).is_some_and(|at| pod.annotations().get(names::RESTARTED_AT) != Some(at))
 }
 
 /// Whether the pod was created from a template that somebody else has written.

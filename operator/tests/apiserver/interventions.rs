@@ -36,6 +36,7 @@ async fn manual_changes_are_undone_or_reported() {
     an_added_selector_key_is_removed(&plane, &fixture).await;
     successive_cordons_reach_each_node(&plane, &fixture).await;
     a_roll_names_the_cordons_that_block_it(&plane, &fixture).await;
+    a_restart_outlives_the_daemon_set(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -83,4 +84,18 @@ async fn a_roll_names_the_cordons_that_block_it(plane: &ControlPlane, fixture: &
     fixture.wait_for_status("the remedy", |it| json!(it).to_string().contains("uncordon")).await;
     kubectl(&format!("uncordon -l reserved-for={SPACE}"));
     fixture.wait_for_status("no cordon", |it| !json!(it).to_string().contains("uncordon")).await;
+}
+
+async fn a_restart_outlives_the_daemon_set(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
+    let before = fixture.wait_for_nodes(&MACHINES).await;
+    // With this option, the pods are released before the next DaemonSet exists.
+    kubectl("delete daemonset/edge-machines --cascade=orphan");
+    assert_eq!(fixture.wait_for_nodes(&MACHINES).await, before);
+    let status = fixture.wait_for_status("a drain", |it| it.draining_replicas == 1).await;
+    assert_eq!((status.updated_replicas, status.desired_replicas), (0, 3), "{status:?}");
+    locked(&fixture.tier).drains_hang = false;
+    fixture.wait_for_status("the end of the restart", is_ready).await;
+    let after = fixture.wait_for_nodes(&MACHINES).await;
+    assert!(after.iter().all(|node| !before.contains(node)), "{before:?} {after:?}");
 }
