@@ -11,6 +11,7 @@ use crate::machines::is_ready;
 use crate::members::locked;
 use crate::operator::Operator;
 use crate::plane::{ControlPlane, eventually, grant};
+use crate::plugin::shoal;
 
 const SPACE: &str = "interventions";
 const MACHINES: [&str; 3] = ["a", "b", "c"];
@@ -37,6 +38,7 @@ async fn manual_changes_are_undone_or_reported() {
     successive_cordons_reach_each_node(&plane, &fixture).await;
     a_roll_names_the_cordons_that_block_it(&plane, &fixture).await;
     a_restart_outlives_the_daemon_set(&plane, &fixture).await;
+    a_wait_does_not_pass_before_a_restart_ends(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -98,4 +100,29 @@ async fn a_restart_outlives_the_daemon_set(plane: &ControlPlane, fixture: &Opera
     fixture.wait_for_status("the end of the restart", is_ready).await;
     let after = fixture.wait_for_nodes(&MACHINES).await;
     assert!(after.iter().all(|node| !before.contains(node)), "{before:?} {after:?}");
+}
+
+/// The plugin raises the pool's generation, which `kubectl wait` compares. `rollout restart` does not
+/// write the pool, so a script must first wait for `status.restartedAt`.
+async fn a_wait_does_not_pass_before_a_restart_ends(
+    plane: &ControlPlane,
+    fixture: &OperatorFixture,
+) {
+    let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
+    let wait = "wait cachepool/edge --for=condition=Ready --timeout=3s";
+    for uses_plugin in [true, false] {
+        locked(&fixture.tier).drains_hang = true;
+        if uses_plugin {
+            shoal(plane, SPACE, &["restart", "edge"]).unwrap();
+        } else {
+            kubectl("rollout restart daemonset/edge-machines");
+            let path = r"{.spec.template.metadata.annotations.kubectl\.kubernetes\.io/restartedAt}";
+            let at = kubectl(&format!("get daemonset/edge-machines -o jsonpath={path}"));
+            kubectl(&format!("wait cachepool/edge --for=jsonpath={{.status.restartedAt}}={at}"));
+        }
+        let error = fixture.kubectl(plane, wait).unwrap_err();
+        assert!(error.contains("timed out"), "{error}");
+        locked(&fixture.tier).drains_hang = false;
+        fixture.wait_for_status("the end of the restart", is_ready).await;
+    }
 }

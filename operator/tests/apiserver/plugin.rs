@@ -11,7 +11,7 @@ use crate::members::locked;
 use crate::plane::{ControlPlane, eventually, programs};
 
 /// Runs `kubectl shoal`. Returns its output, as an error if it failed.
-fn shoal(plane: &ControlPlane, space: &str, args: &[&str]) -> Result<String, String> {
+pub(crate) fn shoal(plane: &ControlPlane, space: &str, args: &[&str]) -> Result<String, String> {
     let path = std::env::var("PATH").unwrap_or_default();
     let plugin = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubectl-shoal");
     let output = Command::new(plugin)
