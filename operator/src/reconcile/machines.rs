@@ -20,6 +20,7 @@ use crate::observe::{self, Pods, pods};
 use crate::plan::machines::ObservedMachines;
 use crate::plan::pool::ObservedPool;
 use crate::resources::{daemon_set, names, shared};
+use crate::status;
 
 /// A Kubernetes node without a pod is dropped from the rollout after this many seconds. The delay is
 /// needed because each one briefly has no pod during its update.
@@ -155,11 +156,15 @@ pub(super) async fn observe_machines(
     let mut to_fill = BTreeSet::new();
     let (count, is_complete) = if let Some(set) = &seen.daemon_set {
         let own = seen.pods.values().filter(|pod| daemon_set::selects(set, pod));
-        let staying = own.clone().filter(|pod| pod.metadata.deletion_timestamp.is_none()).count();
-        let counted =
-            read_status(set).and_then(|it| usize::try_from(it.desired_number_scheduled).ok());
-        // An existing pod stays on a Kubernetes node whose taints block new pods.
-        (counted.map(|it| it.max(staying)), counted.is_some_and(|it| own.count() >= it))
+        let staying = own.clone().filter(|pod| pod.metadata.deletion_timestamp.is_none());
+        // An existing pod stays on a Kubernetes node whose taints block new pods. The DaemonSet counts
+        // it as misscheduled, like the pods that it is deleting.
+        let used = staying.clone().filter_map(|pod| all.get(&pods::machine(pod)?));
+        let tainted = status::count(used.filter(|it| !it.accepts(&pool.spec.pod)).count());
+        let counted = read_status(set)
+            .map(|it| it.desired_number_scheduled + it.number_misscheduled.min(tainted))
+            .and_then(|it| usize::try_from(it).ok());
+        (counted.map(|it| it.max(staying.count())), counted.is_some_and(|it| own.count() >= it))
     } else if pool.spec.has_daemon_set() {
         (None, false)
     } else {

@@ -179,7 +179,8 @@ async fn decide(
     // Without the DaemonSet, a node that leaves would get no successor.
     let wanted = wanted(cluster, pool, count.unwrap_or(0));
     let MachinePlan { plan, replacing } = plan::machines::plan(&facts, &machines.observed, &wanted);
-    let desired = DesiredSize::fixed(count.unwrap_or(seen.pods.len()));
+    let last_count = pool.status.as_ref().and_then(|it| usize::try_from(it.desired_replicas).ok());
+    let desired = DesiredSize::fixed(count.or(last_count).unwrap_or(seen.pods.len()));
     let is_uncounted = count.is_none() || has_no_place;
     Ok(PoolDecision { facts, desired, plan, replacing, is_uncounted, problem })
 }
@@ -224,7 +225,11 @@ async fn wait_for_cluster(
     ];
     let status = PoolStatus {
         observed_generation: generation,
-        desired_replicas: pool.spec.replicas,
+        desired_replicas: if pool.spec.per_machine {
+            before.desired_replicas
+        } else {
+            pool.spec.replicas
+        },
         conditions: status::conditions(&before.conditions, unix_s(), generation, all),
         ..before
     };

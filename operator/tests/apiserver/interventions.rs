@@ -39,6 +39,7 @@ async fn manual_changes_are_undone_or_reported() {
     a_roll_names_the_cordons_that_block_it(&plane, &fixture).await;
     a_restart_outlives_the_daemon_set(&plane, &fixture).await;
     a_wait_does_not_pass_before_a_restart_ends(&plane, &fixture).await;
+    a_missing_pod_is_still_wanted(&plane, &fixture).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
@@ -125,4 +126,23 @@ async fn a_wait_does_not_pass_before_a_restart_ends(
         locked(&fixture.tier).drains_hang = false;
         fixture.wait_for_status("the end of the restart", is_ready).await;
     }
+}
+
+/// The DaemonSet does not count a tainted Kubernetes node, and an outdated DaemonSet has no valid count.
+async fn a_missing_pod_is_still_wanted(plane: &ControlPlane, fixture: &OperatorFixture) {
+    let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
+    let missing = fixture.wait_for_nodes(&MACHINES).await.remove(1);
+    kubectl(&format!("taint node {SPACE}-a dedicated:NoSchedule"));
+    kubectl("wait daemonset/edge-machines --for=jsonpath={.status.numberMisscheduled}=1");
+    kubectl("create quota none --hard=pods=0");
+    kubectl("wait quota/none --for=jsonpath={.status.hard.pods}=0");
+    locked(&fixture.tier).handoff_exempt.insert(missing.clone());
+    kubectl(&format!("delete pod {missing}"));
+    let summary = "2 nodes are ready, 2 have the current spec, 3 are wanted";
+    fixture.wait_for_status(summary, |it| json!(it).to_string().contains(summary)).await;
+
+    fixture.patch_cluster(json!({ "paused": true })).await;
+    fixture.patch_pool("edge", json!({ "memory": "128Mi" })).await;
+    let summary = "2 nodes are ready, 0 have the current spec, 3 are wanted";
+    fixture.wait_for_status(summary, |it| json!(it).to_string().contains(summary)).await;
 }
