@@ -24,7 +24,7 @@ use crate::observe::cache::PodCache;
 use crate::observe::machines::MachineCache;
 use crate::observe::workloads::WorkloadCache;
 use crate::plan::Step;
-use crate::reconcile::mirror::MirrorChecks;
+use crate::reconcile::mirror::MirrorCheck;
 use crate::reconcile::pin_list::PinCache;
 use crate::reconcile::renewals::Renewals;
 use crate::resources::names::{self, MANAGER};
@@ -32,7 +32,7 @@ use crate::resources::platform::Platform;
 
 /// The pauses after consecutive failures.
 const FAILURE_BACKOFF: Backoff = Backoff::from_millis(500, 60_000);
-/// The maximum number of objects whose failures and samples are remembered.
+/// The maximum number of objects whose failures are remembered.
 const REMEMBERED_MAX: usize = 16_384;
 /// Longest note of an event, in characters.
 const NOTE_CHARS_MAX: usize = 1_000;
@@ -148,6 +148,12 @@ pub struct PoolSample {
 /// What the operator remembers about a pool to save requests. Losing it only causes a delay.
 #[derive(Debug, Default)]
 pub struct PoolMemory {
+    /// Distinguishes the pool from an earlier one with the same name.
+    uid: Option<String>,
+    /// The last sample for autoscaling.
+    pub sample: Option<PoolSample>,
+    /// The last check of the registry mirror.
+    pub mirror_check: MirrorCheck,
     /// When the nodes' certificates are due.
     pub renewals: Renewals,
     /// Since when a volume or a Kubernetes node in a rollout has had no pod, in Unix seconds.
@@ -178,8 +184,6 @@ pub struct Context {
     pub admin_port: u16,
     /// Properties of the Kubernetes cluster that affect members' pods.
     pub platform: Platform,
-    /// The last checks of registry mirrors.
-    pub mirror_checks: MirrorChecks,
     /// CachePins, and the pins of clusters.
     pub pins: PinCache,
     /// The pods of pools.
@@ -192,7 +196,6 @@ pub struct Context {
     pools: Mutex<HashMap<String, PoolMemory>>,
     recorder: Recorder,
     failures: Mutex<HashMap<String, Failures>>,
-    samples: Mutex<HashMap<String, PoolSample>>,
     /// The locks for hosts that are in use, by the cluster's namespace and name.
     host_locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
@@ -213,7 +216,6 @@ impl Context {
             metrics,
             admin_port,
             platform,
-            mirror_checks: MirrorChecks::default(),
             pins: PinCache::default(),
             pods: PodCache::default(),
             machines: MachineCache::default(),
@@ -222,7 +224,6 @@ impl Context {
             pools: Mutex::default(),
             recorder,
             failures: Mutex::default(),
-            samples: Mutex::default(),
             host_locks: Mutex::default(),
         }
     }
@@ -305,11 +306,15 @@ impl Context {
         why: Option<ConditionReason>,
     ) -> Duration {
         let key = key(object, part);
-        let count = self.failures.lock().get(&key).map_or(0, |last| last.count);
+        let mut failures = self.failures.lock();
+        let count = failures.get(&key).map_or(0, |last| last.count);
         let wait = FAILURE_BACKOFF.pause_after(count);
         let (retry_at, generation) = (clock::monotonic() + wait, object.meta().generation);
         let last = Failures { count: count.saturating_add(1), retry_at, generation, why };
-        remember(&self.failures, key, last);
+        if failures.len() >= REMEMBERED_MAX {
+            failures.clear();
+        }
+        failures.insert(key, last);
         wait
     }
 
@@ -339,7 +344,12 @@ impl Context {
         access: impl FnOnce(&mut PoolMemory) -> T,
     ) -> T {
         let key = format!("{}/{}", names::namespace(pool), pool.name_any());
-        access(self.pools.lock().entry(key).or_default())
+        let mut pools = self.pools.lock();
+        let memory = pools.entry(key).or_default();
+        if memory.uid != pool.metadata.uid {
+            *memory = PoolMemory { uid: pool.uid(), ..PoolMemory::default() };
+        }
+        access(memory)
     }
 
     /// Drops the metrics and the memory of an object that was deleted.
@@ -351,27 +361,9 @@ impl Context {
             self.metrics.set_unpinned(namespace, name, 0);
         }
     }
-
-    /// The last sample of a pool.
-    pub fn sample(&self, pool: &str) -> Option<PoolSample> {
-        self.samples.lock().get(pool).cloned()
-    }
-
-    /// Stores a sample of a pool.
-    pub fn store_sample(&self, pool: &str, sample: PoolSample) {
-        remember(&self.samples, pool.to_owned(), sample);
-    }
 }
 
 /// Uses the UID, so an object that is deleted and re-created gets a new key.
 fn key<K: Writable>(object: &K, part: &str) -> String {
     format!("{}/{part}", object.uid().unwrap_or_default())
-}
-
-fn remember<V>(known: &Mutex<HashMap<String, V>>, key: String, value: V) {
-    let mut known = known.lock();
-    if known.len() >= REMEMBERED_MAX {
-        known.clear();
-    }
-    known.insert(key, value);
 }

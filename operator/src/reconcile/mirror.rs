@@ -1,13 +1,12 @@
 //! Reports when pulls bypass a `registryMirror`. Reads the sites, some nodes' metrics and their
 //! Kubernetes nodes, and passes them to `mirror_check`. A failed call leaves the report unchanged.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Api, ResourceExt};
-use parking_lot::Mutex;
 
 use crate::clock::unix_s;
 use crate::context::{ConditionReason, Context};
@@ -24,15 +23,10 @@ const CHECK_EVERY_S: i64 = 25;
 /// A node is checked once it has been ready for this many seconds. By then the kubelet lists the
 /// images that it pulled earlier, and a new cluster has its sites.
 const SETTLE_S: i64 = 60;
-/// Seconds after which the last check of a pool is forgotten, as after the pool's deletion.
-const FORGET_AFTER_S: i64 = 3_600;
 
-/// The last check of each pool, by its UID.
-#[derive(Default)]
-pub struct MirrorChecks(Mutex<HashMap<String, MirrorCheck>>);
-
-#[derive(Clone, Default)]
-struct MirrorCheck {
+/// The last check of a pool.
+#[derive(Clone, Debug, Default)]
+pub struct MirrorCheck {
     at_s: i64,
     generation: Option<i64>,
     watch: MirrorWatch,
@@ -53,8 +47,8 @@ pub(super) async fn find_problem(
     if let Some(report) = mirror::report(pods.values().map(Arc::as_ref)) {
         return Some(("RegistryMirror", report));
     }
-    let (now_s, uid, generation) = (unix_s(), pool.uid()?, pool.metadata.generation);
-    let mut check = context.mirror_checks.0.lock().get(&uid).cloned().unwrap_or_default();
+    let (now_s, generation) = (unix_s(), pool.metadata.generation);
+    let mut check = context.with_pool_memory(pool, |memory| memory.mirror_check.clone());
     if check.generation == generation && now_s - check.at_s < CHECK_EVERY_S {
         return check.problem;
     }
@@ -63,9 +57,7 @@ pub(super) async fn find_problem(
     (check.at_s, check.generation) = (now_s, generation);
     check.run(context, options, &nodes, caller).await;
     let problem = check.problem.clone();
-    let mut all = context.mirror_checks.0.lock();
-    all.retain(|_, check| now_s - check.at_s < FORGET_AFTER_S);
-    all.insert(uid, check);
+    context.with_pool_memory(pool, |memory| memory.mirror_check = check);
     problem
 }
 

@@ -5,7 +5,6 @@
 use std::collections::HashMap;
 
 use futures::future::join_all;
-use kube::ResourceExt;
 use kube::runtime::events::EventType;
 use shoal_base::text::scraped::sum;
 
@@ -101,8 +100,7 @@ pub(super) async fn desired_size(
     let before = pool.status.as_ref().and_then(|status| status.autoscaling.clone());
     let now = before.as_ref().and_then(|it| usize::try_from(it.desired_replicas).ok());
     let now = now.unwrap_or(plain);
-    let key = pool.uid().unwrap_or_default();
-    let old = context.sample(&key);
+    let old = context.with_pool_memory(pool, |memory| memory.sample.clone());
     let recent = old.as_ref().filter(|old| now_s.saturating_sub(old.at_s) < SAMPLE_EVERY_S);
     if let (Some(old), Some(before)) = (recent, &before) {
         return DesiredSize::decided(now, before.clone(), old);
@@ -136,7 +134,7 @@ pub(super) async fn desired_size(
         context.event(pool, EventType::Normal, "Scaled", &note).await;
     }
     let desired = DesiredSize::decided(decision.nodes, status, &sample);
-    context.store_sample(&key, sample);
+    context.with_pool_memory(pool, |memory| memory.sample = Some(sample));
     desired
 }
 
