@@ -13,6 +13,8 @@ use shoal_proto::ErrorKind;
 use shoal_proto::limits::{SITE_BYTES_MAX, SITES_BYTES_MAX, SITES_MAX};
 use shoal_proto::wire::v1::{self, SiteSource};
 
+use super::lost::is_provisional;
+use super::read_hosts;
 use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
 use crate::calls::history::PendingSiteEvents;
@@ -134,7 +136,8 @@ impl TierCalls {
                 check_together(table, &changed)?;
                 check_takeover(table, &changed, call)?;
             }
-            let put = changed.iter().map(|site| v1::SiteDefinition {
+            let written = wanted.iter().filter(|site| site.find_settled(table).is_none());
+            let put = written.map(|site| v1::SiteDefinition {
                 name: site.config.name.clone(),
                 definition: site.encoded.clone().into(),
                 source: SiteSource::Call.into(),
@@ -146,10 +149,8 @@ impl TierCalls {
         let caller = call.caller();
         let written = wanted.iter().map(|site| {
             let name = &site.config.name;
-            let known = find(&table, name);
-            let same = known.filter(|known| known.definition == site.encoded);
-            let revision = same.map_or(reply.revision, |known| known.position);
-            let created = known.is_none();
+            let revision = site.find_settled(&table).map_or(reply.revision, |known| known.position);
+            let created = find(&table, name).is_none();
             tracing::info!(caller, site = name, revision, created, "site set");
             json!({ "name": name, "revision": revision.to_string(), "created": created })
         });
@@ -168,7 +169,7 @@ impl TierCalls {
         let mut table = self.read_sites().await?;
         for _ in 0..TRIES_MAX {
             let (put, drop) = plan(&table)?;
-            let change = v1::ChangeSites { base: table.revision, put, drop };
+            let change = v1::ChangeSites { base: table.revision, put, drop, ..Default::default() };
             let events =
                 PendingSiteEvents::begin(&self.history, call.caller(), &table.sites, &change).await;
             let reply = match self.change_sites(change.clone()).await {
@@ -221,6 +222,12 @@ impl SiteWrite {
         }
         Ok(Self { config, encoded, expected })
     }
+
+    /// Returns the stored site if it needs no write: it is equal, and no returning node can replace it.
+    fn find_settled<'a>(&self, table: &'a v1::SiteTable) -> Option<&'a v1::SiteDefinition> {
+        find(table, &self.config.name)
+            .filter(|known| known.definition == self.encoded && !is_provisional(table, known))
+    }
 }
 
 fn find<'a>(table: &'a v1::SiteTable, name: &str) -> Option<&'a v1::SiteDefinition> {
@@ -237,7 +244,7 @@ fn find_commit(change: &v1::ChangeSites, current: &v1::SiteTable) -> Option<u64>
     }
     let mut positions = change.put.iter().map(|put| {
         let stored = find(current, &put.name).filter(|site| site.definition == put.definition);
-        stored.map(|site| site.position)
+        stored.filter(|site| !is_provisional(current, site)).map(|site| site.position)
     });
     let position = positions.next().unwrap_or(Some(current.revision))?;
     positions.all(|other| other == Some(position)).then_some(position)
@@ -330,15 +337,7 @@ fn check_takeover(
     changed: &[&SiteWrite],
     call: &ControlCall,
 ) -> Result<(), ControlError> {
-    /// The part of a definition that every version can read.
-    #[derive(Default, Deserialize)]
-    struct StoredHosts {
-        hosts: Vec<String>,
-    }
-    let stored = table.sites.iter().map(|site| {
-        let stored: StoredHosts = serde_json::from_slice(&site.definition).unwrap_or_default();
-        (site.name.as_str(), stored.hosts)
-    });
+    let stored = table.sites.iter().map(|site| (site.name.as_str(), read_hosts(site)));
     let stored: Vec<_> = stored.collect();
     let patterns =
         stored.iter().flat_map(|(name, hosts)| hosts.iter().map(|host| (*name, host.as_str())));
@@ -399,7 +398,7 @@ mod tests {
         let commit = |put: &[&str], drop: &[&str]| {
             let put = put.iter().map(|name| site(name, "new", 0)).collect();
             let drop = drop.iter().map(|name| (*name).to_owned()).collect();
-            find_commit(&v1::ChangeSites { base: 7, put, drop }, &current)
+            find_commit(&v1::ChangeSites { base: 7, put, drop, ..Default::default() }, &current)
         };
         assert_eq!(commit(&["a"], &[]), Some(8));
         assert_eq!(commit(&[], &["gone"]), Some(9));

@@ -46,6 +46,7 @@ pub(super) fn read(path: &Path) -> Result<Option<v1::SiteTable>, String> {
         revision: table.revision,
         sites: table.sites.into_iter().map(site).collect(),
         removed: table.removed.into_iter().map(removed).collect(),
+        recovery: None,
     }))
 }
 

@@ -223,7 +223,7 @@ impl SiteKeeper {
         }
         let names: Vec<_> = pending.iter().map(|site| site.name.as_str()).collect();
         let (names, put) = (names.join(", "), pending.iter().map(seed).collect());
-        let change = v1::ChangeSites { base, put, drop: Vec::new() };
+        let change = v1::ChangeSites { base, put, ..Default::default() };
         match commit_change(directory, history, "(a file)", &[], &change).await {
             Ok(reply) if !reply.refused => {
                 tracing::info!(
@@ -277,6 +277,15 @@ async fn commit_change(
 pub(crate) fn find_unreadable(site: &v1::SiteDefinition) -> Vec<String> {
     let faults = definition::decode_stored(&site.name, &site.definition).err().unwrap_or_default();
     faults.into_iter().map(|fault| fault.field).collect()
+}
+
+/// Returns a site's hosts, which every version can read.
+fn read_hosts(site: &v1::SiteDefinition) -> Vec<String> {
+    #[derive(Default, serde::Deserialize)]
+    struct StoredHosts {
+        hosts: Vec<String>,
+    }
+    serde_json::from_slice::<StoredHosts>(&site.definition).unwrap_or_default().hosts
 }
 
 fn seed(site: &SiteConfig) -> v1::SiteDefinition {

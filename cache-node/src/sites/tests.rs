@@ -19,7 +19,12 @@ fn table(sites: &[v1::SiteDefinition], removed: &[(&str, u64)]) -> v1::SiteTable
     let removed: Vec<_> = removed.collect();
     let positions = sites.iter().map(|site| site.position);
     let revision = positions.chain(removed.iter().map(|removed| removed.position)).max();
-    v1::SiteTable { revision: revision.unwrap_or_default(), sites: sites.to_vec(), removed }
+    v1::SiteTable {
+        revision: revision.unwrap_or_default(),
+        sites: sites.to_vec(),
+        removed,
+        recovery: None,
+    }
 }
 
 fn names(sites: &[SiteConfig]) -> Vec<&str> {
@@ -149,4 +154,39 @@ fn a_change_after_a_recovery_outranks_only_the_lost_changes_of_its_site() {
 
     let recreated = table(&[indexed("gone", "g.test", 101)], &[("docs", 100)]);
     assert_eq!(find_lost_change(&applied, &recreated), None);
+}
+
+/// A table whose log was recovered at 100, and to which a node with revision 6 has written at 101.
+fn recovered(sites: &[v1::SiteDefinition]) -> v1::SiteTable {
+    let recovery =
+        v1::SiteRecovery { position: 100, complete_through: 6, restored: [(101, 6)].into() };
+    v1::SiteTable { recovery: Some(recovery), ..table(sites, &[]) }
+}
+
+#[test]
+fn a_partly_stale_node_that_returns_first_does_not_hide_later_changes() {
+    let index = recovered(&[indexed("docs", "stale.test", 101)]);
+    let newest = table(&[indexed("docs", "d.test", 7), indexed("new", "n.test", 8)], &[]);
+    let change = find_lost_change(&newest, &index).unwrap();
+    assert_eq!((change.put.len(), change.restored_revision), (2, 8));
+    assert_eq!(find_lost_change(&table(&[], &[("docs", 7)]), &index).unwrap().drop, ["docs"]);
+    for position in [5, 6, 101] {
+        let applied =
+            table(&[indexed("docs", "d.test", position), indexed("gone", "g.test", 5)], &[]);
+        assert_eq!(find_lost_change(&applied, &index), None, "{position}");
+    }
+}
+
+#[test]
+fn a_site_that_was_set_after_a_recovery_keeps_its_definition_and_hosts() {
+    let index = recovered(&[
+        indexed("a", "a.test", 4),
+        indexed("b", "b.test", 101),
+        indexed("c", "c.test", 102),
+    ]);
+    let provisional: Vec<_> =
+        index.sites.iter().map(|site| lost::is_provisional(&index, site)).collect();
+    assert_eq!(provisional, [true, true, false]);
+    let moved = [indexed("a", "b.test", 9), indexed("b", "C.test", 8), indexed("c", "d.test", 7)];
+    assert_eq!(find_lost_change(&table(&moved, &[]), &index), None);
 }

@@ -25,9 +25,35 @@ fn take_snapshot(cluster: &Cluster, name: &str) {
 
 fn kill_and_restore(cluster: &Cluster, name: &str) {
     cluster.kill(name);
+    restore_snapshot(cluster, name);
+}
+
+fn restore_snapshot(cluster: &Cluster, name: &str) {
     let data = cluster.member_data(name);
     fs::remove_dir_all(&data).unwrap();
     fs::rename(data.with_extension("snapshot"), data).unwrap();
+}
+
+fn recover_tier(cluster: &Cluster) {
+    let recover = |more: &[&str]| {
+        let mut command = shoal(&["recover", "--restored", "--json", "--data-dir"]);
+        let done = run(command.arg(cluster.member_data("super-0")).args(more));
+        assert_eq!(done.code, Some(0), "{}", done.errors);
+        serde_json::from_str::<Value>(&done.output).unwrap()
+    };
+    recover(&["--confirm", recover(&[])["token"].as_str().unwrap()]);
+}
+
+/// Changes a site, and waits until `node` has saved it.
+fn set_lifetime(cluster: &Cluster, node: &str, site: &str, seconds: u32) {
+    let changed =
+        cluster.control(node, &["site", "set", site, &format!("ttl.default_s={seconds}")]);
+    assert_eq!(changed.code, Some(0), "{}", changed.errors);
+    until("the node has saved the site", DEADLINE, || {
+        fs::read_to_string(cluster.member_data(node).join("sites.json"))
+            .ok()?
+            .find(&format!(":{seconds}"))
+    });
 }
 
 #[test]
@@ -54,11 +80,7 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
     await_purge(&cluster, &origin);
     take_snapshot(&cluster, "super-0");
     await_purge(&cluster, &origin);
-    let changed = cluster.control("node-0", &["site", "set", "default", "ttl.default_s=7654"]);
-    assert_eq!(changed.code, Some(0), "{}", changed.errors);
-    until("the node has saved the site", DEADLINE, || {
-        fs::read_to_string(cluster.member_data("node-0").join("sites.json")).ok()?.find(":7654")
-    });
+    set_lifetime(&cluster, "node-0", "default", 7654);
     let lost = cluster.call("node-0", "GET", "/v1/history", &Value::Null)["entries"][0].clone();
     cluster.stop_member("node-0");
     let position = || cluster.metric("super-0", "shoal_index_applied_position");
@@ -88,13 +110,7 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
     assert!((purge.output + &purge.errors).contains("shoal recover --restored"));
 
     drop(restored);
-    let recover = |more: &[&str]| {
-        let mut command = shoal(&["recover", "--restored", "--json", "--data-dir"]);
-        let done = run(command.arg(cluster.member_data("super-0")).args(more));
-        assert_eq!(done.code, Some(0), "{}", done.errors);
-        serde_json::from_str::<Value>(&done.output).unwrap()
-    };
-    recover(&["--confirm", recover(&[])["token"].as_str().unwrap()]);
+    recover_tier(&cluster);
     let (version, _recovered) = (origin.change(), cluster.revive("super-0"));
     cluster.until_ready("node-0");
     let served = parse_version(&cluster.edge(0).get("/a").unwrap().body);
@@ -104,4 +120,37 @@ fn a_restored_tier_is_noticed_after_its_log_has_grown_and_the_named_command_reco
     until("the node restores the site", DEADLINE, || {
         cluster.control("super-0", &["site", "get", "default"]).output.find("7654")
     });
+}
+
+#[test]
+fn returning_nodes_restore_the_newest_sites_except_one_that_was_set_again() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    let kept = serde_json::json!({ "hosts": ["kept.test"], "origin": origin.url() });
+    let set = || cluster.call("super-0", "PUT", "/v1/sites/kept", &kept)["revision"].clone();
+    let get = |site: &str| cluster.control("super-0", &["site", "get", site]).output;
+    set();
+    until("the file's site is in the index", DEADLINE, || get("default").find("origin"));
+    take_snapshot(&cluster, "super-0");
+    set_lifetime(&cluster, "node-0", "kept", 7001);
+    let nodes = [("node-0", 7002), ("node-1", 7003)];
+    for (node, seconds) in nodes {
+        set_lifetime(&cluster, node, "default", seconds);
+        cluster.stop_member(node);
+    }
+    cluster.stop_member("super-0");
+    restore_snapshot(&cluster, "super-0");
+    recover_tier(&cluster);
+    let _recovered = cluster.revive("super-0");
+    let revision = set();
+    let _nodes = nodes.map(|(node, seconds)| {
+        let process = cluster.revive(node);
+        until("the node restores the site", DEADLINE, || {
+            get("default").find(&format!("= {seconds}"))
+        });
+        process
+    });
+    assert!(!get("kept").contains("= 7001"));
+    assert_eq!(set(), revision, "only the first unchanged set is committed");
 }

@@ -226,8 +226,12 @@ impl<'a> GroupApplier<'a> {
 
     /// A new site with the name of a removed one begins empty.
     fn change_sites(&mut self, position: u64, change: &v1::ChangeSites) -> ApplyResult {
+        let before = Arc::clone(&self.tables.sites);
         let touched = Arc::make_mut(&mut self.tables.sites).change(position, change);
         let Some(touched) = touched else { return Ok(REFUSED) };
+        if let Some(history) = &mut self.tables.history {
+            history.record_site_change(&mut self.staging, position, change, &before)?;
+        }
         for name in &touched {
             let site = self.tables.sites.site(name).map(Message::encode_to_vec);
             self.staging.write(SITES, &site_key(name), site)?;

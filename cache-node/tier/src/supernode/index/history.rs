@@ -1,6 +1,6 @@
-//! Keeps the history and the spans of the log in the index.
+//! Keeps the history, the spans of the log and the record of the last recovery in the index.
 //!
-//! Earlier versions ignore both, and their replicas must still agree with ours. So the records are in
+//! Earlier versions ignore them, and their replicas must still agree with ours. So the records are in
 //! the family `digest`, where those versions read only one key, and enter neither the running digest
 //! nor an audit: the history has its own hashes.
 //!
@@ -14,6 +14,8 @@ use rocksdb::DB;
 use shoal_proto::wire::v1::{self, command::Command};
 
 use super::chain::HistoryChain;
+use super::site_recovery::{detect_recovery, record_change};
+use super::sites::IndexedSites;
 use super::staging::Staging;
 use super::tables::DIGEST;
 use super::{Index, IndexError, IndexTables, decode, spans, storage};
@@ -22,6 +24,7 @@ use crate::facts::hash_to_instance;
 /// The key of the position at which the history began, followed by the last one applied to it.
 const EXTENT: &[u8] = b"extent";
 const SPANS: &[u8] = b"spans";
+const SITE_RECOVERY: &[u8] = b"site-recovery";
 
 fn entry_key(number: u64) -> Vec<u8> {
     [&b"h"[..], &number.to_be_bytes()].concat()
@@ -35,6 +38,7 @@ pub struct IndexedHistory {
     /// Its entries.
     pub chain: Arc<HistoryChain>,
     spans: Arc<v1::LogSpans>,
+    pub(super) site_recovery: Option<Arc<v1::SiteRecovery>>,
 }
 
 /// Applies a command to the history. `None` is a command that was lost.
@@ -46,12 +50,19 @@ pub(super) fn apply(
 ) -> Result<(), IndexError> {
     let previous_end = tables.digests.last().position;
     let span = |id| v1::LogSpan { id, first_position: position, previous_end };
+    if let Some(history) = &mut tables.history
+        && let Some(recovery) = detect_recovery(previous_end, position, &tables.sites)
+    {
+        staging.write_unhashed(SITE_RECOVERY, Some(&recovery.encode_to_vec()))?;
+        history.site_recovery = Some(Arc::new(recovery));
+    }
     match (command, &mut tables.history) {
         (None, history) => *history = None,
         (Some(Command::BeginHistory(begin)), history)
             if history.as_ref().is_none_or(|it| it.began_position <= begin.seen_position) =>
         {
             staging.delete_unhashed(entry_key(0)..entry_key(u64::MAX))?;
+            staging.write_unhashed(SITE_RECOVERY, None)?;
             let history =
                 history.insert(IndexedHistory { began_position: position, ..Default::default() });
             history.begin_span(staging, span(hash_to_instance(&[&begin.event])))?;
@@ -86,6 +97,19 @@ impl IndexedHistory {
         staging.write_unhashed(SPANS, Some(&self.spans.encode_to_vec()))
     }
 
+    /// Adds an accepted change of the sites `before` to the record of the last recovery.
+    pub(super) fn record_site_change(
+        &mut self,
+        staging: &mut Staging<'_>,
+        position: u64,
+        change: &v1::ChangeSites,
+        before: &IndexedSites,
+    ) -> Result<(), IndexError> {
+        let Some(recovery) = self.site_recovery.as_mut().map(Arc::make_mut) else { return Ok(()) };
+        record_change(recovery, position, change, before);
+        staging.write_unhashed(SITE_RECOVERY, Some(&recovery.encode_to_vec()))
+    }
+
     /// Records that the history is complete up to `position`.
     pub(super) fn write_extent(
         &self,
@@ -107,7 +131,10 @@ impl IndexedHistory {
             chain.restore(decode(DIGEST, &record?.1)?);
         }
         let spans = Arc::new(decode(DIGEST, &db.get_cf(family, SPANS)?.unwrap_or_default())?);
-        Ok(Some(Self { began_position: u64::from_be_bytes(*began), chain: Arc::new(chain), spans }))
+        let stored = db.get_cf(family, SITE_RECOVERY)?;
+        let site_recovery = stored.map(|it| decode(DIGEST, &it)).transpose()?.map(Arc::new);
+        let began_position = u64::from_be_bytes(*began);
+        Ok(Some(Self { began_position, chain: Arc::new(chain), spans, site_recovery }))
     }
 }
 

@@ -17,6 +17,7 @@ mod load;
 mod members;
 mod pins;
 mod scan;
+mod site_recovery;
 mod sites;
 mod slot_list;
 mod slots;
@@ -64,6 +65,7 @@ pub use self::history::IndexedHistory;
 pub use self::members::MemberEntry;
 pub(super) use self::members::{MemberTable, MembersSince};
 pub use self::scan::{RefsBySlot, ScanPage};
+pub(super) use self::site_recovery::POSITION_GAP_MIN;
 pub use self::slot_list::Slot;
 pub use self::slots::VoidSlot;
 pub use self::storage::{HolderSample, descriptors};
@@ -411,8 +413,10 @@ impl Index {
 
     /// All sites.
     pub fn sites(&self) -> v1::SiteTable {
-        let sites = self.read(|live| Arc::clone(&live.tables.sites));
-        sites.table()
+        let (sites, history) =
+            self.read(|live| (Arc::clone(&live.tables.sites), live.tables.history.clone()));
+        let recovery = history.and_then(|it| it.site_recovery).map(Arc::unwrap_or_clone);
+        v1::SiteTable { recovery, ..sites.table() }
     }
 
     /// The position at which sites last changed; 0 before they ever did.

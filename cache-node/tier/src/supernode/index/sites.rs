@@ -116,6 +116,7 @@ impl IndexedSites {
             revision: self.revision(),
             sites: self.sites.values().cloned().collect(),
             removed: removed.collect(),
+            recovery: None,
         }
     }
 }
@@ -130,7 +131,8 @@ mod tests {
     }
 
     fn change(base: u64, put: Vec<v1::SiteDefinition>, drop: &[&str]) -> v1::ChangeSites {
-        v1::ChangeSites { base, put, drop: drop.iter().map(|name| (*name).to_owned()).collect() }
+        let drop = drop.iter().map(|name| (*name).to_owned()).collect();
+        v1::ChangeSites { base, put, drop, ..Default::default() }
     }
 
     fn names(touched: Option<BTreeSet<String>>) -> Vec<String> {

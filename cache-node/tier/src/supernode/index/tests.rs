@@ -124,7 +124,7 @@ fn change_sites(base: u64, put: &[&str], drop: &[&str]) -> Command {
     };
     let drop = drop.iter().map(|name| (*name).to_owned()).collect();
     let put = put.iter().map(definition).collect();
-    Command::ChangeSites(v1::ChangeSites { base, put, drop })
+    Command::ChangeSites(v1::ChangeSites { base, put, drop, ..Default::default() })
 }
 
 #[test]

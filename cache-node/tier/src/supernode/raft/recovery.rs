@@ -32,13 +32,12 @@ use super::wire::{LogId, Meta, RaftMembership, StoredMembers, log_id_from_wire};
 use crate::fences::{FenceRule, Matcher};
 use crate::metrics::{IndexMetrics, Metrics};
 use crate::supernode::history::encode_own_event;
+use crate::supernode::index::POSITION_GAP_MIN;
 use crate::{clock, files, tasks};
 
 /// How many positions lie between the survivor's last entry and the recovered log: more than the
 /// lost super-nodes can have written alone.
 const POSITION_GAP: u64 = 1_000_000_000;
-/// The minimum of this gap when the clock limits it: no tier writes this many entries in a second.
-const POSITION_GAP_MIN: u64 = 1_000_000;
 /// How far the recovered term lies beyond the survivor's: further than the lost super-nodes can
 /// have advanced alone.
 const TERM_GAP: u64 = 1_000;

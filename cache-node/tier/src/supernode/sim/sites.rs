@@ -112,5 +112,5 @@ fn change(table: &v1::SiteTable, site: u64, to: u64) -> v1::ChangeSites {
     let other = name((site + 1) % 3);
     let removes_other = to.is_multiple_of(3) && table.sites.iter().any(|it| it.name == other);
     let drop = if removes_other { vec![other] } else { Vec::new() };
-    v1::ChangeSites { base: table.revision, put: vec![put], drop }
+    v1::ChangeSites { base: table.revision, put: vec![put], drop, ..Default::default() }
 }

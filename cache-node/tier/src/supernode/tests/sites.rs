@@ -40,7 +40,7 @@ async fn change_reaches_all_members_and_reply_names_the_unresponsive() {
     assert_eq!(a.welcome.sites_revision, 0);
 
     let changed =
-        change(&a, v1::ChangeSites { base: 0, put: vec![put("docs")], drop: vec![] }).await;
+        change(&a, v1::ChangeSites { base: 0, put: vec![put("docs")], ..Default::default() }).await;
     assert!(!changed.refused);
     let applied = changed.applied.unwrap();
     assert_eq!((applied.applied_on, applied.waiting_for), (2, vec![]));
@@ -49,13 +49,15 @@ async fn change_reaches_all_members_and_reply_names_the_unresponsive() {
         wait_for_sites(&b, changed.revision).await
     );
 
-    let late = change(&b, v1::ChangeSites { base: 0, put: vec![put("apt")], drop: vec![] }).await;
+    let late =
+        change(&b, v1::ChangeSites { base: 0, put: vec![put("apt")], ..Default::default() }).await;
     assert_eq!((late.refused, late.revision), (true, changed.revision));
 
     // A member that does not acknowledge is named in the reply. An empty change repeats the wait.
     b.probe.withholds_acks.store(true, Ordering::Relaxed);
     let drop = vec!["docs".to_owned()];
-    let gone = change(&a, v1::ChangeSites { base: changed.revision, put: vec![], drop }).await;
+    let gone =
+        change(&a, v1::ChangeSites { base: changed.revision, drop, ..Default::default() }).await;
     let applied = gone.applied.unwrap();
     assert_eq!((applied.applied_on, applied.waiting_for), (1, vec!["b".to_owned()]));
     b.leave().await;
