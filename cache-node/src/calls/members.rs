@@ -78,15 +78,15 @@ impl MemberCalls {
 
     pub(crate) async fn declare_lost(self, call: ControlCall) -> CallResult {
         let super_node = self.node()?;
+        // A call that fails here has proposed nothing, and is not recorded.
+        super_node.find_down_node(call.name()).await?;
         let event = self.history.describe(call.caller(), "members lost", call.name(), "");
         let event = self.history.begin(event).await;
-        if let Err(error) = super_node.declare_lost(call.name()).await {
-            event.cancel().await;
-            return Err(error.into());
-        }
+        let declared = super_node.declare_lost(call.name()).await;
+        event.finish(declared.is_ok()).await;
+        declared?;
         let (caller, node) = (call.caller(), call.name());
         tracing::info!(caller, node, "{caller:?} declared node {node:?} lost");
-        event.finish(true).await;
         Ok(serde_json::json!({ "lost": call.name() }))
     }
 

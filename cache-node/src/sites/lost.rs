@@ -43,7 +43,7 @@ pub(super) fn find_lost_change(
     }
     let differs = !put.is_empty() || !drop.is_empty();
     let (base, restored_revision) = (index.revision, applied.revision);
-    differs.then_some(v1::ChangeSites { base, put, drop, restored_revision })
+    differs.then_some(v1::ChangeSites { base, put, drop, restored_revision, id: 0 })
 }
 
 /// Whether a returning node may still replace `site`: no caller has set it since the last recovery.

@@ -39,7 +39,7 @@ use crate::current::Current;
 use crate::directory::{Directory, SitesHook};
 use crate::history::HistoryWriter;
 use crate::metrics::SiteMetrics;
-use crate::tasks;
+use crate::{clock, tasks};
 use lost::find_lost_change;
 use served::{ServedSites, SiteNotice};
 
@@ -256,7 +256,8 @@ impl SiteKeeper {
     }
 }
 
-/// Proposes a change that this node repeats until it succeeds. The history lists no failed attempts.
+/// Proposes a change until the tier accepts or refuses it, since an attempt without a reply may have
+/// been committed. The history lists only an accepted change.
 async fn commit_change(
     directory: &Directory,
     history: &HistoryWriter,
@@ -265,7 +266,16 @@ async fn commit_change(
     change: &v1::ChangeSites,
 ) -> Result<v1::ChangeSitesReply, RpcError> {
     let events = PendingSiteEvents::begin(history, caller, before, change).await;
-    let reply = directory.change_sites(change.clone()).await;
+    let id = clock::random_u64().unwrap_or_default();
+    let reply = loop {
+        match directory.change_sites(v1::ChangeSites { id, ..change.clone() }).await {
+            Err(error) if error.kind != ErrorKind::Invalid => {
+                tracing::debug!(%error, "a change of sites waits for the tier");
+                tokio::time::sleep(Duration::from_millis(SEED_PAUSE_MS)).await;
+            }
+            reply => break reply,
+        }
+    };
     match &reply {
         Ok(reply) if !reply.refused => events.finish(Some(reply.revision)).await,
         _ => events.cancel().await,

@@ -107,3 +107,25 @@ fn a_purge_is_listed_although_its_member_stops_while_it_waits() {
     });
     await_entry(&cluster, &json!({ "action": "purge site", "member": "node-1" }));
 }
+
+#[test]
+fn a_site_from_a_file_is_listed_although_the_tier_dies_before_its_reply() {
+    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    let await_success = |arguments: &[&str]| {
+        until(&arguments.join(" "), DEADLINE, || {
+            (cluster.control("super-0", arguments).code == Some(0)).then_some(())
+        });
+    };
+    await_success(&["history"]);
+    cluster.stop_member("node-0");
+    let file = cluster.config_file("node-0");
+    let site = "\n[[site]]\nname = 'w'\nhosts = ['w.test']\norigin = 'http://o.test'\n";
+    fs::write(&file, fs::read_to_string(&file).unwrap() + site).unwrap();
+    // The reply waits for the paused node.
+    let (_silent, _node) = (cluster.pause("node-1"), cluster.launch("node-0"));
+    await_success(&["site", "get", "w"]);
+    cluster.kill("super-0");
+    let _tier = cluster.revive("super-0");
+    await_entry(&cluster, &json!({ "subject": "w", "caller": "(a file)", "result": "ok" }));
+}

@@ -42,18 +42,18 @@ pub(crate) fn await_purge(cluster: &Cluster, origin: &VersionedOrigin) {
 }
 
 /// Starts a cluster whose disk syncs can be slowed down with [`delay_syncs`].
-fn start_with_delays(folder: &Path, origin: &VersionedOrigin) -> Cluster {
+fn start_with_delays(folder: &Path, origin: &VersionedOrigin, count: usize) -> Cluster {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/hardware/delay.c");
     let library = folder.join("delay.so");
     let built = run(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library));
     assert_eq!(built.code, Some(0), "{}", built.errors);
     let cluster = ClusterSetup::new(folder, origin.url())
-        .members(3, 1)
+        .members(count, 1)
         .variable("LD_PRELOAD", library.to_str().unwrap())
         .variable("DELAY_FOLDER", folder.to_str().unwrap())
         .start();
     // Until the last promotion is committed, the tier needs its founder.
-    until("three voters", DEADLINE, || voters(&cluster, "super-0").filter(|all| all.len() == 3));
+    until("all voters", DEADLINE, || voters(&cluster, "super-0").filter(|all| all.len() == count));
     await_purge(&cluster, origin);
     cluster
 }
@@ -72,7 +72,7 @@ fn await_status(cluster: &Cluster, words: &str) {
 fn a_leader_is_elected_with_two_seconds_per_sync() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
-    let cluster = start_with_delays(folder.path(), &origin);
+    let cluster = start_with_delays(folder.path(), &origin, 3);
     let leader = await_leader(&cluster, &SUPER_NODES);
     let delay_all = |ms| SUPER_NODES.map(|name| delay_syncs(folder.path(), cluster.pid(name), ms));
     delay_all(2_000);
@@ -88,7 +88,7 @@ fn a_leader_is_elected_with_two_seconds_per_sync() {
 fn a_leader_whose_disk_hangs_is_replaced_and_returns() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
-    let cluster = start_with_delays(folder.path(), &origin);
+    let cluster = start_with_delays(folder.path(), &origin, 3);
     let leader = await_leader(&cluster, &SUPER_NODES);
     let liveness = || Client::new(cluster.admin_url(leader)).get("/livez").unwrap().head.status;
     delay_syncs(folder.path(), cluster.pid(leader), u32::MAX);
@@ -100,6 +100,26 @@ fn a_leader_whose_disk_hangs_is_replaced_and_returns() {
     cluster.until_ready(leader);
     assert_eq!(liveness(), 200);
     assert_eq!(cluster.control("node-0", &["verify"]).code, Some(0));
+}
+
+#[test]
+fn a_lost_node_is_in_the_history_although_its_call_fails_on_a_hung_disk() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = start_with_delays(folder.path(), &origin, 1);
+    let find =
+        |command: &str, words: &str| cluster.control("super-0", &[command]).output.find(words);
+    cluster.kill("node-0");
+    until("the node is down", DEADLINE, || find("members", "down"));
+    let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
+    let bearer = format!("Bearer {}", token.trim());
+    let (pid, headers) = (cluster.pid("super-0"), [("authorization", bearer.as_str())]);
+    delay_syncs(folder.path(), pid, u32::MAX);
+    let reply =
+        Client::new(cluster.admin_url("super-0")).send("DELETE", "/v1/nodes/node-0", &headers, "");
+    delay_syncs(folder.path(), pid, 0);
+    assert_eq!(reply.unwrap().head.status, 503);
+    until("the call is listed", DEADLINE, || find("history", "members lost"));
 }
 
 #[test]

@@ -80,18 +80,26 @@ fn is_orphan(env: &impl SuperNodeEnv, record: &MemberEntry) -> bool {
 }
 
 impl SuperNode {
+    /// Returns the record of a node that is down, linearizably.
+    ///
+    /// # Errors
+    /// `Invalid` unless a node of this name is down; `Retry` when the tier cannot be read in time.
+    pub async fn find_down_node(&self, name: &str) -> Result<MemberEntry, RpcError> {
+        self.read_barrier(RPC_DEADLINE_MS).await?;
+        let record = self.index.members_snapshot().find_named(name).cloned();
+        record.filter(|it| it.member.role == Role::Node && !it.member.up).ok_or_else(|| {
+            RpcError::invalid(format!("no node {name:?} is down"))
+                .with_remedy("`shoal status` lists the nodes")
+        })
+    }
+
     /// Records that a node that is down will not return, as if it had drained. Keepers then replace its
     /// pinned copies at once. If it returns nevertheless, its session replaces this record.
     ///
     /// # Errors
-    /// `Invalid` unless a node of this name is down; otherwise when the tier does not commit.
+    /// Those of [`SuperNode::find_down_node`]. After any other, the change may still take effect.
     pub async fn declare_lost(&self, name: &str) -> Result<(), RpcError> {
-        self.read_barrier(RPC_DEADLINE_MS).await?;
-        let record = self.index.members_snapshot().find_named(name).cloned();
-        let Some(record) = record.filter(|it| it.member.role == Role::Node && !it.member.up) else {
-            return Err(RpcError::invalid(format!("no node {name:?} is down"))
-                .with_remedy("`shoal status` lists the nodes"));
-        };
+        let record = self.find_down_node(name).await?;
         // Two commands that earlier releases apply too.
         let node = Some(v1::NodeInfo { draining: true, ..(&*record.member).into() });
         let put = v1::PutMember { node, session_id: record.session_id, super_node_id: self.me().0 };

@@ -57,13 +57,19 @@ impl SuperNode {
             let members = self.index.members().0;
             support::check_members(&self.channels, &members, &self.info.version, &change.put)
                 .await?;
+            let id = change.id;
             let outcome = self.submit(Command::ChangeSites(change)).await?;
             self.raft.wait_applied(outcome.position, ms(WRITE_DEADLINE_MS)).await?;
-            if outcome.reply.refused {
+            let committed = if outcome.reply.refused {
+                self.index.find_site_change(id)
+            } else {
+                Some(outcome.position)
+            };
+            let Some(position) = committed else {
                 let revision = self.index.sites_revision();
                 return Ok(v1::ChangeSitesReply { refused: true, revision, applied: None });
-            }
-            revision = outcome.position;
+            };
+            revision = position;
         }
         let applied = Some(self.wait_applied_everywhere(revision).await);
         Ok(v1::ChangeSitesReply { refused: false, revision, applied })

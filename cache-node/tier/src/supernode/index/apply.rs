@@ -232,6 +232,7 @@ impl<'a> GroupApplier<'a> {
         if let Some(history) = &mut self.tables.history {
             history.record_site_change(&mut self.staging, position, change, &before)?;
         }
+        self.tables.site_receipts.insert(&mut self.staging, change.id, position)?;
         for name in &touched {
             let site = self.tables.sites.site(name).map(Message::encode_to_vec);
             self.staging.write(SITES, &site_key(name), site)?;

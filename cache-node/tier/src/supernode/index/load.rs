@@ -6,6 +6,7 @@ use rocksdb::DB;
 
 use super::digest::Digests;
 use super::fences::FenceTable;
+use super::site_receipts::SiteReceipts;
 use super::sites::IndexedSites;
 use super::slots::SlotTable;
 use super::tables::{self, COLUMN_FAMILIES, FenceEntry, MembersKey};
@@ -61,6 +62,7 @@ pub(super) fn load(db: &DB) -> Result<IndexTables, IndexError> {
         slots: Arc::new(slots),
         fences: Arc::new(fences),
         sites: Arc::new(sites),
+        site_receipts: SiteReceipts::load(db)?,
         pins: Arc::new(pins),
         has_used_pins,
         digests: Arc::new(digests),

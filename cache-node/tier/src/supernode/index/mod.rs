@@ -17,6 +17,7 @@ mod load;
 mod members;
 mod pins;
 mod scan;
+mod site_receipts;
 mod site_recovery;
 mod sites;
 mod slot_list;
@@ -45,6 +46,7 @@ use self::audit::Audits;
 use self::digest::Digests;
 use self::fences::FenceTable;
 use self::load::load;
+use self::site_receipts::SiteReceipts;
 use self::sites::IndexedSites;
 use self::slots::SlotTable;
 pub(crate) use self::tracked_db::DbCloseProbe;
@@ -123,6 +125,7 @@ struct IndexTables {
     slots: Arc<SlotTable>,
     fences: Arc<FenceTable>,
     sites: Arc<IndexedSites>,
+    site_receipts: SiteReceipts,
     pins: Arc<PinRecords>,
     has_used_pins: bool,
     history: Option<IndexedHistory>,

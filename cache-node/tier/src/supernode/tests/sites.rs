@@ -78,3 +78,17 @@ async fn change_reaches_all_members_and_reply_names_the_unresponsive() {
     let read = tokio::time::timeout(Duration::from_secs(5), client.sites(read)).await;
     assert_eq!(read.unwrap().unwrap().into_inner(), received);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_change_succeeds_only_for_the_member_that_committed_it() {
+    let rig = TierRig::new();
+    let one = rig.single().await;
+    let a = rig.member("a", 11, &one).await;
+    let docs = |id| v1::ChangeSites { id, put: vec![put("docs")], ..Default::default() };
+    let base = change(&a, docs(7)).await.revision;
+    let later = v1::ChangeSites { base, ..docs(8) };
+    assert!(!change(&a, later).await.refused);
+    let repeated = change(&a, docs(7)).await;
+    assert_eq!((repeated.refused, repeated.revision), (false, base));
+    assert!(change(&a, docs(9)).await.refused && change(&a, docs(0)).await.refused);
+}
