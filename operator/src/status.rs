@@ -113,14 +113,19 @@ pub fn planned(plan: &Plan) -> Vec<PlannedStep> {
 }
 
 /// Replaces numbers that change all the time, because every change of the status is a write.
+/// A number before a plural noun becomes "some".
 fn mask_numbers(detail: &str) -> String {
     let is_number = |word: &str| word.len() > 1 && word.bytes().all(|c| c.is_ascii_digit());
-    detail
-        .split(' ')
-        .map(|word| if is_number(word) { "…" } else { word })
-        .collect::<Vec<_>>()
-        .join(" ")
-        .replace("… objects", "some objects")
+    let is_plural = |word: &str| word.len() > 3 && word.trim_end_matches([',', ';']).ends_with('s');
+    let following = detail.split(' ').skip(1).chain([""]);
+    let masked = detail.split(' ').zip(following).map(|(word, next)| {
+        match (is_number(word), is_plural(next)) {
+            (true, true) => "some",
+            (true, false) => "…",
+            (false, _) => word,
+        }
+    });
+    masked.collect::<Vec<_>>().join(" ")
 }
 
 /// The condition Progressing: the first step of the plan.
@@ -192,5 +197,9 @@ mod tests {
     fn changing_numbers_are_masked() {
         assert_eq!(mask_numbers("seen for 15 s of 30 s, 2 of 3"), "seen for … s of … s, 2 of 3");
         assert_eq!(mask_numbers("a has 120 objects"), "a has some objects");
+        assert_eq!(
+            mask_numbers("12 nodes; 30 positions behind"),
+            "some nodes; some positions behind"
+        );
     }
 }
