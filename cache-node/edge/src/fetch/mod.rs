@@ -138,6 +138,7 @@ pub(crate) struct FetcherState {
     /// Locks that let only one request at a time ask the origin for a given permission.
     probes: Locks<PermissionKey, SharedProbe>,
     checks: PublicChecks,
+    doubts: pinned::doubts::Doubts,
     challenges: Challenges,
     /// Locks that let one attempt per key continue in the background.
     late_attempts: Locks<shoal_proto::ObjectKey>,
@@ -170,6 +171,7 @@ impl Fetcher {
             permissions: Permissions::default(),
             probes: Locks::default(),
             checks: PublicChecks::default(),
+            doubts: pinned::doubts::Doubts::default(),
             challenges: Challenges::default(),
             late_attempts: Locks::default(),
             pending_copies: PendingCopies::default(),

@@ -10,6 +10,7 @@
 //!
 //! Invariant: no module that this file calls may call back into it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use shoal_http::rights::pinned::OriginLapse;
 use super::Fetcher;
 use super::heap::on_heap;
 use super::outage::deadline::Awaited;
-use super::outage::lapse::classify;
+use super::outage::lapse::{classify, read_status};
 use super::public::records::RequestArrival;
 use super::request::grant::Authorization;
 use super::request::types::{FetchRequest, Result};
@@ -66,7 +67,7 @@ impl Fetcher {
             Awaited::Finished(fetched) => fetched,
             Awaited::GivenUp(error) => return Err(error),
             Awaited::Replaced(fallback) => {
-                self.finish_late(request, arrival, attempt);
+                self.finish_late(request, arrival, attempt, &fallback);
                 return Ok(fallback);
             }
         };
@@ -112,19 +113,34 @@ impl Fetcher {
     }
 
     /// Continues an attempt after its client has received a fallback, at most one per key.
-    /// Otherwise the node would never see a slow origin's new version or refusal.
+    /// Otherwise the node would never see a slow origin's new version or refusal. The refusal of a
+    /// client that has received content raises a doubt.
     fn finish_late(
         &self,
         request: FetchRequest,
         arrival: RequestArrival,
         attempt: BoxFuture<'static, Result<Fetched>>,
+        fallback: &Fetched,
     ) {
         let Ok(turn) = self.inner.late_attempts.lock_for(request.key).try_lock_owned() else {
             return;
         };
         let fetcher = self.clone();
+        let served = request.authorization.clone().filter(|_| read_status(fallback).is_success());
         let finish = async move {
-            match tokio::time::timeout(LATE_ATTEMPT_MAX, attempt).await {
+            let mut attempt = Box::pin(tokio::time::timeout(LATE_ATTEMPT_MAX, attempt));
+            // The client's own request may follow its refused probe.
+            let mut doubt = pin!(async {
+                served.as_ref()?.refused.notified().await;
+                Some(fetcher.inner.raise_doubt(&request))
+            });
+            let (_doubt, finished) = tokio::select! {
+                held = &mut doubt => (held, attempt.as_mut().await),
+                finished = &mut attempt => (doubt.now_or_never().flatten(), finished),
+            };
+            // An attempt that has timed out still blocks the probes of its client.
+            drop(attempt);
+            match finished {
                 Ok(fetched) => drop(fetcher.examine(&request, arrival, fetched).await),
                 Err(_) => fetcher.check_after_timeout(&request, arrival).await,
             }

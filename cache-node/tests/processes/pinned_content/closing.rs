@@ -1,12 +1,17 @@
 //! Tests that all nodes stop serving guests content that has become private, regardless of which node
 //! and request received the refusal.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{DEADLINE, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, WORKS};
+use super::{
+    CHANGED, DEADLINE, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, TAG, WORKS, answer_as_registry,
+    sha256,
+};
 use crate::common::{Cluster, share_cluster, until};
 
 const GERMAN: &[(&str, &str)] = &[("accept-language", "de")];
@@ -135,4 +140,36 @@ fn a_pin_of_a_shared_site_closes_also_if_the_refusal_is_slow() {
         web.pin(&cluster, name);
         until("the new pin is open", DEADLINE, || (!is_closed()).then_some(()));
     }
+}
+
+#[test]
+fn a_slow_refusal_suspends_a_public_pin_until_the_probe_decides() {
+    let cluster = share_cluster(2);
+    let site = json!({
+        "preset": "registry", "follow": [], "links": [], "registries": [],
+        "ttl": { "min_s": 0, "stale_after_ms": 200 }, "rights": { "remember_s": 0 },
+    });
+    let is_probed = Arc::new(AtomicBool::new(false));
+    let probed = Arc::clone(&is_probed);
+    // In the state `CHANGED`, the client is refused slowly, and the node's probe has to wait.
+    let (client, gate) = ([("authorization", "Bearer expired")], Arc::new(OnceLock::<()>::new()));
+    let shared_gate = Arc::clone(&gate);
+    let registry = PinnedUpstream::start(&cluster, site, move |request, state| {
+        if request.head.contains("bearer expired") {
+            thread::sleep(EXPIRY);
+        } else if state == CHANGED {
+            probed.store(true, Ordering::Relaxed);
+            shared_gate.wait();
+        }
+        answer_as_registry(request, WORKS, b"layer")
+    });
+    registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
+    let blob = format!("/v2/open/app/blobs/sha256:{}", sha256(b"layer"));
+    registry.set(CHANGED);
+    registry.send(0, "GET", TAG, &client);
+    thread::sleep(2 * EXPIRY);
+    until("the node probes", DEADLINE, || is_probed.load(Ordering::Relaxed).then_some(()));
+    assert_eq!(registry.send(0, "GET", &blob, &client).head.status, 401);
+    gate.set(()).unwrap();
+    registry.expect(0, &blob, &client, b"layer");
 }

@@ -138,6 +138,7 @@ impl Fetcher {
                 on_heap(|| self.read_with_held_permission(request)).await
             }
             Fallback::StaleCopy => on_heap(|| self.read(request.clone())).await.ok(),
+            Fallback::PublicRecord if inner.is_in_doubt(request, lapse) => None,
             Fallback::PublicRecord | Fallback::EarlierPermission => {
                 // The origin has named the content, and the request only waits for its bytes.
                 let is_settled = request.grant().is_some_and(|grant| {

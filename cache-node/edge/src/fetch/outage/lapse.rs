@@ -21,7 +21,7 @@ pub(super) fn is_stale_after_error(fetched: &Fetched) -> bool {
     matches!(fetched, Fetched::Object(it) if it.lookup == Lookup::Stale(StaleReason::OriginError))
 }
 
-pub(super) fn read_status(fetched: &Fetched) -> StatusCode {
+pub(crate) fn read_status(fetched: &Fetched) -> StatusCode {
     match fetched {
         Fetched::Object(object) => StatusCode::from_u16(object.head.status).unwrap_or_default(),
         Fetched::Pass(response) => response.status,

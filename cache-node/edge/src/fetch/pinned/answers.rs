@@ -168,10 +168,14 @@ impl Fetcher {
         if !lapse.is_undecided() && !inner.directory.has_session_lease() {
             return None;
         }
+        let is_in_doubt = inner.is_in_doubt(request, lapse);
         let request = inner.resolve_branch(request, route).await?;
         let notes = inner.find_notes(&request);
         let pinned = notes.as_ref().map_or(&request, |notes| &notes.subject);
-        let answer = inner.find_answer(pinned)?;
+        let mut answer = inner.find_answer(pinned)?;
+        if is_in_doubt {
+            answer.guests = GuestAccess::Withdrawn;
+        }
         let readers = inner.find_readers(pinned, answer, lapse)?;
         let mut object = self.read_answer(pinned, answer, readers).await?;
         if let Some(notes) = notes {

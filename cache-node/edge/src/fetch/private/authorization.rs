@@ -18,6 +18,7 @@ use shoal_http::rights::{
     AccessClaim, AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
 use shoal_http::upstream::throttling::is_anonymous_read;
+use tokio::sync::Notify;
 
 use crate::clock;
 use crate::fetch::FetcherState;
@@ -53,8 +54,13 @@ impl Authorization {
         }
         let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
         let remembered = inner.permissions.find(&claim, policy, period, arrived);
-        let this =
-            Self { claim, arrived, grant: Mutex::default(), probe_response: Mutex::default() };
+        let this = Self {
+            claim,
+            arrived,
+            grant: Mutex::default(),
+            probe_response: Mutex::default(),
+            refused: Notify::new(),
+        };
         this.set_permission(remembered, PermissionBasis::Remembered);
         this
     }
@@ -233,7 +239,7 @@ impl FetcherState {
     ) -> (ProbeOutcome, Option<OriginResponse>) {
         let stored = self.store.get(&request.key).await;
         let stored = stored.as_ref().map(|stored| stored.manifest().head());
-        let mut refusal = None;
+        let (mut refusal, mut is_challenge) = (None, false);
         for probe in AuthProbe::plan(
             &request.policy,
             &request.method,
@@ -252,7 +258,12 @@ impl FetcherState {
             let status = answer.response.status;
             let fits = probe.answers_client(status, &answer.response.headers);
             match ProbeResult::from_status(status) {
-                ProbeResult::Refused => refusal = fits.then_some(answer.response),
+                ProbeResult::Refused => {
+                    is_challenge = status == StatusCode::UNAUTHORIZED
+                        && request.policy.scope.is_some()
+                        && request.user().is_none();
+                    refusal = fits.then_some(answer.response);
+                }
                 ProbeResult::Unavailable => {
                     return (ProbeOutcome::Unavailable, fits.then_some(answer.response));
                 }
@@ -268,6 +279,9 @@ impl FetcherState {
                     return (outcome, fits.then_some(answer.response));
                 }
             }
+        }
+        if !is_challenge {
+            authorization.refused.notify_one();
         }
         (ProbeOutcome::Refused, refusal)
     }

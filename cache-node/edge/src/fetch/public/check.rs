@@ -5,7 +5,7 @@
 //! this node's anonymous permissions all end. A login page instead of known content is a refusal,
 //! whatever its status.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::future::{OptionFuture, join_all};
@@ -24,6 +24,7 @@ use crate::clock;
 use crate::directory::GuestAccess;
 use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
+use crate::fetch::pinned::doubts::HeldDoubt;
 use crate::fetch::request::guest::GuestResult;
 use crate::fetch::request::types::FetchRequest;
 use crate::generations::Generations;
@@ -126,6 +127,8 @@ pub(super) struct PublicCheck {
     pub(super) arrival: RequestArrival,
     /// When the client's response was known. A later probe sees at least the same state.
     began: Instant,
+    /// The doubt that this check resolves.
+    doubt: OnceLock<HeldDoubt>,
 }
 
 impl PublicCheck {
@@ -134,7 +137,20 @@ impl PublicCheck {
         let request =
             FetchRequest { authorization: None, range: None, miss_gate: None, ..request.clone() };
         let (fetcher, began) = (fetcher.clone(), clock::monotonic());
-        Self { fetcher, request: request.without_client(), keys, arrival, began }
+        Self {
+            fetcher,
+            request: request.without_client(),
+            keys,
+            arrival,
+            began,
+            doubt: OnceLock::new(),
+        }
+    }
+
+    /// Makes any doubt about a client's request last until this check ends.
+    pub(super) fn with_doubt(self, request: &FetchRequest) -> Self {
+        let held = self.fetcher.inner.hold_doubt(request);
+        Self { doubt: held.map(OnceLock::from).unwrap_or_default(), ..self }
     }
 
     /// Runs the check in a new task, if it has work. The receiver gets the verdict of its probe, if
@@ -271,6 +287,7 @@ impl PublicCheck {
     /// Probes with the client's `Accept` and `User-Agent`, which select the variant to record. They
     /// may provoke a refusal, so only a probe without them ends public access.
     async fn probe(&self, known: &KnownRecords) -> GuestResult {
+        let began = clock::monotonic();
         let plain = self.request.for_guest(&self.request.target);
         let headers = guest_headers(&self.request.site, &self.request.headers);
         let result = self.probe_with(&FetchRequest { headers, ..plain.clone() }, known).await;
@@ -283,11 +300,30 @@ impl PublicCheck {
         {
             return result;
         }
+        self.doubt_slow_refusal(&result, known, clock::since(began));
         match self.probe_with(&plain, known).await {
             // This response may be another variant, so it must not be recorded.
             GuestResult::Public(_) => GuestResult::Public(PublicRecord::default()),
             GuestResult::Unavailable(_) => result,
             refusal => refusal,
+        }
+    }
+
+    /// Raises a doubt if a guest did not get known content, and the confirmation will be slow too.
+    fn doubt_slow_refusal(&self, result: &GuestResult, known: &KnownRecords, took: Duration) {
+        let (inner, request) = (&self.fetcher.inner, &self.request);
+        let limit_ms = request.site.ttl.stale_after_ms.filter(|_| request.site.origin_authorizes());
+        if limit_ms.is_some_and(|it| took > Duration::from_millis(it))
+            && let GuestResult::Refused(status) | GuestResult::Missing(status) = result
+            && (!known.list_revoked(*status).is_empty() || inner.find_answer(request).is_some())
+        {
+            let _ = self.doubt.set(inner.raise_doubt(request));
+        }
+    }
+
+    fn refute_doubt(&self) {
+        if let Some(doubt) = self.doubt.get() {
+            self.fetcher.inner.doubts.refute(doubt, clock::monotonic());
         }
     }
 
@@ -309,13 +345,19 @@ impl PublicCheck {
     async fn apply(&self, result: GuestResult, known: &KnownRecords) -> GuestVerdict {
         let (inner, request) = (&self.fetcher.inner, &self.request);
         let lookups = inner.list_lookup_keys(request);
+        let age = clock::since(self.began);
         let (status, is_for_scope) = match result {
             GuestResult::Unavailable(_) => return GuestVerdict::Unavailable,
             // Pins of other sites outlast a deletion, and a login page looks like a new version.
             _ if !request.site.origin_authorizes() && !result.is_denied() => {
                 return GuestVerdict::Decided;
             }
+            // Other checks do not wait for a late probe, so their refusal may be newer.
+            GuestResult::Public(_) if age > PROBE_MAX && self.was_refused_within(age) => {
+                return GuestVerdict::Decided;
+            }
             GuestResult::Public(record) => {
+                self.refute_doubt();
                 if request.policy.scope.is_some() && record.permission().proves_scope() {
                     inner.directory.note_guests(&lookups, false);
                 }
@@ -337,6 +379,7 @@ impl PublicCheck {
                         return GuestVerdict::Decided;
                     }
                     inner.directory.note_guests(&lookups, false);
+                    self.refute_doubt();
                     return GuestVerdict::Deleted;
                 }
             },

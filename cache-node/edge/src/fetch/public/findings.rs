@@ -25,6 +25,7 @@ use crate::directory::GuestAccess;
 use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
 use crate::fetch::pinned::answers::PinnedRoute;
+use crate::fetch::pinned::doubts::DOUBT_MAX;
 use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 
@@ -59,15 +60,18 @@ impl Fetcher {
             || finding.as_ref().is_some_and(|finding| affects_next_request(request, finding));
         // Pins may know the content by another URL than records, such as a branch's commit.
         let other = pinned.as_ref().filter(|pinned| pinned.target != request.target);
-        let of_other =
-            other.and_then(|it| PublicCheck::new(self, it, arrival).spawn(None, check_reason));
+        let check = |it: &FetchRequest| PublicCheck::new(self, it, arrival).with_doubt(request);
+        let of_other = other.and_then(|it| check(it).spawn(None, check_reason));
         let check_reason = check_reason.filter(|_| other.is_none());
         let of_own = (finding.is_some() || check_reason.is_some())
-            .then(|| PublicCheck::new(self, request, arrival).spawn(finding, check_reason));
+            .then(|| check(request).spawn(finding, check_reason));
         let mut verdict = None;
         for checked in [of_own.flatten(), of_other].into_iter().flatten().filter(|_| is_urgent) {
-            let checked = tokio::time::timeout(CHECK_WAIT, checked).await;
-            verdict = checked.map_or(Some(GuestVerdict::Unavailable), |it| it.ok().flatten());
+            verdict = match tokio::time::timeout(self.limit_check(request, lapse), checked).await {
+                Ok(checked) => checked.ok().flatten(),
+                Err(_) if self.inner.is_in_doubt(request, OriginLapse::Slow) => None,
+                Err(_) => Some(GuestVerdict::Unavailable),
+            };
         }
         let lapse = match verdict {
             // The client could not get a token either.
@@ -86,6 +90,15 @@ impl Fetcher {
         let fetched =
             if keeps_records { self.record_document(request, arrival, fetched) } else { fetched };
         (fetched, lapse)
+    }
+
+    /// How long a response waits for its check. After a doubt, only the verdict lets a pin replace
+    /// what a slow registry has deleted.
+    fn limit_check(&self, request: &FetchRequest, lapse: Option<OriginLapse>) -> Duration {
+        let may_be_deleted = lapse == Some(OriginLapse::Missing)
+            && request.policy.scope.is_some()
+            && self.inner.find_answer(request).is_some_and(|it| it.guests == GuestAccess::Allowed);
+        if may_be_deleted && self.inner.was_in_doubt(request) { DOUBT_MAX } else { CHECK_WAIT }
     }
 
     /// Checks a repository if the refused request was for its tags. Some registries list no tags
@@ -115,8 +128,8 @@ impl Fetcher {
     ) {
         let pinned = self.follow_any_route(request, self.inner.route_to_pin(request)).await;
         let other = pinned.as_ref().filter(|pinned| pinned.target != request.target);
-        for request in std::iter::once(request).chain(other) {
-            PublicCheck::new(self, request, arrival).run_after_timeout().await;
+        for checked in std::iter::once(request).chain(other) {
+            PublicCheck::new(self, checked, arrival).with_doubt(request).run_after_timeout().await;
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use shoal_http::rights::{AccessClaim, Permission, PermissionBasis};
 use shoal_proto::Header;
+use tokio::sync::Notify;
 
 use super::classified::ClassifiedResponse;
 
@@ -28,6 +29,8 @@ pub(crate) struct Authorization {
     pub(crate) grant: Mutex<Option<HeldPermission>>,
     /// The probe's response, if it contains the body that the client wants.
     pub(crate) probe_response: Mutex<Option<ClassifiedResponse>>,
+    /// Signals that the origin has refused the client's probes, except by a challenge for a token.
+    pub(crate) refused: Notify,
 }
 
 impl std::fmt::Debug for Authorization {

@@ -1,0 +1,118 @@
+//! Suspends public fallbacks between a slow origin's refusal and the end of the guest's probe, which
+//! needs several more responses. Meanwhile the repository is *in doubt*, and clients wait for the origin.
+//!
+//! Invariants: a doubt does not affect the fallbacks for a failure. A client with an invalid token
+//! cannot keep a repository in doubt, since a probe that refutes one doubt also overrides the next ones.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use shoal_http::keys::key::object_key;
+use shoal_http::rights::pinned::OriginLapse;
+use shoal_proto::ObjectKey;
+
+use crate::clock;
+use crate::fetch::FetcherState;
+use crate::fetch::request::types::FetchRequest;
+use crate::generations::Generations;
+
+/// Longest effect of a doubt, and of its refutation.
+pub(crate) const DOUBT_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of repositories and URLs per generation.
+const DOUBTS_MAX: usize = 4_096;
+
+/// The key of a doubt. The doubt ends when the last attempt or check drops it.
+pub(crate) type HeldDoubt = Arc<ObjectKey>;
+
+#[derive(Clone, Default)]
+struct DoubtState {
+    held: Weak<ObjectKey>,
+    raised: Option<Instant>,
+    refuted: Option<Instant>,
+}
+
+fn is_recent(at: Option<Instant>, now: Instant) -> bool {
+    at.is_some_and(|at| now < at + DOUBT_MAX)
+}
+
+/// This node's doubts.
+#[derive(Default)]
+pub(crate) struct Doubts(Mutex<Generations<ObjectKey, DoubtState, DOUBTS_MAX>>);
+
+impl Doubts {
+    fn raise(&self, key: ObjectKey, now: Instant) -> HeldDoubt {
+        let mut doubts = self.0.lock();
+        let known = doubts.get(&key).cloned().unwrap_or_default();
+        let held = known.held.upgrade().unwrap_or_else(|| Arc::new(key));
+        doubts.insert(key, DoubtState { held: Arc::downgrade(&held), raised: Some(now), ..known });
+        held
+    }
+
+    /// Notes that the origin still serves guests.
+    pub(crate) fn refute(&self, key: &ObjectKey, now: Instant) {
+        let mut doubts = self.0.lock();
+        let known = doubts.get(key).cloned().unwrap_or_default();
+        doubts.insert(*key, DoubtState { refuted: Some(now), ..known });
+    }
+
+    fn find(&self, key: ObjectKey) -> DoubtState {
+        self.0.lock().get(&key).cloned().unwrap_or_default()
+    }
+
+    fn is_open(&self, key: ObjectKey, now: Instant) -> bool {
+        let DoubtState { held, raised, refuted } = self.find(key);
+        held.strong_count() > 0 && is_recent(raised, now) && !is_recent(refuted, now)
+    }
+}
+
+impl FetcherState {
+    /// Identifies the request's repository at a registry or a hub, or else its URL.
+    fn doubt_key(&self, request: &FetchRequest) -> ObjectKey {
+        let FetchRequest { site, policy, client_authority, .. } = request;
+        match &policy.digest_group {
+            Some(group) => object_key(&self.secret, site, client_authority, &group.prefix),
+            None => self.repository_key(request).unwrap_or(request.key),
+        }
+    }
+
+    pub(crate) fn raise_doubt(&self, request: &FetchRequest) -> HeldDoubt {
+        self.doubts.raise(self.doubt_key(request), clock::monotonic())
+    }
+
+    /// Prolongs the doubt about a request's content, if there is one.
+    pub(crate) fn hold_doubt(&self, request: &FetchRequest) -> Option<HeldDoubt> {
+        self.doubts.find(self.doubt_key(request)).held.upgrade()
+    }
+
+    /// Whether a doubt rules out public fallbacks after this lapse.
+    pub(crate) fn is_in_doubt(&self, request: &FetchRequest, lapse: OriginLapse) -> bool {
+        lapse == OriginLapse::Slow
+            && self.doubts.is_open(self.doubt_key(request), clock::monotonic())
+    }
+
+    /// Whether a doubt may have kept a fallback from this request.
+    pub(crate) fn was_in_doubt(&self, request: &FetchRequest) -> bool {
+        is_recent(self.doubts.find(self.doubt_key(request)).raised, clock::monotonic())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_doubt_ends_with_its_last_holder_its_period_or_a_refutation() {
+        let (doubts, key, now) = (Doubts::default(), ObjectKey::new([1; 32]), clock::monotonic());
+        let (held, later) = (doubts.raise(key, now), now + DOUBT_MAX);
+        drop(doubts.raise(key, now));
+        assert!(doubts.is_open(key, now) && !doubts.is_open(key, later));
+        drop(held);
+        assert!(!doubts.is_open(key, now));
+        doubts.refute(&key, now);
+        let _overridden = doubts.raise(key, now);
+        assert!(!doubts.is_open(key, now));
+        let _renewed = doubts.raise(key, later);
+        assert!(doubts.is_open(key, later));
+    }
+}
