@@ -1,6 +1,7 @@
 //! Reports whether a caching node is ready: after a super-node has accepted it, or without one if
 //! it can serve anyway.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -25,6 +26,9 @@ pub(super) async fn report_readiness(
         directory.wait_until_accepted().await;
         // The node may have missed pins. After a failure, it reads them in the background.
         let _ = tokio::time::timeout(PINS_TIMEOUT, directory.update_pins()).await;
+        if directory.is_restoring_pins() {
+            directory.learn_missed_purges(&mut HashMap::new()).await;
+        }
     });
     let mut is_welcome = tokio::select! {
         () = welcome.as_mut() => true,

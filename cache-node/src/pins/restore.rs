@@ -59,12 +59,11 @@ impl PinKeeper {
             if !self.parts.directory.has_session_lease() {
                 continue;
             }
-            match self.compare_mirrors(own).await {
-                InheritanceStep::Adopt => return,
-                InheritanceStep::Wait if clock::since(begun) < WAIT_MAX => continue,
-                InheritanceStep::Wait | InheritanceStep::Restore => {}
+            let step = self.compare_mirrors(own).await;
+            if step == InheritanceStep::Wait && clock::since(begun) < WAIT_MAX {
+                continue;
             }
-            match self.restore_all().await {
+            match self.restore_all(step).await {
                 Ok(true) => return,
                 Ok(false) => refused_attempts += 1,
                 Err(error) => tracing::warn!(%error, "the pins were not restored; trying again"),
@@ -85,12 +84,19 @@ impl PinKeeper {
     }
 
     /// Returns false if the index has refused a pin.
-    async fn restore_all(self: &Arc<Self>) -> Result<bool, RpcError> {
+    async fn restore_all(self: &Arc<Self>, step: InheritanceStep) -> Result<bool, RpcError> {
         let indexed = self.parts.directory.read_indexed_pins().await?;
         let (mut pins, mut is_done) =
             (self.parts.directory.read_pins(PinMirror::list_complete), true);
         // Skip pins that were sealed with another cluster secret: they match no objects here.
         pins.retain(|pin| !open_description(&self.parts.sealer, &pin.record).id.is_empty());
+        if step == InheritanceStep::Adopt {
+            // The newest mirror may be that of a node that has missed a purge.
+            pins.retain(|pin| lacks_purge_mark(&indexed, &pin.record));
+            if pins.is_empty() {
+                return Ok(true);
+            }
+        }
         for pin in &pins {
             let serial = pin.record.serial;
             self.builds.lock().insert(serial);
@@ -121,6 +127,11 @@ impl PinKeeper {
         let kept = stream::iter(self.parts.store.list_protected());
         kept.for_each_concurrent(CONCURRENT_HEADS_MAX, publish).await;
     }
+}
+
+/// PURE. Whether the index has a purged pin without its mark.
+fn lacks_purge_mark(indexed: &[PinRecord], record: &PinRecord) -> bool {
+    record.is_purged && indexed.iter().any(|it| it.serial == record.serial && !it.is_purged)
 }
 
 /// PURE. The changes that add a pin and its marks to an index with these records.
@@ -163,6 +174,14 @@ fn plan_changes(pin: &MirroredPin, indexed: &[PinRecord], builder_node_id: u64) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_older_mirror_adds_its_marks_but_no_removed_pin() {
+        let purged = PinRecord { is_purged: true, ..Default::default() };
+        assert!(lacks_purge_mark(&[PinRecord::default()], &purged));
+        assert!(!lacks_purge_mark(std::slice::from_ref(&purged), &purged));
+        assert!(!lacks_purge_mark(&[], &purged));
+    }
 
     #[test]
     fn a_purged_pin_has_objects_only_in_an_index_that_has_its_fence() {

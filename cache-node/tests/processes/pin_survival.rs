@@ -389,3 +389,23 @@ fn a_purge_by_a_new_tier_leaves_the_rest_of_a_restored_pin() {
         assert_eq!(["/a.ts", "/b.ts"].map(|it| site.is_served(index, it)), [false, true], "{node}");
     }
 }
+
+#[test]
+fn an_absent_keeper_applies_the_last_purge_of_a_lost_tier() {
+    let _turn = turn();
+    let site = PinnedSite::start(1, 3);
+    for target in ["/kept", "/purged"] {
+        site.pin(target, "3");
+    }
+    site.wait_until_saved("node-1", 2);
+    site.cluster.stop_member("node-1");
+    site.fail_origin();
+    site.command("node-0", &["purge", &site.url("/purged")]);
+    site.cluster.kill("node-0");
+    let _tier = site.replace_tier();
+    site.wait_for_pins("node-2", &["kept degraded", "purged purged"]);
+    let _late = site.cluster.revive("node-1");
+    assert!(!site.is_served(1, "/purged"), "with its old mirror");
+    site.wait_for_pins("node-1", &["kept degraded", "purged purged"]);
+    assert_eq!(["/kept", "/purged"].map(|it| site.is_served(1, it)), [true, false]);
+}

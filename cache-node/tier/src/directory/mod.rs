@@ -12,6 +12,7 @@
 //! | `invalidations` | purges what clients have written to |
 //! | `pins` | changes pins, and mirrors them on this node |
 //! | `saved_pins` | keeps that mirror on disk, and across the loss of the index |
+//! | `purged_pins` | spreads the purges of pins among nodes |
 //! | `earlier_releases` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
@@ -44,6 +45,7 @@ mod leases;
 mod local_replica;
 mod pins;
 mod purge;
+mod purged_pins;
 mod saved_pins;
 mod seen_mark;
 mod session;

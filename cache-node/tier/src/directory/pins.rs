@@ -46,6 +46,8 @@ pub(super) struct KnownPins {
     /// Fences that other nodes have reported since the session lease expired. The list may have gaps,
     /// so it does not advance this node's position.
     missed_fences: RwLock<FenceTable>,
+    /// The mirror's digest when its marks were last spread. Locked meanwhile.
+    pub(super) spread_digest: tokio::sync::Mutex<u64>,
     pub(super) file: PinsFile,
 }
 
@@ -115,7 +117,7 @@ impl Directory {
     }
 
     /// Adds fences that another node has reported.
-    pub fn add_missed_fences(&self, fences: &[v1::Fence]) {
+    pub(super) fn add_missed_fences(&self, fences: &[v1::Fence]) {
         let mut missed = self.pins.missed_fences.write();
         fences.iter().for_each(|fence| missed.add(fence));
     }
@@ -144,7 +146,7 @@ impl Directory {
     /// # Errors
     /// When the tier could not commit it in time; the remaining pins are marked by the next call.
     pub async fn report_purged_pins(&self) -> Result<(), RpcError> {
-        if self.find_inheritance().is_some_and(|it| !it.is_settled) {
+        if self.is_restoring_pins() {
             return Ok(());
         }
         let purged = self.pins.purged.lock().clone();

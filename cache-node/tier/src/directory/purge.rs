@@ -42,7 +42,7 @@ impl Directory {
             Deadline { total, per_attempt: total, without_lease: ms(PURGE_WITHOUT_LEASE_MS) };
         let reply = self.call(&spread, deadline, &request, SuperNodeClient::purge).await;
         self.check_not_refused()?;
-        reply.map_err(|mut error| {
+        let reply = reply.map_err(|mut error| {
             if should_fail_over(&error) && !self.has_session_lease() {
                 error.message = format!(
                     "cannot purge: the super-nodes are down or unreachable, or have no quorum \
@@ -51,7 +51,9 @@ impl Directory {
                 );
             }
             error
-        })
+        })?;
+        Box::pin(self.spread_purge_marks(&reply.pins)).await?;
+        Ok(reply)
     }
 
     /// Fails with the reason for which the super-nodes refuse this node, if they do.
@@ -106,7 +108,7 @@ impl Directory {
         match self.read_pins(|pins| pins.are_all_purged(&head.key)) {
             // A purged pin is restored without objects, so only an unrestored mirror has marks whose
             // fences are lost.
-            Some(true) if self.find_inheritance().is_some_and(|it| !it.is_settled) => {
+            Some(true) if self.is_restoring_pins() => {
                 self.fences(|fences| fences.verdict_of_purged_pin(&head.into()))
             }
             None | Some(true) => verdict,

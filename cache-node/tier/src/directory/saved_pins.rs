@@ -6,6 +6,7 @@
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use shoal_proto::RpcError;
@@ -28,8 +29,8 @@ pub(super) struct PinsFile {
     path: Option<PathBuf>,
     /// The current fields, without records and pages.
     fields: Mutex<SavedPins>,
-    /// The fields on disk. Locked during a write.
-    written: tokio::sync::Mutex<SavedPins>,
+    /// The fields on disk. Locked during a write, even if its caller is cancelled.
+    written: Arc<tokio::sync::Mutex<SavedPins>>,
 }
 
 impl PinsFile {
@@ -45,7 +46,7 @@ impl PinsFile {
             decoded
         });
         let (mirror, fields) = read.unwrap_or_default();
-        (mirror, Self { path, written: fields.clone().into(), fields: fields.into() })
+        (mirror, Self { path, written: Arc::new(fields.clone().into()), fields: fields.into() })
     }
 }
 
@@ -57,7 +58,7 @@ impl Directory {
     pub async fn save_pins(&self) -> Result<(), RpcError> {
         let file = &self.pins.file;
         let Some(path) = file.path.clone() else { return Ok(()) };
-        let mut written = file.written.lock().await;
+        let mut written = Arc::clone(&file.written).lock_owned().await;
         let version = self.find_pins_version();
         if version == PinsVersion::default() {
             return Ok(());
@@ -69,11 +70,11 @@ impl Directory {
             return Ok(());
         }
         let (saved, pins) = (fields.clone(), self.read_pins(PinMirror::list_complete));
-        let write =
-            move || files::write_atomically(&path, &encode_file(saved, pins), files::PLAIN_MODE);
-        tasks::blocking("pins", write).await.map_err(RpcError::retry)?.map_err(RpcError::retry)?;
-        *written = fields;
-        Ok(())
+        let write = move || {
+            files::write_atomically(&path, &encode_file(saved, pins), files::PLAIN_MODE)
+                .map(|()| *written = fields)
+        };
+        tasks::blocking("pins", write).await.map_err(RpcError::retry)?.map_err(RpcError::retry)
     }
 
     /// The caching nodes of the view; before the first view, those of the file.
@@ -127,7 +128,7 @@ impl Directory {
         if followed.is_some() && reported.is_some_and(|it| Some(it) != followed) {
             return Err(RpcError::retry("this node has not joined the super-nodes yet"));
         }
-        if self.find_inheritance().is_some_and(|it| !it.is_settled) {
+        if self.is_restoring_pins() {
             return Err(RpcError::retry("the pins are being restored to new super-nodes"));
         }
         self.adopt_followed_history();

@@ -1,0 +1,88 @@
+//! Spreads the purges of pins among nodes, so that they outlast the tier. The origin does not validate
+//! what a pin serves, so a keeper that was absent depends on its peers.
+//!
+//! Invariant: a purge succeeds only after the requesting node's mirror has the marks of its pins, unless
+//! that mirror is being restored.
+
+use std::collections::HashMap;
+
+use futures::future::join_all;
+use shoal_proto::limits::RPC_DEADLINE_MS;
+use shoal_proto::wire::v1;
+use shoal_proto::wire::v1::pin_keeper_client::PinKeeperClient;
+use shoal_proto::{NodeId, RpcError};
+
+use super::Directory;
+use crate::membership::Member;
+use crate::ms;
+use crate::pins::mirror::PinMirror;
+use crate::rpc::with_deadline;
+
+impl Directory {
+    /// Whether the mirror has pins that the current index has yet to inherit.
+    pub fn is_restoring_pins(&self) -> bool {
+        self.find_inheritance().is_some_and(|it| !it.is_settled)
+    }
+
+    /// Copies the marks of these purged pins to the mirrors of this node and of some peers.
+    /// Heartbeats would announce them only after the purge has returned.
+    pub(super) async fn spread_purge_marks(&self, serials: &[u64]) -> Result<(), RpcError> {
+        if serials.is_empty() || self.is_restoring_pins() {
+            return Ok(());
+        }
+        let mut spread = self.pins.spread_digest.lock().await;
+        let has_marks = |pins: &PinMirror| {
+            serials.iter().all(|serial| pins.records().get(*serial).is_some_and(|it| it.is_purged))
+        };
+        if !self.read_pins(has_marks) {
+            self.update_pins().await?;
+        }
+        let digest = self.read_pins(PinMirror::digest);
+        if *spread != digest {
+            let mut calls = Vec::new();
+            for peer in self.guess_keepers(&self.any_key()) {
+                calls.push(self.announce_pins(peer));
+            }
+            join_all(calls).await;
+            // The keeper retries a failed write, and reports it. A hung disk must not block a purge.
+            let _ = tokio::time::timeout(ms(RPC_DEADLINE_MS), self.save_pins()).await;
+            *spread = digest;
+        }
+        Ok(())
+    }
+
+    /// A peer updates its mirror before it answers a query with another fingerprint.
+    async fn announce_pins(&self, peer: Member) -> Result<v1::KeepReply, RpcError> {
+        let mut client =
+            PinKeeperClient::new(self.channels.channel_to(&peer.cluster_address, &peer.name)?);
+        let request = v1::KeepRequest {
+            pins_fingerprint: self.pins_fingerprint(),
+            purpose: v1::KeepPurpose::Count.into(),
+            ..Default::default()
+        };
+        with_deadline(ms(RPC_DEADLINE_MS), client.keep(request)).await
+    }
+
+    /// Collects the fences of some peers. `cursors` has the last position that each has reported.
+    pub async fn learn_missed_purges(&self, cursors: &mut HashMap<NodeId, u64>) {
+        // A position in a new tier says nothing about the fences of the lost one.
+        let own = if self.is_restoring_pins() { 0 } else { self.fence_position() };
+        let mut queries = Vec::new();
+        // Each node selects other peers, from as many zones as possible.
+        for peer in self.guess_keepers(&self.any_key()) {
+            let position = cursors.get(&peer.id).copied().unwrap_or(own);
+            queries.push(self.query_fences(peer, position));
+        }
+        cursors.extend(join_all(queries).await.into_iter().flatten());
+    }
+
+    /// Returns the peer's new cursor, if it has reported fences. Earlier releases lack the call.
+    async fn query_fences(&self, peer: Member, after_position: u64) -> Option<(NodeId, u64)> {
+        let channel = self.channels.channel_to(&peer.cluster_address, &peer.name).ok()?;
+        let mut client = PinKeeperClient::new(channel);
+        let call = client.missed_fences(v1::MissedFencesRequest { after_position });
+        let fences = with_deadline(ms(RPC_DEADLINE_MS), call).await.ok()?.fences;
+        self.add_missed_fences(&fences);
+        Some((peer.id, fences.last()?.position))
+    }
+}
