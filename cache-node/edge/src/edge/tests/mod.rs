@@ -22,6 +22,7 @@ mod interim;
 mod metrics_cost;
 mod plain;
 mod poison;
+mod probes;
 mod proxies;
 mod purge;
 mod responses;

@@ -10,20 +10,28 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
+use shoal_http::caching::conditional::merge_not_modified;
+use shoal_http::caching::freshness::{freshness, is_confirmed_per_use};
 use shoal_http::config::access::OutagePolicy;
+use shoal_http::message::hop;
 use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord};
 use shoal_http::rights::{
     AccessClaim, AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
 use shoal_http::upstream::throttling::is_anonymous_read;
+use shoal_proto::ObjectHead;
 use tokio::sync::Notify;
 
 use crate::clock;
 use crate::fetch::FetcherState;
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
+use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
 
 const OUTAGE_PERIOD: Duration = Duration::from_secs(EARLIER_PERMISSION_S);
@@ -78,6 +86,18 @@ impl FetchRequest {
         let ClassifiedResponse { response, times, position, .. } =
             authorization.probe_response.lock().take()?;
         Some(self.classify(response, times, position))
+    }
+
+    /// Whether a `304` gives a lifetime to a stored response that needs a probe for each use.
+    fn gains_lifetime(&self, stored: &ObjectHead, answer: &ClassifiedResponse) -> bool {
+        is_confirmed_per_use(&stored.freshness)
+            && !self.is_private_to_client(&answer.response)
+            && !self.origin_confirmed_other_version(stored)
+            && merge_not_modified(&stored.headers, &answer.response.headers).is_some_and(|merged| {
+                let headers = hop::from_stored(&merged);
+                let renewed = freshness(&headers, answer.times, &self.rules_of(stored));
+                !is_confirmed_per_use(&renewed) && renewed.is_fresh(answer.times.response_ms)
+            })
     }
 }
 
@@ -159,7 +179,7 @@ impl FetcherState {
     /// # Errors
     /// When the origin gives no usable response.
     pub(crate) async fn authorize(
-        &self,
+        self: &Arc<Self>,
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Result<Option<OriginResponse>> {
@@ -233,7 +253,7 @@ impl FetcherState {
 
     /// Sends the probes. Also returns the last response if it answers the client's request.
     async fn probe(
-        &self,
+        self: &Arc<Self>,
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> (ProbeOutcome, Option<OriginResponse>) {
@@ -276,6 +296,10 @@ impl FetcherState {
                         *authorization.probe_response.lock() = Some(answer);
                         return (outcome, None);
                     }
+                    if !fits && status == StatusCode::NOT_MODIFIED {
+                        on_heap(|| self.apply_lifetime(request, answer)).await;
+                        return (outcome, None);
+                    }
                     return (outcome, fits.then_some(answer.response));
                 }
             }
@@ -284,5 +308,27 @@ impl FetcherState {
             authorization.refused.notify_one();
         }
         (ProbeOutcome::Refused, refusal)
+    }
+
+    /// Updates the stored response with a probe's `304`, if that gives it a lifetime (RFC 9111
+    /// section 4.3.4). Probes are the only validations of a response without a lifetime.
+    async fn apply_lifetime(
+        self: &Arc<Self>,
+        request: &FetchRequest,
+        mut answer: ClassifiedResponse,
+    ) {
+        let Some(stored) = self.store.get(&request.key).await else { return };
+        let head = stored.manifest().head();
+        if answer.sharing == Some(Sharing::Shared)
+            && request.gains_lifetime(head, &answer)
+            && self.is_usable(head, request)
+            && let (_, Some(flight)) = self.flights.join(request.key, true)
+        {
+            // Some servers send their default type with a `304`.
+            answer.response.headers.remove(CONTENT_TYPE);
+            let mut job = FlightJob::new(self, request.clone(), flight);
+            job.stale = Some(stored);
+            drop(job.store(answer).await);
+        }
     }
 }
