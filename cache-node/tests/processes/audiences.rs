@@ -193,6 +193,35 @@ fn a_guests_request_uses_up_no_link() {
 }
 
 #[test]
+fn a_members_large_public_file_is_stored_within_any_budget() {
+    const LENGTH: usize = 2 << 20;
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        if request.target == "/slow" && find_user(request) == "guest" {
+            std::thread::sleep(Duration::from_millis(2_500));
+        }
+        write!(out, "HTTP/1.1 200 X\r\nContent-Length: {LENGTH}\r\n\r\n")?;
+        out.write_all(&vec![b'x'; LENGTH]).map(|()| AfterReply::Keep)
+    });
+    // The member reads the guest's body if it comes in time. Otherwise that is stored in the background.
+    for (target, limit, outcome) in
+        [("/free", 16, "stored"), ("/full", 1, "pass"), ("/slow", 16, "pass")]
+    {
+        let budget = json!({ "concurrent_requests": limit, "wait_ms": 20_000 });
+        let keys = json!({ "ttl": { "default_s": 600 }, "budget": budget });
+        let site = cluster.add_site_with(origin.url(), keys);
+        let reply = site.edge(0).request("GET", target, ANN).unwrap();
+        let status = reply.head.header("cache-status");
+        assert!(status.contains(outcome) && reply.body.len() == LENGTH, "{target}: {status}");
+        until("the file is stored without another download", DEADLINE, || {
+            let reply = site.edge(0).request("HEAD", target, &[]).unwrap();
+            reply.head.header("cache-status").contains("; hit").then_some(())
+        });
+        assert_eq!(until_hit(&site, 0, target, ANN).len(), LENGTH);
+    }
+}
+
+#[test]
 fn an_ntlm_handshake_passes_and_opens_one_response() {
     let cluster = share_cluster(2);
     // After its challenge, a connection accepts every request.

@@ -30,7 +30,7 @@ use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{FetchError, OriginResponse};
-use crate::origin::OriginError;
+use crate::origin::{OriginError, OriginLimit};
 
 /// A client's own response above this size is held until the guest's response arrives, and is
 /// dropped if both match, so that the origin sends the body only once.
@@ -139,19 +139,26 @@ impl OriginFill<'_> {
         let has_own_url = self.job.request.usable_own_url().map(|own| own.is_answered());
         // The client wants neither a response for another URL, nor a range that this node chose.
         let is_usable = has_own_url.unwrap_or(true) && !self.chosen_range.is_set();
-        // Waiting responses could hold all permits, including the one that the guest's request needs.
-        let has_permit = self.job.request.site.budget.concurrent_requests.is_some();
-        let mut waiting = None;
-        if is_usable && (is_small || has_own_url.is_some() || has_permit) {
-            self.job.send_to_client(own.response);
-            let range = self.job.request.range.clone().map(|range| (RANGE, range));
-            self.job.request = self.job.request.clone().without_client();
-            self.job.request.conditions.extend(range);
-            self.job.request.method = Method::GET;
-        } else {
-            waiting = Some(own.response).filter(|_| is_usable);
+        let mut waiting = Some(own.response).filter(|_| is_usable);
+        // A held response keeps its permit, so the guest's request needs another one.
+        let may_hold = is_usable
+            && !is_small
+            && has_own_url.is_none()
+            && Box::pin(self.job.inner.origin.has_spare_permit(&self.job.request.site)).await;
+        if !may_hold {
+            self.answer_client(waiting.take());
         }
         on_heap(|| self.fetch_as_guest(credentials, expected, waiting)).await
+    }
+
+    /// Gives the client its `own` response, if there is one. The flight goes on in the background.
+    fn answer_client(&mut self, own: Option<OriginResponse>) {
+        let Some(own) = own else { return };
+        self.job.send_to_client(own);
+        let range = self.job.request.range.clone().map(|range| (RANGE, range));
+        self.job.request = self.job.request.clone().without_client();
+        self.job.request.conditions.extend(range);
+        self.job.request.method = Method::GET;
     }
 
     /// Continues the flight as a guest. Ends it if the guest's response cannot answer the client,
@@ -160,16 +167,23 @@ impl OriginFill<'_> {
         &mut self,
         credentials: ClientCredentials,
         expected: ExpectedResponse,
-        own: Option<OriginResponse>,
+        mut own: Option<OriginResponse>,
     ) -> Result<ClassifiedResponse, FlightStep> {
         let guest = self.job.request.without(&credentials);
         let client = std::mem::replace(&mut self.job.request, guest);
-        let classified = if own.is_some() {
+        let mut in_time = None;
+        if own.is_some() {
             match tokio::time::timeout(OWN_WAIT_MAX, self.request_first_response()).await {
-                Ok(Ok(classified)) => classified,
-                Ok(Err(_)) | Err(_) => return Err(leave_to_client(own)),
+                Ok(Ok(classified)) => in_time = Some(classified),
+                Ok(Err(error)) if !is_over_budget(&error) => return Err(leave_to_client(own)),
+                // The held response may be what the guest's request has waited for.
+                Ok(Err(_)) | Err(_) => {}
             }
+        }
+        let classified = if let Some(classified) = in_time {
+            classified
         } else {
+            self.answer_client(own.take());
             match self.request_first_response().await {
                 Ok(classified) => classified,
                 // Some origins close the connections of guests, such as nginx with `return 444`.
@@ -214,6 +228,10 @@ impl OriginFill<'_> {
         self.job.inner.record_sharing(&client, status, personal);
         Err(leave_to_client(own))
     }
+}
+
+fn is_over_budget(error: &FetchError) -> bool {
+    matches!(error, FetchError::Origin(OriginError::Limited { limit: OriginLimit::Budget, .. }))
 }
 
 /// Ends a flight without a shared response.
