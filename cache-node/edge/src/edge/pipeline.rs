@@ -14,7 +14,7 @@ use http::header::{CONNECTION, IF_RANGE, LOCATION, RANGE, TRANSFER_ENCODING, UPG
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::{compression, serve};
+use shoal_http::caching::serve;
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::upstream::ollama;
@@ -340,10 +340,12 @@ async fn read(edge: &Edge, request: FetchRequest) -> fetch::Result<Fetched> {
     let fetched = edge.fetcher.get(request).await?;
     let (Some(mut whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
     let needs_whole = filters::transforms(&whole.site, 200, &part.headers)
-        || compression::is_range_ambiguous(&whole.site, &whole.conditions, &part.headers, None);
+        || pass::is_ambiguous_part(&whole.site, &whole.conditions, part);
     if part.status != StatusCode::PARTIAL_CONTENT || !needs_whole {
         return Ok(fetched);
     }
+    // The part holds a permit of the budget.
+    drop(fetched);
     (whole.range, whole.interims) = (None, None);
     for name in [RANGE, IF_RANGE] {
         whole.conditions.remove(name);

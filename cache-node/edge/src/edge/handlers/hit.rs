@@ -47,7 +47,7 @@ pub(crate) fn reply<'a>(
             let headers = composed.headers(hit.manifest().head(), hit.source(), now_ms);
             respond::whole(method, &hit, headers)
         }
-        None => respond::object(method, headers, FetchedObject::from(hit), now_ms),
+        None => respond::object(site, method, headers, FetchedObject::from(hit), now_ms),
     };
     Ok(reply.filtered(Arc::clone(site), request.front()))
 }
@@ -100,11 +100,7 @@ fn find<'a>(
     let query =
         HitQuery { site, key: cached.key, headers, client: &cached.client, now_ms, sends_body };
     let hit = edge.fetcher.hit(&query);
-    let is_servable = |head: &ObjectHead| {
-        filters::is_same_for_all(site, head)
-            && !compression::is_range_ambiguous(site, headers, head, head.length)
-    };
-    let hit = match hit.filter(|hit| is_servable(hit.manifest().head())) {
+    let hit = match hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())) {
         Some(hit) if site.compress.is_enabled() => edge.fetcher.select_coding(site, headers, hit),
         hit => hit,
     };
@@ -167,6 +163,7 @@ impl CachedHeaders {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use shoal_http::site::Sites;
     use shoal_proto::{Freshness, Header, Labels, ObjectKey};
 
     use super::*;
@@ -198,6 +195,8 @@ mod tests {
     /// Copied headers always equal newly composed ones.
     #[test]
     fn cached_headers_match_freshly_built_ones() {
+        let config = "name = 'a'\nhosts = ['a.test']\norigin = 'http://o.test'";
+        let site = Sites::new(vec![toml::from_str(config).unwrap()]).unwrap().get("a").unwrap();
         let (head, composed) = (head(), CachedHeaders::default());
         let sources = [ResponseSource::Disk, ResponseSource::Memory, ResponseSource::Memory];
         for (now_ms, source) in (10_000..70_000).step_by(250).zip(sources.into_iter().cycle()) {
@@ -205,7 +204,7 @@ mod tests {
                 FetchedObject::new(head.clone().into(), source, crate::fetch::Lookup::Hit, |_| {
                     Box::pin(futures::stream::iter([Ok(Bytes::from_static(b"hello"))]))
                 });
-            let long = respond::object(&Method::GET, &HeaderMap::new(), object, now_ms);
+            let long = respond::object(&site, &Method::GET, &HeaderMap::new(), object, now_ms);
             let copied = composed.headers(&head, source, now_ms);
             assert_eq!(copied, *long.response.headers(), "at {now_ms}");
         }

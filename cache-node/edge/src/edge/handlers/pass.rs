@@ -5,12 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use http::header::EXPECT;
-use http::{Method, StatusCode};
+use http::header::{EXPECT, IF_RANGE, RANGE};
+use http::{HeaderMap, Method, StatusCode};
 use http_body::Body;
+use shoal_http::caching::compression::is_range_ambiguous;
 use shoal_http::keys::invalidate;
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::preflight;
+use shoal_http::site::Site;
+use shoal_http::upstream::AllowedConditions;
 use tokio::time::timeout;
 
 use super::{uncached, write};
@@ -21,7 +24,7 @@ use crate::edge::request::settled::RequestParts;
 use crate::edge::response::body;
 use crate::edge::response::respond::{self, Reply};
 use crate::edge::transport::upload::ClientUpload;
-use crate::fetch::{BodyError, Fetched, OriginRequest, RequestBody};
+use crate::fetch::{BodyError, Fetched, OriginRequest, OriginResponse, RequestBody};
 use crate::origin::{OriginError, OriginResult};
 
 /// Idle timeout of a gRPC request body. The site's timeouts end a call whose server is idle too.
@@ -83,7 +86,28 @@ async fn send(edge: &Edge, request: &ClientRequest, mut body: Option<RequestBody
     if invalidate::is_unsafe(&request.method) {
         return write::send(edge, request, sent).await;
     }
-    edge.fetcher.origin().fetch(&request.site, sent, false).await
+    let may_repeat = sent.body.is_none() && request.policy.conditions == AllowedConditions::Free;
+    let response = edge.fetcher.origin().fetch(&request.site, sent, false).await?;
+    if !may_repeat || !is_ambiguous_part(&request.site, &request.headers, &response) {
+        return Ok(response);
+    }
+    // The part holds a permit of the budget.
+    drop(response);
+    let mut whole = request.for_origin(None);
+    for name in [RANGE, IF_RANGE] {
+        whole.headers.remove(name);
+    }
+    Box::pin(edge.fetcher.origin().fetch(&request.site, whole, false)).await
+}
+
+/// Whether the origin has sent a range of a body that the client may have begun to read compressed.
+pub(crate) fn is_ambiguous_part(
+    site: &Site,
+    conditions: &HeaderMap,
+    response: &OriginResponse,
+) -> bool {
+    response.status == StatusCode::PARTIAL_CONTENT
+        && is_range_ambiguous(site, conditions, &response.headers, None)
 }
 
 /// Sets `is_too_large` once the declared or received length exceeds `bytes_max`, unless that is 0.

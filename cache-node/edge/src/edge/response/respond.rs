@@ -4,7 +4,6 @@
 //! Invariants: `Date`, `Expires` and unknown headers are sent as the origin sent them, hop-by-hop
 //! headers never. `Content-Length` is sent if and only if the length is known.
 
-use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -323,6 +322,7 @@ pub(crate) fn whole(method: &Method, hit: &Hit, headers: HeaderMap) -> Reply {
 
 /// The response for an object: whole, a range, or `304`.
 pub(crate) fn object(
+    site: &Site,
     method: &Method,
     request_headers: &HeaderMap,
     object: FetchedObject,
@@ -345,7 +345,8 @@ pub(crate) fn object(
     }
     let mut headers = hop::from_stored(&head.headers);
     add_cache_headers(&mut headers, &head, tier, lookup, now_ms);
-    let (body, count) = match (requested_part(method, request_headers, &object), head.length) {
+    let (body, count) = match (requested_part(site, method, request_headers, &object), head.length)
+    {
         (RangeSelection::Bytes(wanted), length) => {
             let total = length.map_or("*".to_owned(), |length| length.to_string());
             insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, total));
@@ -386,14 +387,20 @@ pub(crate) fn object(
 
 /// The requested part. Ranges apply only to `GET` and `200`, after all other preconditions (RFC
 /// 9110 section 14.2).
-fn requested_part(method: &Method, headers: &HeaderMap, object: &FetchedObject) -> RangeSelection {
+fn requested_part(
+    site: &Site,
+    method: &Method,
+    headers: &HeaderMap,
+    object: &FetchedObject,
+) -> RangeSelection {
     let head = &object.head;
     let mut ranges = headers.get_all(RANGE).iter();
     let wanted = ranges.next().map(HeaderValue::as_bytes);
     let ignored = *method != Method::GET
         || head.status != 200
         || ranges.next().is_some()
-        || !conditional::range_applies(headers, head);
+        || !conditional::range_applies(headers, head)
+        || is_range_ambiguous(site, headers, &**head, head.length);
     match &object.grown_range {
         _ if ignored || wanted.is_none() => RangeSelection::Whole,
         Some(range) => RangeSelection::Bytes(range.clone()),
@@ -409,11 +416,11 @@ pub(crate) fn fetched(request: &ClientRequest, fetched: Fetched, why: ForwardRea
             let kernel_sends = request.version < Version::HTTP_2 && !request.connection.secure;
             found.parts = kernel_sends.then(|| request.connection.parts.clone());
             let stale = if let Lookup::Stale(reason) = found.lookup { Some(reason) } else { None };
-            let mut headers = Cow::<HeaderMap>::Borrowed(&request.headers);
-            if is_range_ambiguous(&request.site, &headers, &*found.head, found.head.length) {
-                headers.to_mut().remove(RANGE);
+            let now_ms = clock::unix_ms();
+            Reply {
+                stale,
+                ..object(&request.site, &request.method, &request.headers, found, now_ms)
             }
-            Reply { stale, ..object(&request.method, &headers, found, clock::unix_ms()) }
         }
         Fetched::Pass(response) => passed(request, response, why),
     }

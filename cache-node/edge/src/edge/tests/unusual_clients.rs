@@ -15,15 +15,21 @@ async fn a_date_resumes_only_downloads_that_are_never_compressed() {
             .header("content-type", &request.uri().path()[1..])
             .header("cache-control", "max-age=60")
             .header("last-modified", MODIFIED);
+        if request.headers().contains_key("range") {
+            let head = head.status(206).header("content-range", "bytes 500-1999/2000");
+            return head.body(text("x".repeat(1_500))).unwrap();
+        }
         head.body(text("x".repeat(2_000))).unwrap()
     })
     .await;
-    let rig = EdgeRig::with_site(&origin, COMPRESS).await;
+    let rig = EdgeRig::with_site(&origin, &format!("{COMPRESS}\ncookies.bypass = ['login']")).await;
     let lines = format!("Range: bytes=500-\r\nIf-Range: {MODIFIED}\r\n");
     for (path, expected) in [("/text/html", (200, 2_000)), ("/image/png", (206, 1_500))] {
         rig.get(path, "").await;
-        let response = rig.get(path, &lines).await;
-        assert_eq!((response.status(), response.body().len()), expected, "{path}");
+        for cookie in ["", "Cookie: login=ann\r\n"] {
+            let response = rig.get(path, &format!("{lines}{cookie}")).await;
+            assert_eq!((response.status(), response.body().len()), expected, "{path} {cookie}");
+        }
     }
 }
 
