@@ -293,10 +293,20 @@ async fn follows(taker: TestPeer, filler: Member, others: Vec<Member>) -> TestPe
     taker.fills.register_growing(&live);
     let gatherer = taker.gatherer(&others);
     let manifest = gatherer.follow(&filler, &live, mates, events).await.unwrap();
+    assert!(!live.announce(0, ChunkHash::from_chunk(b"other")), "the hashes have been announced");
     let stored = live.finish(LENGTH as u64).await.unwrap();
     taker.fills.record_grown(KEY, growth, stored.object_id());
     assert_eq!(stored.manifest().as_ref(), &manifest);
     taker
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_of_a_finished_fill_learns_its_hashes() {
+    let (filler, taker, body) = (node(1).await, node(2).await, body(LENGTH));
+    let manifest = filler.hold(&body).await;
+    filler.fills.record_grown(KEY, 77, manifest.object_id());
+    let taker = follows(taker, filler.me.clone(), vec![filler.me.clone()]).await;
+    taker.assert_holds(&body).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

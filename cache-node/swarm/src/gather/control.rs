@@ -25,6 +25,12 @@ impl GatherRun<'_> {
                     return Err(GatherError::OtherVersion);
                 }
                 let count = manifest.chunk_count();
+                // A fill that ended before this node followed it has announced no hashes.
+                for index in 0..count {
+                    if !manifest.hash(index).is_some_and(|hash| self.live.announce(index, hash)) {
+                        return Err(GatherError::OtherVersion);
+                    }
+                }
                 self.manifest = Some(*manifest);
                 self.set_known_chunks(count, true);
             }

@@ -2,6 +2,7 @@
 //! the origin. The fill goes on in both cases.
 
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,12 +38,22 @@ impl FetchRequest {
         let chunk = (start / u64::from(live.head().chunk_size)) as u32;
         let _reading = live.read();
         let mut progress = live.watch();
-        let reached = progress.wait_for(|progress| {
+        let mut reached = pin!(progress.wait_for(|progress| {
             progress.end.is_some() || live.has_chunk(chunk) || live.tail_from(chunk, 0).is_some()
-        });
-        // An object with an id is complete in the cluster, so the origin is no faster.
-        let is_urgent = live.object().is_none() && self.is_lazy_read(live);
-        timeout(if is_urgent { SHORT_WAIT } else { self.policy.range_wait }, reached).await.is_ok()
+        }));
+        if timeout(SHORT_WAIT, &mut reached).await.is_ok() {
+            return true;
+        }
+        // The origin is no faster than a peer with the whole object, whether published or not.
+        let is_complete =
+            live.object().is_some() || live.chunk_count() == Some(live.known_in_order());
+        if self.is_lazy_read(live) {
+            if !is_complete {
+                return false;
+            }
+            live.note_read_position(chunk);
+        }
+        timeout(self.policy.range_wait.saturating_sub(SHORT_WAIT), reached).await.is_ok()
     }
 
     /// Whether the client reads a small part of a layer, and will probably read others later.
