@@ -78,6 +78,19 @@ impl BulkyFixture {
         self.metric(node, "shoal_store_bytes") >= self.body.len() as f64
     }
 
+    fn purge_softly(&self) {
+        let purge = ["purge", "--site", "default", "--soft", "--yes"];
+        assert_eq!(self.cluster.control("node-0", &purge).code, Some(0));
+    }
+
+    /// Checks the first bytes of [`BULKY`], and returns their `Cache-Status`.
+    fn read_start(&self, node: usize) -> String {
+        let reply =
+            self.cluster.edge(node).request("GET", BULKY, &[("range", "bytes=0-99")]).unwrap();
+        assert!(reply.body == self.body[..100], "{:?}", reply.head);
+        reply.head.header("cache-status").to_owned()
+    }
+
     /// Downloads and checks [`BULKY`]. The client pauses for `meanwhile` after the first bytes.
     fn download(&self, node: usize, meanwhile: impl FnOnce()) {
         let (mut received, mut meanwhile) = (Vec::new(), Some(meanwhile));
@@ -168,8 +181,7 @@ fn a_reader_of_a_bulky_object_validates_the_holders_stale_copy() {
 #[test]
 fn any_node_uses_the_holders_copy_after_a_soft_purge() {
     let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
-    let purge = ["purge", "--site", "default", "--soft", "--yes"];
-    assert_eq!(fixture.cluster.control("node-0", &purge).code, Some(0));
+    fixture.purge_softly();
     for (node, is_failing, wanted) in [(1, true, "hit"), (2, false, "fwd-status=304")] {
         fixture.is_failing.store(is_failing, Ordering::Relaxed);
         let requests = fixture.origin.requests();
@@ -191,8 +203,20 @@ fn a_lent_object_answers_requests_that_start_no_download() {
     assert_eq!(head.header("content-length"), BULKY_BYTES.to_string());
     assert!(!fixture.stores_bulky(1));
 
-    let purge = ["purge", "--site", "default", "--soft", "--yes"];
-    assert_eq!(fixture.cluster.control("node-0", &purge).code, Some(0));
+    fixture.purge_softly();
     assert_eq!(edge.request("GET", BULKY, &only_cached).unwrap().head.status, 504);
     assert_eq!(fixture.origin.requests(), requests);
+}
+
+#[test]
+fn a_response_begins_only_if_its_missing_chunks_have_a_source() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    fixture.purge_softly();
+    assert!(fixture.read_start(1).contains("fwd-status=304"));
+    fixture.cluster.kill("node-0");
+    fixture.is_failing.store(true, Ordering::Relaxed);
+    assert_eq!(fixture.cluster.edge(1).get(BULKY).unwrap().head.status, 503);
+    fixture.read_start(1);
+    fixture.is_failing.store(false, Ordering::Relaxed);
+    fixture.download(1, || {});
 }

@@ -2,12 +2,13 @@
 //! assembled from parts.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::Fetcher;
 use super::heap::on_heap;
 use super::request::types::{ATTEMPTS_MAX, BodyStream, Extent, FetchError, FetchRequest, Result};
-use super::response::fetched::Fetched;
-use super::response::found::LookupResult;
+use super::response::fetched::{BodySource, Fetched};
+use super::response::found::{FoundObject, LookupResult};
 use crate::origin::OriginError;
 
 impl Fetcher {
@@ -29,7 +30,9 @@ impl Fetcher {
             {
                 return Ok(copy);
             }
-            if !found.is_outline() && request.is_within_reach(found.growing()).await {
+            let gap = found.find_gap(&request);
+            let is_incomplete = found.is_outline() || gap.is_some();
+            if !is_incomplete && request.is_within_reach(found.growing()).await {
                 // Damaged chunks may come from any source.
                 request.fallback = None;
                 let range = found.growing().and_then(|live| request.find_growing_range(live));
@@ -38,14 +41,18 @@ impl Fetcher {
                 return Ok(Fetched::Object(object));
             }
             // Missing parts would need other ranges than the signed one.
-            if !found.is_outline() || request.has_signed_conditions() {
+            if !is_incomplete || request.has_signed_conditions() {
                 request.cover_ranges(found.head().length);
                 break;
             }
-            let outline = found.wait_until_stored().await?;
-            match self.assemble(&found, &request.for_rest_of(found.head())).await {
+            let stored = found.wait_until_stored().await?;
+            let completed = match gap {
+                Some(gap) => on_heap(|| self.read_with_gap(found, &request, gap)).await,
+                None => self.assemble(&found, &request.for_rest_of(found.head())).await,
+            };
+            match completed {
                 Err(error @ FetchError::OtherVersion { .. }) => {
-                    tracing::info!(%error, "refetching an object that is stored in parts");
+                    tracing::info!(%error, "refetching an object that is stored in parts or lacks chunks");
                     // First try the parts of the new version, if any; then fetch the whole object.
                     if request.avoid.is_some() {
                         if matches!(request.extent, Extent::Whole) {
@@ -53,7 +60,7 @@ impl Fetcher {
                         }
                         request.extent = Extent::Whole;
                     }
-                    request.avoid = Some(outline.manifest_id());
+                    request.avoid = Some(stored.manifest_id());
                     request.key = url;
                 }
                 // The origin rejected this node's range request; try the client's own request
@@ -73,6 +80,21 @@ impl Fetcher {
             return Err(FetchError::NotCached);
         }
         on_heap(|| self.pass_request(&request)).await.map(Fetched::Pass)
+    }
+
+    /// Answers with a stored object, unless the first chunk of `gap` has no source.
+    async fn read_with_gap(
+        &self,
+        found: FoundObject,
+        request: &FetchRequest,
+        gap: Range<u32>,
+    ) -> Result<Fetched> {
+        let request = FetchRequest { fallback: None, ..request.clone() };
+        let object = found.with_body(&self.inner, request, true);
+        if let BodySource::Stored(body) = &object.body {
+            Arc::clone(body).find_source(gap).await?;
+        }
+        Ok(Fetched::Object(object))
     }
 
     /// Reads `range` of an object whose stored copy was damaged, or whose loan has ended; `None` if the

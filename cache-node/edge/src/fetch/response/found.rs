@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use http::Method;
+use shoal_http::caching::conditional::{Preconditions, preconditions, range_applies};
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::{parts, serve};
 use shoal_proto::{Freshness, ObjectHead};
@@ -138,6 +140,29 @@ impl FoundObject {
         let chunks = ranges.iter().flat_map(|range| range.start / size..range.end.div_ceil(size));
         let chunks = chunks.filter_map(|chunk| u32::try_from(chunk).ok());
         chunks.filter(|chunk| !object.has_chunk(*chunk)).collect()
+    }
+
+    /// The chunks from the first one that the response needs and a stored object lacks, to the end of
+    /// that range. `None` also if no other response could replace this one.
+    pub(crate) fn find_gap(&self, request: &FetchRequest) -> Option<Range<u32>> {
+        let ObjectState::Stored(object) = &self.object else { return None };
+        let (head, length) = (self.head(), object.manifest().length());
+        if object.is_whole()
+            || request.method != Method::GET
+            || request.client.only_if_cached
+            || request.has_signed_conditions()
+            || request.origin_confirmed_other_version(head)
+            || preconditions(&request.conditions, head) != Preconditions::Hold
+        {
+            return None;
+        }
+        let is_ranged = range_applies(&request.conditions, head);
+        let ranges = if is_ranged { request.ranges(length) } else { vec![0..length; 1] };
+        let size = u64::from(head.chunk_size);
+        ranges.into_iter().find_map(|range| {
+            let (start, end) = ((range.start / size) as u32, range.end.div_ceil(size) as u32);
+            (start..end).find(|chunk| !object.has_chunk(*chunk)).map(|first| first..end)
+        })
     }
 
     /// The object if it is stored.

@@ -5,7 +5,8 @@
 //!
 //! Invariants: a chunk is used only if it matches the hash in the manifest of the object being
 //! sent, whatever its source. Only one batch per object is fetched at a time, so concurrent readers
-//! share it. Chunks are stored as they arrive, so a batch is not held in memory.
+//! share it. Chunks are stored as they arrive, so a batch is not held in memory. A response begins
+//! only after a source for its first missing chunk has answered.
 //!
 //! Limitation: if two nodes miss a chunk that no other node has, both request it from the origin.
 
@@ -14,19 +15,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use http::StatusCode;
 use parking_lot::Mutex;
 use shoal_http::message::resume::Continuation;
 use shoal_proto::{ChunkHash, ObjectId, ObjectKey, RpcError};
 use shoal_swarm::ChunkTarget;
+use tokio::sync::oneshot;
 
-use crate::clock;
+use super::body::StoredBody;
 use crate::directory::{ChunkHolder, HoldingChange};
 use crate::fetch::request::remaining_range::RemainingRange;
-use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream, Extent, FetchRequest};
+use crate::fetch::request::types::{
+    BodyError, BodyPiece, BodyStream, Extent, FetchError, FetchRequest, OriginResponse,
+};
 use crate::fetch::{Fetcher, FetcherState};
+use crate::origin::OriginError;
 use crate::store::{StoreError, StoredObject};
+use crate::{clock, trace};
 
 /// The size of a response's first batch, and of every batch of a range request.
 const BATCH_BYTES: u64 = 4 * 1024 * 1024;
@@ -56,6 +62,37 @@ struct ChunkBatch<'a> {
     /// The chunk that the reader waits for.
     first: u32,
     data: Option<Bytes>,
+    waiting_head: Option<WaitingHead>,
+}
+
+/// A response that has not begun, and can still be replaced. Dropping this value lets it begin.
+struct WaitingHead {
+    failure: oneshot::Sender<FetchError>,
+    /// Sent if no source has the batch.
+    error: FetchError,
+}
+
+impl StoredBody {
+    /// Starts to fetch the first batch of `wanted`, and waits until a source has answered.
+    ///
+    /// # Errors
+    /// When no peer has the first chunk, and the origin fails or has another version.
+    pub(crate) async fn find_source(self: Arc<Self>, wanted: Range<u32>) -> Result<(), FetchError> {
+        let inner = Arc::clone(&self.chunk_fetcher.inner);
+        let guard = inner.chunk_locks.lock_for(self.object.object_id()).lock_owned().await;
+        if self.object.has_chunk(wanted.start) {
+            return Ok(());
+        }
+        let (failure, failed) = oneshot::channel();
+        let error = FetchError::OtherVersion { origin: self.chunk_fetcher.request.site.origin() };
+        let fetch = async move {
+            let head = Some(WaitingHead { failure, error });
+            drop(self.chunk_fetcher.fetch_next_batch(&self.object, wanted, head).await);
+            drop(guard);
+        };
+        inner.tasks.spawn_until_stopped("first-batch", trace::carried(fetch.boxed()));
+        failed.await.map_or(Ok(()), Err)
+    }
 }
 
 impl ChunkFetcher {
@@ -132,13 +169,24 @@ impl ChunkFetcher {
             Err(StoreError::NoChunk { .. }) if index < object.manifest().chunk_count() => {}
             Err(error) => return Err(BodyError::new(error)),
         }
+        self.fetch_next_batch(object, wanted, None).await
+    }
+
+    /// Fetches a batch from the start of `wanted`. The caller holds the object's chunk lock.
+    async fn fetch_next_batch(
+        &self,
+        object: &StoredObject,
+        wanted: Range<u32>,
+        waiting_head: Option<WaitingHead>,
+    ) -> BodyPiece {
+        let index = wanted.start;
         let batch_bytes = *self.next_batch_bytes.lock();
         let batch_chunks = count_batch_chunks(object, batch_bytes);
         let end = wanted.end.min(index.saturating_add(batch_chunks)).max(index + 1);
         let missing = (index..end).take_while(|chunk| !object.has_chunk(*chunk)).collect();
         let begun = clock::monotonic();
-        let chunk =
-            self.fetch_batch(ChunkBatch { object, missing, first: index, data: None }).await;
+        let batch = ChunkBatch { object, missing, first: index, data: None, waiting_head };
+        let chunk = self.fetch_batch(batch).await;
         // Chunks that the store has refused are fetched again.
         let may_grow = self.request.range.is_none() && object.has_chunk(end - 1);
         *self.next_batch_bytes.lock() =
@@ -158,11 +206,34 @@ impl ChunkFetcher {
                 self.inner.note_failure(holder, self.inner.fetch_from(&mut batch, holder).await);
             }
             if batch.data.is_none() {
+                if let Some(head) = batch.waiting_head.take() {
+                    drop(head.failure.send(head.error));
+                }
                 return Err(error);
             }
         }
         *self.stored.lock() = Some((object.manifest().head().key, object.object_id()));
         batch.data.ok_or_else(|| BodyError::new("a missing chunk could not be fetched"))
+    }
+
+    /// Requests a range for a response that has not begun. It needs no retries, because the client's own
+    /// request can still go to the origin.
+    async fn request_before_head(
+        &self,
+        rest: RemainingRange,
+        object: &StoredObject,
+    ) -> Result<(Continuation, OriginResponse), FetchError> {
+        let origin = self.request.site.origin();
+        let (continues, response) = rest.request().await?;
+        if continues != Continuation::Mismatch {
+            return Ok((continues, response));
+        }
+        if !describes_content(response.status) {
+            let reason = format!("status {}", response.status);
+            return Err(OriginError::Unreachable { origin, reason }.into());
+        }
+        self.remove_outdated(object).await;
+        Err(FetchError::OtherVersion { origin })
     }
 
     async fn fetch_from_origin(&self, batch: &mut ChunkBatch<'_>) -> Result<(), BodyError> {
@@ -172,8 +243,15 @@ impl ChunkFetcher {
         let range = u64::from(batch.first) * size..(u64::from(end) * size).min(manifest.length());
         let rest =
             |range| RemainingRange::new(&self.inner, &self.request, manifest.head().clone(), range);
-        let result = rest(range.clone()).request_with_retries().await;
-        let (continues, response) = result.map_err(BodyError::new)?;
+        let result = match &mut batch.waiting_head {
+            Some(head) => {
+                let result = self.request_before_head(rest(range.clone()), batch.object).await;
+                result.inspect_err(|error| head.error = error.clone()).map_err(BodyError::new)
+            }
+            None => rest(range.clone()).request_with_retries().await.map_err(BodyError::new),
+        };
+        let (continues, response) = result?;
+        batch.waiting_head = None;
         let (from, range) = match continues {
             Continuation::AtOffset => (batch.first, range),
             Continuation::FromStart => {
@@ -255,7 +333,13 @@ fn other_version() -> BodyError {
 
 impl<'a> ChunkBatch<'a> {
     fn new(object: &'a StoredObject, missing: Vec<u32>) -> Self {
-        Self { object, first: missing.first().copied().unwrap_or(0), missing, data: None }
+        Self {
+            object,
+            first: missing.first().copied().unwrap_or(0),
+            missing,
+            data: None,
+            waiting_head: None,
+        }
     }
 
     /// Stores a chunk if it is missing and matches its hash; returns whether it did.
@@ -267,6 +351,7 @@ impl<'a> ChunkBatch<'a> {
         self.missing.swap_remove(at);
         if index == self.first {
             self.data = Some(data.clone());
+            self.waiting_head = None;
         }
         if let Err(error) = self.object.put_chunk(index, data.clone()).await {
             tracing::debug!(%error, index, "a chunk was served but could not be stored");
