@@ -220,3 +220,21 @@ fn a_response_begins_only_if_its_missing_chunks_have_a_source() {
     fixture.is_failing.store(false, Ordering::Relaxed);
     fixture.download(1, || {});
 }
+
+#[test]
+fn a_new_version_replaces_incomplete_copies_with_one_fill() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    for node in [1, 2] {
+        fixture.read_start(node);
+    }
+    fixture.cluster.kill("node-0");
+    fixture.is_replaced.store(true, Ordering::Relaxed);
+    let requests = fixture.origin.requests();
+    for node in [1, 2] {
+        assert!(fixture.cluster.edge(node).get(BULKY).unwrap().body == fixture.body[1..]);
+        until("the fill is published", DEADLINE, || {
+            (fixture.cluster.metric("super-0", "shoal_index_leases") == 0.0).then_some(())
+        });
+    }
+    assert_eq!(fixture.origin.requests(), requests + 1);
+}

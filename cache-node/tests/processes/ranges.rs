@@ -397,6 +397,18 @@ fn parts_of_two_versions_are_never_mixed() {
 }
 
 #[test]
+fn the_response_that_reveals_a_new_version_replaces_the_outline() {
+    let cluster = share_cluster(2);
+    let (origin, site, old) = &add_origin(&cluster, LARGE, json!({}));
+    assert_range(site, 0, 0..100, old);
+    until_published(&cluster, &site.url("/o"), 2, 2);
+    origin.version.store(2, Ordering::Relaxed);
+    let requests = origin.scripted.requests();
+    assert_whole(site, 0, &body(2, LARGE));
+    assert_eq!(origin.scripted.requests(), requests + 1);
+}
+
+#[test]
 fn a_purge_reaches_every_part() {
     let cluster = share_cluster(2);
     let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));

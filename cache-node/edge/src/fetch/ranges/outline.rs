@@ -131,6 +131,7 @@ impl OriginFill<'_> {
         if !is_requested_range
             || classified.headers_of_whole(&self.job.request, head.length).is_none()
         {
+            on_heap(|| self.replace_outline(classified, part)).await;
             let error = if resume::is_transient(status) {
                 self.job.unreachable(format!("status {status}"))
             } else {
@@ -156,6 +157,18 @@ impl OriginFill<'_> {
                 let end = FlightEnd::failed(other_version);
                 end.notify_followers(Reason::Origin, "no room for a part").into_step()
             }
+        }
+    }
+
+    /// Keeps a response with another version than that of `part`, if the client wants all parts.
+    async fn replace_outline(&self, classified: ClassifiedResponse, part: &ObjectPart) {
+        let (inner, request) = (&self.job.inner, &self.job.request);
+        let Extent::Part { reads: Some(reads), .. } = &request.extent else { return };
+        let Some(outline) = inner.store.get(&reads.whole).await else { return };
+        if (part.number..reads.end) == parts::covering(&(0..part.total))
+            && outline.manifest().head().header("etag") == Some(&part.tag)
+        {
+            inner.start_replacement(&outline, request, classified);
         }
     }
 

@@ -105,6 +105,16 @@ impl Fetcher {
         let whole = Assembly::new(self, request, head.clone());
         if let (Some(first), &Method::GET) = (request.ranges(length).first(), &request.method) {
             let numbers = parts::covering(first);
+            let may_refetch = request.avoid.is_none()
+                && request.fallback.is_none()
+                && request.signed_range.is_none()
+                && !request.client.only_if_cached;
+            if may_refetch && lookup == Lookup::Hit && !whole.has_part(numbers.start, first) {
+                let stored = outline.wait_until_stored().await?;
+                if self.inner.has_newer_on_peers(&stored).await {
+                    return Err(FetchError::OtherVersion { origin: request.site.origin() });
+                }
+            }
             whole.current_part.send_replace(numbers.start);
             let (_, part) =
                 whole.find_part(numbers.start, first, whole.read_progress(numbers.end)).await?;

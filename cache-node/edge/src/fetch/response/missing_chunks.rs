@@ -18,6 +18,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, StreamExt};
 use http::StatusCode;
 use parking_lot::Mutex;
+use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::message::resume::Continuation;
 use shoal_proto::{ChunkHash, ObjectId, ObjectKey, RpcError};
 use shoal_swarm::ChunkTarget;
@@ -224,7 +225,14 @@ impl ChunkFetcher {
         object: &StoredObject,
     ) -> Result<(Continuation, OriginResponse), FetchError> {
         let origin = self.request.site.origin();
+        // Another reader or another node may have noticed a change already.
+        let is_removed = self.inner.store.locate(&rest.whole.key) != Some(object.object_id());
+        if is_removed || self.inner.has_newer_on_peers(object).await {
+            return Err(FetchError::OtherVersion { origin });
+        }
+        let (position, request_ms) = (self.inner.directory.fence_position(), clock::unix_ms());
         let (continues, response) = rest.request().await?;
+        let times = ExchangeTimes { request_ms, response_ms: clock::unix_ms() };
         if continues != Continuation::Mismatch {
             return Ok((continues, response));
         }
@@ -233,6 +241,10 @@ impl ChunkFetcher {
             return Err(OriginError::Unreachable { origin, reason }.into());
         }
         self.remove_outdated(object).await;
+        if self.request.range.is_none() {
+            let classified = rest.request.classify(response, times, position);
+            self.inner.start_replacement(object, &rest.request, classified);
+        }
         Err(FetchError::OtherVersion { origin })
     }
 

@@ -24,6 +24,7 @@
 //! | `withdrawal` | removes all copies of what guests no longer get |
 //! | `fill_body` | moves a body from the origin into a growing object |
 //! | `resume_fill` | completes an object whose filler was lost |
+//! | `replacement` | replaces an incomplete object that the origin has changed |
 //! | `verify` | compares bodies with their digests |
 
 pub(super) mod copies;
@@ -39,6 +40,7 @@ pub(super) mod guest_fill;
 pub(super) mod individual;
 pub(super) mod own_url;
 mod receive;
+mod replacement;
 pub(super) mod resume_fill;
 pub(super) mod slow_peers;
 pub(super) mod stale_copies;

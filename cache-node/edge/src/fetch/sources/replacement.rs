@@ -1,0 +1,58 @@
+//! Replaces an incomplete object whose missing parts or chunks the origin no longer has, so that the
+//! new version leaves the origin once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+
+use crate::clock;
+use crate::directory::AcquireOutcome;
+use crate::fetch::FetcherState;
+use crate::fetch::flights::holders::ObjectHolders;
+use crate::fetch::heap::on_heap;
+use crate::fetch::request::classified::ClassifiedResponse;
+use crate::fetch::request::types::{Extent, FetchRequest};
+use crate::store::StoredObject;
+
+/// How long a request waits for the index. Without a reply, the origin reveals the change.
+const INDEX_WAIT: Duration = Duration::from_millis(500);
+
+impl FetcherState {
+    /// Whether other nodes hold another object for the key, which stays fresh longer than `own`.
+    pub(crate) async fn has_newer_on_peers(&self, own: &StoredObject) -> bool {
+        if !self.directory.has_session_lease() {
+            return false;
+        }
+        let own_head = own.manifest().head();
+        let lookup = on_heap(|| self.directory.lookup(own_head.key, &own_head.site));
+        let indexed = tokio::time::timeout(INDEX_WAIT, lookup).await;
+        let Ok(Some(AcquireOutcome::Have { head, holders, .. })) = indexed else { return false };
+        head.fresh_until_ms > own_head.freshness.fresh_until_ms().max(clock::unix_ms())
+            && ObjectHolders::new(&head, holders).is_some_and(|it| it.object != own.object_id())
+    }
+
+    /// Fills the key of `outdated` with the response to `request`, if that is a whole object that may be
+    /// stored.
+    pub(crate) fn start_replacement(
+        self: &Arc<Self>,
+        outdated: &StoredObject,
+        request: &FetchRequest,
+        classified: ClassifiedResponse,
+    ) {
+        if classified.response.status != StatusCode::OK
+            || classified.storable.is_err()
+            || request.signed_range.is_some()
+        {
+            return;
+        }
+        let request = FetchRequest {
+            key: outdated.manifest().head().key,
+            extent: Extent::Whole,
+            avoid: Some(outdated.manifest_id()),
+            fallback: None,
+            ..request.clone()
+        };
+        self.start_part(request, || classified);
+    }
+}
