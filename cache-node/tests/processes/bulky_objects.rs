@@ -238,3 +238,17 @@ fn a_new_version_replaces_incomplete_copies_with_one_fill() {
     }
     assert_eq!(fixture.origin.requests(), requests + 1);
 }
+
+#[test]
+fn readers_use_a_copy_with_a_weak_validator_after_a_soft_purge() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::with_headers(3600, "W/"));
+    for node in [1, 2] {
+        fixture.download(node, || {});
+    }
+    fixture.purge_softly();
+    for (node, is_failing, wanted) in [(1, true, "hit"), (2, false, "fwd-status=304")] {
+        fixture.is_failing.store(is_failing, Ordering::Relaxed);
+        let status = fixture.read_start(node);
+        assert!(status.contains(wanted) && !fixture.stores_bulky(node), "{status}");
+    }
+}

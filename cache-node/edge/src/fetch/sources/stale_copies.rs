@@ -1,9 +1,10 @@
 //! Pulls a stale copy from other nodes before the request to the origin, at sites with
 //! `ttl.stale_if_error_s`. The origin then only has to confirm the copy, and every node can serve
-//! it if the origin fails. So does a node that has read a bulky object without storing it.
+//! it if the origin fails.
 //!
 //! At every site, a node that is about to fill a large object takes only the manifest of a stale copy.
-//! If the origin confirms it or fails, the chunks come from the holders as they are read.
+//! If the origin confirms it or fails, the chunks come from the holders as they are read. A node that has
+//! read a bulky object without storing it takes that manifest first, instead of the copy that it lacks.
 //!
 //! Invariant: this module serves no request from the copy. Waiting requests look in the store
 //! again.
@@ -14,6 +15,7 @@ use std::time::Duration;
 use shoal_http::caching::parts::ObjectPart;
 use shoal_http::caching::serve::{OriginFailure, is_ever_fresh, may_serve_stale_on_error};
 use shoal_http::site::Site;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1::IndexHead;
 use shoal_proto::{Manifest, ObjectHead, ObjectKey, Refresh};
 
@@ -21,6 +23,8 @@ use super::from_peers::PeerPull;
 use crate::clock;
 use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
+use crate::fetch::flights::end::FlightEnd;
+use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
@@ -37,11 +41,14 @@ fn is_usable_in_outage(head: &ObjectHead, now_ms: u64) -> bool {
     may_serve_stale_on_error(&head.freshness, OriginFailure::Unreachable, now_ms)
 }
 
+fn pulls_stale_copies(site: &Site) -> bool {
+    site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
+}
+
 impl FetchRequest {
     /// Whether stale copies on other nodes are of use to this request.
     pub(crate) fn wants_stale_copies(&self, store: &Store) -> bool {
-        (self.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
-            || store.has_read_bulky(&self.key))
+        (pulls_stale_copies(&self.site) || store.has_read_bulky(&self.key))
             && self.part().is_none()
             && self.avoid.is_none()
             && self.signed_range.is_none()
@@ -134,9 +141,13 @@ impl FlightJob {
         let (manifest, .., checked_position) =
             tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
         let head = manifest.head();
-        // If the holders are lost, the origin must be able to send the same version.
-        ObjectPart::from_head(head, 0)?;
-        if !is_ever_fresh(&head.freshness)
+        // Without a strong validator, the origin may be unable to replace lost holders. A loan has the
+        // same risk.
+        let may_lack_chunks =
+            ObjectPart::from_head(head, 0).is_some() || inner.store.has_read_bulky(&key);
+        if !may_lack_chunks
+            || manifest.length() <= SMALL_OBJECT_BYTES_MAX
+            || !is_ever_fresh(&head.freshness)
             || !inner.is_usable(head, &self.request)
             || self.is_outdated(head)
         {
@@ -156,7 +167,7 @@ impl FlightJob {
 }
 
 impl PeerPull<'_> {
-    /// Pulls the cluster's stale copy, unless this node's copy is at least as recent.
+    /// Takes the cluster's stale copy or its manifest, unless this node's copy is at least as recent.
     pub(crate) async fn take_stale_copy(&mut self) -> FlightStep {
         let Some((head, holders, checked_position)) =
             self.job.inner.find_holders(&self.job.request.site, self.job.key()).await
@@ -172,10 +183,20 @@ impl PeerPull<'_> {
         if has_recent_copy || now_ms < head.fresh_until_ms {
             return FlightStep::NextSource;
         }
-        let step = self.pull_stale(holders, checked_position).await;
-        // These holders may have a fresh copy soon.
-        self.job.known.failed.clear();
-        step
+        if pulls_stale_copies(&self.job.request.site) {
+            let step = self.pull_stale(holders, checked_position).await;
+            // These holders may have a fresh copy soon.
+            self.job.known.failed.clear();
+            if matches!(step, FlightStep::End(_)) {
+                return step;
+            }
+        }
+        if self.job.inner.store.has_read_bulky(&self.job.key())
+            && on_heap(|| self.job.adopt_peer_manifest()).await.is_some()
+        {
+            return FlightEnd::new(FlightOutcome::StoredStale).into_step();
+        }
+        FlightStep::NextSource
     }
 
     /// Whether a holder's copy is one that [`PeerPull::take_stale_copy`] should pull. A copy that
@@ -184,8 +205,6 @@ impl PeerPull<'_> {
         let is_newer = self.job.stale.as_ref().is_none_or(|own| {
             own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
         });
-        let is_useful =
-            is_usable_in_outage(head, now_ms) || self.job.inner.store.has_read_bulky(&head.key);
-        is_newer && !head.freshness.is_fresh(now_ms) && is_useful
+        is_newer && !head.freshness.is_fresh(now_ms) && is_usable_in_outage(head, now_ms)
     }
 }
