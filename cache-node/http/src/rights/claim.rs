@@ -36,15 +36,30 @@ pub struct ScopeClaim {
     pub presence: Option<PermissionKey>,
 }
 
+/// A request with the target and headers that the origin receives, so that nothing else can influence
+/// the origin's decision.
+#[derive(Clone, Copy)]
+pub struct ClaimedRequest<'a> {
+    /// The client's method.
+    pub method: &'a Method,
+    /// The host that the client requested.
+    pub authority: &'a str,
+    /// The path and query.
+    pub target: &'a str,
+    /// The headers, including credentials.
+    pub headers: &'a HeaderMap,
+}
+
 impl AccessClaim {
-    /// The claim of a request with the cache key `key`. `target` and `headers` are as the origin
-    /// receives them, so nothing else can influence its decision.
+    /// The claim of a request with the cache key `key`.
     pub fn new(
         secret: &[u8; 32],
-        (site, policy): (&Site, &RequestPolicy),
-        (key, authority): (&ObjectKey, &str),
-        (method, target, headers): (&Method, &str, &HeaderMap),
+        site: &Site,
+        policy: &RequestPolicy,
+        key: &ObjectKey,
+        request: &ClaimedRequest<'_>,
     ) -> Self {
+        let ClaimedRequest { method, authority, target, headers } = *request;
         let identity = site.identity.headers(headers);
         let (origin, host) = (site.origin(), site.host_in_keys(authority));
         let permission_key = |what: &[&[u8]], identity: &[(&str, &[u8])]| {
@@ -107,8 +122,9 @@ mod tests {
         let sites = Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap();
         let (site, headers) = (sites.get("a").unwrap().for_target(target), headers(lines));
         let (policy, key) = (classify(&site, target, &headers), ObjectKey::new([1; 32]));
-        let request = (&method.parse().unwrap(), target, &headers);
-        AccessClaim::new(&[7; 32], (&site, &policy), (&key, "a.test"), request)
+        let method = &method.parse().unwrap();
+        let request = ClaimedRequest { method, authority: "a.test", target, headers: &headers };
+        AccessClaim::new(&[7; 32], &site, &policy, &key, &request)
     }
 
     #[test]

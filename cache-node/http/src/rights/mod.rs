@@ -22,6 +22,6 @@ mod probe;
 pub mod public;
 pub mod secret_headers;
 
-pub use claim::{AccessClaim, PermissionKey, ScopeClaim};
+pub use claim::{AccessClaim, ClaimedRequest, PermissionKey, ScopeClaim};
 pub use permission::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
 pub use probe::{AuthProbe, ProbeResult, shared_basis, validator};

@@ -19,7 +19,7 @@ use shoal_http::config::access::OutagePolicy;
 use shoal_http::message::hop;
 use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord};
 use shoal_http::rights::{
-    AccessClaim, AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis,
+    AccessClaim, AuthProbe, ClaimedRequest, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
 use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_proto::ObjectHead;
@@ -54,9 +54,13 @@ impl Authorization {
     /// Starts with the client's remembered permission, if there is one.
     pub(crate) fn new(inner: &FetcherState, request: &FetchRequest) -> Self {
         let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
-        let sent = (method, request.own_target(), headers);
-        let mut claim =
-            AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        let sent = ClaimedRequest {
+            method,
+            authority: client_authority,
+            target: request.own_target(),
+            headers,
+        };
+        let mut claim = AccessClaim::new(&inner.secret, site, policy, key, &sent);
         if request.is_from_node {
             claim = claim.for_node();
         }

@@ -9,7 +9,7 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts;
 use shoal_http::config::credentials::Credentials;
 use shoal_http::rights::public::PublicRecord;
-use shoal_http::rights::{AccessClaim, AuthProbe, ProbeResult};
+use shoal_http::rights::{AccessClaim, AuthProbe, ClaimedRequest, ProbeResult};
 use shoal_http::site::Site;
 use shoal_http::{names, upstream};
 
@@ -84,8 +84,13 @@ impl FetcherState {
     /// The claim of an anonymous client for the request's URL.
     pub(crate) fn claim_for_guest(&self, request: &FetchRequest, method: &Method) -> AccessClaim {
         let FetchRequest { site, policy, key, client_authority, target, .. } = request;
-        let sent = (method, target.as_str(), &HeaderMap::new());
-        AccessClaim::new(&self.secret, (site, policy), (key, client_authority), sent)
+        let sent = ClaimedRequest {
+            method,
+            authority: client_authority,
+            target,
+            headers: &HeaderMap::new(),
+        };
+        AccessClaim::new(&self.secret, site, policy, key, &sent)
     }
 
     /// Probes the URL of a request that [`FetchRequest::for_guest`] has made.
