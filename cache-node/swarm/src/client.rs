@@ -320,8 +320,17 @@ impl Peers {
     /// # Errors
     /// When the peer does not answer.
     pub async fn take_copy(&self, peer: &Member, copy: CopyRequest) -> Result<bool, RpcError> {
-        let CopyRequest { key, object, holder, lease, source, is_spare, is_popular, filled_bytes } =
-            copy;
+        let CopyRequest {
+            key,
+            object,
+            holder,
+            lease,
+            source,
+            is_spare,
+            is_popular,
+            filled_bytes,
+            ..
+        } = copy;
         let request = v1::TakeCopyRequest {
             key: key.to_wire(),
             object_id: object.map(ObjectId::to_wire).unwrap_or_default(),

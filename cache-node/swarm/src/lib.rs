@@ -18,6 +18,7 @@
 //! | `loans` | objects that a node reads without storing them |
 //! | `live` | a growing object with one writer and many readers |
 //! | `registry` | this node's running fills and transfers |
+//! | `promised` | the room for copies that were accepted but have not begun |
 //! | `sealed` | encrypts the origin request for copies |
 
 mod availability;
@@ -31,6 +32,7 @@ mod loans;
 mod members;
 mod pace;
 mod produce;
+mod promised;
 mod registry;
 mod sealed;
 mod server;
@@ -52,6 +54,7 @@ pub use live::{FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
 pub use loans::Loan;
 pub use members::{Follower, OtherFollowers};
 pub use pace::Pace;
+pub use promised::PromisedRoom;
 pub use registry::{FillEntry, FillState, Fills};
 pub use sealed::{Sealer, Source, SourcePart};
 pub use server::{CopyQueues, CopyRequest, PeerService, PrefetchJob};

@@ -2,6 +2,7 @@
 //! members, as ensured by mutual TLS on the cluster listener, and identify objects by hashes only.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -19,6 +20,7 @@ use super::lane::LaneService;
 use super::live::LiveEnd;
 use super::loans::LentObjects;
 use super::members::{Follower, Swarms};
+use super::promised::PromisedRoom;
 use super::registry::Fills;
 use super::sealed::{Sealer, Source as CopySource};
 use super::skew::timestamped;
@@ -34,7 +36,7 @@ use crate::store::{Store, StoredObject};
 const UPLOADS_MAX: usize = 256;
 
 /// Another node's request to take a copy.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct CopyRequest {
     /// The key.
     pub key: ObjectKey,
@@ -50,8 +52,10 @@ pub struct CopyRequest {
     pub is_spare: bool,
     /// The object was used repeatedly, or prefetched.
     pub is_popular: bool,
-    /// The length of the holder's fill; 0 if it is unknown, and for other copies.
+    /// The length of the holder's fill or of a spare copy; 0 if it is unknown, and for other copies.
     pub filled_bytes: u64,
+    /// Set by the node that accepts the request.
+    pub room: Option<Arc<PromisedRoom>>,
 }
 
 /// Another node's request to fetch an object, and a channel for the result: the received bytes, or
@@ -88,6 +92,7 @@ pub struct PeerService {
     pub(super) slots: Arc<UploadSlots>,
     swarms: Arc<Swarms>,
     lent: LentObjects,
+    promised_bytes: Arc<AtomicU64>,
     pub(super) metrics: TransferMetrics,
 }
 
@@ -133,6 +138,7 @@ impl PeerService {
             slots,
             swarms,
             lent: LentObjects::default(),
+            promised_bytes: Arc::default(),
             metrics,
         }
     }
@@ -330,6 +336,8 @@ impl Peer for PeerService {
         let lease = Some(LeaseId(request.lease_id)).filter(|lease| lease.0 != 0);
         let holder = NodeId(request.holder_node_id);
         let source = self.copies.sealer.open(&key, &request.sealed_source)?;
+        let fits = |bytes: u64| !request.is_spare || self.store.has_spare_room(bytes);
+        let room = PromisedRoom::claim(&self.promised_bytes, request.filled_bytes, fits);
         let copy = CopyRequest {
             key,
             object,
@@ -339,9 +347,10 @@ impl Peer for PeerService {
             is_spare: request.is_spare,
             is_popular: request.is_popular,
             filled_bytes: request.filled_bytes,
+            room: room.map(Arc::new),
         };
         let taken = !held
-            && (!request.is_spare || self.store.has_spare_room(request.filled_bytes))
+            && copy.room.is_some()
             && !self.store.should_decline_copy(request.filled_bytes)
             && self.copies.queue.try_send(copy).is_ok();
         Ok(Response::new(v1::TakeCopyReply { taken }))

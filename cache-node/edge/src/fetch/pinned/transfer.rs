@@ -75,6 +75,7 @@ impl FlightJob {
             is_spare: false,
             is_popular: false,
             filled_bytes: 0,
+            room: None,
         };
         self.purpose = FlightPurpose::Copy(Box::new(copy));
         self.vouch_for(object).await;

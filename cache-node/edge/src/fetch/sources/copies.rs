@@ -123,7 +123,8 @@ impl FetcherState {
             source,
             is_spare,
             is_popular,
-            filled_bytes: 0,
+            filled_bytes: if is_spare { stored.manifest().length() } else { 0 },
+            room: None,
         };
         match self.peers.take_copy(member, copy).await {
             Ok(true) => HandoffResult::Taken(stored.manifest().length()),
@@ -273,6 +274,7 @@ impl FlightJob {
             is_spare: false,
             is_popular: false,
             filled_bytes: self.live.as_ref().and_then(|live| live.head().length).unwrap_or(0),
+            room: None,
         }
     }
 }

@@ -10,7 +10,7 @@ use shoal_swarm::{GatherError, Live};
 use super::followed_bytes::OTHER_VERSION;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
-use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::request::types::FetchRequest;
 use crate::store::StoreError;
 
@@ -38,6 +38,11 @@ pub(super) async fn begin_object(
     let store = &job.inner.store;
     let begun =
         if job.should_borrow(&head) { store.begin_borrowed(head) } else { store.begin(head).await };
+    if let FlightPurpose::Copy(copy) = &job.purpose
+        && let Some(room) = &copy.room
+    {
+        room.release();
+    }
     let begun = begun.map_err(|error| {
         if !matches!(error, StoreError::NoRoom { .. } | StoreError::NotStored { .. }) {
             tracing::warn!(%error, "the store refused the object; passing it through");
