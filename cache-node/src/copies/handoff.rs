@@ -4,6 +4,7 @@
 //! Objects of which this node has only some chunks are not copied: they are fetched again when
 //! needed.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use shoal_base::backoff::Backoff;
 use shoal_proto::{ObjectId, ObjectKey};
 
 use super::holdings::pages;
-use super::placing::{CopyWait, WantedCopy, request_copies};
+use super::placing::{CopyWait, WantedCopy, offer_copies, request_copies};
 use crate::clock;
 use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
 use crate::fetch::{Fetcher, HandoffResult};
@@ -26,6 +27,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pass ends after this many consecutive pages from which no node took a copy. The other nodes
 /// are then probably full, and a large store has thousands of pages.
 const REFUSED_PAGES_MAX: u32 = 4;
+/// After this long without progress, a drain stops waiting for nodes with spare room.
+const SPARE_ROOM_WAIT: Duration = Duration::from_secs(10);
 
 /// An object in the store.
 type KeyedObject = (ObjectKey, ObjectId);
@@ -122,6 +125,26 @@ impl HandoffRunner {
         }
     }
 
+    /// A drain uses any node's spare room before it makes a target evict. The keys in `sent` were
+    /// accepted but have not arrived, so they go straight to their next target.
+    async fn send_requests(
+        &self,
+        requests: Vec<WantedCopy>,
+        sent: &mut HashSet<ObjectKey>,
+        wait: &CopyWait,
+    ) -> Vec<(WantedCopy, HandoffResult)> {
+        let seeks_room = !self.is_spare && !wait.is_stalled(SPARE_ROOM_WAIT);
+        let (offered, direct): (Vec<_>, Vec<_>) =
+            requests.into_iter().partition(|copy| seeks_room && !sent.contains(&copy.key));
+        let (view, me) = (self.directory.view(), self.directory.node_id());
+        let nodes = view.nodes_staying().map(|node| node.id).filter(|id| *id != me).collect();
+        let mut answers = offer_copies(&self.fetcher, offered, nodes).await;
+        answers.extend(request_copies(&self.fetcher, direct).await);
+        let taken = answers.iter().filter(|(_, it)| matches!(it, HandoffResult::Taken(_)));
+        sent.extend(taken.map(|(copy, _)| copy.key));
+        answers
+    }
+
     /// Returns when all of `page` is on other nodes or no longer complete here, or after `timeout`
     /// without progress; `checked` objects were done before it.
     async fn hand_off_page(
@@ -132,7 +155,7 @@ impl HandoffRunner {
         report: &mut impl FnMut(&Self, HandoffProgress),
     ) -> PageOutcome {
         let (count, begun, taken) = (page.len(), clock::monotonic(), self.taken);
-        let (mut hand_off, mut requested) = (HandOff::default(), false);
+        let (mut hand_off, mut requested, mut sent) = (HandOff::default(), false, HashSet::new());
         let mut wait = CopyWait::begin(Backoff::new(POLL_INTERVAL, POLL_INTERVAL));
         loop {
             page.retain(|(key, object)| self.store.holding(key) == Some((*object, None)));
@@ -183,7 +206,7 @@ impl HandoffRunner {
                 "copies are being given away"
             };
             report(self, HandoffProgress::At { safe: safe(&page), why });
-            let answers = request_copies(&self.fetcher, requests).await;
+            let answers = self.send_requests(requests, &mut sent, &wait).await;
             let now = clock::since(begun);
             for (WantedCopy { key, .. }, answer) in answers {
                 match answer {

@@ -1,11 +1,13 @@
 //! Requests copies from other nodes, and paces the polls for their arrival. Callers choose the
 //! targets, and decide what confirms a copy and what follows a stall.
 
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use shoal_base::backoff::Backoff;
-use shoal_proto::{ObjectId, ObjectKey};
+use shoal_proto::{NodeId, ObjectId, ObjectKey};
 
 use crate::clock;
 use crate::fetch::{Fetcher, HandoffResult};
@@ -29,6 +31,21 @@ pub(crate) async fn request_copies(
 ) -> Vec<(WantedCopy, HandoffResult)> {
     let calls = futures::stream::iter(copies).map(|copy| async move {
         (copy, fetcher.hand_off_copy(copy.key, copy.object, copy.target).await)
+    });
+    calls.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
+}
+
+/// Like [`request_copies`], but a target gets its copy only if none of `nodes` has spare room.
+pub(crate) async fn offer_copies(
+    fetcher: &Fetcher,
+    copies: Vec<WantedCopy>,
+    nodes: Vec<NodeId>,
+) -> Vec<(WantedCopy, HandoffResult)> {
+    let refused: HashMap<_, _> =
+        nodes.into_iter().map(|node| (node, AtomicU64::new(u64::MAX))).collect();
+    let refused = &refused;
+    let calls = futures::stream::iter(copies).map(|copy| async move {
+        (copy, fetcher.hand_off_to_spare_room(copy.key, copy.object, copy.target, refused).await)
     });
     calls.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
 }

@@ -318,7 +318,7 @@ impl Peers {
     /// Asks a peer to take a copy; returns true if it agrees.
     ///
     /// # Errors
-    /// When the peer does not answer.
+    /// When the peer does not answer, or its queue is full.
     pub async fn take_copy(&self, peer: &Member, copy: CopyRequest) -> Result<bool, RpcError> {
         let CopyRequest {
             key,

@@ -349,10 +349,12 @@ impl Peer for PeerService {
             filled_bytes: request.filled_bytes,
             room: room.map(Arc::new),
         };
-        let taken = !held
-            && copy.room.is_some()
-            && !self.store.should_decline_copy(request.filled_bytes)
-            && self.copies.queue.try_send(copy).is_ok();
+        let taken =
+            !held && copy.room.is_some() && !self.store.should_decline_copy(request.filled_bytes);
+        if taken {
+            let busy = |_| RpcError::new(ErrorKind::Busy, "too many copies are queued here");
+            self.copies.queue.try_send(copy).map_err(busy)?;
+        }
         Ok(Response::new(v1::TakeCopyReply { taken }))
     }
 

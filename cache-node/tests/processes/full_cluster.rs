@@ -160,3 +160,23 @@ fn popular_objects_return_from_memory_after_the_loss_of_their_only_disk() {
     });
     assert_eq!(count_misses(&cluster, &origin, &[2], POPULAR), 0);
 }
+
+fn drain(cluster: &Cluster, node: &str, flags: &[&str]) {
+    let finished = cluster.control(node, &[&["drain"], flags].concat());
+    assert_eq!(finished.code, Some(0), "{}", finished.errors);
+}
+
+#[test]
+fn a_drain_fills_an_empty_node_before_a_full_one_evicts() {
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    drain(&cluster, "node-2", &[]);
+    count_misses(&cluster, &origin, &[0, 1], (270, 100_000));
+    drain(&cluster, "node-2", &["--cancel"]);
+    std::thread::sleep(Duration::from_secs(2));
+    let count_evicted = || cluster.metric("node-1", "shoal_store_evictions_total");
+    let before = count_evicted();
+    drain(&cluster, "node-0", &[]);
+    let evicted = count_evicted() - before;
+    assert!(evicted <= 10.0, "{evicted} evictions although node-2 has room");
+}

@@ -6,6 +6,8 @@
 //! copied while it grows. If the filling node is lost before the copy, the origin sends the object
 //! again. Small objects are [sent](super::to_owner) instead.
 
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use shoal_http::caching::parts::ObjectPart;
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::upstream;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{ObjectId, ObjectKey};
+use shoal_proto::{ErrorKind, NodeId, ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, FOLLOWED_WHOLE_CHUNKS, Live, Source, SourcePart};
 use tokio::sync::{Semaphore, mpsc};
 
@@ -94,9 +96,61 @@ impl Fetcher {
         let Some(stored) = stored else { return HandoffResult::Gone };
         self.inner.request_copy(&stored, to).await
     }
+
+    /// Like [`Fetcher::hand_off_copy`], but prefers the node of highest rank that has spare room.
+    /// `refused_bytes` has the candidates, each with the smallest length that it has refused.
+    pub async fn hand_off_to_spare_room(
+        &self,
+        key: ObjectKey,
+        object: ObjectId,
+        fallback: CopyTarget,
+        refused_bytes: &HashMap<NodeId, AtomicU64>,
+    ) -> HandoffResult {
+        let inner = &self.inner;
+        let stored = inner.store.get(&key).await.filter(|it| it.object_id() == object);
+        let stored = stored.filter(|it| !inner.directory.is_purged(it.manifest().head()));
+        let Some(stored) = stored else { return HandoffResult::Gone };
+        let (view, length) = (inner.directory.view(), stored.manifest().length());
+        let is_popular = inner.store.is_popular(&key);
+        let copy = CopyRequest { is_popular, ..inner.describe_copy(&stored, true) };
+        let ranked = owners::rank(&key, refused_bytes.keys().copied());
+        for node in ranked {
+            let refused = refused_bytes.get(&node).filter(|it| length < it.load(Ordering::Relaxed));
+            let Some((member, refused)) = view.member(node).zip(refused) else { continue };
+            match inner.peers.take_copy(member, copy.clone()).await {
+                Ok(true) => return HandoffResult::Taken(length),
+                // The node has room, so a later attempt is better than an eviction.
+                Err(error) if error.kind == ErrorKind::Busy => return HandoffResult::Refused,
+                Ok(false) => refused.fetch_min(length, Ordering::Relaxed),
+                Err(_) => refused.swap(0, Ordering::Relaxed),
+            };
+        }
+        inner.request_copy(&stored, fallback).await
+    }
 }
 
 impl FetcherState {
+    fn describe_copy(&self, stored: &StoredObject, is_spare: bool) -> CopyRequest {
+        let head = stored.manifest().head();
+        // The store knows an object's site, but not its URL.
+        let site = head.site.to_string();
+        let (authority, target) = (String::new(), String::new());
+        let source = Source { site, authority, target, part: None, secure: false };
+        let (key, object, holder) = (head.key, Some(stored.object_id()), self.directory.node_id());
+        let is_popular = !is_spare && self.store.is_popular(&key);
+        CopyRequest {
+            key,
+            object,
+            holder,
+            lease: None,
+            source,
+            is_spare,
+            is_popular,
+            filled_bytes: if is_spare { stored.manifest().length() } else { 0 },
+            room: None,
+        }
+    }
+
     /// Asks a node to pull an object from this one.
     pub(super) async fn request_copy(
         &self,
@@ -109,23 +163,7 @@ impl FetcherState {
         }
         let view = self.directory.view();
         let Some(member) = view.member(to.node) else { return HandoffResult::Refused };
-        // The store knows an object's site, but not its URL.
-        let site = head.site.to_string();
-        let (authority, target) = (String::new(), String::new());
-        let source = Source { site, authority, target, part: None, secure: false };
-        let (key, object, holder) = (head.key, Some(stored.object_id()), self.directory.node_id());
-        let (is_spare, is_popular) = (to.is_spare, !to.is_spare && self.store.is_popular(&key));
-        let copy = CopyRequest {
-            key,
-            object,
-            holder,
-            lease: None,
-            source,
-            is_spare,
-            is_popular,
-            filled_bytes: if is_spare { stored.manifest().length() } else { 0 },
-            room: None,
-        };
+        let copy = self.describe_copy(stored, to.is_spare);
         match self.peers.take_copy(member, copy).await {
             Ok(true) => HandoffResult::Taken(stored.manifest().length()),
             Ok(false) => HandoffResult::Refused,
