@@ -12,8 +12,8 @@
 //! stays ready for the clients on its machine.
 //!
 //! Invariant: `drained` is reported only after every object of the store was checked since the last
-//! one was stored, and each has a holder that stays, which also protects it if it is pinned.
-//! Clients are served throughout.
+//! one was stored or a node was lost, and each has a holder that stays, which also protects it if it
+//! is pinned. Clients are served throughout.
 
 #[cfg(test)]
 mod tests;
@@ -203,10 +203,17 @@ impl DrainWorker {
             self.parts.handoff.begin();
         }
         loop {
-            let stored = store.stored();
+            let (stored, before) = (store.stored(), view.borrow().clone());
             self.hand_off_all().await;
             self.wait_for_other_tasks().await;
-            if stored == store.stored() {
+            let after = view.borrow().clone();
+            let is_current = || {
+                let now = view.borrow().clone();
+                stored == store.stored()
+                    && !has_lost_node(&before, &now)
+                    && !has_lost_node(&after, &now)
+            };
+            if is_current() {
                 self.status_sender.send_modify(|status| {
                     let why = "every object has reached a remaining node: this one may be stopped";
                     "drained".clone_into(&mut status.state);
@@ -214,10 +221,11 @@ impl DrainWorker {
                     (status.objects_left, status.stalled) = (0, false);
                 });
                 self.parts.metrics.objects_left.set(0);
-                while stored == store.stored() && self.find_unfinished().is_none() {
+                while is_current() && self.find_unfinished().is_none() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 self.status_sender.send_modify(|status| "draining".clone_into(&mut status.state));
+                self.parts.handoff.begin();
             }
         }
     }
@@ -267,4 +275,9 @@ impl DrainWorker {
         };
         handoff.pass(Duration::MAX, report).await;
     }
+}
+
+/// Whether a node that could take copies in `earlier` is down or gone.
+fn has_lost_node(earlier: &ClusterView, now: &ClusterView) -> bool {
+    earlier.nodes_staying().any(|node| now.member(node.id).is_none_or(|it| !it.up))
 }

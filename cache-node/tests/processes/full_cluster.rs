@@ -180,3 +180,15 @@ fn a_drain_fills_an_empty_node_before_a_full_one_evicts() {
     let evicted = count_evicted() - before;
     assert!(evicted <= 10.0, "{evicted} evictions although node-2 has room");
 }
+
+#[test]
+fn a_drained_node_hands_off_again_after_a_holder_is_lost() {
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    count_misses(&cluster, &origin, &[0], (30, 9_000));
+    drain(&cluster, "node-0", &[]);
+    cluster.kill("node-1");
+    until("node-2 has all objects", Duration::from_secs(60), || {
+        (cluster.metric("node-2", "shoal_store_objects") >= 30.0).then_some(())
+    });
+}
