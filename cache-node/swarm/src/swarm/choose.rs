@@ -88,13 +88,29 @@ impl Swarm {
         ordered.into_iter().find_map(|((_, outside, _), peer)| {
             let room = (peer.room(now_ms).min(left) as usize).min(REQUEST_CHUNKS_MAX);
             let offered = from(outside).common(&peer.has);
+            let near = self.list_nearer_holders(peer);
+            // A holder's list of chunks may still be on its way.
+            let is_near = |chunk: u32| {
+                near.iter()
+                    .any(|it| it.has.contains(chunk) || (it.has.len() == 0 && now_ms < PATIENCE_MS))
+            };
             let allowed = offered
+                .filter(|chunk| !is_near(*chunk))
                 .filter(|chunk| !outside || self.should_fetch_from_outside(now_ms, *chunk, peer));
             let chunks = self.best(allowed, room);
             let chunks =
                 if chunks.is_empty() { self.hedge_candidates(now_ms, peer, room) } else { chunks };
             (!chunks.is_empty()).then_some((peer.facts.id, chunks))
         })
+    }
+
+    /// The prompt holders in this zone, if `peer` is a holder in another zone.
+    fn list_nearer_holders(&self, peer: &PeerState) -> Vec<&PeerState> {
+        if peer.facts.mate || peer.facts.zone == self.zone {
+            return Vec::new();
+        }
+        let holders = self.peers.values().filter(|it| !it.facts.mate);
+        holders.filter(|it| it.facts.zone == self.zone && it.is_prompt()).collect()
     }
 
     fn in_flight_max(&self) -> u32 {

@@ -443,11 +443,11 @@ impl Swarm {
     fn mark_slow(&mut self, now_ms: u64) {
         let slow_ms = SLOW_MS_MIN.max(self.chunks_ms(SLOW_CHUNKS));
         for request in self.requests.values_mut().filter(|request| !request.slow) {
-            let Some(peer) = self.peers.get(&request.peer) else { continue };
+            let Some(peer) = self.peers.get_mut(&request.peer) else { continue };
             let expected_ms = peer.expected_ms();
             let since_ms = request.since_ms.max(peer.delivered_ms);
             if now_ms >= since_ms + slow_ms.max(expected_ms.saturating_mul(SLOW_TIMES)) {
-                request.slow = true;
+                (request.slow, peer.was_slow) = (true, true);
                 self.slow.extend(&request.left);
             }
         }

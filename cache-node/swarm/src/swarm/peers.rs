@@ -15,6 +15,8 @@ const WINDOW_MAX: u32 = 16;
 const AHEAD_MS: u64 = 250;
 /// Number of chunks over which times are averaged.
 const AVERAGED: u64 = 8;
+/// Longest average time between two chunks of a prompt peer, in microseconds.
+const PROMPT_GAP_US_MAX: u64 = 100_000;
 /// The pauses after a peer was busy.
 const BUSY_BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
 
@@ -26,6 +28,8 @@ pub(super) struct PeerState {
     /// Requested chunks that have not arrived.
     pub(super) in_flight: u32,
     pub(super) strikes: u32,
+    /// Whether a request to the peer was ever overdue.
+    pub(super) was_slow: bool,
     /// When the peer last delivered a chunk; 0 if never.
     pub(super) delivered_ms: u64,
     /// Average time between two chunks, in microseconds; 0 if unknown.
@@ -47,6 +51,11 @@ impl PeerState {
     /// Whether the peer fetches the object in this zone.
     pub(super) fn is_inside(&self, zone: u32) -> bool {
         self.facts.mate && self.facts.zone == zone
+    }
+
+    /// Whether the peer is neither slow, busy nor failing.
+    pub(super) fn is_prompt(&self) -> bool {
+        !self.was_slow && self.busy_replies == 0 && self.gap_us <= PROMPT_GAP_US_MAX
     }
 
     /// Records that the peer has delivered a chunk.

@@ -55,6 +55,20 @@ fn each_chunk_enters_a_zone_once() {
 }
 
 #[test]
+fn a_holder_in_another_zone_is_used_only_if_the_near_one_is_slow() {
+    let (mut swarm, near, far) = (Swarm::new(0, NodeId(1), 1, 7, CHUNK), NodeId(2), NodeId(3));
+    swarm.on(0, SwarmEvent::Met(PeerInfo { id: near, zone: 1, mate: false }));
+    swarm.on(0, SwarmEvent::Met(PeerInfo { id: far, zone: 2, mate: false }));
+    swarm.on(0, SwarmEvent::Known { count: 20, all: true });
+    for peer in [far, near] {
+        swarm.on(1, SwarmEvent::Has { peer, first: 0, count: 20 });
+    }
+    assert_eq!([near, far].map(|peer| swarm.peers[&peer].in_flight), [1, 0]);
+    swarm.on(1_000, SwarmEvent::Tick);
+    assert_eq!(swarm.peers[&far].in_flight, 1);
+}
+
+#[test]
 fn many_nodes_choose_different_mates_and_take_little_longer() {
     let out = simulate(SimulationSetup { nodes: 60, chunks: 192, mates_max: 16, ..sixteen() });
     assert!(slowest(&out) <= 1.5, "{out:?}");
