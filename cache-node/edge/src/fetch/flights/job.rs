@@ -102,13 +102,13 @@ impl FlightJob {
         Self {
             entry: inner.fills.expect(request.key),
             inner: Arc::clone(inner),
+            known: AcquireHints { stale: request.avoid, ..AcquireHints::default() },
             request,
             flight,
             purpose: FlightPurpose::Store,
             reads_response: false,
             stale: None,
             live: None,
-            known: AcquireHints::default(),
             checked_position: 0,
             tierless: false,
             seeks_stale_copy: false,
@@ -163,7 +163,6 @@ impl FlightJob {
     pub(crate) async fn find_arrived_object(&mut self) -> Option<FoundObject> {
         let found = self.inner.store.get(&self.key()).await?;
         if self.request.avoid == Some(found.manifest_id()) {
-            self.known.stale = self.request.avoid;
             return None;
         }
         let head = found.manifest().head();
