@@ -30,7 +30,8 @@ step() {
     local name=$1 log result=ok TIMEFORMAT='%0R s, processor %0U + %0S s'
     shift
     log=$(mktemp "$work/log.XXXXXX")
-    { time "$@" >"$log" 2>&1 </dev/null || result=FAILED; } 2>"$log.time"
+    # A subshell, so that the time excludes background steps that end meanwhile.
+    (time "$@" >"$log" 2>&1 </dev/null) 2>"$log.time" || result=FAILED
     grep -a '^SKIPPED ' "$log" >>"$work/skipped" || true
     # Process tests that wait for their turn are reported as slow.
     sed -i '/^test .* has been running for over 60 seconds$/d' "$log"
