@@ -20,7 +20,7 @@ pub(super) const QUEUE_MAX: usize = 4_096;
 const GATHER_MS: u64 = 10;
 /// How long a busy node collects changes per period, in milliseconds.
 const BUSY_GATHER_MS: u64 = 100;
-/// How many periods a busy node collects changes of whole objects. A log entry costs the tier more CPU
+/// How many periods a busy node collects changes of small objects. A log entry costs the tier more CPU
 /// time than the few calls for an object that was just evicted.
 const BUSY_PERIODS_MAX: usize = 16;
 /// Pause after a batch that could not be committed, in milliseconds.
@@ -53,6 +53,8 @@ pub struct HoldingChange {
     pub object: ObjectId,
     /// The chunks that this node now holds.
     pub held: HeldChunks,
+    /// The node has just completed an object that is too large for peers to find at its owner.
+    pub is_large: bool,
 }
 
 impl HoldingChange {
@@ -68,7 +70,7 @@ impl HoldingChange {
             Some((_, Some(bits))) => HeldChunks::Some(bits),
             None => HeldChunks::Nothing,
         };
-        Self { key, object, held }
+        Self { key, object, held, is_large: false }
     }
 }
 
@@ -126,7 +128,7 @@ async fn gather_changes(
 /// PURE. Whether the batch is large, or has chunks that other downloads may wait for.
 fn is_urgent(batch: &[HoldingChange]) -> bool {
     batch.len() >= QUEUE_MAX
-        || batch.iter().any(|change| matches!(change.held, HeldChunks::Some(_)))
+        || batch.iter().any(|change| change.is_large || matches!(change.held, HeldChunks::Some(_)))
 }
 
 /// PURE. Splits the changes so that each part fits into an announcement.
@@ -175,6 +177,7 @@ mod tests {
             key: ObjectKey::new([n; 32]),
             object: ObjectId::new([n; 32]),
             held,
+            is_large: false,
         };
         let changes = [
             change(2, HeldChunks::All),
@@ -192,14 +195,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_small_batch_of_whole_objects_may_wait() {
+    fn only_a_small_batch_of_small_objects_may_wait() {
         let (key, object) = (ObjectKey::new([1; 32]), ObjectId::new([1; 32]));
-        let change = |held| HoldingChange { key, object, held };
+        let change = |held| HoldingChange { key, object, held, is_large: false };
         let mut batch = vec![change(HeldChunks::All); QUEUE_MAX - 1];
         assert!(!is_urgent(&batch));
         batch.push(change(HeldChunks::All));
         assert!(is_urgent(&batch));
         assert!(!is_urgent(&[change(HeldChunks::Nothing)]));
+        assert!(is_urgent(&[HoldingChange { is_large: true, ..change(HeldChunks::All) }]));
         assert!(is_urgent(&[change(HeldChunks::All), change(HeldChunks::Some(vec![1]))]));
     }
 
@@ -209,6 +213,7 @@ mod tests {
             key: ObjectKey::new([1; 32]),
             object: ObjectId::new([1; 32]),
             held,
+            is_large: false,
         };
         let bits = vec![1; shoal_proto::limits::BITMAP_BYTES_MAX];
         let many: Vec<_> = (0..300).map(|_| change(HeldChunks::Some(bits.clone()))).collect();

@@ -376,7 +376,7 @@ impl Directory {
             let _ = self.changes.send(change).await;
             return;
         }
-        let HoldingChange { key, object, held } = &change;
+        let HoldingChange { key, object, held, .. } = &change;
         let is_dropped = *held == HeldChunks::Nothing;
         let pending =
             if is_dropped { PendingChange::Dropped(*object) } else { PendingChange::Held(*object) };

@@ -20,6 +20,7 @@ use http::StatusCode;
 use parking_lot::Mutex;
 use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::message::resume::Continuation;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{ChunkHash, ObjectId, ObjectKey, RpcError};
 use shoal_swarm::ChunkTarget;
 use tokio::sync::oneshot;
@@ -470,9 +471,9 @@ impl FetcherState {
 
     /// Reports to the tier which chunks of the object this node holds.
     pub(crate) async fn announce(&self, key: ObjectKey, object: ObjectId) {
-        self.directory
-            .announce(HoldingChange::from_stored(key, object, self.store.holding(&key)))
-            .await;
+        let change = HoldingChange::from_stored(key, object, self.store.holding(&key));
+        let is_large = self.store.whole_length(&key) > Some(SMALL_OBJECT_BYTES_MAX);
+        self.directory.announce(HoldingChange { is_large, ..change }).await;
     }
 }
 
