@@ -133,11 +133,12 @@ async fn a_missing_pod_is_still_wanted(plane: &ControlPlane, fixture: &OperatorF
     let kubectl = |line: &str| fixture.kubectl(plane, line).unwrap();
     let missing = fixture.wait_for_nodes(&MACHINES).await.remove(1);
     kubectl(&format!("taint node {SPACE}-a dedicated:NoSchedule"));
-    kubectl("wait daemonset/edge-machines --for=jsonpath={.status.numberMisscheduled}=1");
     kubectl("create quota none --hard=pods=0");
     kubectl("wait quota/none --for=jsonpath={.status.hard.pods}=0");
     locked(&fixture.tier).handoff_exempt.insert(missing.clone());
     kubectl(&format!("delete pod {missing}"));
+    // The taint alone does not make the controller count again.
+    kubectl("wait daemonset/edge-machines --for=jsonpath={.status.numberMisscheduled}=1");
     let summary = "2 nodes are ready, 2 have the current spec, 3 are wanted";
     fixture.wait_for_status(summary, |it| json!(it).to_string().contains(summary)).await;
 
