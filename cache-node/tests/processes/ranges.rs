@@ -341,6 +341,30 @@ fn faulty_range_responses_corrupt_nothing() {
     }
 }
 
+/// Parallel downloads request neighbouring blocks, which need not be aligned with parts.
+#[test]
+fn a_part_in_an_unanswered_origin_request_is_not_requested_again() {
+    /// Time for the second request to reach the node, which shows no sign of its wait.
+    const ARRIVAL: Duration = Duration::from_millis(300);
+    let cluster = share_cluster(1);
+    let (origin, site, right) = &add_origin(&cluster, LARGE, json!({}));
+    assert_range(site, 0, 0..100, right);
+    origin.withholds_second_part.store(true, Ordering::Relaxed);
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_range(site, 0, 2 * MIB - 5..2 * MIB + 5, right));
+        until("the origin has the request for two parts", DEADLINE, || {
+            (origin.scripted.requests_for("/o").len() == 2).then_some(())
+        });
+        scope.spawn(|| assert_range(site, 0, 2 * MIB + 5..3 * MIB + 5, right));
+        std::thread::sleep(ARRIVAL);
+        origin.withholds_second_part.store(false, Ordering::Relaxed);
+    });
+    origin.until_sent(100 + 3 * MIB, "each of three parts once");
+    let requests = origin.scripted.requests_for("/o");
+    let ranges: Vec<_> = requests.iter().filter_map(|request| request.range).collect();
+    assert_eq!(ranges, [(0, 99), (MIB, 3 * MIB - 1), (3 * MIB, 4 * MIB - 1)]);
+}
+
 /// While the origin withholds the second part, readers cannot reach the later parts. Only the nodes
 /// that they are assigned to fetch them, however late a node starts.
 #[test]

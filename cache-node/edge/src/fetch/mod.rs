@@ -142,6 +142,8 @@ pub(crate) struct FetcherState {
     challenges: Challenges,
     /// Locks that let one attempt per key continue in the background.
     late_attempts: Locks<shoal_proto::ObjectKey>,
+    /// Locked for the parts that an origin request includes, until their flights have begun.
+    requested_parts: Locks<shoal_proto::ObjectKey>,
     pending_copies: PendingCopies,
     names: Arc<NameRecords>,
     tasks: Tasks,
@@ -174,6 +176,7 @@ impl Fetcher {
             doubts: pinned::doubts::Doubts::default(),
             challenges: Challenges::default(),
             late_attempts: Locks::default(),
+            requested_parts: Locks::default(),
             pending_copies: PendingCopies::default(),
             names: Arc::default(),
             tasks,

@@ -15,12 +15,12 @@ use shoal_http::message::resume;
 use shoal_http::upstream::AllowedConditions;
 use shoal_proto::limits::CHUNK_BYTES_MIN;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{ChunkHash, ObjectHead};
-use tokio::sync::watch;
+use shoal_proto::{ChunkHash, ObjectHead, ObjectKey};
+use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::partial_parts::store_cuts;
 use super::parts::Assembly;
-use super::range_fill::{PartSource, RangeFill};
+use super::range_fill::{PartSource, RESERVED_PARTS, RangeFill};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::FlightStep;
@@ -43,15 +43,19 @@ const CHECKED_PARTS_MAX: u32 = 1024;
 
 /// The range that this node chose to request from the origin, as opposed to the client's.
 #[derive(Default)]
-pub(crate) struct ChosenRange(Option<Range<u64>>);
+pub(crate) struct ChosenRange {
+    range: Option<Range<u64>>,
+    /// The locks of the range's later parts. Their readers wait, and do not request them again.
+    later_parts: Vec<OwnedMutexGuard<()>>,
+}
 
 impl ChosenRange {
     pub(crate) fn is_set(&self) -> bool {
-        self.0.is_some()
+        self.range.is_some()
     }
 
     pub(crate) fn take(&mut self) -> Option<Range<u64>> {
-        self.0.take()
+        self.range.take()
     }
 }
 
@@ -61,12 +65,13 @@ impl OriginFill<'_> {
         if let Extent::Part { part, reads } = &self.job.request.extent {
             let range = self.missing_from(part, reads.as_ref());
             let headers = resume::headers(&part.whole(self.part_head(part, 0, 0)), &range);
-            self.chosen_range.0 = Some(range);
+            let later_parts = self.lock_later_parts(part, reads.as_ref(), &range);
+            *self.chosen_range = ChosenRange { range: Some(range), later_parts };
             return headers;
         }
         let FetchRequest { site, extent, range, conditions, .. } = &self.job.request;
         let range = range.as_ref();
-        self.chosen_range.0 = match site.parts {
+        self.chosen_range.range = match site.parts {
             _ if matches!(extent, Extent::Whole) => None,
             _ if self.job.request.policy.conditions == AllowedConditions::Slice => None,
             InParts::Off => None,
@@ -82,21 +87,38 @@ impl OriginFill<'_> {
             InParts::All if range.is_none() => Some(0..parts::PART_BYTES),
             InParts::Ranges | InParts::All => parts::first_range_to_request(range),
         };
-        self.chosen_range.0.as_ref().map(parts::range_header).unwrap_or_default()
+        self.chosen_range.range.as_ref().map(parts::range_header).unwrap_or_default()
     }
 
     /// The range, starting at `part`, that the client wants and this node lacks.
     fn missing_from(&self, part: &ObjectPart, reads: Option<&ReadProgress>) -> Range<u64> {
         let Some(reads) = reads else { return part.range() };
         let is_held = |number: &u32| {
-            let part = ObjectPart { number: *number, ..part.clone() };
-            let key = part.key(&self.job.inner.secret, &reads.whole);
+            let key = self.sibling_key(part, *number, reads);
             self.job.inner.has_part(&key) || self.job.inner.flights.has(&key)
         };
         let next = part.number + 1;
         let mut checked = next..reads.end.min(next + CHECKED_PARTS_MAX).max(next);
         let end = checked.find(is_held).unwrap_or(reads.end.max(next));
         part.range().start..(u64::from(end) * parts::PART_BYTES).min(part.total)
+    }
+
+    /// Locks the parts after `part` that the response for `range` will reserve at once.
+    fn lock_later_parts(
+        &self,
+        part: &ObjectPart,
+        reads: Option<&ReadProgress>,
+        range: &Range<u64>,
+    ) -> Vec<OwnedMutexGuard<()>> {
+        let Some(reads) = reads else { return Vec::new() };
+        let locks = &self.job.inner.requested_parts;
+        let lock = |number| locks.lock_for(self.sibling_key(part, number, reads)).try_lock_owned();
+        parts::covering(range).take(RESERVED_PARTS).skip(1).flat_map(lock).collect()
+    }
+
+    /// The key of another part of the same object.
+    fn sibling_key(&self, part: &ObjectPart, number: u32, reads: &ReadProgress) -> ObjectKey {
+        ObjectPart { number, ..part.clone() }.key(&self.job.inner.secret, &reads.whole)
     }
 
     fn part_head(&self, part: &ObjectPart, fence_position: u64, response_ms: u64) -> ObjectHead {
@@ -150,6 +172,7 @@ impl OriginFill<'_> {
         match begun {
             Ok(partial) => {
                 let body = self.split_first_part(part, range, classified).await;
+                self.chosen_range.later_parts.clear();
                 self.job.fill_with_body(partial, body).await
             }
             Err(error) => {

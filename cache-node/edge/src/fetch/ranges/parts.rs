@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, ready};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -32,6 +33,8 @@ use crate::trace;
 pub(crate) const PARTS_AHEAD: usize = 4;
 /// How many of the parts assigned to this node it fetches concurrently.
 const OWN_PARTS_AT_ONCE: usize = 2;
+/// How long a reader waits for the response to another reader's origin request that includes its part.
+const REQUESTED_PART_WAIT: Duration = Duration::from_secs(2);
 
 impl FetchRequest {
     /// The ranges that the client wants of an object of that length; `None` for the whole.
@@ -183,6 +186,11 @@ impl Assembly {
         let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
         let length = part.range().end - part.range().start;
         let mut request = self.request.for_part(&self.fetcher.inner, part.clone(), reads);
+        if request.fallback.is_none() && !self.fetcher.inner.has_part(&request.key) {
+            let requested = self.fetcher.inner.requested_parts.lock_for(request.key);
+            // After a timeout, the only harm is that the origin may send the part twice.
+            drop(tokio::time::timeout(REQUESTED_PART_WAIT, requested.lock_owned()).await);
+        }
         match self.fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await? {
             // Nothing else is ever stored under a part's key.
             LookupResult::Object(found) if found.head().length == Some(length) => Ok((part, found)),

@@ -33,7 +33,7 @@ use crate::fetch::request::types::{
 use crate::trace;
 
 /// Number of parts whose fills begin before their bytes arrive.
-const RESERVED_PARTS: usize = 8;
+pub(super) const RESERVED_PARTS: usize = 8;
 /// Number of parts that are read ahead of the client.
 const AHEAD_PARTS: u32 = 16;
 /// Maximum number of parts held in memory while they wait to be written.
