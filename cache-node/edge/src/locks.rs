@@ -6,7 +6,7 @@ use std::hash::Hash;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use tokio::sync::Mutex as AsyncMutex;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// One lock per key `K`, each guarding a value that starts as `T::default()`.
 pub(crate) struct Locks<K, T = ()>(Mutex<HashMap<K, Weak<AsyncMutex<T>>>>);
@@ -28,6 +28,12 @@ impl<K: Eq + Hash, T: Default> Locks<K, T> {
         let lock = Arc::default();
         locks.insert(key, Arc::downgrade(&lock));
         lock
+    }
+
+    /// Takes the key's lock, unless another task has a reference to it.
+    pub(crate) fn claim_unused(&self, key: K) -> Option<OwnedMutexGuard<T>> {
+        let guard = self.lock_for(key).try_lock_owned().ok()?;
+        (Arc::strong_count(OwnedMutexGuard::mutex(&guard)) == 1).then_some(guard)
     }
 
     #[cfg(test)]

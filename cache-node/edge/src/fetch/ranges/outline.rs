@@ -15,7 +15,7 @@ use shoal_http::message::resume;
 use shoal_http::upstream::AllowedConditions;
 use shoal_proto::limits::CHUNK_BYTES_MIN;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{ChunkHash, ObjectHead, ObjectKey};
+use shoal_proto::{ChunkHash, ObjectHead};
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::partial_parts::store_cuts;
@@ -63,9 +63,8 @@ impl OriginFill<'_> {
     /// The headers that request a range from the origin; empty if the whole object is requested.
     pub(crate) fn choose_range(&mut self) -> HeaderMap {
         if let Extent::Part { part, reads } = &self.job.request.extent {
-            let range = self.missing_from(part, reads.as_ref());
+            let (range, later_parts) = self.claim_missing_parts(part, reads.as_ref());
             let headers = resume::headers(&part.whole(self.part_head(part, 0, 0)), &range);
-            let later_parts = self.lock_later_parts(part, reads.as_ref(), &range);
             *self.chosen_range = ChosenRange { range: Some(range), later_parts };
             return headers;
         }
@@ -90,35 +89,33 @@ impl OriginFill<'_> {
         self.chosen_range.range.as_ref().map(parts::range_header).unwrap_or_default()
     }
 
-    /// The range, starting at `part`, that the client wants and this node lacks.
-    fn missing_from(&self, part: &ObjectPart, reads: Option<&ReadProgress>) -> Range<u64> {
-        let Some(reads) = reads else { return part.range() };
+    /// The range, starting at `part`, that the client wants and that this node neither has nor
+    /// requests. Also returns the locks of the later parts that its response will reserve at once.
+    fn claim_missing_parts(
+        &self,
+        part: &ObjectPart,
+        reads: Option<&ReadProgress>,
+    ) -> (Range<u64>, Vec<OwnedMutexGuard<()>>) {
+        let Some(reads) = reads else { return (part.range(), Vec::new()) };
+        let (inner, mut locks) = (&self.job.inner, Vec::new());
         let is_held = |number: &u32| {
-            let key = self.sibling_key(part, *number, reads);
-            self.job.inner.has_part(&key) || self.job.inner.flights.has(&key)
+            let part = ObjectPart { number: *number, ..part.clone() };
+            let key = part.key(&inner.secret, &reads.whole);
+            // A part passes from its lock to a flight, and then to the store. Checks in this order miss none.
+            let claimed = inner.requested_parts.claim_unused(key);
+            let Some(lock) = claimed.filter(|_| !inner.flights.has(&key) && !inner.has_part(&key))
+            else {
+                return true;
+            };
+            if locks.len() + 1 < RESERVED_PARTS {
+                locks.push(lock);
+            }
+            false
         };
         let next = part.number + 1;
         let mut checked = next..reads.end.min(next + CHECKED_PARTS_MAX).max(next);
         let end = checked.find(is_held).unwrap_or(reads.end.max(next));
-        part.range().start..(u64::from(end) * parts::PART_BYTES).min(part.total)
-    }
-
-    /// Locks the parts after `part` that the response for `range` will reserve at once.
-    fn lock_later_parts(
-        &self,
-        part: &ObjectPart,
-        reads: Option<&ReadProgress>,
-        range: &Range<u64>,
-    ) -> Vec<OwnedMutexGuard<()>> {
-        let Some(reads) = reads else { return Vec::new() };
-        let locks = &self.job.inner.requested_parts;
-        let lock = |number| locks.lock_for(self.sibling_key(part, number, reads)).try_lock_owned();
-        parts::covering(range).take(RESERVED_PARTS).skip(1).flat_map(lock).collect()
-    }
-
-    /// The key of another part of the same object.
-    fn sibling_key(&self, part: &ObjectPart, number: u32, reads: &ReadProgress) -> ObjectKey {
-        ObjectPart { number, ..part.clone() }.key(&self.job.inner.secret, &reads.whole)
+        (part.range().start..(u64::from(end) * parts::PART_BYTES).min(part.total), locks)
     }
 
     fn part_head(&self, part: &ObjectPart, fence_position: u64, response_ms: u64) -> ObjectHead {

@@ -186,10 +186,13 @@ impl Assembly {
         let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
         let length = part.range().end - part.range().start;
         let mut request = self.request.for_part(&self.fetcher.inner, part.clone(), reads);
-        if request.fallback.is_none() && !self.fetcher.inner.has_part(&request.key) {
-            let requested = self.fetcher.inner.requested_parts.lock_for(request.key);
+        let inner = &self.fetcher.inner;
+        // While this lock is in use, no new request for an earlier part includes this one.
+        let requested = (request.fallback.is_none() && !inner.has_part(&request.key))
+            .then(|| inner.requested_parts.lock_for(request.key));
+        if let Some(requested) = &requested {
             // After a timeout, the only harm is that the origin may send the part twice.
-            drop(tokio::time::timeout(REQUESTED_PART_WAIT, requested.lock_owned()).await);
+            drop(tokio::time::timeout(REQUESTED_PART_WAIT, requested.lock()).await);
         }
         match self.fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await? {
             // Nothing else is ever stored under a part's key.
