@@ -8,7 +8,8 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use crate::common::{
-    AfterReply, Client, Reply, ScriptedOrigin, ScriptedRequest, Site, share_cluster, until,
+    AfterReply, Client, OriginGate, Reply, ScriptedOrigin, ScriptedRequest, Site, share_cluster,
+    until,
 };
 
 /// The deadline for concurrent requests to arrive at the origin, and for background work.
@@ -141,6 +142,42 @@ fn a_copy_is_validated_separately_for_each_client() {
     }
     let requests = origin.requests_for(target);
     assert!(requests[1..].iter().all(|asked| header(asked, "if-none-match") == Some("\"nobody\"")));
+}
+
+/// A fill that is not fresh is validated for each client that finds it.
+#[test]
+fn a_client_gets_its_range_when_a_running_fill_is_outdated() {
+    let cluster = share_cluster(2);
+    let gate = OriginGate::default();
+    let rest = gate.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let lines = "etag: \"2\"\r\ncache-control: no-cache\r\n";
+        if request.earlier_requests == 0 {
+            let head = "etag: \"1\"\r\ncache-control: no-cache\r\ncontent-length: 6";
+            write!(out, "HTTP/1.1 200 OK\r\n{head}\r\n\r\nold")?;
+            rest.wait();
+            out.write_all(b"old").map(|()| AfterReply::Keep)
+        } else if request.range == Some((0, 2)) {
+            let lines = format!("{lines}content-range: bytes 0-2/8\r\n");
+            answer(out, "206 Partial Content", &lines, "new")
+        } else {
+            answer(out, "200 OK", lines, "new body")
+        }
+    });
+    let site = cluster.add_site(origin.url());
+    let (began, beginning) = std::sync::mpsc::channel();
+    let reply = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut report = |_: &[u8]| began.send(()).map_err(std::io::Error::other);
+            site.edge(0).stream("GET", "/page", &[], &mut report).unwrap();
+        });
+        let began = beginning.recv_timeout(DEADLINE);
+        let reply = site.edge(1).request("GET", "/page", &[("Range", "bytes=0-2")]);
+        gate.open();
+        began.unwrap();
+        reply.unwrap()
+    });
+    assert_eq!((reply.head.status, text(&reply)), (206, "new"), "{:?}", reply.head);
 }
 
 #[test]

@@ -189,7 +189,10 @@ impl FlightJob {
                 if self.request.may_serve_on_error(head, failure) {
                     return Ok(false);
                 }
-                *self.pending_response() = Some(answer);
+                // A validation asks for the whole object, so a client with a range asks again.
+                let lacks_range =
+                    answer.response.status == StatusCode::OK && self.request.range.is_some();
+                *self.pending_response() = (!lacks_range).then_some(answer);
                 Err(self.pass_through())
             }
             Validity::Unknown(_)
