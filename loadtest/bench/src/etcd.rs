@@ -1,8 +1,7 @@
 //! A three-member etcd cluster on loopback and a gRPC client for its key-value API: the baseline
 //! for the index benchmark. It runs with default durability and without TLS, which favours etcd.
 
-use std::io;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use shoal_load::process::{ManagedProcess, find_program};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::disk;
+use crate::ports::free_addresses;
 use wire::kv_client::KvClient;
 
 /// The generated messages of etcd's API.
@@ -76,7 +76,7 @@ impl Etcd {
     /// When the members do not start.
     pub async fn start(program: &Path, folder: &Path, txn_ops: usize) -> Result<Self> {
         std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-        let ports = free_ports(2 * MEMBERS).context("no free port for etcd")?;
+        let ports: Vec<_> = free_addresses(2 * MEMBERS)?.iter().map(SocketAddr::port).collect();
         let (client_ports, peer_ports) = ports.split_at(MEMBERS);
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
         let initial_cluster =
@@ -236,12 +236,6 @@ fn prefix_end(prefix: &[u8]) -> Bytes {
         *last += 1;
     }
     end.into()
-}
-
-/// Ports that are free now.
-fn free_ports(count: usize) -> io::Result<Vec<u16>> {
-    let bound: io::Result<Vec<_>> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
-    bound?.iter().map(|listener| listener.local_addr().map(|address| address.port())).collect()
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@
 //! | one benchmark each | `cluster`, `http`, `index`, `policy`, `store`, `swarm`, `transfer` |
 //! | from flags to a report | `runner`, `target` |
 //! | what is measured | `tier`, `etcd` |
-//! | base | `connection`, `disk` |
+//! | base | `connection`, `disk`, `ports` |
 pub mod cluster;
 mod connection;
 mod disk;
@@ -17,6 +17,7 @@ pub mod etcd;
 pub mod http;
 pub mod index;
 pub mod policy;
+mod ports;
 pub mod runner;
 pub mod store;
 pub mod swarm;

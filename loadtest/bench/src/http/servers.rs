@@ -3,7 +3,7 @@
 //! Invariants: every process listens on loopback, has its own folder, and is killed on drop. Only
 //! one measured server is under load at a time; the others do only their background work.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -19,6 +19,7 @@ use super::configs::{self, CacheOptions, ServerAddresses};
 use super::results::Server;
 use crate::connection::BenchConnection;
 use crate::http::HttpScenario;
+use crate::ports::free_address;
 
 /// How long a server may take to answer for the first time.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
@@ -108,12 +109,6 @@ pub(super) fn require_program(name: &'static str) -> Result<PathBuf> {
     let in_sbin = daemons.into_iter().find(|path| path.is_file());
     let found = find_program(name, None).or(in_sbin);
     found.with_context(|| format!("{name} is not on PATH; `ci/deps.sh http` installs it on Debian"))
-}
-
-/// A loopback address with a free port.
-pub(super) fn free_address() -> Result<SocketAddr> {
-    let address = TcpListener::bind(("127.0.0.1", 0)).and_then(|listener| listener.local_addr());
-    Ok(address?)
 }
 
 /// The origin, and the environment in which servers are started in front of it.

@@ -1,9 +1,9 @@
 //! Starts a cluster of Shoal or of sharded nginx on loopback, and reads its resource usage. The
 //! processes are not pinned to CPUs, and are killed on drop.
 
-use std::net::{SocketAddr, TcpListener};
+use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use anyhow::{Context, Result};
 use shoal_load::clock::Clock;
@@ -17,6 +17,7 @@ use crate::connection::BenchConnection;
 use crate::disk;
 use crate::http::PROBE_PATH;
 use crate::http::servers::{require_program, wait_for};
+use crate::ports::free_addresses;
 
 const SUPER_NODES: u16 = 3;
 /// A node's `store.budget` relative to its `store.memory`.
@@ -71,7 +72,7 @@ impl OffloadCluster {
         is_lazy: bool,
     ) -> Result<Self> {
         let program = require_program("nginx")?;
-        let addresses = find_free_addresses(2 * plan.servers)?;
+        let addresses = free_addresses(2 * usize::from(plan.servers))?;
         let (fronts, caches) = addresses.split_at(plan.servers.into());
         let cache_bytes = plan.server_disk_bytes();
         let sharded = ShardedNginx { origin, fronts, caches, cache_bytes, is_lazy };
@@ -137,10 +138,4 @@ pub(super) fn sum_usage(pids: &[u32]) -> Result<ResourceUsage> {
         sum.written_bytes += usage.written_bytes;
     }
     Ok(sum)
-}
-
-/// Binds all ports at once, so that they differ.
-fn find_free_addresses(count: u16) -> io::Result<Vec<SocketAddr>> {
-    let listeners = (0..count).map(|_| TcpListener::bind(("127.0.0.1", 0)));
-    listeners.collect::<io::Result<Vec<_>>>()?.iter().map(TcpListener::local_addr).collect()
 }

@@ -15,7 +15,8 @@ use super::plan::WorkloadPlan;
 use crate::http::PROBE_PATH;
 use crate::http::configs::{self, CacheOptions, ServerAddresses};
 use crate::http::results::Server;
-use crate::http::servers::{HttpTestbed, free_address, nginx, start_pinned, wait_for};
+use crate::http::servers::{HttpTestbed, nginx, start_pinned, wait_for};
+use crate::ports::free_address;
 
 /// Size of each cache, in bytes: no workload causes an eviction from disk.
 const CACHE_BYTES: u64 = 8 << 30;
