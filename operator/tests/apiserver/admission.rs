@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::ResourceQuota;
-use kube::api::ListParams;
+use k8s_openapi::api::core::v1::{LimitRange, ResourceQuota};
+use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
 use shoal_base::tasks::Tasks;
 use shoal_operator::crd::CachePool;
@@ -75,6 +75,41 @@ async fn members_keep_running_if_their_next_pods_would_be_refused() {
     let count_passes = || operator.metric("shoal_operator_reconciles_total{kind=\"CachePool\"");
     let wanted = count_passes() + 5.0;
     fixture.wait_for_status("further passes", |_| count_passes() >= wanted).await;
+    fixture.assert_no_faults();
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+/// Admission can add to a pod's charge, so the pod that the operator sends does not show it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn default_limits_count_against_the_quota() {
+    const SPACE: &str = "limit-ranges";
+    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
+    let operator = Operator::start(&plane, SPACE, &operator_env);
+    let set_default = |cpu| {
+        let spec = json!({ "limits": [{ "type": "Container", "default": { "cpu": cpu } }] });
+        let patch = Patch::Apply(json!({
+            "apiVersion": "v1", "kind": "LimitRange", "metadata": { "name": "cpu" }, "spec": spec,
+        }));
+        let api = fixture.api::<LimitRange>();
+        async move { api.patch("cpu", &PatchParams::apply("tests"), &patch).await.unwrap() }
+    };
+    set_default("1").await;
+    fixture.kubectl(&plane, "create quota cpu --hard=limits.cpu=2").unwrap();
+    let volume = json!({ "replicas": 1, "storage": { "type": "Volume" } });
+    fixture.create_cluster_and_pool(1, volume).await;
+    fixture.wait_for_status("a ready pool", is_ready).await;
+    let has_stopped = || locked(&fixture.tier).history.iter().any(|it| it.starts_with("end "));
+
+    set_default("1500m").await;
+    fixture.patch_pool("edge", json!({ "memory": "128Mi" })).await;
+    let waits = |it: &PoolStatus| it.plan.iter().any(|step| step.blocked_by == "Admission");
+    fixture.wait_for_status("a closed gate", |it| waits(it) || has_stopped()).await;
+    assert!(!has_stopped());
+
+    set_default("1").await;
+    fixture.wait_for_status("a new node", |it| is_ready(it) && has_stopped()).await;
     fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
