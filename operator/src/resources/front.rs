@@ -53,15 +53,15 @@ pub fn ingress(pool: &CachePool, hosts: &BTreeSet<String>) -> Option<Ingress> {
         let host = Some(host).filter(|host| *host != ANY_HOST);
         json!({ "host": host, "http": { "paths": paths } })
     };
-    let rules: Vec<Value> = hosts.iter().map(rule).collect();
+    // An Ingress needs a rule. An empty one routes nothing, whereas a default backend would take all
+    // hosts that no other Ingress names.
+    let rules = if hosts.is_empty() { vec![json!({})] } else { hosts.iter().map(rule).collect() };
     let secret = options.tls_secret_name.as_ref();
     Some(object(json!({
         "metadata": metadata(pool, &options.annotations),
         "spec": {
             "ingressClassName": options.class_name,
-            // An Ingress needs a rule or a backend, and there may be no site yet.
-            "defaultBackend": rules.is_empty().then_some(backend),
-            "rules": unless_empty(&rules),
+            "rules": rules,
             "tls": secret.map(|secret| json!([{ "hosts": named, "secretName": secret }])),
         },
     })))

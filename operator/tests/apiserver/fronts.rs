@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
 use shoal_operator::certs::create_authority;
 use shoal_operator::crd::CacheSite;
+use shoal_operator::crd::pool::PoolStatus;
 
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::machines::is_ready;
@@ -22,9 +23,6 @@ async fn routes_and_certificates_follow_the_sites() {
 
     let operator = Operator::start(&plane, SPACE, &operator_env);
     let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
-    std::fs::write(plane.file("routes.json"), define_routes().to_string()).unwrap();
-    kubectl(&format!("apply -f {}", plane.file("routes.json").display()));
-    kubectl("wait --for=condition=Established crd/httproutes.gateway.networking.k8s.io");
     fixture
         .create_cluster_and_pool(1, json!({ "replicas": 1, "gateways": [{ "name": "public" }] }))
         .await;
@@ -43,6 +41,11 @@ async fn routes_and_certificates_follow_the_sites() {
     let hosts: Vec<_> = (0..17).map(|number| format!("h{number}.test")).collect();
     let site = with_cluster_ref(json!({ "hosts": hosts, "origin": "http://127.0.0.1:81" }));
     fixture.create::<CacheSite>(object(SPACE, "CacheSite", "many", site)).await;
+    let names_cause = |it: &PoolStatus| json!(it.conditions).to_string().contains("Gateway API");
+    fixture.wait_for_status("a report of the missing kind", names_cause).await;
+    std::fs::write(plane.file("routes.json"), define_routes().to_string()).unwrap();
+    kubectl(&format!("apply -f {}", plane.file("routes.json").display()));
+    kubectl("wait --for=condition=Established crd/httproutes.gateway.networking.k8s.io");
     wait_for_routes(&[16, 1]).await;
     kubectl("delete cachesite many");
     wait_for_routes(&[]).await;

@@ -228,7 +228,8 @@ pub(crate) async fn service_and_ingress_follow_the_spec(fixture: &OperatorFixtur
     let spec = service.spec.unwrap();
     assert_eq!(spec.type_.as_deref(), Some("NodePort"));
     assert_eq!(spec.selector.unwrap()["shoal.dev/pool"], "edge");
-    assert_eq!(ingress.spec.unwrap().ingress_class_name.as_deref(), Some("nginx"));
+    let without_routes = json!({ "ingressClassName": "nginx", "rules": [{}] });
+    assert_eq!(json!(ingress.spec), without_routes, "there is no site yet");
     change(json!({ "service": null, "ingress": null })).await;
     eventually("deletion of both", || async {
         let (service, ingress) = read_both().await;
