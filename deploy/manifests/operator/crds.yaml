@@ -3718,7 +3718,7 @@ spec:
             - message: "registryMirror needs perMachine: true, so that every Kubernetes node has a node of its own"
               rule: "!has(self.registryMirror) || self.perMachine"
             - message: "a pool with perMachine cannot be scaled: leave replicas as it is, and choose its Kubernetes nodes with pod.nodeSelector, or set perMachine to false"
-              rule: "!self.perMachine || !oldSelf.perMachine || self.replicas == oldSelf.replicas"
+              rule: "!self.perMachine || !oldSelf.perMachine || self.replicas in [oldSelf.replicas, 2]"
           status:
             default:
               observedGeneration: -1

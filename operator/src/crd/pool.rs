@@ -57,7 +57,8 @@ use super::pod::PodOptions;
     "!has(self.registryMirror) || self.perMachine",
     "registryMirror needs perMachine: true, so that every Kubernetes node has a node of its own"
 ), validation = (
-    "!self.perMachine || !oldSelf.perMachine || self.replicas == oldSelf.replicas",
+    // Removing the field sets it to its default.
+    "!self.perMachine || !oldSelf.perMachine || self.replicas in [oldSelf.replicas, 2]",
     "a pool with perMachine cannot be scaled: leave replicas as it is, and choose its Kubernetes \
      nodes with pod.nodeSelector, or set perMachine to false"
 ))]

@@ -57,7 +57,7 @@ pub fn plan(
     let mut plan = Plan::default();
     fill_machines(observed, &machines.to_fill, wanted, &mut plan);
     for node in observed.with_pods() {
-        remove_stuck(observed, node, wanted, &mut plan);
+        remove_stuck(observed, machines, node, wanted, &mut plan);
     }
     // Every leaving node with the current settings is still needed on its Kubernetes node.
     pool::remove_leaving(observed, wanted, usize::MAX, &mut plan);
@@ -90,9 +90,11 @@ fn fill_machines(
     }
 }
 
-/// Deletes a pod that has ended, is stuck with outdated settings, or has lost its volume.
+/// Deletes a pod that has ended, is stuck with outdated settings, cannot be drained from an excluded
+/// Kubernetes node, or has lost its volume.
 fn remove_stuck(
     observed: &ObservedPool,
+    machines: &ObservedMachines,
     node: &PoolNodeFacts,
     wanted: &DesiredPool,
     plan: &mut Plan,
@@ -103,6 +105,9 @@ fn remove_stuck(
     } else if !node.running && !node.current && !node.leaving {
         // An outdated DaemonSet would create the same pod again.
         plan.push_gated(delete, super::roll::STUCK, has_machines(wanted));
+    } else if node.unreachable && machines.excludes(node) && !node.leaving {
+        let why = "spec.pod excludes its Kubernetes node, which is unreachable";
+        plan.push_gated(delete, why, has_machines(wanted));
     } else if let Some(since_s) = node.away_since_s {
         pool::delete_if_lost(observed, node, since_s, wanted, plan);
     }

@@ -260,7 +260,8 @@ pub(super) fn delete_if_lost(
 ) {
     let (for_s, limit_s) = (observed.now_s.saturating_sub(since_s), wanted.replace_after_s);
     let lost = gate(Gate::MachineAway, for_s >= limit_s, || {
-        format!("{} is replaced, with an empty volume, after {limit_s} s", node.name)
+        let name = &node.name;
+        format!("{name} gets an empty volume after spec.replaceAfterSeconds ({limit_s} s)")
     });
     let why = "no Kubernetes node can run it on its volume";
     plan.push_gated(Op::DeleteNode { node: node.name.clone() }, why, lost);

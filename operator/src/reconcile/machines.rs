@@ -220,6 +220,11 @@ async fn find_obstacles(
             observed.excluded.insert(machine.name.clone());
         }
     }
+    // An unreachable Kubernetes node always has taints, so only its labels can exclude it.
+    let down = facts.with_pods().filter(|node| node.unreachable && !node.current);
+    let down = down.filter_map(|node| all.get(node.machine.as_ref()?));
+    let excluded = down.filter(|machine| !machine.is_selected_by(options));
+    observed.excluded.extend(excluded.map(|machine| machine.name.clone()));
 }
 
 /// The condition reason and message for a pool that matches no Kubernetes node.

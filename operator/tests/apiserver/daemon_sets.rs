@@ -39,9 +39,10 @@ async fn the_daemon_set_behaves_like_any_other() {
         fixture.add_machine(name, 9).await;
     }
     kubectl("create quota exact --hard=pods=3");
-    fixture
-        .create_cluster_and_pool(1, json!({ "perMachine": true, "pod": fixture.on_own_machines() }))
-        .await;
+    let spec = json!({ "perMachine": true, "replicas": 3, "pod": fixture.on_own_machines() });
+    fixture.create_cluster_and_pool(1, spec).await;
+    // The ignored field can be removed.
+    fixture.patch_pool("edge", json!({ "replicas": null })).await;
     let before = fixture.wait_for_nodes(&["a", "b"]).await;
     pods_get_only_the_secrets_of_their_pool(&fixture, &before[0]).await;
     let refusal = fixture.kubectl(&plane, "scale cachepool/edge --replicas=5").unwrap_err();
@@ -162,4 +163,31 @@ async fn the_policy_refuses_an_edited_selector(plane: &ControlPlane, fixture: &O
     let line = format!("patch daemonset/edge-machines -p {rolling} --dry-run=server");
     let refusal = fixture.kubectl(plane, &line).unwrap_err();
     assert!(refusal.contains("other than OnDelete"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pool_becomes_ready_when_it_excludes_a_dead_machine() {
+    const SPACE: &str = "dead-machine";
+    let (plane, tasks) = (ControlPlane::shared(), Tasks::new());
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, SPACE, SPACE).await;
+    let verbs = ["get", "list", "watch"];
+    let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": verbs });
+    grant(&fixture.client, SPACE, read_nodes).await;
+    let operator = Operator::start(&plane, SPACE, &operator_env);
+    let kubectl = |line: &str| fixture.kubectl(&plane, line).unwrap();
+    for name in ["a", "b", "c"] {
+        fixture.add_machine(name, 9).await;
+    }
+    let spec = json!({ "perMachine": true, "pod": fixture.on_own_machines() });
+    fixture.create_cluster_and_pool(1, spec).await;
+    fixture.wait_for_nodes(&["a", "b", "c"]).await;
+
+    kubectl("taint node dead-machine-c node.kubernetes.io/unreachable:NoSchedule");
+    kubectl("label node dead-machine-a dead-machine-b works=yes");
+    fixture.patch_pool("edge", json!({ "pod": { "nodeSelector": { "works": "yes" } } })).await;
+    fixture.wait_for_status("two nodes", |it| is_ready(it) && it.replicas == 2).await;
+    let faults = locked(&fixture.tier).faults.clone();
+    assert_eq!(faults.len(), 1, "only the dead machine's node stops without a drain: {faults:?}");
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
 }

@@ -12,4 +12,4 @@ plan:
     why: no Kubernetes node can run it on its volume
     blocked:
       by: MachineAway
-      detail: n1 is replaced, with an empty volume, after 600 s
+      detail: n1 gets an empty volume after spec.replaceAfterSeconds (600 s)
