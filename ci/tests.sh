@@ -88,7 +88,7 @@ compute() {
 
 # The API server's tests and the process tests each keep two cores busy, so one follows the other.
 test_clusters() {
-    [ -z "$system" ] || programs apiserver
+    [ -z "$system" ] || programs apiserver --test-threads 5
     # Each test gets a thread, in which it waits for its turn.
     [ -z "$core" ] || programs processes --test-threads 512 --skip "$long"
 }

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use kube::runtime::{WatchStreamExt, reflector, watcher};
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 use shoal_base::tasks::Tasks;
@@ -28,7 +31,7 @@ pub(crate) struct FakeKubelet {
 }
 
 impl FakeKubelet {
-    /// Syncs the pods every 100 ms until the tasks stop.
+    /// Watches the pods, and syncs them every 100 ms until the tasks stop.
     pub(crate) fn start(
         tasks: &Tasks,
         client: Client,
@@ -38,19 +41,22 @@ impl FakeKubelet {
         let tier = SharedFakeTier::default();
         locked(&tier).cluster_id = format!("{namespace}.demo");
         let api = Api::namespaced(client, namespace);
+        let (pods, writer) = reflector::store();
+        let events = watcher(api.clone(), watcher::Config::default()).default_backoff();
+        tasks.spawn_until_stopped("pods", events.reflect(writer).for_each(|_| async {}));
         let mut machine =
             Self { api, tier: tier.clone(), port, running: BTreeMap::new(), addresses_used: 0 };
         tasks.spawn_until_stopped("machine", async move {
             loop {
-                machine.sync_pods().await;
+                machine.sync_pods(pods.state()).await;
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         });
         tier
     }
 
-    async fn sync_pods(&mut self) {
-        let Ok(pods) = self.api.list(&ListParams::default()).await else { return };
+    async fn sync_pods(&mut self, mut pods: Vec<Arc<Pod>>) {
+        pods.sort_by_key(|pod| pod.name_any());
         let current: BTreeMap<String, String> =
             pods.iter().map(|pod| (pod.name_any(), pod.uid().unwrap())).collect();
         let gone = |(name, (uid, _)): &(&String, &(String, Tasks))| current.get(*name) != Some(uid);

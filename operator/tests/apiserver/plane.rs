@@ -2,6 +2,7 @@
 //! `tests/control-plane/build.sh`. Concurrent tests share one; it stops when the last test drops
 //! it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -49,8 +50,11 @@ pub(crate) fn programs() -> PathBuf {
     PathBuf::from(String::from_utf8(output.stdout).unwrap().trim())
 }
 
+/// A free port that no earlier call has returned. Its user may bind it much later.
 pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static ASSIGNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let find = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    std::iter::repeat_with(find).find(|port| ASSIGNED.lock().unwrap().insert(*port)).unwrap()
 }
 
 impl ControlPlane {
@@ -172,6 +176,8 @@ impl ControlPlane {
         let log = fs::File::create(self.file(&format!("{name}.log"))).unwrap();
         let child = Command::new(programs.join(name))
             .args(arguments)
+            // Go collects garbage less often, which trades memory for CPU time.
+            .env("GOGC", "400")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
