@@ -23,8 +23,9 @@ use crate::context::{Error, Result};
 use crate::resources::pods::CONTAINER;
 use crate::resources::{names, placement};
 
-/// Pods per page of the initial list. Each page is held in memory in full.
-const PAGE_PODS_MAX: u32 = 250;
+/// Pods per page of the initial list. Each page is held in memory in full, including the pods' large
+/// managed fields.
+const PAGE_PODS_MAX: u32 = 50;
 /// How long a reader waits for the first list, or for the operator's own writes to appear.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Shortest interval between two reports of changed pools. It must exceed the controllers'
