@@ -31,6 +31,21 @@ fn count_misses(
     origin.requests() - before
 }
 
+/// Like [`count_misses`], with `HEAD` requests to one node.
+fn count_head_misses(
+    cluster: &Cluster,
+    origin: &Origin,
+    node: usize,
+    (count, bytes): (usize, usize),
+) -> u64 {
+    let before = origin.requests();
+    for number in 0..count {
+        let reply = cluster.edge(node).request("HEAD", &format!("/o/{bytes}/{number}"), &[]);
+        assert_eq!(reply.unwrap().head.status, 200);
+    }
+    origin.requests() - before
+}
+
 /// Every node reads all objects. Returns the misses of the last round, after duplicate copies have been
 /// evicted.
 fn read_everywhere(cluster: &Cluster, origin: &Origin, objects: (usize, usize)) -> u64 {
@@ -105,12 +120,7 @@ fn what_is_popular_in_one_nodes_memory_stays_on_its_owners_disk() {
             count_misses(&cluster, &origin, &[0], POPULAR);
         }
     }
-    let before = origin.requests();
-    for number in 0..POPULAR.0 {
-        let reply = cluster.edge(2).request("HEAD", &format!("/o/2000/{number}"), &[]).unwrap();
-        assert_eq!(reply.head.status, 200);
-    }
-    assert_eq!(origin.requests(), before);
+    assert_eq!(count_head_misses(&cluster, &origin, 2, POPULAR), 0);
 }
 
 #[test]
@@ -179,6 +189,18 @@ fn a_drain_fills_an_empty_node_before_a_full_one_evicts() {
     drain(&cluster, "node-0", &[]);
     let evicted = count_evicted() - before;
     assert!(evicted <= 10.0, "{evicted} evictions although node-2 has room");
+}
+
+#[test]
+fn a_head_request_finds_small_objects_that_their_owner_lacks() {
+    const OBJECTS: (usize, usize) = (30, 2_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    drain(&cluster, "node-2", &[]);
+    count_misses(&cluster, &origin, &[0, 1], OBJECTS);
+    drain(&cluster, "node-2", &["--cancel"]);
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(count_head_misses(&cluster, &origin, 2, OBJECTS), 0);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use shoal_http::caching::audience::is_error_for_guests;
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::serve;
 use shoal_http::rights::PermissionBasis;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 
 use super::Fetcher;
 use super::flights::flight::{FlightOutcome, wait_for_outcome};
@@ -186,9 +187,8 @@ impl Fetcher {
         if request.method == Method::HEAD
             && !flights.has(&request.key)
             && self.inner.store.get(&request.key).await.is_none()
-            && !(trusts_tier_reply && on_heap(|| self.inner.relay(request.key)).await.is_some())
-            && !(seeks_stale
-                && on_heap(|| self.inner.find_holders(&request.site, request.key)).await.is_some())
+            && !(trusts_tier_reply
+                && on_heap(|| self.peers_answer_head(request, seeks_stale)).await)
         {
             return Ok(ReadState::Pass);
         }
@@ -244,6 +244,18 @@ impl Fetcher {
             FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
             FlightOutcome::Error | FlightOutcome::Personal => ReadState::Unshared,
             FlightOutcome::Pass => ReadState::Validate(None),
+        })
+    }
+
+    /// Whether another node has an object that is worth pulling for a `HEAD`: a small fresh one, or
+    /// with `seeks_stale` one that could answer in an outage.
+    async fn peers_answer_head(&self, request: &FetchRequest, seeks_stale: bool) -> bool {
+        if self.inner.relay(request.key).await.is_some() {
+            return true;
+        }
+        self.inner.find_holders(&request.site, request.key).await.is_some_and(|(head, ..)| {
+            seeks_stale
+                || (head.length <= SMALL_OBJECT_BYTES_MAX && clock::unix_ms() < head.fresh_until_ms)
         })
     }
 
