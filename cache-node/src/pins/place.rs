@@ -40,7 +40,7 @@ const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
 type SurveyedObject = (PinDemand, SurveyOutcome);
 
 impl PinKeeper {
-    /// Places all kept objects whenever the candidates change, and `unplaced` ones at once.
+    /// Places all kept objects whenever the nodes change, and `unplaced` ones at once.
     /// The removal of a pin also starts a pass, since the remaining pins may want fewer copies.
     pub(super) async fn keep_placing(self: Arc<Self>) {
         let (mut known, mut due_after, mut last_pass) = (None, PASS_INTERVAL, clock::monotonic());
@@ -56,12 +56,15 @@ impl PinKeeper {
             }
             let unplaced: Vec<_> = self.unplaced.lock().drain().collect();
             self.place_all(&unplaced).await;
-            let (is_draining, candidates) = (self.is_draining(), Some(self.list_candidates()));
+            // The epoch also reveals a change that was undone since the last tick, such as a short
+            // cordon. This node may have taken copies during it.
+            let (epoch, is_draining) = (directory.view().epoch, self.is_draining());
+            let nodes = Some((epoch, self.list_candidates()));
             let removals = directory.read_pins(PinMirror::removals);
             if std::mem::replace(&mut known_removals, removals) != removals {
                 due_after = due_after.min(pass_time * PASS_PAUSE_FACTOR);
             }
-            if candidates == known && clock::since(last_pass) < due_after {
+            if nodes == known && clock::since(last_pass) < due_after {
                 continue;
             }
             self.is_handed_off.store(false, Ordering::Relaxed);
@@ -72,7 +75,7 @@ impl PinKeeper {
             self.is_handed_off.store(is_handed_off, Ordering::Relaxed);
             due_after =
                 if is_draining && !is_handed_off { DRAIN_RETRY_INTERVAL } else { PASS_INTERVAL };
-            (known, last_pass) = (candidates, clock::monotonic());
+            (known, last_pass) = (nodes, clock::monotonic());
         }
     }
 
