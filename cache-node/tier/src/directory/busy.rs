@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use crate::ms;
 
-/// What one miss adds to the level, in milliseconds. The level rises when there are more than 10 misses
-/// per second.
-const MISS_MS: u64 = 100;
+/// What one miss adds to the level, in milliseconds. The level rises when there are more than 4 misses
+/// per second: from that rate on, a batch has several objects and a stream several requests.
+const MISS_MS: u64 = 250;
 /// Misses that may arrive at once before the node is busy.
 const BURST_MISSES: u64 = 64;
 /// The highest level, in misses. It limits how long a node stays busy after its last miss.
-const LEVEL_MISSES_MAX: u64 = 73;
+const LEVEL_MISSES_MAX: u64 = 72;
 
 /// The recent rate of misses.
 #[derive(Debug, Default)]
@@ -56,18 +56,22 @@ mod tests {
 
     #[test]
     fn only_a_sustained_rate_makes_a_node_busy() {
-        for (count, interval_ms, is_busy) in
-            [(64, 0, false), (65, 0, true), (10_000, 100, false), (100, 50, false), (200, 50, true)]
-        {
+        for (count, interval_ms, is_busy) in [
+            (64, 0, false),
+            (65, 0, true),
+            (10_000, 250, false),
+            (100, 125, false),
+            (200, 125, true),
+        ] {
             let (rate, now) = record_misses(count, interval_ms);
             assert_eq!(rate.is_busy(now), is_busy, "{count} misses, {interval_ms} ms apart");
         }
     }
 
     #[test]
-    fn a_node_is_not_busy_a_second_after_any_load() {
+    fn a_node_is_not_busy_two_seconds_after_any_load() {
         let (rate, now) = record_misses(100_000, 0);
-        assert!(rate.is_busy(now + ms(500)));
-        assert!(!rate.is_busy(now + ms(1_000)));
+        assert!(rate.is_busy(now + ms(1_500)));
+        assert!(!rate.is_busy(now + ms(2_000)));
     }
 }
