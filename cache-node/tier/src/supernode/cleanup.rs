@@ -66,6 +66,9 @@ struct IndexCleanup {
     heads_from: Vec<u8>,
     /// The position up to which that pass checks all heads against the fences.
     checked_position: Option<u64>,
+    /// [`Index::last_removal_position`] at the beginning of that pass, and of the last complete one.
+    removals_in_pass: u64,
+    removals_cleared: Option<u64>,
     paused_until_ms: u64,
 }
 
@@ -136,7 +139,14 @@ impl IndexCleanup {
         }
         let from = self.heads_from.clone();
         if from.is_empty() {
+            self.removals_in_pass = node.index.last_removal_position();
             self.checked_position = node.index.checkable_position();
+            // A pass keeps part of a core busy, so an index that only grows gets none.
+            if self.removals_cleared == Some(self.removals_in_pass)
+                && self.checked_position.is_none()
+            {
+                return Ok(());
+            }
         }
         let scan = move |index: &Index| {
             index.find_obsolete_heads(&from, HEADS_PER_SCAN).map_err(RpcError::bug)
@@ -151,6 +161,7 @@ impl IndexCleanup {
             if let Some(position) = self.checked_position.take() {
                 node.submit(Command::HeadsChecked(v1::HeadsChecked { position })).await?;
             }
+            self.removals_cleared = Some(self.removals_in_pass);
             self.paused_until_ms = now_ms + node.timing.in_touch_ms();
         }
         self.heads_from = next.unwrap_or_default();

@@ -77,6 +77,9 @@ impl<'a> GroupApplier<'a> {
 
     fn apply_command(&mut self, position: u64, command: &v1::Command) -> ApplyResult {
         history::apply(&mut self.tables, &mut self.staging, position, command.command.as_ref())?;
+        if !is_addition(command) {
+            self.tables.last_removal_position = position;
+        }
         match &command.command {
             Some(Command::PutMember(put)) => self.put_member(position, put),
             Some(Command::MemberDown(down)) => {
@@ -308,6 +311,15 @@ impl<'a> GroupApplier<'a> {
             self.staging.drop_head(*key)?;
         }
         Ok(())
+    }
+}
+
+/// Whether a command only adds heads or holdings, so that it cannot make a head obsolete.
+fn is_addition(command: &v1::Command) -> bool {
+    match &command.command {
+        Some(Command::PutHead(_)) => true,
+        Some(Command::Holders(holders)) => holders.gone.is_empty() && holders.partial.is_empty(),
+        _ => false,
     }
 }
 

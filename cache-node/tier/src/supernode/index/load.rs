@@ -65,6 +65,7 @@ pub(super) fn load(db: &DB) -> Result<IndexTables, IndexError> {
         site_receipts: SiteReceipts::load(db)?,
         pins: Arc::new(pins),
         has_used_pins,
+        last_removal_position: 0,
         digests: Arc::new(digests),
     })
 }

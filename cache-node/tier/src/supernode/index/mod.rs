@@ -130,6 +130,8 @@ struct IndexTables {
     has_used_pins: bool,
     history: Option<IndexedHistory>,
     digests: Arc<Digests>,
+    /// See [`Index::last_removal_position`].
+    last_removal_position: u64,
 }
 
 /// What readers see: a database and the tables that belong to it.

@@ -84,6 +84,12 @@ impl Index {
         })
     }
 
+    /// The position of the last command that may have made a head obsolete; 0 if there was none
+    /// since the database was opened.
+    pub fn last_removal_position(&self) -> u64 {
+        self.read(|live| live.tables.last_removal_position)
+    }
+
     /// The position up to which a pass over all heads that begins now will have checked them
     /// against the fences; `None` if no pass is needed.
     pub fn checkable_position(&self) -> Option<u64> {

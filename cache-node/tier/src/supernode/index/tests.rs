@@ -227,6 +227,18 @@ fn a_head_is_cleared_when_nobody_holds_it() {
 }
 
 #[test]
+fn only_publications_and_new_copies_need_no_pass_over_the_heads() {
+    let dir = tempfile::tempdir().unwrap();
+    let index = open(dir.path());
+    run(&index, &[at(1, [join(5), join(6)]), at(2, [head(2, 9, 0, 5), has(6, [9])])]);
+    assert_eq!(index.last_removal_position(), 1);
+    for (position, command) in [(3, lacks(6, [9])), (4, fence_site("docs"))] {
+        run(&index, &[at(position, [command])]);
+        assert_eq!(index.last_removal_position(), position);
+    }
+}
+
+#[test]
 fn heads_that_a_fence_covers_are_cleared() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
