@@ -94,6 +94,7 @@ mod skip;
 mod slow_clients;
 mod slow_peers;
 mod spellings;
+mod stale_copies;
 mod tag_purges;
 mod tiers;
 mod traces;

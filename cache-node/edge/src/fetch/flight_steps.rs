@@ -13,6 +13,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use shoal_base::backoff::Backoff;
 use shoal_http::caching::parts::PARTS_FROM_BYTES;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::FetcherState;
@@ -201,10 +202,12 @@ impl<'a> FlightDriver<'a> {
                 directory.release(self.job.key(), Some(lease), 0).await;
                 return FlightEnd::found(found).into_step();
             }
-            if let Ok(AcquireOutcome::Fill(lease)) = acquired
-                && lease.stale_bytes >= PARTS_FROM_BYTES
-            {
-                on_heap(|| self.job.adopt_peer_manifest()).await;
+            if let Ok(AcquireOutcome::Fill(GrantedLease { stale_bytes, .. })) = acquired {
+                if stale_bytes >= PARTS_FROM_BYTES {
+                    on_heap(|| self.job.adopt_peer_manifest()).await;
+                } else if (1..=SMALL_OBJECT_BYTES_MAX).contains(&stale_bytes) {
+                    on_heap(|| self.job.adopt_small_copy()).await;
+                }
             }
             match acquired {
                 Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {

@@ -108,19 +108,8 @@ impl FlightJob {
         self.flight.mark_decided();
         let object = inner.exchange.read(source, key, kind).await.ok()?;
         pulls.note_missing_at_owner();
-        let object = object.filter(|it| !self.is_outdated(it.manifest.head()))?;
-        if inner.has_successor(&object.manifest).await {
-            return None;
-        }
-        let head = object.manifest.head();
-        let stored = if inner.store.should_borrow(head) {
-            let _admission = inner.admit_small(&object).await?;
-            inner.store.borrow_whole(&object.manifest, &object.chunks)
-        } else {
-            let stored = on_heap(|| inner.write_small(&object)).await?;
-            on_heap(|| inner.announce(key, stored.object_id())).await;
-            stored
-        };
+        let object = object?;
+        let (head, stored) = (object.manifest.head(), self.keep_small(&object).await?);
         if inner.may_serve(&stored)
             && (self.judge(head).is_fresh(clock::unix_ms()) || !self.selects(head))
         {
@@ -128,5 +117,20 @@ impl FlightJob {
         }
         self.adopt_as_stale(stored);
         None
+    }
+
+    /// Borrows or stores another node's object, unless it is outdated or purged.
+    pub(super) async fn keep_small(&self, object: &SmallObject) -> Option<Arc<StoredObject>> {
+        let (inner, head) = (&self.inner, object.manifest.head());
+        if self.is_outdated(head) || inner.has_successor(&object.manifest).await {
+            return None;
+        }
+        if inner.store.should_borrow(head) {
+            let _admission = inner.admit_small(object).await?;
+            return Some(inner.store.borrow_whole(&object.manifest, &object.chunks));
+        }
+        let stored = on_heap(|| inner.write_small(object)).await?;
+        on_heap(|| inner.announce(head.key, stored.object_id())).await;
+        Some(stored)
     }
 }

@@ -2,9 +2,10 @@
 //! `ttl.stale_if_error_s`. The origin then only has to confirm the copy, and every node can serve
 //! it if the origin fails.
 //!
-//! At every site, a node that is about to fill a large object takes only the manifest of a stale copy.
-//! If the origin confirms it or fails, the chunks come from the holders as they are read. A node that has
-//! read a bulky object without storing it takes that manifest first, instead of the copy that it lacks.
+//! At every site, a node that is about to fill a small object takes a stale copy that its owner lacks,
+//! for example after a join. Of a large object, it takes only the manifest. If the origin confirms that
+//! or fails, the chunks come from the holders as they are read. A node that has read a bulky object
+//! without storing it takes that manifest first, instead of the copy that it lacks.
 //!
 //! Invariant: this module serves no request from the copy. Waiting requests look in the store
 //! again.
@@ -16,7 +17,7 @@ use shoal_http::caching::parts::ObjectPart;
 use shoal_http::caching::serve::{OriginFailure, is_ever_fresh, may_serve_stale_on_error};
 use shoal_http::site::Site;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
-use shoal_proto::wire::v1::IndexHead;
+use shoal_proto::wire::v1::{ExchangeKind, IndexHead};
 use shoal_proto::{Manifest, ObjectHead, ObjectKey, Refresh};
 
 use super::from_peers::PeerPull;
@@ -125,16 +126,38 @@ impl FetcherState {
 }
 
 impl FlightJob {
-    /// Stores the holders' stale object without its chunks, as the copy that this flight validates.
-    pub(crate) async fn adopt_peer_manifest(&mut self) -> Option<()> {
-        let (inner, key) = (Arc::clone(&self.inner), self.key());
-        let begins_download = self.reads_through()
+    /// Whether this flight would fetch a whole object of which it has seen no version.
+    fn begins_download(&mut self) -> bool {
+        self.reads_through()
             && self.live.is_none()
             && self.known.stale.is_none()
             && self.request.avoid.is_none()
             && self.request.signed_range.is_none()
-            && self.pending_response().is_none();
-        if !begins_download || inner.store.locate(&key).is_some() {
+            && self.pending_response().is_none()
+            && self.inner.store.locate(&self.key()).is_none()
+    }
+
+    /// Reads a holder's small stale object, as the copy that this flight validates.
+    pub(crate) async fn adopt_small_copy(&mut self) -> Option<()> {
+        let (inner, key) = (Arc::clone(&self.inner), self.key());
+        if !self.begins_download() {
+            return None;
+        }
+        let search = inner.find_any_holders(&self.request.site, key);
+        let (_, holders, _) = tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
+        // The flight has already asked the owner.
+        let owner = inner.find_other_owner(&key).map(|owner| owner.id);
+        let holder = holders.nodes.iter().find(|node| Some(node.id) != owner)?;
+        let object = inner.exchange.read(holder, key, ExchangeKind::Read).await.ok()??;
+        let stored = self.keep_small(&object).await?;
+        self.adopt_as_stale(stored);
+        Some(())
+    }
+
+    /// Stores the holders' stale object without its chunks, as the copy that this flight validates.
+    pub(crate) async fn adopt_peer_manifest(&mut self) -> Option<()> {
+        let (inner, key) = (Arc::clone(&self.inner), self.key());
+        if !self.begins_download() {
             return None;
         }
         let search = inner.find_peer_manifest(&self.request.site, key);

@@ -1,5 +1,5 @@
 //! Removes the copies of a shared response from all nodes once the origin refuses it to guests. The
-//! copies would otherwise be served again in the next outage.
+//! copies would otherwise be served stale: in the next outage, or within `stale-while-revalidate`.
 //!
 //! Invariants: it does not matter which node sees the refusal. A refusal that the client's own headers
 //! have provoked removes nothing from other nodes. Pins keep their objects.
@@ -10,10 +10,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
-use shoal_http::caching::serve::is_within_error_window;
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::serve::{OnHit, is_within_error_window, on_hit};
 use shoal_http::message::hop::HeaderLookup;
 use shoal_http::rights::public::remove_client_traits;
-use shoal_proto::{ObjectHead, ObjectKey};
+use shoal_proto::{Freshness, ObjectHead, ObjectKey};
 use tokio::sync::oneshot;
 
 use crate::clock;
@@ -30,6 +31,14 @@ const PROBE_WAIT: Duration = Duration::from_secs(10);
 /// Whether a status denies or hides content, or may lead to a login page.
 fn is_refusal(status: StatusCode) -> bool {
     matches!(status.as_u16(), 302 | 303 | 307 | 401 | 403 | 404 | 410 | 451)
+}
+
+/// Whether a copy is stale, and is served while it is validated.
+fn is_within_refresh_window(freshness: &Freshness) -> bool {
+    matches!(
+        on_hit(freshness, &RequestDirectives::default(), clock::unix_ms()),
+        OnHit::ServeAndRefresh
+    )
 }
 
 impl FetchRequest {
@@ -64,7 +73,8 @@ impl FetcherState {
         // `note_status` has already handled refusals.
         if !is_refusal(status)
             && request.represents_all_guests()
-            && is_within_error_window(&freshness, clock::unix_ms())
+            && (is_within_error_window(&freshness, clock::unix_ms())
+                || is_within_refresh_window(&freshness))
         {
             let (inner, request) = (Arc::clone(self), request.clone());
             self.wait_briefly(async move { inner.withdraw(&request).await }.boxed()).await;
@@ -78,7 +88,7 @@ impl FetcherState {
     }
 
     async fn check_refusal(self: Arc<Self>, request: FetchRequest) {
-        let Some(copy) = self.find_outage_copy(&request).await else { return };
+        let Some(copy) = self.find_servable_copy(&request).await else { return };
         let mut guest = FetchRequest { is_probe: true, ..request.for_refresh(&copy) };
         guest.client_target = None;
         remove_client_traits(&request.site, &copy, &mut guest.headers);
@@ -91,15 +101,17 @@ impl FetcherState {
         self.withdraw(&request).await;
     }
 
-    /// The head of content that some node would serve for the request's URL in an outage.
-    async fn find_outage_copy(&self, request: &FetchRequest) -> Option<Arc<ObjectHead>> {
-        let is_for_outages = |head: &Arc<ObjectHead>| {
+    /// The head of content that some node would serve stale for the request's URL.
+    async fn find_servable_copy(&self, request: &FetchRequest) -> Option<Arc<ObjectHead>> {
+        let is_servable = |head: &Arc<ObjectHead>| {
             let freshness = request.judge(head).freshness();
             head.status < StatusCode::MULTIPLE_CHOICES.as_u16()
-                && freshness.is_some_and(|it| request.may_fall_back_to(head, &it))
+                && freshness.is_some_and(|it| {
+                    request.may_fall_back_to(head, &it) || is_within_refresh_window(&it)
+                })
         };
         for key in list_keys(request) {
-            if let Some(head) = self.find_head(&request.site, key).await.filter(is_for_outages) {
+            if let Some(head) = self.find_head(&request.site, key).await.filter(is_servable) {
                 return Some(head);
             }
         }
