@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use crate::busy_nodes::sum_metric;
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, Site, decode_body,
-    share_cluster, turn, until,
+    AfterReply, Client, Cluster, ClusterSetup, Origin, Reply, ScriptedOrigin, Site, decode_body,
+    share_cluster, turn, until, wide_turn,
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -111,6 +112,34 @@ fn cluster_compresses_each_version_once_and_purges_remove_the_copies() {
     });
     version.store(3, Ordering::Relaxed);
     read_everywhere("/page", 3, "br");
+}
+
+#[test]
+fn full_nodes_borrow_a_copy_for_the_first_request_and_write_nothing() {
+    let (_turn, folder, filler) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let setup = ClusterSetup::new(folder.path(), filler.url()).members(1, 3);
+    let cluster = setup.flags(&["--store-budget", "16MiB"]).start();
+    let site = add_site(&cluster, &start_origin().0);
+    for number in 0..240 {
+        let reply = cluster.edge(number % 3).get(&format!("/o/300000/{number}")).unwrap();
+        assert_eq!(reply.head.status, 200);
+    }
+    let targets: Vec<_> = (0..12).map(|number| format!("/page-{number}")).collect();
+    for target in &targets {
+        read_compressed(&mut site.edge(0), target, 1, "gzip");
+    }
+    let count_stored =
+        || sum_metric(&cluster, &["node-1", "node-2"], "shoal_store_objects_stored_total");
+    let stored = until("the owners have their copies", DEADLINE, || {
+        let before = count_stored();
+        std::thread::sleep(Duration::from_secs(3));
+        (count_stored() == before).then_some(before)
+    });
+    for (node, target) in targets.iter().flat_map(|target| [(1, target), (2, target)]) {
+        let reply = site.edge(node).request("GET", target, &[GZIP]).unwrap();
+        assert_eq!(decode_body("gzip", &reply.body), Some(page(target, 1)), "{:?}", reply.head);
+    }
+    assert_eq!(count_stored(), stored);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Obtains a missing compressed copy in the background. The copy's key has a fill lease like any
 //! other, so one node compresses and the others pull the result.
 //!
-//! Decided: a copy gets no second holder in advance, since losing it costs the origin nothing. A
+//! Decided: a copy gets no second holder in advance, since losing it costs the origin nothing. Only a
+//! full node sends a small copy to the owner of its key, from which other full nodes borrow it. A
 //! copy is kept even if it is no smaller than its original, so that no body is compressed twice.
 //! Without a session lease a node makes no copies.
 
@@ -17,6 +18,7 @@ use shoal_http::caching::compression;
 use shoal_http::config::compress::Coding;
 use shoal_http::keys::label;
 use shoal_proto::manifest::chunk_size_for;
+use shoal_proto::wire::v1::ExchangeKind;
 use shoal_proto::{ObjectHead, ObjectId};
 use shoal_swarm::Live;
 use tokio::sync::Mutex as AsyncMutex;
@@ -73,14 +75,23 @@ enum CopyRound {
 }
 
 impl FetcherState {
-    /// The copy of this version of the original, if this node has all of it.
+    /// The copy of this version of the original, if this node has all of it or can borrow it.
     pub(crate) async fn find_copy(
         &self,
         original: &StoredObject,
         coding: Coding,
     ) -> Option<Arc<StoredObject>> {
         let key = compression::copy_key(&original.manifest().head().key, coding);
-        self.store.get(&key).await.filter(|copy| is_whole_copy(copy, original))
+        let copy = match self.store.get(&key).await {
+            None if self.borrows_copies_of(original) => on_heap(|| self.relay(key)).await,
+            own => own,
+        };
+        copy.filter(|copy| is_whole_copy(copy, original))
+    }
+
+    fn borrows_copies_of(&self, original: &StoredObject) -> bool {
+        !self.store.has_spare_room(original.manifest().length())
+            && self.directory.has_session_lease()
     }
 
     /// Begins to obtain a copy, unless that is under way already or too many others are.
@@ -142,8 +153,15 @@ impl FetcherState {
         let mut failed_holders = Vec::new();
         for round in 0..ROUNDS_MAX {
             let local = self.store.get(&request.key).await;
-            let is_done = local.as_ref().is_some_and(|copy| is_whole_copy(copy, original));
-            if is_done || !self.may_compress(original) {
+            if let Some(copy) = local.as_ref().filter(|copy| is_whole_copy(copy, original)) {
+                if self.borrows_copies_of(original)
+                    && let Some(owner) = self.find_other_owner(&request.key)
+                {
+                    self.send_object(&owner, copy, ExchangeKind::Copy).await;
+                }
+                return Ok(());
+            }
+            if !self.may_compress(original) {
                 return Ok(());
             }
             let mut next = CopyRound::Wait;

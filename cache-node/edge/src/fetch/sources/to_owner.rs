@@ -64,7 +64,12 @@ impl FetcherState {
     }
 
     /// Returns whether the node has stored the object.
-    async fn send_object(&self, node: &Member, stored: &StoredObject, kind: ExchangeKind) -> bool {
+    pub(crate) async fn send_object(
+        &self,
+        node: &Member,
+        stored: &StoredObject,
+        kind: ExchangeKind,
+    ) -> bool {
         let Some(object) = self.pack(stored).await else { return false };
         self.exchange.store(node, object, kind).await == Ok(true)
     }
