@@ -87,6 +87,7 @@ pub(super) async fn run(
 ) -> Result<(), NodeError> {
     let groups = TaskGroups::default();
     let (node, service) = CacheNode::build(running, cache, &groups).await?;
+    let lent = service.lent_objects();
     let prefetches = Arc::<PrefetchJobs>::default();
     node.enable_admin(running, cache, prefetches.clone(), &groups);
     node.serve_members(running, cache, service, prefetches, cluster, &groups);
@@ -122,18 +123,23 @@ pub(super) async fn run(
         }
     }
     running.history.wait_for_calls().await;
-    for (name, group, deadline) in [
-        ("edge", &groups.edge, cache.edge.finish_within + EDGE_GRACE),
-        ("flights", &groups.flights, STOP_DEADLINE),
-        ("super-node", &groups.tier, TIER_DEADLINE),
-        ("session", &groups.session, STOP_DEADLINE),
-    ] {
-        if !group.shutdown(deadline).await {
-            tracing::warn!(group = name, "some tasks did not end in time");
-        }
-    }
+    // Responses that other nodes stream from this one get as long as its own.
+    let recall = tokio::time::timeout(cache.edge.finish_within, lent.recall_all());
+    let _ = tokio::join!(
+        stop_group("edge", &groups.edge, cache.edge.finish_within + EDGE_GRACE),
+        recall
+    );
+    stop_group("flights", &groups.flights, STOP_DEADLINE).await;
+    stop_group("super-node", &groups.tier, TIER_DEADLINE).await;
+    stop_group("session", &groups.session, STOP_DEADLINE).await;
     node.counters.store.close().await;
     if died { Err(NodeError::Died) } else { Ok(()) }
+}
+
+async fn stop_group(name: &str, group: &Tasks, deadline: Duration) {
+    if !group.shutdown(deadline).await {
+        tracing::warn!(group = name, "some tasks did not end in time");
+    }
 }
 
 /// Waits until a task fails, which stops its group.

@@ -51,7 +51,7 @@ pub use follow::FOLLOWED_WHOLE_CHUNKS;
 pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};
 pub use live::{FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
-pub use loans::Loan;
+pub use loans::{LentObjects, Loan};
 pub use members::{Follower, OtherFollowers};
 pub use pace::Pace;
 pub use promised::PromisedRoom;

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a lent object stays readable, even if it is purged, so that running responses complete.
 //! Too many readers would overload the holder, so it then *recalls* all loans of the object. The readers
-//! store the object instead, and exchange its chunks.
+//! store the object instead, and exchange its chunks. A holder that stops recalls all loans.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -34,8 +34,10 @@ const LEND_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The objects that this node has lent.
 #[derive(Default)]
-pub(super) struct LentObjects {
+pub struct LentObjects {
     objects: Mutex<HashMap<(ObjectKey, ObjectId), LentObject>>,
+    /// Each loan has a receiver until it ends.
+    is_stopping: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -52,6 +54,12 @@ impl LentObject {
 }
 
 impl LentObjects {
+    /// Recalls all loans, refuses new ones, and waits until their responses have ended.
+    pub async fn recall_all(&self) {
+        self.is_stopping.send_replace(true);
+        self.is_stopping.closed().await;
+    }
+
     /// Returns a stream that holds the object until it is dropped. Its only message is the recall.
     pub(super) fn lend(
         &self,
@@ -59,6 +67,10 @@ impl LentObjects {
     ) -> Result<BoxStream<'static, Result<v1::LendEvent, Status>>, RpcError> {
         if !stored.is_whole() {
             return Err(RpcError::new(ErrorKind::NotFound, "a part of the object was evicted"));
+        }
+        let mut is_stopping = self.is_stopping.subscribe();
+        if *is_stopping.borrow_and_update() {
+            return Err(RpcError::new(ErrorKind::Retry, "the holder is stopping"));
         }
         let mut objects = self.objects.lock();
         objects.retain(|_, lent| lent.stored.strong_count() > 0 || lent.is_recalled());
@@ -73,11 +85,14 @@ impl LentObjects {
         lent.stored = Arc::downgrade(&stored);
         let mut recall = lent.recalled_at.subscribe();
         Ok(produce(|events| async move {
-            let _ = recall.changed().await;
+            tokio::select! {
+                _ = recall.changed() => {}
+                _ = is_stopping.changed() => {}
+            }
             drop(recall);
             let _ = events.send(Ok(v1::LendEvent {})).await;
             events.closed().await;
-            drop(stored);
+            drop((stored, is_stopping));
         }))
     }
 

@@ -91,7 +91,7 @@ pub struct PeerService {
     /// Limit the chunks that are sent at the same time.
     pub(super) slots: Arc<UploadSlots>,
     swarms: Arc<Swarms>,
-    lent: LentObjects,
+    lent: Arc<LentObjects>,
     promised_bytes: Arc<AtomicU64>,
     pub(super) metrics: TransferMetrics,
 }
@@ -137,10 +137,15 @@ impl PeerService {
             uploads,
             slots,
             swarms,
-            lent: LentObjects::default(),
+            lent: Arc::default(),
             promised_bytes: Arc::default(),
             metrics,
         }
+    }
+
+    /// The objects that other nodes are streaming from this one.
+    pub fn lent_objects(&self) -> Arc<LentObjects> {
+        Arc::clone(&self.lent)
     }
 
     /// Creates the gRPC service with its message limits, and the service for lanes.

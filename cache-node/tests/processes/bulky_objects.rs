@@ -140,6 +140,18 @@ fn a_download_outlives_the_holder_of_a_bulky_object() {
 }
 
 #[test]
+fn a_stopping_holder_cuts_no_download_of_a_replaced_object() {
+    let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
+    std::thread::scope(|scope| {
+        fixture.download(1, || {
+            fixture.is_replaced.store(true, Ordering::Relaxed);
+            scope.spawn(|| fixture.cluster.stop_member("node-0"));
+            std::thread::sleep(Duration::from_secs(3));
+        });
+    });
+}
+
+#[test]
 fn a_purge_covers_a_lent_object_and_cuts_no_download() {
     let (_turn, fixture) = (wide_turn(), BulkyFixture::start());
     let requests = fixture.origin.requests();
