@@ -72,45 +72,56 @@ test_collector() {
 
 # Long variants of tests belong to `system`.
 simulation=supernode::sim:: long=_at_length
-compute() {
+simulate() {
     renice -n 19 -p "$BASHPID" >/dev/null
-    if [ -n "$system" ]; then
-        step images deploy/images/check.sh
-        step packages env PROFILE=dev deploy/packages/build.sh "$work/packages"
-        step charts deploy/check.sh
-        step "faults in charts" deploy/check-test.sh
-        step dependencies ci/deny.sh licenses bans sources
-        step scripts ci/lint-scripts.sh
-        programs shoal_tier "$long"
-    fi
+    [ -z "$system" ] || programs shoal_tier "$long"
     [ -z "$core" ] || programs shoal_tier "$simulation" --skip "$long"
 }
 
-# The API server's tests and the process tests each keep two cores busy, so one follows the other.
+check_deployment() {
+    [ -n "$system" ] || return 0
+    renice -n 19 -p "$BASHPID" >/dev/null
+    step images deploy/images/check.sh
+    step packages env PROFILE=dev deploy/packages/build.sh "$work/packages"
+    step charts deploy/check.sh
+    step "faults in charts" deploy/check-test.sh
+    step dependencies ci/deny.sh licenses bans sources
+    step scripts ci/lint-scripts.sh
+}
+
+# Each of these keeps two cores busy, so one follows the other.
 test_clusters() {
     [ -z "$system" ] || programs apiserver --test-threads 5
     # Each test gets a thread, in which it waits for its turn.
     [ -z "$core" ] || programs processes --test-threads 512 --skip "$long"
+    if [ -n "$system" ]; then
+        programs '(integration|processes)' "$long"
+        step collector test_collector
+    fi
+}
+
+test_others() {
+    if [ -n "$core" ]; then
+        programs '(?!(apiserver|processes)$)[\w-]+' --test-threads 2 --skip "$simulation" --skip "$long"
+        step "earlier releases" ci/compat.sh
+    fi
+    if [ -n "$system" ]; then
+        programs shoal_store "$long"
+        step clients deploy/checks/clients.sh --quick
+    fi
 }
 
 [ -z "$system" ] || step programs provide_programs
-compute >"$work/compute" &
-computing=$!
-test_clusters >"$work/clusters" &
-waiting=$!
-if [ -n "$core" ]; then
-    programs '(?!(apiserver|processes)$)[\w-]+' --test-threads 2 --skip "$simulation" --skip "$long"
-    step "earlier releases" ci/compat.sh
-fi
-wait "$waiting"
-cat "$work/clusters"
-if [ -n "$system" ]; then
-    programs '(integration|processes|shoal_store)' "$long"
-    step collector test_collector
-    step clients deploy/checks/clients.sh --quick
-fi
-wait "$computing"
-cat "$work/compute"
+background=(test_clusters simulate check_deployment) jobs=()
+for lane in "${background[@]}"; do
+    "$lane" >"$work/$lane" &
+    jobs+=("$!")
+done
+test_others
+for index in "${!background[@]}"; do
+    wait "${jobs[index]}"
+    cat "$work/${background[index]}"
+done
 [ -z "$system" ] || step installation deploy/packages/check.sh "$work/packages"
 
 printf '\n' && cat "$work/steps" "$work/skipped"

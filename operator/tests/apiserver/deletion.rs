@@ -17,7 +17,7 @@ use shoal_operator::resources::platform::Platform;
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, eventually, install_crds, namespace};
+use crate::plane::{ControlPlane, eventually, namespace};
 
 const SPACE: &str = "anew";
 
@@ -71,7 +71,7 @@ async fn objects_can_be_deleted_and_recreated() {
 async fn recreated_cluster_does_not_inherit_a_status() {
     let plane = ControlPlane::shared();
     let (client, space) = (plane.client().await, "successor");
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, space).await;
     let api: Api<CacheCluster> = Api::namespaced(client.clone(), space);
     let metrics = OperatorMetrics::new("test").unwrap();

@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::chart::tools;
-use crate::plane::{ControlPlane, eventually, install_crds, programs};
+use crate::plane::{ControlPlane, eventually, programs};
 
 /// Runs `kubectl` as an administrator. Returns its output, as an error if it failed.
 pub(crate) fn kubectl(plane: &ControlPlane, args: &[&str]) -> Result<String, String> {
@@ -118,7 +118,7 @@ fn difference(wanted: &Value, actual: &Value) -> Option<String> {
 #[tokio::test]
 async fn all_manifests_and_examples_are_accepted() {
     let plane = ControlPlane::shared();
-    install_crds(&plane.client().await).await;
+    plane.install_crds().await;
     define_monitors(&plane).await;
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     // A dry run creates no namespace, but namespaced objects need theirs to exist.

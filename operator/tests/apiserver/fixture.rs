@@ -15,7 +15,7 @@ use shoal_operator::crd::{CacheCluster, CachePool};
 use crate::kubelet::FakeKubelet;
 use crate::members::{SharedFakeTier, locked};
 use crate::operator::OperatorEnv;
-use crate::plane::{ControlPlane, eventually, free_port, install_crds, namespace, operators_token};
+use crate::plane::{ControlPlane, eventually, free_port, namespace, operators_token};
 
 /// The namespace and the fake members of one test.
 pub(crate) struct OperatorFixture {
@@ -35,7 +35,7 @@ impl OperatorFixture {
         operator: &str,
     ) -> (Self, OperatorEnv) {
         let client = plane.client().await;
-        install_crds(&client).await;
+        plane.install_crds().await;
         namespace(&client, space).await;
         let admin_port = free_port();
         let tier = FakeKubelet::start(tasks, client.clone(), space, admin_port);

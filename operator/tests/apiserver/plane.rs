@@ -18,6 +18,7 @@ use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
 use shoal_operator::crd;
+use tokio::sync::OnceCell;
 
 /// The tests' own administrator token.
 const ADMIN: &str = "tests-may-do-everything";
@@ -31,6 +32,8 @@ pub(crate) struct ControlPlane {
     children: Vec<Child>,
     folder: tempfile::TempDir,
     port: u16,
+    /// Set once Shoal's CRDs are served.
+    has_crds: OnceCell<()>,
 }
 
 impl Drop for ControlPlane {
@@ -72,7 +75,8 @@ impl ControlPlane {
     /// Starts a control plane for one test.
     pub(crate) fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let mut plane = Self { children: Vec::new(), folder, port: free_port() };
+        let mut plane =
+            Self { children: Vec::new(), folder, port: free_port(), has_crds: OnceCell::new() };
         let programs = programs();
         plane.create_accounts();
         let (client, peer) = (free_port(), free_port());
@@ -235,6 +239,11 @@ impl ControlPlane {
     pub(crate) async fn client(&self) -> Client {
         self.client_with_token(ADMIN).await
     }
+
+    /// Installs Shoal's CRDs once, since the API server needs seconds to compile their rules.
+    pub(crate) async fn install_crds(&self) {
+        self.has_crds.get_or_init(async || apply_crds(&self.client().await).await).await;
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a test waits by the clock")]
@@ -257,8 +266,8 @@ where
     }
 }
 
-/// Installs Shoal's CRDs, and waits until the API server serves them.
-pub(crate) async fn install_crds(client: &Client) {
+/// Applies Shoal's CRDs, and waits until the API server serves them.
+async fn apply_crds(client: &Client) {
     let api: Api<CustomResourceDefinition> = Api::all(client.clone());
     let by = PatchParams::apply("tests").force();
     for definition in crd::all() {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use shoal_operator::crd::{CacheCluster, CachePool};
 
 use crate::operator::{Operator, OperatorEnv};
-use crate::plane::{ControlPlane, eventually, install_crds, namespace, operators_token};
+use crate::plane::{ControlPlane, eventually, namespace, operators_token};
 
 async fn degraded<K>(client: &Client, space: &str, name: &str) -> Value
 where
@@ -51,7 +51,7 @@ async fn operator_waits_for_crds_and_skips_unparsable_objects() {
     assert!(why.contains("apply deploy/crds"), "{why}");
     assert_eq!(operator.page("/livez").0, 200, "the operator waits instead of exiting");
 
-    install_crds(&client).await;
+    plane.install_crds().await;
     eventually("ready", || async { (operator.page("/readyz").0 == 200).then_some(()) }).await;
 
     // An older CRD admitted an object that the operator cannot parse.
@@ -86,7 +86,7 @@ async fn operator_waits_for_crds_and_skips_unparsable_objects() {
 async fn standby_operator_takes_over_when_the_leader_exits() {
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, "two").await;
     let kubeconfig = plane.file("kubeconfig");
     let operator_env = OperatorEnv { kubeconfig, namespace: "two", admin_port: 1 };
@@ -106,7 +106,7 @@ async fn standby_operator_takes_over_when_the_leader_exits() {
 async fn operators_in_one_namespace_use_separate_leases() {
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, "both").await;
     let kubeconfig = plane.file("kubeconfig");
     let operator_env = OperatorEnv { kubeconfig, namespace: "both", admin_port: 1 };
@@ -128,7 +128,7 @@ async fn operators_in_one_namespace_use_separate_leases() {
 async fn missing_permissions_are_reported() {
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, "few").await;
     let token = operators_token(&client, "few", "secrets").await;
     let kubeconfig = plane.kubeconfig_file("few-rights", &token);

@@ -6,7 +6,7 @@ use kube::discovery::ApiResource;
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::plane::{ControlPlane, install_crds, namespace};
+use crate::plane::{ControlPlane, namespace};
 
 fn api(client: &Client, kind: &str, namespace: &str) -> Api<DynamicObject> {
     let plural = match kind {
@@ -192,7 +192,7 @@ fn bad_sites_and_runs() -> Vec<InvalidObject> {
 async fn invalid_objects_are_refused_with_a_remedy() {
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, SPACE).await;
     let all = [bad_clusters(), bad_pools(), bad_additions(), bad_sites_and_runs()].concat();
     for (kind, name, spec, part) in all {
@@ -209,7 +209,7 @@ async fn otlp_validation_matches_the_members() {
     let values: Value = serde_json::from_str(values).unwrap();
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, "traces").await;
     let clusters = api(&client, "CacheCluster", "traces");
     let spec_with = |key: &str, value: &Value| {
@@ -235,7 +235,7 @@ async fn otlp_validation_matches_the_members() {
 async fn immutable_fields_cannot_be_changed() {
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, "changes").await;
     let storage = |size: &str| json!({ "superNodes": { "storage": { "size": size } } });
     let member = |leaving: bool| pool(json!({ "leaving": leaving }));
@@ -304,7 +304,7 @@ async fn immutable_fields_cannot_be_changed() {
 async fn defaults_are_filled_in_and_growth_is_allowed() {
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, "defaults").await;
     let clusters = api(&client, "CacheCluster", "defaults");
     let plain = object("CacheCluster", "demo", &cluster(json!({})));

@@ -12,7 +12,7 @@ use shoal_operator::crd::CacheSite;
 use shoal_operator::crd::site::{CacheSiteSpec, camel_case};
 
 use crate::examples::kubectl;
-use crate::plane::{ControlPlane, eventually, install_crds, namespace};
+use crate::plane::{ControlPlane, eventually, namespace};
 
 /// The number of releases whose CRD accepts any value inside a table.
 const UNTYPED_RELEASES: usize = 2;
@@ -274,7 +274,7 @@ async fn misspelt_keys_and_wrong_types_in_tables_are_reported() {
     const SPACE: &str = "site-schema";
     let plane = ControlPlane::shared();
     let client = plane.client().await;
-    install_crds(&client).await;
+    plane.install_crds().await;
     namespace(&client, SPACE).await;
     let file = plane.file("site-schema.json").display().to_string();
     let create = |fields: Value, validate: &str| {
