@@ -25,8 +25,12 @@ git -C "$checkout" fetch --quiet --update-shallow "$PWD" HEAD
 git -C "$checkout" checkout --quiet --force --detach FETCH_HEAD
 git -C "$checkout" clean --quiet -ffdx
 
+# A compiler that was killed can leave incremental files that no longer link.
+[ ! -e "$cache/unfinished" ] || rm -rf "$cache"/target/*/incremental
+touch "$cache/unfinished"
 status=0
 (cd "$checkout" && CARGO_TARGET_DIR=$cache/target exec "$@") 9>&- || status=$?
+rm "$cache/unfinished"
 rm -rf target/artefacts
 if [ -d "$checkout/target/artefacts" ]; then
     mkdir -p target
