@@ -31,7 +31,7 @@ const PROBE_BYTES: usize = 4096;
 
 /// Responses may be confidential, so only the owner can read them.
 const DIRECTORY_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
+pub(super) const FILE_MODE: u32 = 0o600;
 
 /// Creates a directory and its parents, accessible only by their owner.
 pub(super) fn make_directory(path: &Path) -> io::Result<()> {
@@ -149,7 +149,8 @@ impl Bodies {
         *lock(&self.created) = None;
     }
 
-    fn options() -> OpenOptions {
+    /// Options for reading, without following a symbolic link.
+    pub(super) fn options() -> OpenOptions {
         let mut options = OpenOptions::new();
         let no_follow = rustix::fs::OFlags::NOFOLLOW.bits();
         options.read(true).custom_flags(i32::try_from(no_follow).unwrap_or(0));

@@ -5,7 +5,7 @@
 //! Delayed releases are completed before anything else is evicted. This module knows neither keys
 //! nor eviction.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use shoal_proto::ChunkHash;
@@ -15,15 +15,17 @@ use super::budget::{Budget, Pin, Reservation};
 use super::catalog::Catalog;
 use super::error::{Fault, Result};
 use super::memory::MemoryCache;
-use super::record::{BodyLocation, BodyRow};
+use super::pack::Pack;
+use super::record::{BodyLocation, BodyRow, Slot, has_own_file};
 use super::{FileId, lock};
 use crate::tasks::{self, Tasks};
 
-/// Catalog, body files, memory cache, and the pending releases of space.
+/// Catalog, body files, pack, memory cache, and the pending releases of space.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) catalog: Catalog,
     pub(super) bodies: Arc<Bodies>,
+    pub(super) pack: Pack,
     pub(super) memory: MemoryCache,
     pub(super) background: Tasks,
     /// Pending releases; a task that processes them has been spawned.
@@ -42,10 +44,15 @@ pub(super) struct Reclaim {
 }
 
 impl Disk {
-    pub(super) fn new(catalog: Catalog, bodies: Arc<Bodies>, memory: MemoryCache) -> Self {
+    pub(super) fn new(
+        catalog: Catalog,
+        bodies: Arc<Bodies>,
+        pack: Pack,
+        memory: MemoryCache,
+    ) -> Self {
         let background = Tasks::new();
         let (waiting, freeing) = (Mutex::default(), Mutex::default());
-        Self { catalog, bodies, memory, background, waiting, freeing }
+        Self { catalog, bodies, pack, memory, background, waiting, freeing }
     }
 
     /// Frees the space and returns its bytes to the budget. Blocks.
@@ -56,6 +63,10 @@ impl Disk {
         let Reclaim { body, chunks, reservation, is_deleted } = reclaim;
         self.memory.forget(body.file, chunks);
         let freed = match body.place {
+            BodyLocation::Packed(slot) => {
+                self.pack.free(slot);
+                Ok(())
+            }
             BodyLocation::Inline if is_deleted => Ok(()),
             BodyLocation::Inline => self.catalog.forget_leftover(body),
             // If the leftover note cannot be removed, the next start checks it again.
@@ -129,7 +140,8 @@ impl Disk {
     }
 }
 
-/// Frees the space of a body without a record, and forgets it.
+/// Frees the space of a body without a record, and forgets it. A slot is freed by its [`Reclaim`] or by
+/// the next start instead.
 pub(super) fn free_leftover(body: BodyRow, catalog: &Catalog, bodies: &Bodies) -> Result<()> {
     if body.place == BodyLocation::File {
         bodies.remove(body.file)?;
@@ -142,6 +154,8 @@ pub(super) fn free_leftover(body: BodyRow, catalog: &Catalog, bodies: &Bodies) -
 pub(super) struct Body {
     disk: Arc<Disk>,
     pub(super) file: BodyFile,
+    /// Set once the body is stored, if it is packed.
+    slot: OnceLock<Slot>,
     pin: Pin,
     pending_reclaim: Mutex<Option<Reclaim>>,
 }
@@ -153,11 +167,31 @@ impl Body {
         let file = BodyFile::new(id, Arc::clone(&disk.bodies));
         let pin = budget.pin();
         pin.grow(bytes);
-        Arc::new(Self { disk: Arc::clone(disk), file, pin, pending_reclaim: Mutex::new(None) })
+        let (slot, pending_reclaim) = (OnceLock::new(), Mutex::new(None));
+        Arc::new(Self { disk: Arc::clone(disk), file, slot, pin, pending_reclaim })
     }
 
     pub(super) fn id(&self) -> FileId {
         self.file.id
+    }
+
+    pub(super) fn slot(&self) -> Option<Slot> {
+        self.slot.get().copied()
+    }
+
+    /// Records where the stored body is in the pack, if it is there.
+    pub(super) fn set_slot(&self, slot: Option<Slot>) {
+        if let Some(slot) = slot {
+            self.slot.get_or_init(|| slot);
+        }
+    }
+
+    /// Drops the body from the page cache, so that the next reads reach the disk. Blocks.
+    pub(super) fn drop_cached_pages(&self) {
+        match self.slot() {
+            Some(slot) => self.disk.pack.drop_cached_pages(slot),
+            None => self.file.drop_cached_pages(),
+        }
     }
 
     /// Adds reserved bytes.
@@ -171,7 +205,7 @@ impl Body {
     }
 
     /// Reads a chunk with this hash from disk, and caches it in memory. A chunk at offset 0 that is
-    /// short enough for the catalog must be a whole body, so it is read from there. Blocks.
+    /// too short for a file must be a whole body, so it is read from pack or catalog. Blocks.
     pub(super) fn read(
         &self,
         index: u32,
@@ -192,9 +226,12 @@ impl Body {
         hash: ChunkHash,
     ) -> Result<Bytes, Fault> {
         let missing = || Fault::Damaged("its small body is missing".to_owned());
-        let chunk = match (offset, BodyLocation::for_length(length.into())) {
-            (0, BodyLocation::Inline) => self.disk.catalog.body(self.id())?.ok_or_else(missing)?,
-            _ => self.file.read_at(length as usize, offset)?,
+        let chunk = if let Some(slot) = self.slot() {
+            self.disk.pack.read(slot, length as usize)?.into()
+        } else if offset == 0 && !has_own_file(length.into()) {
+            self.disk.catalog.body(self.id())?.ok_or_else(missing)?
+        } else {
+            self.file.read_at(length as usize, offset)?
         };
         if ChunkHash::from_chunk(&chunk) != hash {
             return Err(Fault::Damaged("its bytes do not match their hash".to_owned()));

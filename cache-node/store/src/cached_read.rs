@@ -10,6 +10,7 @@
 //! page cache without the risk of waiting.
 
 use std::io::IoSliceMut;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use super::catalog::{Catalog, decode_manifest};
 use super::database::MANIFESTS;
 use super::memory::CachedManifest;
 use super::object::{Hit, StoredObject};
-use super::record::BodyLocation;
+use super::record::{Slot, has_own_file};
 use super::shared::StoreState;
 use super::table::ObjectLookup;
 use super::{Store, read};
@@ -46,13 +47,17 @@ fn read_cached_file(path: &Path, length: usize) -> Option<Vec<u8>> {
     // Updating the access time could wait for the journal.
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NOATIME;
     let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()?;
+    read_cached(file, 0, length)
+}
+
+fn read_cached(file: impl AsFd, offset: u64, length: usize) -> Option<Vec<u8>> {
     let mut buffer = vec![0; length];
-    let count = preadv2(file, &mut [IoSliceMut::new(&mut buffer)], 0, ReadWriteFlags::NOWAIT);
+    let count = preadv2(file, &mut [IoSliceMut::new(&mut buffer)], offset, ReadWriteFlags::NOWAIT);
     (count == Ok(length)).then_some(buffer)
 }
 
 impl Store {
-    /// Like [`Store::hit`], for a body that may have to be read from a small file in the page
+    /// Like [`Store::hit`], for a body that may have to be read from a small file or the pack in the page
     /// cache. It is read only if `wanted` accepts the head.
     pub fn hit_from_file(
         &self,
@@ -62,7 +67,9 @@ impl Store {
         let shared = &self.shared;
         let found = read(&shared.table)
             .get(key)
-            .filter(|entry| entry.absent.is_none() && shared.allows_cached_read(entry.length))?
+            .filter(|entry| {
+                entry.absent.is_none() && shared.allows_cached_read(entry.length, entry.slot)
+            })?
             .open(&shared.disk, &shared.budget);
         let described = shared.find_cached_manifest(key, &found)?;
         if shared.is_memory_short() || !wanted(described.manifest.head()) {
@@ -77,7 +84,7 @@ impl Store {
 }
 
 impl StoredObject {
-    /// Returns a chunk from the memory cache, or the body of a small file from the page cache.
+    /// Returns a chunk from the memory cache, or a small body from the page cache.
     pub(super) fn read_cached_chunk(
         &self,
         index: u32,
@@ -88,11 +95,14 @@ impl StoredObject {
             return Some((chunk, ResponseSource::Memory));
         }
         let length = self.described.manifest.length();
-        if !self.shared.allows_cached_read(length) {
+        if !self.shared.allows_cached_read(length, self.body.slot()) {
             return None;
         }
-        let buffer = read_cached_file(&disk.bodies.path(file), length as usize)
-            .filter(|buffer| ChunkHash::from_chunk(buffer) == hash)?;
+        let buffer = match self.body.slot().and_then(|slot| disk.pack.locate(slot)) {
+            Some((pack, offset)) => read_cached(pack, offset, length as usize),
+            None => read_cached_file(&disk.bodies.path(file), length as usize),
+        };
+        let buffer = buffer.filter(|buffer| ChunkHash::from_chunk(buffer) == hash)?;
         let chunk = disk.bodies.buffers.count(buffer);
         disk.memory.offer_chunk(file, index, &chunk);
         Some((chunk, ResponseSource::Disk))
@@ -100,15 +110,15 @@ impl StoredObject {
 }
 
 impl StoreState {
-    /// Whether a body of this length is a file that may be read on the caller's thread.
-    fn allows_cached_read(&self, length: u64) -> bool {
+    /// Whether a body of this length, or in this slot, may be read on the caller's thread.
+    fn allows_cached_read(&self, length: u64, slot: Option<Slot>) -> bool {
         #[cfg(test)]
         if self.disk.bodies.faults.is_armed() {
             return false;
         }
         self.disk.bodies.supports_cached_reads
             && length <= CACHED_READ_BYTES_MAX
-            && BodyLocation::for_length(length) == BodyLocation::File
+            && (slot.is_some() || has_own_file(length))
     }
 
     /// Returns the manifest of a found object from the memory cache or, if the object has one

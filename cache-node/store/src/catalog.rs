@@ -1,9 +1,9 @@
 //! The catalog of stored objects in RocksDB: one record per key, its manifest, and bodies that are
-//! too small for a file.
+//! neither in a file nor in the pack.
 //!
 //! Invariants: an object's record, manifest and small body are written in one batch, and record and
 //! manifest are deleted in one. Small bodies are named by file number, so readers of a replaced
-//! version keep theirs. Every body without a record (being filled or freed) is noted as a leftover,
+//! version keep theirs. Every unpacked body without a record (being filled or freed) is noted as a leftover,
 //! before its file is created or in the batch that deletes its record, so that a start frees them
 //! without scanning all files. In the same way, files are noted in which chunks are being added or
 //! evicted. Writes reach the operating system before they return, so a killed process loses
@@ -203,7 +203,7 @@ impl Catalog {
                 batch.put_cf(to.bodies, record.file.0.to_be_bytes(), body);
             }
             if let Some(replaced) = replaced {
-                batch.put(replaced.key(), replaced.value());
+                put_leftover(batch, replaced);
             }
             if record.body().place == BodyLocation::File {
                 batch.delete(record.body().key());
@@ -282,7 +282,7 @@ impl Catalog {
                     Some(body) if *unused && body.place == BodyLocation::Inline => {
                         batch.delete_cf(from.bodies, body.file.0.to_be_bytes());
                     }
-                    Some(body) => batch.put(body.key(), body.value()),
+                    Some(body) => put_leftover(batch, *body),
                     None => {}
                 }
             }
@@ -291,7 +291,7 @@ impl Catalog {
 
     /// Notes a body without a record, before its file is created.
     pub(super) fn note_leftover(&self, body: BodyRow) -> Result<()> {
-        self.write(|_, batch| batch.put(body.key(), body.value()))
+        self.write(|_, batch| put_leftover(batch, body))
     }
 
     /// Removes the note about a leftover whose file was deleted; deletes a small body as well.
@@ -454,6 +454,12 @@ impl Catalog {
         let error = StoreError::catalog(&self.path, error);
         self.health.fail(&error);
         error
+    }
+}
+
+fn put_leftover(batch: &mut WriteBatch, body: BodyRow) {
+    if !matches!(body.place, BodyLocation::Packed(_)) {
+        batch.put(body.key(), body.value());
     }
 }
 

@@ -1,5 +1,5 @@
-//! PURE. Computes how much of the byte budget an object needs: its body in whole blocks if it has a
-//! file, its manifest and its record.
+//! PURE. Computes how much of the byte budget an object needs: its body in whole blocks unless it is
+//! a row of the catalog, its manifest and its record.
 //!
 //! Invariants: a charge is never less than what is written for the object, so the budget is a true
 //! limit. It depends only on head and length, so it can be reserved before the first byte arrives.
@@ -11,10 +11,10 @@ use shoal_proto::ObjectHead;
 use shoal_proto::manifest::chunk_count;
 use shoal_proto::wire::v1;
 
-use super::record::BodyLocation;
-
 /// Block size of the file system, in bytes.
-const BLOCK_BYTES: u64 = 4096;
+pub(super) const BLOCK_BYTES: u64 = 4096;
+/// The longest body that is always a row of the catalog, in bytes. Whole blocks would waste too much.
+pub(super) const ROW_BODY_BYTES_MAX: u64 = 2 * BLOCK_BYTES;
 /// The record, the keys of all rows, and their share of RocksDB's indexes and filters, in bytes.
 const ROWS_BYTES: u64 = 256;
 /// Like [`ROWS_BYTES`], but including the headers, for records that were written before charges
@@ -31,11 +31,16 @@ const RUNS_PER_BLOCK: u64 = 256;
 /// The charge for everything except the body and its hashes. RocksDB also compresses headers, which
 /// cannot be known in advance.
 pub(super) fn for_head(head: &ObjectHead) -> u64 {
-    ROWS_BYTES + v1::ObjectHead::from(head).encoded_len() as u64
+    // The headers are measured in place, since copying them takes longer than all the rest.
+    let (site, labels) = (head.site.clone(), head.labels.clone());
+    let others = v1::ObjectHead::from(&ObjectHead { headers: Vec::new(), site, labels, ..*head });
+    let as_field = |bytes: usize| 1 + prost::length_delimiter_len(bytes) + bytes;
+    let headers: usize = head.headers.iter().map(Message::encoded_len).map(as_field).sum();
+    ROWS_BYTES + (others.encoded_len() + headers) as u64
 }
 
 /// The charge for another chunk of a body of unknown length, with its hash. Only the first chunk
-/// may turn out to be the whole body and too small for a file.
+/// may turn out to be the whole body and a row of the catalog.
 pub(super) fn for_chunk(index: u32, bytes: u64) -> u64 {
     let body = if index == 0 { in_blocks(bytes) } else { whole_blocks(bytes) };
     body.saturating_add(HASH_BYTES)
@@ -73,10 +78,7 @@ pub(super) fn for_old_record(length: u64, chunks: u32) -> u64 {
 }
 
 fn in_blocks(bytes: u64) -> u64 {
-    match BodyLocation::for_length(bytes) {
-        BodyLocation::Inline => bytes,
-        BodyLocation::File => whole_blocks(bytes),
-    }
+    if bytes <= ROW_BODY_BYTES_MAX { bytes } else { whole_blocks(bytes) }
 }
 
 fn whole_blocks(bytes: u64) -> u64 {

@@ -7,7 +7,7 @@
 use shoal_proto::manifest::chunk_length;
 
 use super::charge;
-use super::record::BodyLocation;
+use super::record::has_own_file;
 use super::table::TableEntry;
 
 /// Objects at least this large are evicted piece by piece, in bytes.
@@ -31,10 +31,7 @@ pub(super) struct Cut {
 /// be evicted.
 pub(super) fn plan(entry: &TableEntry, needed_bytes: u64, cut_from_bytes: u64) -> Option<Cut> {
     let TableEntry { length, chunks, chunk_size, .. } = *entry;
-    if BodyLocation::for_length(length) == BodyLocation::Inline
-        || chunk_size == 0
-        || length < cut_from_bytes
-    {
+    if !has_own_file(length) || chunk_size == 0 || length < cut_from_bytes {
         return None;
     }
     let step_bytes = needed_bytes.max(cut_from_bytes / STEP_PART).max(length / STEPS_MAX);
@@ -72,6 +69,7 @@ mod tests {
         let bits = super::super::absent::Absent::none(chunks);
         absent.iter().for_each(|chunk| bits.mark_missing(*chunk..chunk + 1));
         let record = ObjectRecord {
+            slot: None,
             file: FileId(7),
             object_id: ObjectId::new([1; 32]),
             length,

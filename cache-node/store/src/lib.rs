@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! DIR/store/LOCK                      one process at a time
-//! DIR/store/catalog/                  RocksDB: records, manifests, bodies up to 64 KiB
+//! DIR/store/catalog/                  RocksDB: records, manifests, bodies up to 8 KiB
+//! DIR/store/pack                      bodies up to 64 KiB
 //! DIR/store/bodies/<2 hex>/<16 hex>   larger bodies, one sparse file each
 //! ```
 //!
@@ -17,6 +18,7 @@
 //! | [`bulky`] | objects that are too large for a second copy in a full cluster |
 //! | [`borrowed`] | small objects that are only in memory |
 //! | [`catalog`], [`bodies`], [`body`] | the data on disk |
+//! | [`pack`], [`free_blocks`] | the file that small bodies share, and its unused blocks |
 //! | [`database`], [`health`] | the catalog's RocksDB; recovery after a failed write |
 //! | [`memory`], [`slices`] | the memory cache; limits on what readers hold of it |
 //! | [`pages`] | chunks in memory from which the kernel sends them without a copy |
@@ -31,8 +33,8 @@
 //! - A chunk is readable only after it was verified: by the caller before it is written, and by the
 //!   store whenever it is read from disk.
 //! - An object can be found only after its data is written, and then the catalog. A killed process
-//!   loses no finished object. Large and protected objects are synced first; the kernel writes the files
-//!   of small ones in groups. A power failure may lose the newest 64 MiB, and damage those files.
+//!   loses no finished object. Large and protected objects are synced first; the kernel writes small
+//!   ones in groups. A power failure may lose the newest 64 MiB, and damage those small objects.
 //! - Everything that objects need (bodies, manifests, records) stays within the budget, also while
 //!   they are filled, or read after their removal. Only protected objects may exceed a budget that
 //!   was reduced.
@@ -62,10 +64,12 @@ mod error;
 pub mod eviction;
 mod file_ids;
 mod finish_queue;
+mod free_blocks;
 mod full_start;
 mod health;
 mod memory;
 mod object;
+mod pack;
 mod pages;
 mod partial;
 mod pass_through;
@@ -403,7 +407,7 @@ impl Store {
     pub async fn close(&self) {
         let flushed = self.shared.run("store-close", |shared| {
             shared.disk.reclaim_waiting();
-            shared.disk.catalog.flush()
+            shared.disk.pack.sync().and(shared.disk.catalog.flush())
         });
         if let Err(error) = flushed.await {
             tracing::warn!(%error, "the store was not flushed");

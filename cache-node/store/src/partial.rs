@@ -4,7 +4,7 @@
 //! only after all its data is written. All bytes on disk are reserved first. If the object is
 //! dropped without [`PartialObject::finish`], its space is freed. Data that a failed sync may have
 //! lost is never reported as stored, even if a later sync succeeds. Memory use is bounded: hashes,
-//! and bodies small enough for the catalog.
+//! and bodies that are too small for a file.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ use super::error::{Full, Result, StoreError};
 use super::memory::{CachedManifest, copy_header_values};
 use super::object::StoredObject;
 use super::pass_through::PassThrough;
-use super::record::{BodyLocation, BodyRow};
+use super::record::{BodyLocation, BodyRow, has_own_file};
 use super::shared::{PARTIALS_MAX, StoreState};
 use super::written::WrittenChunks;
 use super::{Store, charge, lock};
@@ -51,7 +51,7 @@ pub struct PartialObject {
 struct PartialState {
     written: WrittenChunks,
     reservation: Reservation,
-    /// The whole body, if it is small enough for the catalog.
+    /// The whole body, if it is too small for a file.
     inline: Option<Bytes>,
     /// The chunks so far, if the object will be borrowed.
     borrowed: Option<BTreeMap<u32, Bytes>>,
@@ -257,7 +257,7 @@ impl PartialObject {
             return Ok(self.record(index, data.len(), hash, growth));
         }
         // `lacks` has ensured that a first chunk this short is the whole body.
-        if index == 0 && BodyLocation::for_length(bytes) == BodyLocation::Inline {
+        if index == 0 && !has_own_file(bytes) {
             // Copied, since it may be a slice of a much larger buffer.
             lock(&self.state).inline = Some(Bytes::copy_from_slice(&data));
             return Ok(self.record(index, data.len(), hash, growth));
@@ -310,7 +310,7 @@ impl PartialObject {
     }
 
     /// Lets [`PartialObject::finish`] wait a few milliseconds for other objects, if the body is
-    /// small enough for the catalog. This saves CPU time when many objects are stored.
+    /// too small for a file. This saves CPU time when many objects are stored.
     pub fn allow_late_finish(&self) {
         self.may_finish_late.store(true, Ordering::Relaxed);
     }
@@ -341,7 +341,7 @@ impl PartialObject {
 
     async fn finish_once(self: &Arc<Self>, length: u64) -> Result<Arc<StoredObject>> {
         if self.may_finish_late.load(Ordering::Relaxed)
-            && BodyLocation::for_length(length) == BodyLocation::Inline
+            && !has_own_file(length)
             && let Some(finished) = self.shared.finish_in_batch(Arc::clone(self), length).await
         {
             return finished;

@@ -20,7 +20,7 @@ use super::budget::Reservation;
 use super::error::{Result, StoreError};
 use super::memory::CachedManifest;
 use super::object::StoredObject;
-use super::record::{BodyLocation, BodyRow};
+use super::record::{BodyRow, has_own_file};
 use super::shared::{StoreState, Turn};
 use super::table::{EvictedPart, TableEntry};
 use super::{FileId, Store, charge, read, write};
@@ -34,8 +34,8 @@ impl Store {
     /// body is so short that it must be stored as a whole.
     pub async fn outline(&self, manifest: Manifest) -> Result<Arc<StoredObject>> {
         let (key, length) = (manifest.head().key, manifest.length());
-        if BodyLocation::for_length(length) == BodyLocation::Inline {
-            let wanted = "longer than bodies stored in the catalog";
+        if !has_own_file(length) {
+            let wanted = "long enough for a file";
             return Err(WireError::field("length", length, wanted).into());
         }
         self.shared.check_health(key)?;
@@ -43,7 +43,7 @@ impl Store {
         let mut reservation = self.shared.reserve(charge_bytes).await?;
         let store = move |shared: &Arc<StoreState>| {
             let body = shared.new_body(charge_bytes)?;
-            let leftover = BodyRow::new(body.id(), length);
+            let leftover = BodyRow::new(body.id(), length, None);
             shared.check_disk(0)?;
             shared.disk.catalog.note_leftover(leftover)?;
             let absent = Some(Absent::all(manifest.chunk_count()));

@@ -25,6 +25,7 @@ impl Store {
             objects.iter().try_for_each(|(key, _)| shared.sync_file(key))?;
             let set = |(key, object): &(_, _)| shared.set_protected(key, *object, true);
             let protected = objects.iter().map(set).collect::<Result<Vec<_>>>()?;
+            shared.disk.pack.sync()?;
             // Other nodes release their copies once this node confirms its copy.
             shared.disk.catalog.sync()?;
             Ok(protected)
@@ -101,7 +102,7 @@ impl Store {
             let length = object.manifest().chunk_length(index);
             let verify = move |_: &Arc<StoreState>| {
                 if index == 0 {
-                    object.body.file.drop_cached_pages();
+                    object.body.drop_cached_pages();
                 }
                 let read = object.body.read_uncached(object.offset(index), length, hash);
                 if let Err(Fault::Damaged(reason)) = &read {

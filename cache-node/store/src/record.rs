@@ -2,6 +2,9 @@
 //!
 //! Invariant: arbitrary bytes are either refused or parsed into a well-formed row.
 
+use std::num::NonZeroU32;
+use std::ops::Range;
+
 use prost::Message;
 use shoal_proto::ObjectId;
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
@@ -19,12 +22,37 @@ pub(super) enum BodyLocation {
     File,
     /// In the catalog; an empty body is not stored at all.
     Inline,
+    /// In the [pack](super::pack).
+    Packed(Slot),
 }
 
-impl BodyLocation {
-    /// Where a body of this length is stored.
-    pub(super) fn for_length(length: u64) -> Self {
-        if length <= u64::from(INLINE_BODY_BYTES_MAX) { Self::Inline } else { Self::File }
+/// Whether a body of this length has a file of its own. Shorter ones are written in one piece.
+pub(super) fn has_own_file(length: u64) -> bool {
+    length > u64::from(INLINE_BODY_BYTES_MAX)
+}
+
+/// The blocks of the pack that contain one body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot {
+    start: NonZeroU32,
+    end: u32,
+}
+
+impl Slot {
+    /// The slot at block `start` for a body of this length; `None` if there can be no such slot.
+    pub(super) fn new(start: u32, length: u64) -> Option<Self> {
+        let end = start.checked_add(Self::count_blocks(length)?)?;
+        Some(Self { start: NonZeroU32::new(start)?, end })
+    }
+
+    /// The blocks that a body needs; `None` if it does not belong in the pack.
+    pub(super) fn count_blocks(length: u64) -> Option<u32> {
+        let is_packed = length > charge::ROW_BODY_BYTES_MAX && !has_own_file(length);
+        is_packed.then(|| length.div_ceil(charge::BLOCK_BYTES) as u32)
+    }
+
+    pub(super) fn blocks(self) -> Range<u32> {
+        self.start.get()..self.end
     }
 }
 
@@ -32,6 +60,7 @@ impl BodyLocation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ObjectRecord {
     pub(super) file: FileId,
+    pub(super) slot: Option<Slot>,
     pub(super) object_id: ObjectId,
     pub(super) length: u64,
     pub(super) chunks: u32,
@@ -51,11 +80,11 @@ pub(super) struct ObjectRecord {
 
 impl ObjectRecord {
     pub(super) fn body(&self) -> BodyRow {
-        BodyRow::new(self.file, self.length)
+        BodyRow::new(self.file, self.length, self.slot)
     }
 }
 
-/// A body, as the catalog notes it while it has no record.
+/// A body, as the catalog notes it while it has no record. Packed bodies need no note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BodyRow {
     pub(super) file: FileId,
@@ -63,8 +92,9 @@ pub(super) struct BodyRow {
 }
 
 impl BodyRow {
-    pub(super) fn new(file: FileId, length: u64) -> Self {
-        Self { file, place: BodyLocation::for_length(length) }
+    pub(super) fn new(file: FileId, length: u64, slot: Option<Slot>) -> Self {
+        let unpacked = if has_own_file(length) { BodyLocation::File } else { BodyLocation::Inline };
+        Self { file, place: slot.map_or(unpacked, BodyLocation::Packed) }
     }
 
     pub(super) fn key(self) -> Vec<u8> {
@@ -108,13 +138,16 @@ struct StoredRecord {
     is_protected: bool,
     #[prost(bool, tag = "11")]
     is_prefetched: bool,
+    /// The first block in the pack, or 0. Earlier releases find no such body, and fetch it again.
+    #[prost(uint32, tag = "12")]
+    slot: u32,
 }
 
 impl ObjectRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
         let stored = StoredRecord {
             file: self.file.0,
-            inline: BodyLocation::for_length(self.length) == BodyLocation::Inline,
+            inline: !has_own_file(self.length),
             object_id: self.object_id.as_bytes().to_vec(),
             length: self.length,
             chunks: self.chunks,
@@ -124,6 +157,7 @@ impl ObjectRecord {
             chunk_size: self.chunk_size,
             is_protected: self.is_protected,
             is_prefetched: self.is_prefetched,
+            slot: self.slot.map_or(0, |slot| slot.blocks().start),
         };
         stored.encode_to_vec()
     }
@@ -131,13 +165,15 @@ impl ObjectRecord {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let stored = StoredRecord::decode(bytes).ok()?;
         let StoredRecord { length, chunks, absent, .. } = stored;
-        let is_inline = BodyLocation::for_length(length) == BodyLocation::Inline;
+        let slot = Slot::new(stored.slot, length);
         let is_known = absent.is_empty() || absent.len() == bytes_for(chunks);
-        if !is_known || stored.inline != is_inline {
+        if !is_known || stored.inline == has_own_file(length) || slot.is_some() != (stored.slot > 0)
+        {
             return None;
         }
         Some(Self {
             file: FileId(stored.file),
+            slot,
             object_id: ObjectId::try_from(&stored.object_id[..]).ok()?,
             length,
             chunks,
@@ -162,6 +198,7 @@ mod tests {
     fn a_record_round_trips() {
         let record = ObjectRecord {
             file: FileId(u64::MAX),
+            slot: None,
             object_id: ObjectId::new([3; 32]),
             length: 1 << 36,
             chunks: 65_536,
@@ -179,6 +216,12 @@ mod tests {
         assert_eq!(ObjectRecord::decode(&short.encode()), None);
         let inline = ObjectRecord { file: FileId(0), length: 0, ..record.clone() };
         assert_eq!(ObjectRecord::decode(&inline.encode()), Some(inline));
+        let packed = ObjectRecord { slot: Slot::new(7, 20_000), length: 20_000, ..record.clone() };
+        assert_eq!(ObjectRecord::decode(&packed.encode()), Some(packed.clone()));
+        assert_eq!(
+            ObjectRecord::decode(&ObjectRecord { length: 1 << 20, ..packed }.encode()),
+            None
+        );
         assert_eq!(ObjectRecord::decode(b"\xff"), None);
         assert_eq!(ObjectRecord::decode(b""), None, "no object id");
         let old = ObjectRecord { charge_bytes: 0, ..record };

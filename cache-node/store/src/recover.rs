@@ -26,6 +26,7 @@ use super::database::CatalogMemory;
 use super::error::{Fault, Result, StoreError};
 use super::full_start::Evictions;
 use super::memory::MemoryCache;
+use super::pack::Pack;
 use super::record::{BodyLocation, ObjectRecord};
 use super::room::space;
 use super::scrub::Scrub;
@@ -39,6 +40,7 @@ use crate::metrics::StoreMetrics;
 const STORE_DIR: &str = "store";
 const CATALOG_DIR: &str = "catalog";
 const BODIES_DIR: &str = "bodies";
+const PACK_FILE: &str = "pack";
 const LOCK_FILE: &str = "LOCK";
 const LOCK_MODE: u32 = 0o600;
 
@@ -78,10 +80,12 @@ pub(super) fn open(
     let budget = Budget::new(config.budget_bytes, metrics.bytes.clone());
     let memory =
         MemoryCache::new(config.memory_bytes, metrics.memory_bytes.clone(), bodies.buffers.clone());
-    let disk = Arc::new(Disk::new(catalog, bodies, memory));
+    let pack = Pack::open(dir.join(PACK_FILE), config.budget_bytes)?;
+    let disk = Arc::new(Disk::new(catalog, bodies, pack, memory));
     let scrub = Scrub::new(&records);
     let objects_max = objects_max(&config);
     let objects = restore(records, &disk, &budget, objects_max)?;
+    disk.pack.free_all_except(objects.iter().filter_map(|(_, entry)| entry.slot).collect());
     tracing::info!(
         dir = %dir.display(), objects = objects.len(), objects_max, bytes = budget.used(),
         budget_bytes = config.budget_bytes, leftover_bodies, leftover_records, "store opened"
@@ -151,8 +155,7 @@ fn open_catalog_on_any_disk(
     let Ok(catalog) = Catalog::open_read_only(&path, memory, &full) else { return Err(full) };
     let mut records = Vec::new();
     let visited = catalog.visit_records(|key, record| {
-        let has_body =
-            record.filter(|it| it.is_protected || it.body().place == BodyLocation::Inline);
+        let has_body = record.filter(|it| it.is_protected || it.body().place != BodyLocation::File);
         records.extend(has_body.map(|record| (key, record)));
     });
     visited.map_err(|fault| fault.into_error(|_| full))?;
@@ -254,6 +257,23 @@ fn free_leftovers(
     Ok(leftovers.len())
 }
 
+/// PURE. Finds the records whose slots were reused, because the catalog had refused to delete them.
+fn find_overwritten(records: &[(ObjectKey, ObjectRecord)]) -> HashSet<FileId> {
+    let mut packed: Vec<_> = records.iter().filter_map(|(_, it)| Some((it.slot?, it))).collect();
+    packed.sort_unstable_by_key(|(slot, _)| *slot);
+    let mut overwritten = HashSet::new();
+    packed.into_iter().reduce(|kept, next| {
+        if kept.0.blocks().end <= next.0.blocks().start {
+            return next;
+        }
+        let (older, newer) =
+            if kept.1.stored_ms < next.1.stored_ms { (kept, next) } else { (next, kept) };
+        overwritten.insert(older.1.file);
+        newer
+    });
+    overwritten
+}
+
 /// Returns the protected objects, and then the newest objects that fit into the budget, newest
 /// first. Removes the others.
 fn restore(
@@ -264,9 +284,12 @@ fn restore(
 ) -> Result<Vec<(ObjectKey, TableEntry)>> {
     records.sort_by_key(|(_, record)| std::cmp::Reverse((record.is_protected, record.stored_ms)));
     let mut objects = Vec::with_capacity(records.len().min(objects_max));
+    let overwritten = find_overwritten(&records);
     for (key, record) in records {
         let fits = objects.len() < objects_max;
-        let reservation = if record.is_protected {
+        let reservation = if overwritten.contains(&record.file) {
+            None
+        } else if record.is_protected {
             Some(budget.reserve_protected(record.charge_bytes))
         } else {
             fits.then(|| budget.reserve(record.charge_bytes)).flatten()

@@ -93,8 +93,8 @@ impl StoreState {
     }
 
     /// Evicts at least `bytes` of files because the file system is full, and more if the catalog's
-    /// reserve is not free. Evicting small bodies would not help, since RocksDB frees their space
-    /// later.
+    /// reserve is not free. Evicting small bodies would not help, since RocksDB and the pack free their
+    /// space later.
     pub(super) async fn free_disk_space(self: &Arc<Self>, bytes: u64) -> Result<()> {
         self.run_eviction(move |shared| {
             shared.disk.reclaim_waiting();

@@ -16,7 +16,7 @@ use std::time::Duration;
 use shoal_proto::ObjectKey;
 
 use super::error::Result;
-use super::record::{BodyLocation, ObjectRecord};
+use super::record::{BodyLocation, ObjectRecord, has_own_file};
 use super::shared::StoreState;
 use super::table::TableEntry;
 use super::{FileId, read};
@@ -89,9 +89,7 @@ impl Scrub {
             return None;
         };
         self.after = Some(*last);
-        let files = page
-            .iter()
-            .filter(|(_, _, length)| BodyLocation::for_length(*length) == BodyLocation::File);
+        let files = page.iter().filter(|(_, _, length)| has_own_file(*length));
         files.for_each(|(key, file, length)| self.check(shared, key, *file, *length));
         Some(page.len())
     }

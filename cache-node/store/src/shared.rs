@@ -19,7 +19,7 @@ use super::error::{Fault, Full, Result, StoreError};
 use super::file_ids::FileIds;
 use super::finish_queue::FinishQueue;
 use super::memory::CachedManifest;
-use super::record::ObjectRecord;
+use super::record::{ObjectRecord, Slot};
 use super::table::{ObjectLookup, ObjectTable, TableEntry, Victims};
 use super::{lock, read, write};
 use crate::metrics::StoreMetrics;
@@ -59,6 +59,14 @@ pub(super) struct StoreState {
     pub(super) unlisted: Mutex<Vec<Weak<Body>>>,
     /// Keeps the directory locked.
     pub(super) _lock_file: std::fs::File,
+}
+
+/// Where a body without a file goes.
+struct SmallBody<'a> {
+    /// The slot to which it was written.
+    slot: Option<Slot>,
+    /// Otherwise its bytes for the catalog, unless it is empty.
+    row: Option<&'a [u8]>,
 }
 
 /// The guard of the commit lock, which is required to change catalog and table.
@@ -104,13 +112,28 @@ impl StoreState {
     }
 
     /// Stores a finished object: first in the catalog, then in the table. `inline` is the body if it
-    /// is small enough for the catalog, `absent` its missing chunks, if any. Takes the reservation
+    /// is too small for a file, `absent` its missing chunks, if any. Takes the reservation
     /// if nothing fails. Blocks.
     pub(super) fn commit(
         &self,
         described: &Arc<CachedManifest>,
         body: &Arc<Body>,
         inline: Option<&[u8]>,
+        absent: Option<Absent>,
+        reservation: &mut Reservation,
+    ) -> Result<()> {
+        let slot = self.disk.pack.put(inline.unwrap_or_default())?;
+        let row = inline.filter(|body| !body.is_empty() && slot.is_none());
+        let committed =
+            self.commit_record(described, body, SmallBody { slot, row }, absent, reservation);
+        committed.inspect_err(|_| slot.into_iter().for_each(|slot| self.disk.pack.free(slot)))
+    }
+
+    fn commit_record(
+        &self,
+        described: &Arc<CachedManifest>,
+        body: &Arc<Body>,
+        SmallBody { slot, row }: SmallBody<'_>,
         absent: Option<Absent>,
         reservation: &mut Reservation,
     ) -> Result<()> {
@@ -121,6 +144,7 @@ impl StoreState {
         self.evict_surplus(&key, &turn)?;
         let record = ObjectRecord {
             file: body.id(),
+            slot,
             object_id: described.object_id,
             length: manifest.length(),
             chunks: manifest.chunk_count(),
@@ -132,10 +156,15 @@ impl StoreState {
             is_prefetched: false,
         };
         let replaced = read(&self.table).get(&key).map(TableEntry::body);
-        let inline = inline.filter(|body| !body.is_empty());
-        let put = self.disk.catalog.put(&record, manifest, inline, replaced);
+        if is_protected && slot.is_some() {
+            self.disk.pack.sync()?;
+        }
+        let put = self.disk.catalog.put(&record, manifest, row, replaced);
+        // A power failure must not bring back a protected record whose body was freed.
+        let put = put.and_then(|()| if is_protected { self.disk.catalog.sync() } else { Ok(()) });
         // A write that failed may have reached the log nevertheless.
         put.inspect_err(|_| self.note_unlisted([body]))?;
+        body.set_slot(slot);
         let entry = TableEntry::new(&record, reservation.take(), Arc::downgrade(body));
         let mut table = write(&self.table);
         self.disk.memory.put_manifest(record.file, Arc::clone(described));

@@ -19,7 +19,7 @@ use super::absent::Absent;
 use super::body::{Body, Disk, Reclaim};
 use super::budget::{Budget, Reservation};
 use super::eviction::{Ghost, S3Fifo};
-use super::record::{BodyLocation, BodyRow, ObjectRecord};
+use super::record::{BodyLocation, BodyRow, ObjectRecord, Slot};
 use super::{FileId, charge, cut, lock};
 use crate::metrics::StoreMetrics;
 
@@ -67,6 +67,7 @@ pub(super) struct EvictedPart {
 pub(super) struct TableEntry {
     pub(super) object_id: ObjectId,
     pub(super) file: FileId,
+    pub(super) slot: Option<Slot>,
     pub(super) length: u64,
     pub(super) chunks: u32,
     /// 0 if unknown.
@@ -89,6 +90,7 @@ impl TableEntry {
         Self {
             object_id: record.object_id,
             file: record.file,
+            slot: record.slot,
             length: record.length,
             chunks: record.chunks,
             chunk_size: record.chunk_size,
@@ -104,7 +106,7 @@ impl TableEntry {
 
     /// The catalog's name for the body.
     pub(super) fn body(&self) -> BodyRow {
-        BodyRow::new(self.file, self.length)
+        BodyRow::new(self.file, self.length, self.slot)
     }
 
     /// The charged bytes of the budget.
@@ -117,6 +119,7 @@ impl TableEntry {
         let mut reader = lock(&self.reader);
         let body = reader.upgrade().unwrap_or_else(|| {
             let body = Body::new(self.file, disk, budget, self.bytes());
+            body.set_slot(self.slot);
             *reader = Arc::downgrade(&body);
             body
         });
@@ -397,7 +400,7 @@ impl ObjectTable {
             let (key, object) = self.duplicates.pop_front()?;
             let entry = self.get(&key).filter(|it| it.object_id == object && !it.is_protected);
             let Some(entry) = entry else { continue };
-            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
+            let is_small = victims == Victims::Files && entry.body().place != BodyLocation::File;
             if entry.used_at_bytes.load(Ordering::Relaxed) <= cold_until
                 && !is_small
                 && !entry.is_held()
@@ -467,7 +470,7 @@ impl ObjectTable {
         let is_held = |shortened: &KeyPrefix| {
             let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };
 
-            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
+            let is_small = victims == Victims::Files && entry.body().place != BodyLocation::File;
             passed += usize::from(is_small);
             entry.is_held() || (is_small && passed <= PASSED_MAX)
         };

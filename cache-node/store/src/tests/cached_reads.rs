@@ -15,6 +15,7 @@ fn cached_object_is_read_while_the_blocking_pool_is_busy() {
         }
         put(&store, 1, CHUNK).await;
         put(&store, 2, CHUNK + 1).await;
+        let packed = put(&store, 3, 20 * KIB).await;
         let large = store.get(&key(2)).await.unwrap();
         let (_release, released) = std::sync::mpsc::channel::<()>();
         let busy = tasks::blocking("busy", move || released.recv());
@@ -23,6 +24,8 @@ fn cached_object_is_read_while_the_blocking_pool_is_busy() {
         let small = poll_once(store.get(&key(1))).flatten().expect("the manifest is cached");
         let chunk = poll_once(small.read_chunk(0)).expect("the body is cached").unwrap();
         assert!(chunk == (body(1, CHUNK), metrics::ResponseSource::Disk));
+        let is_packed = packed.body.slot().is_some();
+        assert_eq!(poll_once(packed.read_chunk(0)).is_some(), is_packed);
         assert!(poll_once(large.read_chunk(0)).is_none(), "large objects use the pool");
     });
 }

@@ -189,6 +189,11 @@ fn cut_power(store: &Store, from: &Path, to: &Path, seed: u64) {
             _ => std::fs::remove_file(&path).unwrap(),
         }
     }
+    let pack = std::fs::OpenOptions::new().write(true).open(to.join("store/pack")).unwrap();
+    for slot in lock(&store.shared.disk.pack.unsynced).iter() {
+        let offset = u64::from(slot.blocks().start) * charge::BLOCK_BYTES;
+        std::os::unix::fs::FileExt::write_all_at(&pack, &[0; 4 * KIB], offset).unwrap();
+    }
     for file in std::fs::read_dir(to.join("store/catalog")).unwrap() {
         let path = file.unwrap().path();
         if path.extension().is_some_and(|extension| extension == "log") {
@@ -239,11 +244,16 @@ async fn power_failure_loses_only_the_newest_objects_and_corrupts_none() {
 }
 
 #[tokio::test]
-async fn a_small_protected_file_survives_a_power_failure() {
-    let (dir, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let store = open(dir.path(), 3 * MIB, 0).await;
-    let object = put(&store, 1, CHUNK).await.object_id();
-    store.protect(vec![(key(1), object)]).await.unwrap();
-    cut_power(&store, dir.path(), after.path(), 0);
-    assert_stored(&*open(after.path(), 3 * MIB, 0).await, 1, CHUNK).await;
+async fn a_small_protected_body_survives_a_power_failure() {
+    for (length, is_stored_again) in [(CHUNK, false), (20 * KIB, false), (20 * KIB, true)] {
+        let (dir, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let store = open(dir.path(), 3 * MIB, 0).await;
+        let object = put(&store, 1, length).await.object_id();
+        store.protect(vec![(key(1), object)]).await.unwrap();
+        if is_stored_again {
+            put(&store, 1, length).await;
+        }
+        cut_power(&store, dir.path(), after.path(), 0);
+        assert_stored(&*open(after.path(), 3 * MIB, 0).await, 1, length).await;
+    }
 }

@@ -24,7 +24,7 @@ const CUT_FROM: usize = 400 * KIB;
 const LONGEST_LIFE_MS: u64 = 60;
 
 fn length(number: u64) -> usize {
-    [300, 2 * CHUNK + 1, 70 * KIB][(number % 3) as usize]
+    [300, 2 * CHUNK + 1, 70 * KIB, 9 * KIB + number as usize % 24 * 2_000][(number % 4) as usize]
 }
 
 fn blocks(path: &Path) -> u64 {
@@ -84,7 +84,7 @@ async fn a_kill_loses_nothing_finished() {
 /// objects.
 async fn verify(store: &Store, dir: &Path) -> usize {
     let listed = store.list(None, LIST_MAX);
-    let mut large = 0;
+    let (mut large, mut packed) = (0, 0);
     for (key, _) in &listed {
         let number = number(key);
         let held = assert_held(store, number, length(number)).await;
@@ -95,12 +95,13 @@ async fn verify(store: &Store, dir: &Path) -> usize {
             (object.is_whole(), object.held().iter().map(Range::len).sum())
         );
         large += usize::from(length(number) > 64 * KIB);
+        packed += usize::from(object.body.slot().is_some());
     }
     assert_eq!(files(dir).len(), large, "no leftovers");
     let catalog = &store.shared.disk.catalog;
     assert_eq!(catalog.leftovers().unwrap(), []);
     assert_eq!(catalog.changes().unwrap(), []);
-    assert_eq!(catalog.small_bodies().len(), listed.len() - large);
+    assert_eq!(catalog.small_bodies().len(), listed.len() - large - packed);
     listed.len()
 }
 

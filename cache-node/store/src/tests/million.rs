@@ -27,6 +27,7 @@ fn record(number: u64, length: u64) -> ObjectRecord {
     let charge_bytes = length + 600;
     let (absent, chunk_size) = (Vec::new(), CHUNK as u32);
     ObjectRecord {
+        slot: None,
         file,
         object_id,
         length,

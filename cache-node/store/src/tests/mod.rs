@@ -11,6 +11,7 @@ mod finish_queue;
 mod kill;
 mod million;
 mod missing_chunks;
+mod pack;
 mod pass_through;
 mod protection;
 mod read_chunks;
