@@ -7,7 +7,7 @@
 //! The object id hashes the key, the length and the chunks. Equal bodies at two URLs are therefore
 //! two objects, and one URL cannot be used to probe for the other's content.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use prost::Message;
@@ -93,11 +93,19 @@ pub struct Refresh {
 }
 
 /// The description of a complete object.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Manifest {
     head: Arc<ObjectHead>,
     length: u64,
     hashes: Vec<ChunkHash>,
+    /// Computed at its first use.
+    id: OnceLock<ManifestId>,
+}
+
+impl PartialEq for Manifest {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.head, self.length, &self.hashes) == (&other.head, other.length, &other.hashes)
+    }
 }
 
 impl Manifest {
@@ -119,7 +127,7 @@ impl Manifest {
         if hashes.len() as u64 != u64::from(wanted) {
             return Err(WireError::field("chunk_hashes", hashes.len(), "one hash per chunk"));
         }
-        Ok(Self { head: Arc::new(head), length, hashes })
+        Ok(Self { head: Arc::new(head), length, hashes, id: OnceLock::new() })
     }
 
     /// Everything except the chunk hashes; `length` is always set.
@@ -160,8 +168,10 @@ impl Manifest {
     /// The hash of the manifest's canonical encoding.
     pub fn id(&self) -> ManifestId {
         // Prost writes fields in order and no maps are used, so equal manifests encode equally.
-        let encoded = v1::Manifest::from(self).encode_to_vec();
-        ManifestId::new(*blake3::hash(&encoded).as_bytes())
+        *self.id.get_or_init(|| {
+            let encoded = v1::Manifest::from(self).encode_to_vec();
+            ManifestId::new(*blake3::hash(&encoded).as_bytes())
+        })
     }
 
     /// The object that this manifest describes.
@@ -183,7 +193,12 @@ impl Manifest {
         let Refresh { headers, freshness, fence_position, labels } = refresh;
         let before = ObjectHead::clone(&self.head);
         let head = ObjectHead { headers, freshness, fence_position, labels, ..before };
-        Self { head: Arc::new(head), length: self.length, hashes: self.hashes.clone() }
+        Self {
+            head: Arc::new(head),
+            length: self.length,
+            hashes: self.hashes.clone(),
+            id: OnceLock::new(),
+        }
     }
 }
 

@@ -154,7 +154,8 @@ pub fn check_labels(labels: Option<&Labels>) -> Result<(), WireError> {
 
 impl From<&Manifest> for v1::Manifest {
     fn from(manifest: &Manifest) -> Self {
-        let joined: Vec<u8> = manifest.hashes().iter().flat_map(|hash| *hash.as_bytes()).collect();
+        let hashes: Vec<_> = manifest.hashes().iter().map(|hash| *hash.as_bytes()).collect();
+        let joined = hashes.into_flattened();
         Self { head: Some(manifest.head().into()), chunk_hashes: joined.into() }
     }
 }

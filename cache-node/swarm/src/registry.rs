@@ -69,7 +69,12 @@ impl Fills {
     pub fn register_growing(&self, live: &Arc<Live>) {
         self.remembered.remember(live.head().key, live.sources().clone());
         let mut growing = self.growing.lock();
-        growing.retain(|_, known| known.strong_count() > 0);
+        // Ended objects are removed only when the map is full, which takes constant time on average.
+        if growing.len() == growing.capacity() {
+            growing.retain(|_, known| known.strong_count() > 0);
+            let count = growing.len();
+            growing.reserve(count);
+        }
         growing.insert(live.head().key, Arc::downgrade(live));
     }
 

@@ -50,7 +50,7 @@ impl Sources {
     }
 }
 
-/// The sources of recent objects.
+/// The sources of recent objects, the newest last.
 #[derive(Debug, Default)]
 pub(super) struct RecentSources(Mutex<VecDeque<(ObjectKey, Arc<Sources>)>>);
 
@@ -58,7 +58,6 @@ impl RecentSources {
     /// Remembers the sources of the object that is growing under `key`.
     pub(super) fn remember(&self, key: ObjectKey, sources: Arc<Sources>) {
         let mut all = self.0.lock();
-        all.retain(|known| known.0 != key);
         if all.len() >= REMEMBERED_MAX {
             all.pop_front();
         }
@@ -67,7 +66,7 @@ impl RecentSources {
 
     fn find(&self, key: &ObjectKey) -> Option<Arc<Sources>> {
         let all = self.0.lock();
-        all.iter().find(|known| known.0 == *key).map(|known| known.1.clone())
+        all.iter().rfind(|known| known.0 == *key).map(|known| known.1.clone())
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use http::{HeaderMap, StatusCode};
 use shoal_http::keys::invalidate::find_linked_object;
-use shoal_http::keys::key::purged_keys;
+use shoal_http::keys::key::{object_key, purged_keys};
 use shoal_http::keys::label;
 use shoal_http::rights::pinned;
 use shoal_http::site::Site;
@@ -121,16 +121,12 @@ impl FetcherState {
         let key = request.key;
         let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
         let is_leased = || {
+            let FetchRequest { site, client_authority: authority, target, .. } = request;
             grantor == Some(Grantor::Tier)
                 // A writer does not know the key of a reader's signed link.
-                && find_linked_object(&request.site, &request.target).is_none()
-                && purged_keys(
-                    &self.secret,
-                    &request.site,
-                    &request.client_authority,
-                    &request.target,
-                )
-                .contains(&key)
+                && find_linked_object(site, target).is_none()
+                && (object_key(&self.secret, site, authority, target) == key
+                    || purged_keys(&self.secret, site, authority, target).contains(&key))
         };
         if may_be_stored && request.policy.digest.is_none() && !is_leased() {
             let labels = self.build_labels(request, &HeaderMap::new()).hashes;

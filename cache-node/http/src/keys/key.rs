@@ -4,8 +4,6 @@
 //! length. Path and query are normalised (see `target`). Keys of variants are derived from these
 //! keys (see `vary`).
 
-use std::collections::HashSet;
-
 use shoal_proto::ObjectKey;
 
 use super::invalidate::find_linked_object;
@@ -100,14 +98,19 @@ pub fn purged_keys(
     let mut spellings = vec![normal.clone().into_owned()];
     spellings.extend(earlier_spellings(&normal));
     spellings.extend([target.to_owned(), normal.replace("%2A", "*")]);
-    let mut seen = HashSet::new();
+    spellings.dedup();
     let former = if site.origin_authorizes() { PRIVATE } else { SHARED };
     let digest = former_key_digest(site, target);
     let keys = spellings
         .iter()
         .map(|text| key_for_spelling(secret, former, site, client_authority, text, digest));
-    let current = object_key(secret, site, client_authority, target);
-    std::iter::once(current).chain(keys).filter(|key| seen.insert(*key)).collect()
+    let mut distinct = vec![object_key(secret, site, client_authority, target)];
+    for key in keys {
+        if !distinct.contains(&key) {
+            distinct.push(key);
+        }
+    }
+    distinct
 }
 
 /// The keys by which a member of any version may purge `target`, starting with its current one. The

@@ -35,8 +35,9 @@ pub(super) fn compound_tags<'a>(
 /// hide. If the site passes tags on, they are kept as [`TAGS_HEADER`], and replace those that an
 /// earlier response had in the same header.
 pub fn store_tags(site: &Site, headers: Vec<Header>) -> Vec<Header> {
+    let mut kept = headers;
     let has_tags = |header: &Header| site.rules.tags.iter().any(|name| *name == *header.name);
-    let (tagged, mut kept): (Vec<_>, Vec<_>) = headers.into_iter().partition(has_tags);
+    let tagged: Vec<_> = kept.extract_if(.., |header| has_tags(header)).collect();
     if !site.purge.passes_tags() {
         kept.retain(|header| header.name != TAGS_HEADER);
         return kept;

@@ -38,7 +38,7 @@ impl ChainId {
 
     /// Appends this cluster to the `CDN-Loop` of a request to an origin.
     pub fn mark_request(self, route: ChainRoute<'_>, headers: &mut HeaderMap) {
-        let own = format!("{self}; {}", self.route_parameter(route));
+        let own = format!("{self}; route={:08x}", self.hash_route(route));
         let earlier = headers.get_all(CDN_LOOP).iter().map(http::HeaderValue::as_bytes);
         let list = earlier.chain([own.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
         hop::set(headers, CDN_LOOP, list);
@@ -48,7 +48,8 @@ impl ChainId {
     pub fn is_loop(self, route: ChainRoute<'_>, headers: &HeaderMap) -> bool {
         shoal_members(headers).any(|member| {
             let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-            let is_own_route = |found: &[u8]| found == self.route_parameter(route).as_bytes();
+            let is_own_route =
+                |found: &[u8]| found == format!("route={:08x}", self.hash_route(route)).as_bytes();
             parts.next() == Some(self.to_string().as_bytes())
                 && parts.find(|part| part.starts_with(b"route=")).is_none_or(is_own_route)
         })
@@ -71,12 +72,12 @@ impl ChainId {
         }
     }
 
-    fn route_parameter(self, (site, origin): ChainRoute<'_>) -> String {
+    fn hash_route(self, (site, origin): ChainRoute<'_>) -> u32 {
         let mut hasher = blake3::Hasher::new();
         for part in [&self.0.to_le_bytes()[..], site.as_bytes(), origin.as_bytes()] {
             add_part(&mut hasher, part);
         }
-        format!("route={:08x}", short_hash(&hasher))
+        short_hash(&hasher)
     }
 }
 

@@ -31,7 +31,7 @@ const KEPT: u8 = 1 << 6;
 /// Evaluated by the edge against the stored response.
 const CONDITION: u8 = 1 << 7;
 
-/// The headers with one or more of these properties.
+/// The headers with one or more of these properties, in alphabetical order.
 static SPECIAL: [(&str, u8); 64] = [
     ("age", NO_TRAILER | FIXED),
     ("authorization", NO_TRAILER | KEPT),
@@ -98,6 +98,9 @@ static SPECIAL: [(&str, u8); 64] = [
     ("x-rewrite-url", OVERRIDE),
     ("x-scheme", OVERRIDE),
 ];
+
+/// Room for the headers that Shoal usually adds to a response.
+const ADDED_HEADERS: usize = 6;
 
 /// The stored header of an object in parts, with the length of the whole body. Only sent to peers.
 pub const PARTS_HEADER: &str = "shoal-parts";
@@ -181,9 +184,9 @@ pub fn fill_headers(client: &HeaderMap) -> HeaderMap {
 /// well if the response is for this client only.
 pub fn conditions(client: &HeaderMap) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    for name in conditional() {
-        for value in client.get_all(name) {
-            headers.append(name, value.clone());
+    for name in list_present(client, CONDITION) {
+        for value in client.get_all(&name) {
+            headers.append(&name, value.clone());
         }
     }
     join_lines(&mut headers);
@@ -225,7 +228,7 @@ fn list_named<'a>(
     properties: u8,
 ) -> impl Iterator<Item = HeaderName> {
     let names = names.filter_map(|name| HeaderName::from_bytes(name).ok());
-    names.filter(move |name| !names_with(properties).any(|special| name == special))
+    names.filter(move |name| !has_property(name, properties))
 }
 
 /// The names of all headers that Shoal interprets or withholds.
@@ -255,7 +258,24 @@ fn strip(headers: &mut HeaderMap) {
 
 /// Removes the headers with any of these properties.
 fn remove(headers: &mut HeaderMap, properties: u8) {
-    names_with(properties).for_each(|name| drop(headers.remove(name)));
+    list_present(headers, properties).iter().for_each(|name| drop(headers.remove(name)));
+}
+
+/// The names in `headers` with any of these properties, in alphabetical order.
+fn list_present(headers: &HeaderMap, properties: u8) -> Vec<HeaderName> {
+    let mut names: Vec<_> =
+        headers.keys().filter(|name| has_property(name, properties)).cloned().collect();
+    names.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+    names
+}
+
+fn has_property(name: &HeaderName, properties: u8) -> bool {
+    let name = name.as_str().as_bytes();
+    // Most names differ in their first letter, which is faster to compare.
+    let found = SPECIAL.binary_search_by(|(special, _)| {
+        special.as_bytes().first().cmp(&name.first()).then_with(|| special.as_bytes().cmp(name))
+    });
+    found.is_ok_and(|at| SPECIAL[at].1 & properties != 0)
 }
 
 /// The headers with any of these properties.
@@ -270,7 +290,7 @@ pub(crate) fn conditional() -> impl Iterator<Item = &'static str> {
 
 /// Whether a site may change the header.
 pub(crate) fn may_change(name: &HeaderName) -> bool {
-    !names_with(FIXED).any(|fixed| name == fixed)
+    !has_property(name, FIXED)
 }
 
 /// Sets a header to a text that is always a valid value.
@@ -318,7 +338,9 @@ fn join_lines(headers: &mut HeaderMap) {
 
 /// Converts headers to their stored form, in the order received.
 pub fn to_stored(headers: &HeaderMap) -> Vec<Header> {
-    headers.iter().map(stored).collect()
+    let mut all = Vec::with_capacity(headers.len() + ADDED_HEADERS);
+    all.extend(headers.iter().map(stored));
+    all
 }
 
 pub(crate) fn stored((name, value): (&HeaderName, &HeaderValue)) -> Header {
@@ -328,7 +350,7 @@ pub(crate) fn stored((name, value): (&HeaderName, &HeaderValue)) -> Header {
 /// Converts stored headers for a response. Invalid and hop-by-hop headers are left out, even if
 /// another member stored them.
 pub fn from_stored(stored: &[Header]) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(stored.len() + 4);
+    let mut headers = HeaderMap::with_capacity(stored.len() + ADDED_HEADERS);
     for header in stored {
         let name = HeaderName::from_bytes(header.name.as_bytes());
         let value = HeaderValue::from_maybe_shared(header.value.clone());
@@ -364,6 +386,11 @@ pub(crate) fn link_members(list: &[u8]) -> Vec<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn special_headers_are_sorted() {
+        assert!(SPECIAL.is_sorted_by(|one, next| one.0 < next.0));
+    }
 
     fn headers(lines: &[(&'static str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();

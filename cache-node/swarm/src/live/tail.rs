@@ -13,7 +13,7 @@ use shoal_proto::manifest::chunk_length;
 use super::Live;
 
 /// Most bytes of an incomplete chunk that a reader gets at a time, since each reader gets its own
-/// copy.
+/// copy. Readers share a complete chunk of up to this size.
 const TAIL_COPY_BYTES_MAX: usize = 64 * 1024;
 
 /// A chunk of which a part has arrived.
@@ -21,7 +21,7 @@ const TAIL_COPY_BYTES_MAX: usize = 64 * 1024;
 pub(super) struct IncompleteChunk {
     chunk: u32,
     bytes: BytesMut,
-    /// Replaces `bytes` once the chunk is being stored, and shares its buffer with the store: with
+    /// Replaces `bytes` once the chunk is complete, and shares its buffer with the store: with
     /// hundreds of concurrent fills, a copy per fill would take most of a node's memory.
     whole: Bytes,
     /// Whether readers may read the chunk before it is complete.
@@ -51,6 +51,19 @@ impl Live {
 
     /// Returns the received bytes of `chunk` from offset `from`, at most [`TAIL_COPY_BYTES_MAX`].
     pub fn tail_from(&self, chunk: u32, from: usize) -> Option<Bytes> {
+        self.find_small_chunk(chunk, from).or_else(|| self.copy_tail(chunk, from))
+    }
+
+    fn find_small_chunk(&self, chunk: u32, from: usize) -> Option<Bytes> {
+        let tails = self.tails.lock();
+        let tail = tails.values().find(|tail| {
+            let is_small = (from + 1..=TAIL_COPY_BYTES_MAX).contains(&tail.whole.len());
+            tail.is_readable && tail.chunk == chunk && is_small
+        })?;
+        Some(tail.whole.slice(from..))
+    }
+
+    fn copy_tail(&self, chunk: u32, from: usize) -> Option<Bytes> {
         self.with_tail(chunk, |arrived| {
             let end = arrived.len().min(from.saturating_add(TAIL_COPY_BYTES_MAX));
             (from < end).then(|| Bytes::copy_from_slice(&arrived[from..end]))
@@ -96,6 +109,9 @@ impl Tail {
             }
             tail.bytes.extend_from_slice(piece);
             tail.is_readable = shown && self.live.agrees_with_pieces(chunk, &tail.bytes);
+            if tail.bytes.len() == self.live.known_length(chunk) {
+                tail.whole = std::mem::take(&mut tail.bytes).freeze();
+            }
         }
         self.live.wake_readers();
     }

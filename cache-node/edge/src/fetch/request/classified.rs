@@ -5,7 +5,7 @@ use shoal_http::caching::freshness::ExchangeTimes;
 use shoal_http::caching::storable::{NotStorable, ResponseFacts};
 
 use super::sharing_history::Sharing;
-use crate::origin::OriginResponse;
+use crate::origin::{BodyStream, OriginResponse};
 
 /// Whether a response may be stored, or the first reason not to.
 pub(super) type Storable = Result<(), NotStorable>;
@@ -24,6 +24,11 @@ pub(crate) struct ClassifiedResponse {
 }
 
 impl ClassifiedResponse {
+    /// Drops the headers, which keep the connection's whole read buffer in memory.
+    pub(crate) fn into_body(self) -> BodyStream {
+        self.response.body
+    }
+
     /// The facts of an object that the response completes or confirms.
     pub(crate) fn facts<'a>(
         &self,

@@ -153,7 +153,7 @@ impl OriginFill<'_> {
         let (status, headers, length) = classified.response.head();
         let head = self.build_head(classified.facts(status, headers, length), classified.position);
         match self.begin_fill(head).await {
-            Ok(partial) => self.job.fill_with_body(partial, classified.response.body).await,
+            Ok(partial) => self.job.fill_with_body(partial, classified.into_body()).await,
             Err(error) => {
                 tracing::debug!(%error, "no room for an object, passing it through");
                 let sharing = Some(Sharing::Unshared);

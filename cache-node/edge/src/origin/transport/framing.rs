@@ -53,7 +53,10 @@ impl FramingScanner {
         for byte in bytes {
             match (self.stage, byte) {
                 (ScanStage::Body | ScanStage::Switched, _) => break,
-                (_, b'\n') => is_bad |= self.end_line(),
+                (_, b'\n') => {
+                    is_bad |= self.end_line();
+                    self.start.clear();
+                }
                 (_, b'\r') => {}
                 (_, byte) => {
                     self.has_control |= byte.is_ascii_control() && *byte != b'\t';
@@ -67,7 +70,7 @@ impl FramingScanner {
     }
 
     fn end_line(&mut self) -> bool {
-        let line = std::mem::take(&mut self.start);
+        let line = &self.start;
         let has_control = std::mem::take(&mut self.has_control);
         match self.stage {
             ScanStage::StatusLine if !line.is_empty() => {
@@ -84,10 +87,10 @@ impl FramingScanner {
                 false
             }
             ScanStage::Headers { .. } => {
-                let about = is_about_framing(&line);
+                let about = is_about_framing(line);
                 let folded = line.starts_with(b" ") || line.starts_with(b"\t");
-                let is_bad = folded && self.after_framing
-                    || about && (has_control || !has_valid_name(&line));
+                let is_bad =
+                    folded && self.after_framing || about && (has_control || !has_valid_name(line));
                 self.after_framing = about || folded && self.after_framing;
                 is_bad
             }
