@@ -114,20 +114,23 @@ impl Manifest {
     /// # Errors
     /// When length, chunk size and number of hashes disagree, or a limit is exceeded.
     pub fn new(
-        mut head: ObjectHead,
+        head: impl Into<Arc<ObjectHead>>,
         length: u64,
         hashes: Vec<ChunkHash>,
     ) -> Result<Self, WireError> {
-        if head.length.is_some_and(|announced| announced != length) {
+        let mut head = head.into();
+        if head.length.is_none() {
+            Arc::make_mut(&mut head).length = Some(length);
+        }
+        if head.length != Some(length) {
             return Err(WireError::field("length", length, "the length announced in the head"));
         }
-        head.length = Some(length);
         head.check()?;
         let wanted = chunk_count(length, head.chunk_size);
         if hashes.len() as u64 != u64::from(wanted) {
             return Err(WireError::field("chunk_hashes", hashes.len(), "one hash per chunk"));
         }
-        Ok(Self { head: Arc::new(head), length, hashes, id: OnceLock::new() })
+        Ok(Self { head, length, hashes, id: OnceLock::new() })
     }
 
     /// Everything except the chunk hashes; `length` is always set.

@@ -3,6 +3,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "this is the one place that reads the clock")]
 
+use std::cell::RefCell;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -11,6 +12,9 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 /// Clocks that differ by at most this many milliseconds are treated as synchronized.
 const SKEW_TOLERANCE_MS_MAX: u64 = 1_000;
+
+/// Random numbers per system call. Every miss needs one for its lease.
+const NUMBERS_PER_DRAW: usize = 32;
 
 /// Milliseconds since the Unix epoch, for lifetimes. Follows the system's clock forwards, but never
 /// backwards: after that clock is set back, the result stays ahead of it until the process ends.
@@ -109,14 +113,19 @@ pub fn since(start: Instant) -> Duration {
 /// # Errors
 /// When the operating system provides none.
 pub fn random_u64() -> std::io::Result<u64> {
-    loop {
-        let mut bytes = [0u8; 8];
-        random(&mut bytes)?;
-        let number = u64::from_le_bytes(bytes);
-        if number != 0 {
-            return Ok(number);
-        }
+    thread_local! {
+        static DRAWN: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) };
     }
+    DRAWN.with_borrow_mut(|drawn| {
+        loop {
+            if let Some(number) = drawn.pop() {
+                return Ok(number);
+            }
+            let mut bytes = [[0; 8]; NUMBERS_PER_DRAW];
+            random(bytes.as_flattened_mut())?;
+            drawn.extend(bytes.map(u64::from_le_bytes).into_iter().filter(|number| *number != 0));
+        }
+    })
 }
 
 /// Fills `bytes` with randomness from the operating system.

@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use prometheus::IntGauge;
 use shoal_kernel::Pages;
 use shoal_proto::{Header, Manifest, ManifestId, ObjectId, ObjectKey};
@@ -99,7 +100,8 @@ enum CachedValue {
 
 #[derive(Debug)]
 struct MemoryState {
-    held: HashMap<CacheSlot, CachedValue>,
+    /// Clients cannot choose these keys, so a fast hash is safe.
+    held: HashMap<CacheSlot, CachedValue, RandomState>,
     eviction: S3Fifo<CacheSlot>,
 }
 
@@ -135,7 +137,7 @@ pub(super) struct MemoryCache {
 impl MemoryCache {
     /// Creates the cache. Its chunks are counted in `buffers`.
     pub(super) fn new(limit_bytes: u64, gauge: IntGauge, buffers: Buffers) -> Self {
-        let state = MemoryState { held: HashMap::new(), eviction: S3Fifo::new(limit_bytes) };
+        let state = MemoryState { held: HashMap::default(), eviction: S3Fifo::new(limit_bytes) };
         let pager = Mutex::new(Pager::new(buffers.clone()));
         Self { limit_bytes, gauge, buffers, pager, state: RwLock::new(state) }
     }

@@ -216,7 +216,7 @@ impl PartialObject {
         let key = self.head.key;
         let hashes = lock(&self.state).written.complete(length);
         let hashes = hashes.map_err(|chunk| StoreError::Incomplete { key, chunk })?;
-        Ok(Manifest::new(ObjectHead::clone(&self.head), length, hashes)?)
+        Ok(Manifest::new(Arc::clone(&self.head), length, hashes)?)
     }
 
     /// Writes a chunk that has this verified hash; returns false if it is here already. Chunks may

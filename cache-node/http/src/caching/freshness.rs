@@ -57,7 +57,7 @@ pub fn freshness(headers: &HeaderMap, times: ExchangeTimes, rules: &CachingRules
     let stated = Freshness {
         response_time_ms: times.response_ms,
         initial_age_ms,
-        lifetime_ms: explicit_lifetime_ms(headers, times, rules)
+        lifetime_ms: find_lifetime_ms(headers, times, &directives)
             .unwrap_or(0)
             .saturating_add(extension_ms),
         validate_always: directives.no_cache,
@@ -101,7 +101,14 @@ pub fn explicit_lifetime_ms(
     times: ExchangeTimes,
     rules: &CachingRules,
 ) -> Option<u64> {
-    let directives = ResponseDirectives::from_headers(headers, rules);
+    find_lifetime_ms(headers, times, &ResponseDirectives::from_headers(headers, rules))
+}
+
+fn find_lifetime_ms(
+    headers: &HeaderMap,
+    times: ExchangeTimes,
+    directives: &ResponseDirectives,
+) -> Option<u64> {
     if let Some(seconds) = directives.s_maxage.or(directives.max_age) {
         return Some(seconds.saturating_mul(SECOND_MS));
     }

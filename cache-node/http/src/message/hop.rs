@@ -31,7 +31,7 @@ const KEPT: u8 = 1 << 6;
 /// Evaluated by the edge against the stored response.
 const CONDITION: u8 = 1 << 7;
 
-/// The headers with one or more of these properties, in alphabetical order.
+/// The headers with one or more of these properties.
 static SPECIAL: [(&str, u8); 64] = [
     ("age", NO_TRAILER | FIXED),
     ("authorization", NO_TRAILER | KEPT),
@@ -271,11 +271,26 @@ fn list_present(headers: &HeaderMap, properties: u8) -> Vec<HeaderName> {
 
 fn has_property(name: &HeaderName, properties: u8) -> bool {
     let name = name.as_str().as_bytes();
-    // Most names differ in their first letter, which is faster to compare.
-    let found = SPECIAL.binary_search_by(|(special, _)| {
-        special.as_bytes().first().cmp(&name.first()).then_with(|| special.as_bytes().cmp(name))
-    });
-    found.is_ok_and(|at| SPECIAL[at].1 & properties != 0)
+    POSSIBLE_PROPERTIES[find_bucket(name)] & properties != 0
+        && names_with(properties).any(|special| special.as_bytes() == name)
+}
+
+/// The properties of all [`SPECIAL`] names in each bucket, so that most other names need no search.
+static POSSIBLE_PROPERTIES: [u8; 256] = {
+    let (mut possible, mut at) = ([0; 256], 0);
+    while at < SPECIAL.len() {
+        let (name, properties) = SPECIAL[at];
+        possible[find_bucket(name.as_bytes())] |= properties;
+        at += 1;
+    }
+    possible
+};
+
+const fn find_bucket(name: &[u8]) -> usize {
+    match name {
+        [first, .., last] => (name.len() * 31 + *first as usize * 7 + *last as usize) % 256,
+        _ => 0,
+    }
 }
 
 /// The headers with any of these properties.
@@ -388,8 +403,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn special_headers_are_sorted() {
-        assert!(SPECIAL.is_sorted_by(|one, next| one.0 < next.0));
+    fn every_special_header_has_exactly_its_properties() {
+        for (name, properties) in SPECIAL {
+            let name = HeaderName::from_static(name);
+            let found = (0..8).map(|bit| 1 << bit).filter(|it| has_property(&name, *it));
+            assert_eq!(found.sum::<u8>(), properties, "{name}");
+        }
     }
 
     fn headers(lines: &[(&'static str, &str)]) -> HeaderMap {

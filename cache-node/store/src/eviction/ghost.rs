@@ -4,6 +4,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use foldhash::fast::RandomState;
+
 /// Most fingerprints that are kept, including tombstones; needs about 40 MiB.
 const GHOST_ENTRIES_MAX: usize = 1024 * 1024;
 
@@ -24,14 +26,14 @@ pub struct Ghost {
     queue: VecDeque<GhostEntry>,
     entries_max: usize,
     /// Maps a fingerprint to the number of its last eviction; older queue entries are tombstones.
-    turns: HashMap<u64, u64>,
+    turns: HashMap<u64, u64, RandomState>,
 }
 
 impl Ghost {
     /// Remembers entries of this total size, at most `entries_max` and [`GHOST_ENTRIES_MAX`].
     pub fn new(bytes_max: u64, entries_max: usize) -> Self {
         let entries_max = entries_max.min(GHOST_ENTRIES_MAX);
-        let (queue, turns) = (VecDeque::new(), HashMap::new());
+        let (queue, turns) = (VecDeque::new(), HashMap::default());
         Self { bytes_max, bytes: 0, turn: 0, queue, entries_max, turns }
     }
 

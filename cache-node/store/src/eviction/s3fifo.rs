@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use foldhash::fast::RandomState;
+
 use super::ghost::Ghost;
 
 /// The small queue gets the capacity divided by this number.
@@ -41,7 +43,7 @@ struct QueueEntry {
 #[derive(Debug)]
 pub struct S3Fifo<K> {
     small_bytes: u64,
-    entries: HashMap<K, QueueEntry>,
+    entries: HashMap<K, QueueEntry, RandomState>,
     /// The keys of each queue by place, oldest first.
     queues: [BTreeMap<i64, K>; 2],
     /// Bytes of each queue.
@@ -62,7 +64,7 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
         let ghost_bytes = (capacity_bytes / 2).saturating_mul(GHOST_HALVES);
         Self {
             small_bytes: capacity_bytes / SMALL_PART,
-            entries: HashMap::new(),
+            entries: HashMap::default(),
             queues: Default::default(),
             bytes: [0; 2],
             newest_place: 0,

@@ -32,6 +32,19 @@ impl IncompleteChunk {
     fn arrived(&self) -> &[u8] {
         if self.whole.is_empty() { &self.bytes } else { &self.whole }
     }
+
+    /// `length` is that of the whole chunk, or 0 if it is unknown.
+    fn append(&mut self, piece: &Bytes, length: usize) {
+        if self.arrived().is_empty() && piece.len() == length {
+            self.whole = piece.clone();
+            return;
+        }
+        if !self.whole.is_empty() {
+            self.bytes = BytesMut::from(&*std::mem::take(&mut self.whole));
+        }
+        self.bytes.reserve(length.saturating_sub(self.bytes.len()));
+        self.bytes.extend_from_slice(piece);
+    }
 }
 
 /// The chunk that one origin fetch is currently receiving; removed on drop. Several fetches may
@@ -95,23 +108,16 @@ impl Live {
 impl Tail {
     /// Appends received bytes to a chunk. Readers get them at once, unless the chunk's hash is
     /// known or they contradict its pieces: then readers get the chunk only if it is verified.
-    pub fn push(&self, chunk: u32, piece: &[u8]) {
+    pub fn push(&self, chunk: u32, piece: &Bytes) {
         let shown = self.live.known_hash(chunk).is_none();
         {
             let mut tails = self.live.tails.lock();
             let tail = tails.entry(self.number).or_default();
-            if tail.chunk != chunk || tail.arrived().is_empty() {
-                let bytes = BytesMut::with_capacity(self.live.known_length(chunk));
-                *tail = IncompleteChunk { chunk, bytes, ..IncompleteChunk::default() };
+            if tail.chunk != chunk {
+                *tail = IncompleteChunk { chunk, ..IncompleteChunk::default() };
             }
-            if !tail.whole.is_empty() {
-                tail.bytes = BytesMut::from(&*std::mem::take(&mut tail.whole));
-            }
-            tail.bytes.extend_from_slice(piece);
-            tail.is_readable = shown && self.live.agrees_with_pieces(chunk, &tail.bytes);
-            if tail.bytes.len() == self.live.known_length(chunk) {
-                tail.whole = std::mem::take(&mut tail.bytes).freeze();
-            }
+            tail.append(piece, self.live.known_length(chunk));
+            tail.is_readable = shown && self.live.agrees_with_pieces(chunk, tail.arrived());
         }
         self.live.wake_readers();
     }

@@ -39,7 +39,7 @@ async fn a_follower_receives_each_byte_of_a_slow_response_once() {
     let fill = async {
         let tail = filled.open_tail();
         for (index, chunk) in (0..).zip(body.chunks(CHUNK_BYTES)) {
-            tail.push(index, &chunk[..100]);
+            tail.push(index, &Bytes::copy_from_slice(&chunk[..100]));
             live.watch().wait_for(|_| live.tail_length(index) == 100).await.unwrap();
             assert_eq!(live.tail_from(index, 0).unwrap(), chunk[..100]);
             put(&filled, &body, index as usize..index as usize + 1).await;
@@ -75,7 +75,7 @@ async fn earlier_versions_copies_and_downloads_get_only_hashes() {
         };
         assert_eq!(!chunk.data.is_empty(), is_direct);
         let tail = live.open_tail();
-        tail.push(1, b"more");
+        tail.push(1, &"more".into());
         let wait = Duration::from_millis(if is_direct { 20_000 } else { 200 });
         assert_eq!(tokio::time::timeout(wait, events.next()).await.is_ok(), is_direct);
     }
@@ -120,7 +120,7 @@ async fn another_version_never_follows_pieces() {
         let live = node.begin(None, None).await;
         assert!(live.add_piece(&piece(0, 0, "abc")));
         let tail = live.open_tail();
-        other.as_bytes().chunks(2).for_each(|bytes| tail.push(0, bytes));
+        other.as_bytes().chunks(2).for_each(|bytes| tail.push(0, &bytes.to_vec().into()));
         assert_eq!(live.tail_from(0, 3), None, "{other}");
         let hash = ChunkHash::from_chunk(other.as_bytes());
         let ended = match other {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::message::resume::is_nearly_complete;
@@ -50,7 +50,10 @@ impl FlightJob {
         body: BodyStream,
     ) -> FlightStep {
         let live = self.expose_growing(partial);
-        let body = self.remaining_range(&live, 0..u64::MAX).resumable(body, Some(&live));
+        let (mut body, has_arrived) = peek_body(body, live.head().length);
+        if !has_arrived {
+            body = self.remaining_range(&live, 0..u64::MAX).resumable(body, Some(&live));
+        }
         let body = self.request.verified(body, live.head());
         let body_end = self.write_body(&live, body, 0..u64::MAX).await;
         self.finish_fill(&live, body_end).await
@@ -162,6 +165,14 @@ impl FlightJob {
             }
         }
     }
+}
+
+/// Returns the body, and whether all of it has arrived in its first piece, as most small ones do.
+fn peek_body(body: BodyStream, length: Option<u64>) -> (BodyStream, bool) {
+    let mut body = Box::pin(body.peekable());
+    let first = body.as_mut().peek().now_or_never().flatten();
+    let has_arrived = matches!(first, Some(Ok(piece)) if Some(piece.len() as u64) == length);
+    (body, has_arrived)
 }
 
 struct ChunkWriter {

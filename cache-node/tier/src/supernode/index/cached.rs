@@ -4,6 +4,8 @@
 //! Invariant: nothing here waits for the disk, or merges long lists. A read that cannot finish under
 //! these rules returns `None`; the caller then reads on the blocking pool, which reports errors.
 
+use std::sync::LazyLock;
+
 use rocksdb::{DB, DBPinnableSlice, ReadOptions, ReadTier};
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectId, ObjectKey, ObjectRef};
@@ -52,7 +54,10 @@ fn read_cached_value<'a>(
     family: &'static str,
     key: &[u8],
 ) -> Result<Option<DBPinnableSlice<'a>>, IndexError> {
-    let mut options = ReadOptions::default();
-    options.set_read_tier(ReadTier::BlockCache);
-    Ok(db.get_pinned_cf_opt(storage::family(db, family)?, key, &options)?)
+    static IN_MEMORY: LazyLock<ReadOptions> = LazyLock::new(|| {
+        let mut options = ReadOptions::default();
+        options.set_read_tier(ReadTier::BlockCache);
+        options
+    });
+    Ok(db.get_pinned_cf_opt(storage::family(db, family)?, key, &IN_MEMORY)?)
 }
