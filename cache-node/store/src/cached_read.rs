@@ -111,7 +111,7 @@ impl StoredObject {
 
 impl StoreState {
     /// Whether a body of this length, or in this slot, may be read on the caller's thread.
-    fn allows_cached_read(&self, length: u64, slot: Option<Slot>) -> bool {
+    pub(super) fn allows_cached_read(&self, length: u64, slot: Option<Slot>) -> bool {
         #[cfg(test)]
         if self.disk.bodies.faults.is_armed() {
             return false;

@@ -51,7 +51,7 @@ pub struct PartialObject {
 struct PartialState {
     written: WrittenChunks,
     reservation: Reservation,
-    /// The whole body, if it is too small for a file.
+    /// The whole body, if it is too small for a file. Dropped once it is cheap to read from the pack.
     inline: Option<Bytes>,
     /// The chunks so far, if the object will be borrowed.
     borrowed: Option<BTreeMap<u32, Bytes>>,
@@ -458,7 +458,12 @@ impl PartialObject {
         state.reservation.merge(reservation);
         stored?;
         if let Some(inline) = inline.filter(|body| !body.is_empty()) {
-            shared.disk.memory.put_chunk(body.id(), 0, inline);
+            if shared.allows_cached_read(length, body.slot()) {
+                shared.disk.memory.offer_chunk(body.id(), 0, &inline);
+                state.inline = None;
+            } else {
+                shared.disk.memory.put_chunk(body.id(), 0, inline);
+            }
         }
         let object =
             Arc::new(StoredObject { shared, described, body, absent: None, borrowed: None });

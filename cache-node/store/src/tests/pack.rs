@@ -67,6 +67,22 @@ async fn pack_follows_its_contents_when_sizes_change() {
 }
 
 #[tokio::test]
+async fn new_body_enters_a_full_memory_cache_at_its_first_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 16 * MIB, 4 * PACKED).await;
+    if !store.shared.allows_cached_read(PACKED as u64, put(&store, 0, PACKED).await.body.slot()) {
+        return skip::skip("the temporary directory is not on ext4 or XFS");
+    }
+    put(&store, 1, PACKED).await;
+    put(&store, 2, PACKED).await;
+    let last = put(&store, 3, PACKED).await;
+    assert!(store.hit(&key(0), |_| true).is_some(), "an unread body has evicted nothing");
+    assert_eq!(last.tier(), metrics::ResponseSource::Disk);
+    assert!(read(&last).await.unwrap() == body(3, PACKED));
+    assert_eq!(last.tier(), metrics::ResponseSource::Memory);
+}
+
+#[tokio::test]
 async fn slot_is_reused_only_after_its_last_reader() {
     let dir = tempfile::tempdir().unwrap();
     let Some(store) = open_with_pack(dir.path(), 16 * MIB).await else { return };
