@@ -107,7 +107,7 @@ impl Pack {
             tracing::warn!(%error, path = %self.path.display(), "the pack was not shortened");
         }
         drop(space);
-        self.limit_spare_blocks();
+        self.limit_spare_blocks(self.spare_bytes_max);
     }
 
     /// Writes a body into a free slot. Returns `None` if the body belongs in the catalog.
@@ -147,15 +147,15 @@ impl Pack {
             space.spare.add(slot.blocks());
         }
         drop(space);
-        self.limit_spare_blocks();
+        self.limit_spare_blocks(self.spare_bytes_max);
     }
 
-    /// Turns spare blocks into holes while there are too many. The longest runs go first, which
-    /// needs the fewest calls.
-    fn limit_spare_blocks(&self) {
+    /// Turns spare blocks into holes while they exceed `bytes_max`. The longest runs go first,
+    /// which needs the fewest calls.
+    pub(super) fn limit_spare_blocks(&self, bytes_max: u64) {
         let take_surplus = || {
             let spare = &mut lock(&self.space).spare;
-            (spare.count() * BLOCK_BYTES > self.spare_bytes_max).then(|| spare.take_longest())?
+            (spare.count() * BLOCK_BYTES > bytes_max).then(|| spare.take_longest())?
         };
         while let Some((file, run)) = self.file.as_ref().zip(take_surplus()) {
             if let Err(error) = punch(file, to_bytes(&run)) {
@@ -194,6 +194,12 @@ impl Pack {
         lock(&self.unsynced).clear();
         let synced = self.file.as_ref().map_or(Ok(()), File::sync_data);
         synced.map_err(|error| StoreError::body(&self.path, "sync it", error))
+    }
+
+    /// Behaves from now on as on an unsuitable file system.
+    #[cfg(test)]
+    pub(super) fn refuse_bodies(&self) {
+        *lock(&self.space) = PackSpace::default();
     }
 
     /// Whether new bodies get slots.

@@ -138,7 +138,8 @@ struct StoredRecord {
     is_protected: bool,
     #[prost(bool, tag = "11")]
     is_prefetched: bool,
-    /// The first block in the pack, or 0. Earlier releases find no such body, and fetch it again.
+    /// The first block in the pack, or 0. Earlier releases drop such a record at their start,
+    /// because its body is short but not `inline`.
     #[prost(uint32, tag = "12")]
     slot: u32,
 }
@@ -147,7 +148,7 @@ impl ObjectRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
         let stored = StoredRecord {
             file: self.file.0,
-            inline: !has_own_file(self.length),
+            inline: self.body().place == BodyLocation::Inline,
             object_id: self.object_id.as_bytes().to_vec(),
             length: self.length,
             chunks: self.chunks,
@@ -167,8 +168,8 @@ impl ObjectRecord {
         let StoredRecord { length, chunks, absent, .. } = stored;
         let slot = Slot::new(stored.slot, length);
         let is_known = absent.is_empty() || absent.len() == bytes_for(chunks);
-        if !is_known || stored.inline == has_own_file(length) || slot.is_some() != (stored.slot > 0)
-        {
+        let is_inline = !has_own_file(length) && slot.is_none();
+        if !is_known || stored.inline != is_inline || slot.is_some() != (stored.slot > 0) {
             return None;
         }
         Some(Self {
@@ -218,6 +219,7 @@ mod tests {
         assert_eq!(ObjectRecord::decode(&inline.encode()), Some(inline));
         let packed = ObjectRecord { slot: Slot::new(7, 20_000), length: 20_000, ..record.clone() };
         assert_eq!(ObjectRecord::decode(&packed.encode()), Some(packed.clone()));
+        assert!(!StoredRecord::decode(&packed.encode()[..]).unwrap().inline);
         assert_eq!(
             ObjectRecord::decode(&ObjectRecord { length: 1 << 20, ..packed }.encode()),
             None

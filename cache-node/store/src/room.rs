@@ -93,8 +93,8 @@ impl StoreState {
     }
 
     /// Evicts at least `bytes` of files because the file system is full, and more if the catalog's
-    /// reserve is not free. Evicting small bodies would not help, since RocksDB and the pack free their
-    /// space later.
+    /// reserve is not free. The pack counts as a file. Evicting bodies in the catalog would not help,
+    /// since RocksDB frees their space later.
     pub(super) async fn free_disk_space(self: &Arc<Self>, bytes: u64) -> Result<()> {
         self.run_eviction(move |shared| {
             shared.disk.reclaim_waiting();
@@ -104,10 +104,11 @@ impl StoreState {
                     Some((evicted_bytes, true)) => freed_bytes += evicted_bytes,
                     // The search skipped too many small objects and evicted one; files may follow.
                     Some((_, false)) => {}
-                    None => return Err(shared.full(bytes, Full::Disk)),
+                    None => break,
                 }
             }
-            Ok(())
+            shared.disk.pack.limit_spare_blocks(0);
+            if freed_bytes < bytes { Err(shared.full(bytes, Full::Disk)) } else { Ok(()) }
         })
         .await
     }
@@ -184,7 +185,7 @@ impl StoreState {
             None => Ok(None),
             Some(Victim::Whole(key, entry)) => {
                 drop(table);
-                let (bytes, is_file) = (entry.bytes(), entry.body().place == BodyLocation::File);
+                let (bytes, is_file) = (entry.bytes(), entry.body().place != BodyLocation::Inline);
                 let deleted = self.evicted(key, entry, &turn);
                 drop(turn);
                 let freed = self.disk.try_reclaim_waiting();

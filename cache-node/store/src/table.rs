@@ -36,7 +36,7 @@ const WARM_DUPLICATES_MAX: usize = 16;
 pub(super) enum Victims {
     /// Any object.
     Any,
-    /// Only objects in files, unless the search takes too long.
+    /// Only objects in files or in the pack, unless the search takes too long.
     Files,
 }
 
@@ -400,7 +400,7 @@ impl ObjectTable {
             let (key, object) = self.duplicates.pop_front()?;
             let entry = self.get(&key).filter(|it| it.object_id == object && !it.is_protected);
             let Some(entry) = entry else { continue };
-            let is_small = victims == Victims::Files && entry.body().place != BodyLocation::File;
+            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
             if entry.used_at_bytes.load(Ordering::Relaxed) <= cold_until
                 && !is_small
                 && !entry.is_held()
@@ -470,7 +470,7 @@ impl ObjectTable {
         let is_held = |shortened: &KeyPrefix| {
             let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };
 
-            let is_small = victims == Victims::Files && entry.body().place != BodyLocation::File;
+            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
             passed += usize::from(is_small);
             entry.is_held() || (is_small && passed <= PASSED_MAX)
         };

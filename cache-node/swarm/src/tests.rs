@@ -349,10 +349,10 @@ async fn two_fetches_into_one_object_do_not_mix_their_bytes() {
     let live = node.begin(Some(LENGTH), None).await;
     assert!(live.announce(0, ChunkHash::from_chunk(b"known")));
     let (rest, hole, known) = (live.open_tail(), live.open_tail(), live.open_tail());
-    rest.push(4, b"four");
-    hole.push(1, b"one");
-    known.push(0, b"kn");
-    rest.push(4, b"teen");
+    rest.push(4, &"four".into());
+    hole.push(1, &"one".into());
+    known.push(0, &"kn".into());
+    rest.push(4, &"teen".into());
     assert_eq!((&rest.bytes(4)[..], &hole.bytes(1)[..]), (&b"fourteen"[..], &b"one"[..]));
     assert_eq!(live.tail_from(4, 4).unwrap(), "teen");
     assert_eq!(live.tail_from(1, 1).unwrap(), "ne");
@@ -360,7 +360,7 @@ async fn two_fetches_into_one_object_do_not_mix_their_bytes() {
     assert!(live.tail_from(0, 0).is_none(), "it was not verified against its hash yet");
     drop(hole);
     assert!(live.tail_from(1, 0).is_none());
-    rest.push(5, b"next");
+    rest.push(5, &"next".into());
     assert!(live.tail_from(4, 0).is_none() && rest.bytes(4).is_empty());
 }
 

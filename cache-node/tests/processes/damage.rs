@@ -2,13 +2,14 @@
 //! from elsewhere while the response continues.
 
 use std::fs::{self, File, OpenOptions};
+use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
 
-use crate::common::{Cluster, ClusterSetup, Origin, turn, until};
+use crate::common::{AfterReply, Cluster, ClusterSetup, Origin, ScriptedOrigin, turn, until};
 
 const TARGET: &str = "/o/9000000/many";
 const LENGTH: u64 = 9_000_000;
@@ -92,6 +93,41 @@ fn a_response_completes_despite_a_corrupt_chunk_on_disk() {
     assert_correct_body(&cluster, 1);
     assert_eq!(origin.requests(), 2);
     assert!(origin.body(TARGET) == body, "the first body differs from the origin's");
+    assert!(cluster.stop().success());
+}
+
+#[test]
+fn a_client_gets_plain_bytes_instead_of_a_damaged_compressed_copy() {
+    const PAGE: &str = "/page";
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    // Compresses to less than the original, and to enough for the pack.
+    let text: String =
+        (0..4_000u64).map(|n| format!("{:x}\n", n.pow(5) % 99_999_999_977)).collect();
+    let response = format!(
+        "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncache-control: max-age=600\r\n\
+         content-length: {}\r\n\r\n{text}",
+        text.len()
+    );
+    let origin = ScriptedOrigin::start(move |_, out| {
+        out.write_all(response.as_bytes()).map(|()| AfterReply::Keep)
+    });
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
+    let cluster = setup.start();
+    let site = cluster.add_site_with(origin.url(), json!({ "compress": { "codings": ["gzip"] } }));
+    let request = || {
+        let reply = site.edge(0).request("GET", PAGE, &[("accept-encoding", "gzip")]).unwrap();
+        assert_eq!(reply.head.status, 200);
+        reply.body
+    };
+    until("the copy is served", DEADLINE, || (request().len() < text.len()).then_some(()));
+    let pack = cluster.member_data("node-0").join("store/pack");
+    assert!(cluster.stop().success());
+
+    fs::write(pack, []).unwrap();
+    let cluster = setup.start();
+    assert!(request() == text.as_bytes(), "not the plain bytes");
+    assert!(cluster.metric("node-0", "shoal_store_corrupt_chunks_total") >= 1.0);
     assert!(cluster.stop().success());
 }
 

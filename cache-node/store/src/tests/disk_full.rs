@@ -108,6 +108,20 @@ async fn a_percentage_of_the_disk_stays_free() {
 }
 
 #[tokio::test]
+async fn a_full_disk_evicts_packed_bodies_and_goes_on() {
+    const PACKED: usize = 64 * KIB;
+    let Some(dir) = small_directory("a_full_disk_evicts_packed_bodies_and_goes_on") else { return };
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    for number in 0..4_000 {
+        put(&store, number, PACKED).await;
+    }
+    assert_stored(&store, 3_999, PACKED).await;
+    put(&store, 4_000, 8 * MIB).await;
+    let objects = store.usage().objects;
+    assert!((1_500..2_200).contains(&objects), "{objects} objects on a disk for about 2,000");
+}
+
+#[tokio::test]
 async fn small_bodies_stop_short_of_a_full_disk() {
     overfill_with_small_bodies("small_bodies_stop_short_of_a_full_disk", 50).await;
 }
@@ -122,6 +136,7 @@ async fn overfill_with_small_bodies(test: &str, refusals_max: u32) {
     const SMALL: usize = 60 * KIB;
     let Some(dir) = small_directory(test) else { return };
     let store = open(dir.path(), 1024 * MIB, 0).await;
+    store.shared.disk.pack.refuse_bodies();
     let (mut stored, mut refused) = (0, 0);
     for number in 0..8000 {
         match try_put(&store, head(number, Some(SMALL)), &body(number, SMALL)).await {

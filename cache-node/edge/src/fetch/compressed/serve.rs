@@ -13,6 +13,7 @@ use parking_lot::RwLock;
 use shoal_http::caching::compression;
 use shoal_http::config::compress::Coding;
 use shoal_http::site::Site;
+use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::{Manifest, ObjectHead};
 use shoal_swarm::Live;
 
@@ -104,9 +105,14 @@ impl Fetcher {
         {
             original.read_chunk(0).await.ok()?;
         }
-        // The origin cannot replace damaged chunks of a copy.
-        let served = found.replaced_by(copy, head).with_body(&self.inner, request.clone(), false);
-        Some(Fetched::Object(served))
+        let served = found.replaced_by(Arc::clone(&copy), head);
+        // The origin cannot replace damaged chunks of a copy. A power failure may damage small ones,
+        // so they are read while the client can still get plain bytes.
+        if copy.tier() == ResponseSource::Disk && copy.manifest().length() <= SMALL_OBJECT_BYTES_MAX
+        {
+            on_heap(|| copy.read_all_chunks()).await.ok()?;
+        }
+        Some(Fetched::Object(served.with_body(&self.inner, request.clone(), false)))
     }
 
     /// The copy that a request names in `If-Match`. Neither the original nor the origin would
