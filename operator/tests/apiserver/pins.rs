@@ -19,7 +19,7 @@ use crate::examples::kubectl;
 use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{ControlPlane, eventually, namespace};
+use crate::plane::{ControlPlane, apply_crds, eventually, namespace};
 
 const SPACE: &str = "pins";
 /// A namespace that the cluster selects, and one that it does not.
@@ -251,7 +251,7 @@ async fn operator_works_without_cache_pins() {
     roles.patch("shoal-operator", &by, &Patch::Merge(rules)).await.unwrap();
     wait_for_log(&fixture, "has no CachePin").await;
     assert_eq!(operator.page("/readyz").0, 200);
-    plane.install_crds().await;
+    apply_crds(&fixture.client).await;
     let spec = with_cluster_ref(json!({ "name": APP }));
     fixture.create::<CachePin>(object(SPACE, "CachePin", "app", spec)).await;
     wait_for_pins(&fixture, &[APP]).await;

@@ -267,7 +267,7 @@ where
 }
 
 /// Applies Shoal's CRDs, and waits until the API server serves them.
-async fn apply_crds(client: &Client) {
+pub(crate) async fn apply_crds(client: &Client) {
     let api: Api<CustomResourceDefinition> = Api::all(client.clone());
     let by = PatchParams::apply("tests").force();
     for definition in crd::all() {
