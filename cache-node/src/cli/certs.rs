@@ -37,6 +37,12 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), CliError> {
     if let Some(wrong) = args.names.iter().find(|name| !is_member_name(name)) {
         return Err(CliError::usage(format!("NAME is {wrong:?}; expected {MEMBER_NAME_EXPECTED}")));
     }
+    if args.names.iter().any(|name| name == "ca") {
+        return Err(CliError::usage(
+            "NAME is \"ca\", whose files would replace the CA's; name the members, and the CA is \
+             created with their certificates",
+        ));
+    }
     let folder = &args.dir;
     let authority = CertificateAuthority::open(folder, CA_SUBJECT)?;
     for secret in SECRETS {
@@ -111,7 +117,7 @@ mod tests {
     #[test]
     fn nothing_is_written_for_a_wrong_name() {
         let folder = tempfile::tempdir().unwrap();
-        for wrong in ["Node-0", "a b", "../a", "node.example.com"] {
+        for wrong in ["Node-0", "a b", "../a", "node.example.com", "ca"] {
             let refused = run_certs(folder.path(), &["node-0", wrong]).unwrap_err();
             assert!(refused.text().contains(wrong), "{}", refused.text());
         }
