@@ -60,7 +60,7 @@ async fn serve_origin(args: &ServeOriginArgs) -> Result<()> {
         max_age_s: args.max_age,
         latency: Duration::from_millis(args.latency_ms),
     };
-    let origin = DemoOriginServer::bind(&scenario).await?;
+    let origin = DemoOriginServer::bind(&scenario)?;
     let listen = format!("http://{}", origin.address());
     let signals = Signals::listen(&Tasks::new())?;
     if args.exit_with_parent {

@@ -8,6 +8,7 @@
 //! | [`files`], [`text`] | small files; sizes, durations and tables as text |
 //! | [`input`] | text files that people write, however they were saved |
 //! | [`secrets`], [`tls`], [`rpc`] | files with secrets, mutual TLS, gRPC between members |
+//! | [`listeners`] | TCP listeners with room for bursts of connections |
 //! | [`exchange`] | one HTTP request to an admin listener |
 //! | [`membership`] | PURE: the members of the cluster |
 //! | [`metrics`], [`telemetry`], [`trace`], [`events`] | metrics, traces and recent log lines |
@@ -45,6 +46,7 @@ pub mod events;
 pub mod exchange;
 pub mod files;
 pub mod input;
+pub mod listeners;
 pub mod membership;
 pub mod metrics;
 pub mod refusals;

@@ -39,7 +39,7 @@ pub(super) fn run(args: &OriginArgs) -> Result<(), CliError> {
     };
     run_on_current_thread(async {
         let signals = listen_for_signals(args.exit_with_parent)?;
-        let origin = DemoOriginServer::bind(&scenario).await.map_err(CliError::run)?;
+        let origin = DemoOriginServer::bind(&scenario).map_err(CliError::run)?;
         print(&format!("listening on http://{}\n", origin.address()))?;
         origin.serve(signals.stop).await;
         Ok(())

@@ -194,9 +194,9 @@ pub async fn run(
         config.node.zone = wait_for_zone(file).await;
     }
     // Listeners are bound before anything on disk is touched.
-    let admin = listen("admin.listen", config.admin.listen).await?;
-    let cluster = listen("cluster.listen", config.cluster.listen).await?;
-    let edge_listeners = bind_edge_listeners(&config).await?;
+    let admin = listen("admin.listen", config.admin.listen)?;
+    let cluster = listen("cluster.listen", config.cluster.listen)?;
+    let edge_listeners = bind_edge_listeners(&config)?;
     let claim = ConfiguredIdentity {
         cluster_id: &config.cluster.id,
         name: &config.node.name,
@@ -231,17 +231,17 @@ pub async fn run(
 }
 
 /// Binds a listener; `key` is the configuration key of its address, for errors.
-async fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, NodeError> {
-    let bound = TcpListener::bind(address).await;
+fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, NodeError> {
+    let bound = shoal_base::listeners::bind(address);
     bound.map_err(|source| NodeError::Listen { key, address, source })
 }
 
 /// The listeners for clients, which only caching members have.
-async fn bind_edge_listeners(config: &Config) -> Result<Vec<ClientListener>, NodeError> {
+fn bind_edge_listeners(config: &Config) -> Result<Vec<ClientListener>, NodeError> {
     let Some(CacheConfig { edge, .. }) = &config.cache else { return Ok(Vec::new()) };
-    let mut listeners = vec![ClientListener::from(listen("edge.listen", edge.listen).await?)];
+    let mut listeners = vec![ClientListener::from(listen("edge.listen", edge.listen)?)];
     if let Some(tls) = &edge.tls {
-        let listener = listen("edge.tls.listen", tls.listen).await?;
+        let listener = listen("edge.tls.listen", tls.listen)?;
         listeners.push(ClientListener { listener, tls: Some(tls.certificate.clone()) });
     }
     Ok(listeners)

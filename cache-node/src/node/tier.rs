@@ -43,7 +43,7 @@ pub(super) async fn run(
         let is_first = listener.is_some();
         let listening = match listener.take() {
             Some(first) => first,
-            None => listen("cluster.listen", running.config.cluster.listen).await?,
+            None => listen("cluster.listen", running.config.cluster.listen)?,
         };
         let reason = match run_once(running, &metrics, listening, stop.as_mut()).await {
             Err(NodeError::Disk { reason }) => reason,

@@ -44,7 +44,7 @@ impl RunningTestOrigin {
     }
 
     pub(crate) async fn start(scenario: OriginScenario) -> Self {
-        let origin = DemoOriginServer::bind(&scenario).await.unwrap();
+        let origin = DemoOriginServer::bind(&scenario).unwrap();
         let (stop, tasks) = (CancellationToken::new(), TaskGroup::new());
         let address = origin.address();
         tasks.spawn(origin.serve(stop.clone()));

@@ -68,18 +68,18 @@ pub struct DemoOriginServer {
 }
 
 impl DemoOriginServer {
-    /// Binds the scenario's listen address.
+    /// Binds the scenario's listen address. Must be called within a runtime.
     ///
     /// # Errors
     /// When the address is in use or is not local.
-    pub async fn bind(scenario: &OriginScenario) -> io::Result<Self> {
+    pub fn bind(scenario: &OriginScenario) -> io::Result<Self> {
         let address = scenario.listen;
         let failed = |error| {
             let remedy =
                 "stop what listens there, or choose another address (port 0 takes a free one)";
             io::Error::other(format!("--listen {address}: {error}; {remedy}"))
         };
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
+        let listener = shoal_base::listeners::bind(address).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let instance = format!("{}-{}", std::process::id(), clock::unix_ms());
         let max_age = HeaderValue::from_str(&format!("public, max-age={}", scenario.max_age_s));
