@@ -14,7 +14,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use prometheus::IntGauge;
 use shoal_kernel::Pages;
-use shoal_proto::{Header, Manifest, ManifestId, ObjectId, ObjectKey};
+use shoal_proto::{Header, Manifest, ObjectId, ObjectKey};
 
 use super::borrowed::BorrowedObject;
 use super::eviction::S3Fifo;
@@ -37,7 +37,6 @@ type Note = Box<dyn Any + Send + Sync>;
 /// A manifest with its ids, which are expensive to compute.
 pub(super) struct CachedManifest {
     pub(super) manifest: Arc<Manifest>,
-    pub(super) manifest_id: ManifestId,
     pub(super) object_id: ObjectId,
     pub(super) note: OnceLock<Note>,
 }
@@ -51,9 +50,10 @@ impl std::fmt::Debug for CachedManifest {
 impl CachedManifest {
     /// Computes the ids, which takes about a millisecond for large objects.
     pub(super) fn new(manifest: Manifest) -> Arc<Self> {
-        let (manifest_id, object_id) = (manifest.id(), manifest.object_id());
-        let note = OnceLock::new();
-        Arc::new(Self { manifest: Arc::new(manifest), manifest_id, object_id, note })
+        // The manifest remembers this id, so that no request has to compute it.
+        manifest.id();
+        let (object_id, note) = (manifest.object_id(), OnceLock::new());
+        Arc::new(Self { manifest: Arc::new(manifest), object_id, note })
     }
 
     fn bytes(&self) -> u64 {

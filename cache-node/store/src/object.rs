@@ -131,7 +131,7 @@ impl StoredObject {
 
     /// The manifest's id.
     pub fn manifest_id(&self) -> ManifestId {
-        self.described.manifest_id
+        self.described.manifest.id()
     }
 
     /// The current source of the first chunk: [`ResponseSource::Memory`] or [`ResponseSource::Disk`].

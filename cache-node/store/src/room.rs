@@ -100,12 +100,8 @@ impl StoreState {
             shared.disk.reclaim_waiting();
             let (bytes, mut freed_bytes) = (bytes.max(shared.shortage_bytes(bytes)), 0);
             while freed_bytes < bytes {
-                match shared.evict_next(Victims::Files, bytes)? {
-                    Some((evicted_bytes, true)) => freed_bytes += evicted_bytes,
-                    // The search skipped too many small objects and evicted one; files may follow.
-                    Some((_, false)) => {}
-                    None => break,
-                }
+                let Some(evicted_bytes) = shared.evict_next(Victims::Files, bytes)? else { break };
+                freed_bytes += evicted_bytes;
             }
             shared.disk.pack.limit_spare_blocks(0);
             if freed_bytes < bytes { Err(shared.full(bytes, Full::Disk)) } else { Ok(()) }
@@ -173,9 +169,9 @@ impl StoreState {
         }
     }
 
-    /// Evicts an object or a part of a large one. Returns the number of freed bytes, and whether
-    /// they were in a file; `None` if nothing can be evicted.
-    fn evict_next(&self, victims: Victims, bytes: u64) -> Result<Option<(u64, bool)>> {
+    /// Evicts an object or a part of a large one. Returns the number of freed bytes; `None` if
+    /// nothing can be evicted.
+    fn evict_next(&self, victims: Victims, bytes: u64) -> Result<Option<u64>> {
         let turn = self.commit_turn();
         self.note_full(bytes);
         let cut_from_bytes =
@@ -192,15 +188,14 @@ impl StoreState {
                 // A full disk refuses to delete records too. Files are removed nevertheless to free
                 // space; at the next start, a record without its file is dropped.
                 if is_file { freed } else { deleted.and(freed) }?;
-                Ok(Some((bytes, is_file)))
+                Ok(Some(bytes))
             }
             Some(Victim::Part(key, part)) => {
                 let absent = Arc::clone(&part.absent);
                 // The object is not in use, so it has no writer; new users wait for this lock.
                 let writing = absent.try_writing();
                 drop(table);
-                self.evict_chunks(&key, part, turn, writing)
-                    .map(|freed_bytes| Some((freed_bytes, true)))
+                self.evict_chunks(&key, part, turn, writing).map(Some)
             }
         }
     }

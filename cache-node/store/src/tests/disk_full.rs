@@ -122,6 +122,25 @@ async fn a_full_disk_evicts_packed_bodies_and_goes_on() {
 }
 
 #[tokio::test]
+async fn a_search_for_files_evicts_no_body_from_the_catalog() {
+    const ROWS: u64 = 10_500;
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    for number in 0..ROWS {
+        put(&store, number, 100).await;
+    }
+    for number in ROWS..ROWS + 3 {
+        put(&store, number, CHUNK).await;
+    }
+    store.shared.free_disk_space(1).await.unwrap();
+    assert_eq!(store.usage().objects as u64, ROWS + 2);
+    let error = store.shared.free_disk_space(MIB as u64).await.unwrap_err();
+    assert!(matches!(error, StoreError::NoRoom { cause: Full::Disk, .. }), "{error}");
+    assert_eq!(store.usage().objects as u64, ROWS);
+    assert!((0..ROWS).all(|number| store.locate(&key(number)).is_some()));
+}
+
+#[tokio::test]
 async fn small_bodies_stop_short_of_a_full_disk() {
     overfill_with_small_bodies("small_bodies_stop_short_of_a_full_disk", 50).await;
 }

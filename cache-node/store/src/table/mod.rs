@@ -6,12 +6,13 @@
 //! keys with their charges. This module does not access the disk, and its callers hold its lock for
 //! lookups only.
 
+mod victims;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, Range};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::manifest::chunk_length;
 use shoal_proto::{ObjectId, ObjectKey};
 
@@ -20,47 +21,12 @@ use super::body::{Body, Disk, Reclaim};
 use super::budget::{Budget, Reservation};
 use super::eviction::{Ghost, S3Fifo};
 use super::record::{BodyLocation, BodyRow, ObjectRecord, Slot};
-use super::{FileId, charge, cut, lock};
+use super::{FileId, charge, lock};
 use crate::metrics::StoreMetrics;
-
-/// Most small objects that are skipped in one search for a file.
-const PASSED_MAX: usize = 10_000;
+pub(super) use victims::{EvictedPart, Victim, Victims};
 
 /// A duplicate is cold once the store has written `budget / COLD_AFTER_PART` bytes since its last use.
 pub(super) const COLD_AFTER_PART: u64 = 32;
-/// Most duplicates that are skipped in one search for a cold one.
-const WARM_DUPLICATES_MAX: usize = 16;
-
-/// Which objects may be evicted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Victims {
-    /// Any object.
-    Any,
-    /// Only objects in files or in the pack, unless the search takes too long.
-    Files,
-}
-
-/// An evicted object, or a part of one.
-#[derive(Debug)]
-pub(super) enum Victim {
-    Whole(ObjectKey, TableEntry),
-    Part(ObjectKey, EvictedPart),
-}
-
-/// The evicted end of a large object whose other chunks stay.
-#[derive(Debug)]
-pub(super) struct EvictedPart {
-    pub(super) file: FileId,
-    pub(super) object_id: ObjectId,
-    pub(super) absent: Arc<Absent>,
-    pub(super) chunks: Range<u32>,
-    /// The byte range of these chunks in the file.
-    pub(super) bytes: Range<u64>,
-    /// The budget of the evicted chunks.
-    pub(super) reservation: Reservation,
-    /// The charge of the remaining object.
-    pub(super) charge_bytes: u64,
-}
 
 /// One stored object.
 #[derive(Debug)]
@@ -156,6 +122,10 @@ impl TableEntry {
         self.absent.is_some().then(|| pieces.sum())
     }
 
+    fn is_inline(&self) -> bool {
+        self.body().place == BodyLocation::Inline
+    }
+
     fn is_held(&self) -> bool {
         lock(&self.reader).strong_count() > 0
     }
@@ -196,23 +166,8 @@ pub(super) fn key_prefix(key: &ObjectKey) -> KeyPrefix {
     KeyPrefix::from_be_bytes(first)
 }
 
-/// The lowest key with this prefix.
-fn lowest(short: KeyPrefix) -> ObjectKey {
-    let mut key = [0; 32];
-    key[..size_of::<KeyPrefix>()].copy_from_slice(&short.to_be_bytes());
-    ObjectKey::new(key)
-}
-
 /// Entries sorted by key.
 type TableEntries = BTreeMap<ObjectKey, TableEntry>;
-
-fn find_by_prefix(
-    entries: &mut TableEntries,
-    shortened: KeyPrefix,
-) -> Option<(&ObjectKey, &mut TableEntry)> {
-    let found = entries.range_mut(lowest(shortened)..).next();
-    found.filter(|(key, _)| key_prefix(key) == shortened)
-}
 
 /// All entries.
 #[derive(Debug)]
@@ -388,32 +343,6 @@ impl ObjectTable {
         }
     }
 
-    /// Removes a duplicate that is cold once `needed_bytes` are stored.
-    pub(super) fn take_duplicate(
-        &mut self,
-        victims: Victims,
-        needed_bytes: u64,
-    ) -> Option<(ObjectKey, TableEntry)> {
-        let cold_until = self.written_bytes.saturating_add(needed_bytes) - self.cold_after_bytes;
-        let mut skipped = 0;
-        while skipped < WARM_DUPLICATES_MAX.min(self.duplicates.len()) {
-            let (key, object) = self.duplicates.pop_front()?;
-            let entry = self.get(&key).filter(|it| it.object_id == object && !it.is_protected);
-            let Some(entry) = entry else { continue };
-            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
-            if entry.used_at_bytes.load(Ordering::Relaxed) <= cold_until
-                && !is_small
-                && !entry.is_held()
-            {
-                self.metrics.last_copies_spared.inc();
-                return Some((key, self.take(&key)?));
-            }
-            self.duplicates.push_back((key, object));
-            skipped += 1;
-        }
-        None
-    }
-
     /// Removes an object.
     pub(super) fn take(&mut self, key: &ObjectKey) -> Option<TableEntry> {
         self.eviction.on_remove(&key_prefix(key));
@@ -422,68 +351,6 @@ impl ObjectTable {
             self.protected_bytes -= entry.bytes();
         }
         Some(entry)
-    }
-
-    /// Like [`ObjectTable::take_victim`], but evicts only the end of objects with at least
-    /// `cut_from_bytes`, if enough remains. `needed_bytes` is how much space is needed.
-    pub(super) fn take_part(
-        &mut self,
-        victims: Victims,
-        needed_bytes: u64,
-        cut_from_bytes: u64,
-    ) -> Option<Victim> {
-        if let Some((key, entry)) = self.take_duplicate(victims, needed_bytes) {
-            return Some(Victim::Whole(key, entry));
-        }
-        let (key, mut entry) = self.take_victim(victims, needed_bytes)?;
-        let Some(cut) = cut::plan(&entry, needed_bytes, cut_from_bytes) else {
-            return Some(Victim::Whole(key, entry));
-        };
-        let chunks = cut.first..entry.chunks;
-        let none = || Arc::new(Absent::none(entry.chunks));
-        let absent = Arc::clone(entry.absent.get_or_insert_with(none));
-        absent.mark_missing(chunks.clone());
-        let part = EvictedPart {
-            file: entry.file,
-            object_id: entry.object_id,
-            absent,
-            chunks,
-            bytes: u64::from(cut.first) * u64::from(entry.chunk_size)..entry.length,
-            reservation: entry.reservation.split(cut.freed_bytes),
-            charge_bytes: entry.bytes(),
-        };
-        self.eviction.put_back(key_prefix(&key), entry.bytes());
-        self.departed.recall(&key);
-        self.entries.insert(key, entry);
-        Some(Victim::Part(key, part))
-    }
-
-    /// Removes the next victim; `None` if all are in use.
-    pub(super) fn take_victim(
-        &mut self,
-        victims: Victims,
-        needed_bytes: u64,
-    ) -> Option<(ObjectKey, TableEntry)> {
-        let bulky_above_bytes = self.cold_after_bytes.max(SMALL_OBJECT_BYTES_MAX);
-        let Self { entries, eviction, departed, metrics, .. } = self;
-        let (promoted, mut passed) = (eviction.promoted(), 0);
-        let is_held = |shortened: &KeyPrefix| {
-            let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };
-
-            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
-            passed += usize::from(is_small);
-            entry.is_held() || (is_small && passed <= PASSED_MAX)
-        };
-        let victim = if victims == Victims::Any && needed_bytes > bulky_above_bytes {
-            eviction.victim_for_bulky(bulky_above_bytes, is_held)?
-        } else {
-            eviction.victim(is_held)?
-        };
-        metrics.admitted.inc_by(eviction.promoted() - promoted);
-        let key = *find_by_prefix(entries, victim)?.0;
-        let entry = entries.remove(&key)?;
-        departed.remember(&key, entry.bytes());
-        Some((key, entry))
     }
 
     /// The objects after `key`, sorted.
