@@ -79,7 +79,7 @@ pub(super) struct ContentVersion {
     /// Keyed by path.
     pub(super) documents: BTreeMap<String, WireResponse>,
     pub(super) pulls: BTreeMap<PullClient, Vec<Fetch>>,
-    /// The bodies with several chunks. An image's base layer is the first.
+    /// The bodies that a store keeps in files or in its pack. An image's base layer is the first.
     pub(super) large: Vec<Bytes>,
 }
 
@@ -288,9 +288,10 @@ fn build_model(name: &str, version: usize) -> ContentVersion {
     let label = format!("{name} {version}");
     let commit = &sha256_hex(label.as_bytes())[..40];
     let weights = generate_bytes(&label, LARGE_BYTES);
+    let tokenizer = generate_bytes(name, 20_000);
     let files = [
         ("config.json", json!({ "label": label }).to_string().into()),
-        ("tokenizer.json", generate_bytes(name, 20_000)),
+        ("tokenizer.json", tokenizer.clone()),
         ("model.safetensors", weights.clone()),
     ];
     let describe = |(path, body): &(&str, Bytes)| {
@@ -338,7 +339,7 @@ fn build_model(name: &str, version: usize) -> ContentVersion {
     for revision in ["main", commit] {
         built.add_fetch(load, "HEAD", &format!("/{name}/resolve/{revision}/added_tokens.json"));
     }
-    ContentVersion { large: vec![weights], ..built }
+    ContentVersion { large: vec![weights, tokenizer], ..built }
 }
 
 fn build_file(name: &str, cache_control: &str, version: usize) -> ContentVersion {

@@ -149,11 +149,11 @@ impl Members {
     pub(super) fn damage(&self, node: usize, bytes: &[u8]) -> bool {
         let list = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten();
         let mut is_damaged = false;
-        for entry in list(&self.locate(node, "/store/bodies")).flat_map(|it| list(&it.path())) {
+        let files = list(&self.locate(node, "/store/bodies")).flat_map(|it| list(&it.path()));
+        for path in files.map(|it| it.path()).chain([self.locate(node, "/store/pack")]) {
             // A running node may delete the file at any time.
-            let Ok(file) = File::options().write(true).open(entry.path()) else { continue };
-            for at in memchr::memmem::find_iter(&fs::read(entry.path()).unwrap_or_default(), bytes)
-            {
+            let Ok(file) = File::options().write(true).open(&path) else { continue };
+            for at in memchr::memmem::find_iter(&fs::read(&path).unwrap_or_default(), bytes) {
                 file.write_all_at(&[bytes[0] ^ 1], at as u64).unwrap();
                 is_damaged = true;
             }

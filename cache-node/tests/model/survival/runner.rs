@@ -291,7 +291,8 @@ impl PlanRunner<'_> {
 
     fn damage(&mut self, damage: ChunkDamage) {
         let body = &self.plan.contents[damage.content].versions[0].large[damage.body];
-        if self.members.damage(damage.node, &body[damage.chunk * CHUNK_BYTES + 1000..][..32]) {
+        let Some(chunk) = body.chunks(CHUNK_BYTES).nth(damage.chunk) else { return };
+        if self.members.damage(damage.node, &chunk[1000..][..32]) {
             self.ledger.record_damage(damage);
             self.note("  a bit has flipped");
         }
