@@ -38,7 +38,7 @@ impl ChainId {
 
     /// Appends this cluster to the `CDN-Loop` of a request to an origin.
     pub fn mark_request(self, route: ChainRoute<'_>, headers: &mut HeaderMap) {
-        let own = format!("{self}; route={:08x}", self.hash_route(route));
+        let own = format!("{self}; {}", self.format_route(route));
         let earlier = headers.get_all(CDN_LOOP).iter().map(http::HeaderValue::as_bytes);
         let list = earlier.chain([own.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
         hop::set(headers, CDN_LOOP, list);
@@ -48,8 +48,7 @@ impl ChainId {
     pub fn is_loop(self, route: ChainRoute<'_>, headers: &HeaderMap) -> bool {
         shoal_members(headers).any(|member| {
             let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-            let is_own_route =
-                |found: &[u8]| found == format!("route={:08x}", self.hash_route(route)).as_bytes();
+            let is_own_route = |found: &[u8]| found == self.format_route(route).as_bytes();
             parts.next() == Some(self.to_string().as_bytes())
                 && parts.find(|part| part.starts_with(b"route=")).is_none_or(is_own_route)
         })
@@ -72,12 +71,12 @@ impl ChainId {
         }
     }
 
-    fn hash_route(self, (site, origin): ChainRoute<'_>) -> u32 {
+    fn format_route(self, (site, origin): ChainRoute<'_>) -> String {
         let mut hasher = blake3::Hasher::new();
         for part in [&self.0.to_le_bytes()[..], site.as_bytes(), origin.as_bytes()] {
             add_part(&mut hasher, part);
         }
-        short_hash(&hasher)
+        format!("route={:08x}", short_hash(&hasher))
     }
 }
 
