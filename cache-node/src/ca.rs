@@ -4,14 +4,15 @@
 //! This module does not rotate or revoke certificates. In Kubernetes, they are issued externally.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use rcgen::{Issuer, KeyPair};
+use rcgen::{Certificate, Issuer, KeyPair};
 
 use crate::clock;
 use crate::files::{self, FileError, PLAIN_MODE, SECRET_MODE};
 use crate::secrets::{SecretError, SecretFile};
-use crate::tls::TlsFiles;
 use crate::tls::issuing::{AUTHORITY_VALID_S, authority_params, member_params};
+use crate::tls::{TlsFiles, is_issued_by};
 
 /// Bytes of a cluster's secret.
 pub const SECRET_BYTES: usize = 32;
@@ -30,6 +31,23 @@ pub enum CaError {
     /// The CA's certificate exists, but its key is missing. The key is often stored elsewhere.
     #[error("{0} has no ca.key beside it; put the key there, or use another folder")]
     NoKey(PathBuf),
+    /// The CA's key exists, but its certificate is missing or has another name.
+    #[error("{0} has no ca.pem beside it; put the CA's certificate there, or use another folder")]
+    NoCertificate(PathBuf),
+    /// The CA's key has a format or an algorithm that cannot sign here.
+    #[error("{0} is not an ECDSA, Ed25519 or RSA key in PKCS #8; convert it with `openssl pkey`")]
+    UnsupportedKey(PathBuf),
+    /// Members would refuse the certificates that the CA issues.
+    #[error(
+        "ca.key in {folder} is not the key of a CA called {subject:?} in ca.pem; restore both \
+         files of that CA, or use another folder"
+    )]
+    Mismatch {
+        /// The CA's folder.
+        folder: PathBuf,
+        /// The subject that the CA must have.
+        subject: String,
+    },
     /// Key or certificate could not be made or read.
     #[error("certificate of {subject}: {source}")]
     Certificate {
@@ -53,28 +71,36 @@ impl CertificateAuthority {
     /// Opens the CA in `folder`, or creates it. `subject` must be the same on every call.
     ///
     /// # Errors
-    /// When its files cannot be read or written.
+    /// When its files cannot be read or written, or do not belong together.
     pub fn open(folder: &Path, subject: &str) -> Result<Self, CaError> {
         let failed = |source| CaError::Certificate { subject: subject.to_owned(), source };
         let (cert_path, key_path) = (folder.join("ca.pem"), folder.join("ca.key"));
         let params = authority_params(subject, now_s(), AUTHORITY_VALID_S);
         let existing = (files::read_small(&cert_path)?, files::read_small(&key_path)?);
-        if matches!(existing, (Some(_), None)) {
-            return Err(CaError::NoKey(cert_path));
+        let (certificate_pem, key_pem) = match existing {
+            (Some(certificate_pem), Some(key_pem)) => (certificate_pem, key_pem),
+            (Some(_), None) => return Err(CaError::NoKey(cert_path)),
+            (None, Some(_)) => return Err(CaError::NoCertificate(key_path)),
+            (None, None) => {
+                let key = KeyPair::generate().map_err(failed)?;
+                let certificate_pem = params.self_signed(&key).map_err(failed)?.pem();
+                files::make_folder(folder)?;
+                files::write_atomically(&key_path, key.serialize_pem().as_bytes(), SECRET_MODE)?;
+                files::write_atomically(&cert_path, certificate_pem.as_bytes(), PLAIN_MODE)?;
+                (certificate_pem, key.serialize_pem())
+            }
+        };
+        let trusted = SecretFile::from_bytes(&cert_path, certificate_pem.clone().into_bytes())
+            .certificates()?;
+        let key = SecretFile::from_bytes(&key_path, key_pem.into_bytes()).private_key()?;
+        let key = KeyPair::try_from(&key).map_err(|_| CaError::UnsupportedKey(key_path))?;
+        let authority = Self { certificate_pem, issuer: Issuer::new(params, key) };
+        // A sample shows a wrong key or subject before any member's files are replaced.
+        let (sample, _) = authority.sign("sample")?;
+        if !is_issued_by(sample.der(), trusted, Duration::from_millis(clock::unix_ms())) {
+            return Err(CaError::Mismatch { folder: folder.into(), subject: subject.into() });
         }
-        if let (Some(certificate_pem), Some(key)) = existing {
-            SecretFile::from_bytes(&cert_path, certificate_pem.clone().into_bytes())
-                .certificates()?;
-            let key = SecretFile::from_bytes(&key_path, key.into_bytes()).private_key()?;
-            let key = KeyPair::try_from(&key).map_err(failed)?;
-            return Ok(Self { certificate_pem, issuer: Issuer::new(params, key) });
-        }
-        let key = KeyPair::generate().map_err(failed)?;
-        let certificate_pem = params.self_signed(&key).map_err(failed)?.pem();
-        files::make_folder(folder)?;
-        files::write_atomically(&key_path, key.serialize_pem().as_bytes(), SECRET_MODE)?;
-        files::write_atomically(&cert_path, certificate_pem.as_bytes(), PLAIN_MODE)?;
-        Ok(Self { certificate_pem, issuer: Issuer::new(params, key) })
+        Ok(authority)
     }
 
     /// Issues a certificate for the member called `name` and stores it in `folder`.
@@ -98,12 +124,16 @@ impl CertificateAuthority {
     /// # Errors
     /// As for [`CertificateAuthority::issue`].
     pub fn write(&self, tls: &TlsFiles, name: &str) -> Result<(), CaError> {
+        let (certificate, key) = self.sign(name)?;
+        files::write_atomically(&tls.key, key.serialize_pem().as_bytes(), SECRET_MODE)?;
+        Ok(files::write_atomically(&tls.cert, certificate.pem().as_bytes(), PLAIN_MODE)?)
+    }
+
+    fn sign(&self, name: &str) -> Result<(Certificate, KeyPair), CaError> {
         let failed = |source| CaError::Certificate { subject: name.to_owned(), source };
         let params = member_params(name, now_s(), VALID_S).map_err(failed)?;
         let key = KeyPair::generate().map_err(failed)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
-        files::write_atomically(&tls.key, key.serialize_pem().as_bytes(), SECRET_MODE)?;
-        Ok(files::write_atomically(&tls.cert, certificate.pem().as_bytes(), PLAIN_MODE)?)
+        Ok((params.signed_by(&key, &self.issuer).map_err(failed)?, key))
     }
 }
 

@@ -2,19 +2,17 @@
 //! outside Kubernetes.
 //!
 //! Invariants: existing files are kept, except members' certificates, which are renewed; all names
-//! are checked before anything is written.
+//! and the CA are checked before anything is written.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 
 use super::exit::CliError;
 use super::output::print;
 use crate::ca::{CertificateAuthority, ensure_secret};
-use crate::clock;
 use crate::config::{MEMBER_NAME_EXPECTED, is_member_name};
-use crate::tls::{Security, TlsFiles};
+use crate::tls::TlsFiles;
 
 /// The CA's subject. It matches the manual's OpenSSL commands, which may have created the files.
 const CA_SUBJECT: &str = "Shoal CA";
@@ -68,19 +66,7 @@ fn issue(authority: &CertificateAuthority, folder: &Path, name: &str) -> Result<
         cert: folder.join(format!("{name}.pem")),
         key: folder.join(format!("{name}.key")),
     };
-    authority.write(&files, name)?;
-    // A CA created by another tool may have a subject that differs from the certificates' issuer.
-    let security = Security::from_files(&files)?;
-    let faults = security.faults(name, Duration::from_millis(clock::unix_ms()));
-    if faults.is_empty() {
-        Ok(())
-    } else {
-        Err(CliError::run(format!(
-            "members would refuse the certificate of {name}: {}; use another --dir, so that a new \
-             CA is created",
-            faults.join("; ")
-        )))
-    }
+    Ok(authority.write(&files, name)?)
 }
 
 #[cfg(test)]
@@ -112,6 +98,33 @@ mod tests {
         let refused = run_certs(folder.path(), &["node-0"]).unwrap_err().text();
         assert!(refused.contains("no ca.key beside it"), "{refused}");
         assert_eq!(std::fs::read(folder.path().join("ca.pem")).unwrap(), b"kept");
+    }
+
+    #[test]
+    fn a_key_without_its_certificate_is_not_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("ca.key"), "kept").unwrap();
+        let refused = run_certs(folder.path(), &["node-0"]).unwrap_err().text();
+        assert!(refused.contains("no ca.pem beside it"), "{refused}");
+        assert_eq!(std::fs::read(folder.path().join("ca.key")).unwrap(), b"kept");
+    }
+
+    #[test]
+    fn a_refused_renewal_keeps_the_members_files() {
+        for (subject, replaced) in [(CA_SUBJECT, &["ca.key"][..]), ("Other", &["ca.key", "ca.pem"])]
+        {
+            let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            let read = |name: &str| std::fs::read(own.path().join(name)).unwrap();
+            run_certs(own.path(), &["node-0"]).unwrap();
+            let before = ["node-0.pem", "node-0.key"].map(read);
+            CertificateAuthority::open(other.path(), subject).unwrap();
+            for name in replaced {
+                std::fs::copy(other.path().join(name), own.path().join(name)).unwrap();
+            }
+            let refused = run_certs(own.path(), &["node-0"]).unwrap_err().text();
+            assert!(refused.contains("is not the key of a CA called \"Shoal CA\""), "{refused}");
+            assert_eq!(["node-0.pem", "node-0.key"].map(read), before);
+        }
     }
 
     #[test]

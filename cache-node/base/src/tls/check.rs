@@ -23,6 +23,19 @@ pub(super) fn faults(pem: &Pem, name: &str, now: Duration) -> Vec<String> {
     }
 }
 
+/// Whether members that trust `authorities` accept `certificate` at the time `now`.
+pub fn is_issued_by(
+    certificate: &CertificateDer<'_>,
+    authorities: Vec<CertificateDer<'_>>,
+    now: Duration,
+) -> bool {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates(authorities);
+    let callers = WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build();
+    let now = UnixTime::since_unix_epoch(now);
+    callers.is_ok_and(|callers| callers.verify_client_cert(certificate, &[], now).is_ok())
+}
+
 fn refusals(pem: &Pem, name: &str, now: UnixTime) -> Result<BTreeSet<String>, IdentityError> {
     let (roots, chain) = (pem.roots()?, pem.chain()?);
     let Some((leaf, intermediates)) = chain.split_first() else { return Ok(BTreeSet::new()) };
