@@ -1,5 +1,5 @@
 //! PURE. Reads `Cache-Status` (RFC 9211): the caches that handled a request, the one nearest to the
-//! client last. Parsing stops at the first malformed member.
+//! client last. Malformed members are skipped.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -33,7 +33,7 @@ pub struct CacheStatusEntry {
 
 /// Parses the field's value, with several lines joined.
 pub fn read(text: &str) -> Vec<CacheStatusEntry> {
-    split(text, ',').take(MEMBERS_MAX).map_while(parse_member).collect()
+    split(text, ',').take(MEMBERS_MAX).filter_map(parse_member).collect()
 }
 
 /// Splits a text at `separator`, except within quotes.
@@ -78,11 +78,12 @@ impl CacheStatusEntry {
     }
 }
 
-/// Parses a token, number, boolean or string; `None` if it is malformed.
+/// Parses a token, number, boolean, byte sequence or string; `None` if it is malformed.
 fn parse_value(text: &str) -> Option<String> {
     let Some(quoted) = text.strip_prefix('"') else {
         let plain = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~:/?@".contains(c);
-        return (!text.is_empty() && text.chars().all(plain)).then(|| text.to_owned());
+        let is_valid = |c: char| plain(c) || (c == '=' && text.starts_with(':'));
+        return (!text.is_empty() && text.chars().all(is_valid)).then(|| text.to_owned());
     };
     let (mut read, mut escaped) = (String::new(), false);
     for c in quoted.strip_suffix('"')?.chars() {
@@ -115,11 +116,13 @@ mod tests {
     }
 
     #[test]
-    fn malformed_member_ends_the_list() {
+    fn malformed_members_are_skipped() {
         for text in ["", ",", "=", "\"open", ";hit"] {
             assert_eq!(read(text), [], "{text}");
         }
         assert_eq!(read("a; hit, \"open").len(), 1);
+        let all = read("a; key=:YQ==:, HIT from b, shoal; hit");
+        assert_eq!(all.iter().map(|it| it.cache.as_str()).collect::<Vec<_>>(), ["a", "shoal"]);
         assert_eq!(read("a; ttl=x; fwd-status=99999")[0].ttl, None);
         assert_eq!(read(&"a,".repeat(1_000)).len(), MEMBERS_MAX);
     }
