@@ -98,8 +98,8 @@ struct PlannedPurge {
 enum PurgeCoverage {
     /// A URL by its keys, with all variants.
     Url(Arc<Site>, Vec<ObjectKey>),
-    /// The objects of a name by their keys, with all variants.
-    Keys(Arc<Site>, Vec<ObjectKey>),
+    /// The objects of a name by their keys, with all variants. `invalid` entries were left out.
+    Keys { site: Arc<Site>, keys: Vec<ObjectKey>, invalid: usize },
     /// Everything that matches one of these.
     Matching(Vec<Matcher>),
 }
@@ -192,7 +192,8 @@ impl ContentCalls {
         let (name, site) =
             (redact_message(&expander.name().to_string()), Arc::clone(expander.site()));
         let (secret, mut keys) = (self.secret.as_bytes(), HashSet::new());
-        for request in self.expand_for_purge(expander, login, call).await? {
+        let (requests, invalid) = self.expand_for_purge(expander, login, call).await?;
+        for request in requests {
             keys.extend(request.url.purged_keys(secret));
             keys.insert(request.expected_key(secret));
             if keys.len() > *room {
@@ -204,7 +205,7 @@ impl ContentCalls {
         }
         *room -= keys.len();
         let name = site.name().to_owned();
-        let covered = PurgeCoverage::Keys(site, keys.into_iter().collect());
+        let covered = PurgeCoverage::Keys { site, keys: keys.into_iter().collect(), invalid };
         Ok(PlannedPurge { site: name, by: "name", covered })
     }
 
@@ -276,6 +277,7 @@ impl ContentCalls {
     ) -> Value {
         let (PlannedPurge { site, by, covered }, caller) = (planned, call.caller());
         let hash = log_hash(&covered);
+        let invalid = if let PurgeCoverage::Keys { invalid, .. } = covered { invalid } else { 0 };
         let secret_names =
             self.sites.get().get(&site).map(|it| it.rights.credential_parameters.clone());
         let target = redact_name(&target, &secret_names.unwrap_or_else(|| vec!["*".to_owned()]));
@@ -299,6 +301,7 @@ impl ContentCalls {
             "matcher": by,
             "site": site,
             "found": found,
+            "invalid": invalid,
             "position": position,
             "nodes_acknowledged": nodes,
             "nodes_expired": expired,
@@ -339,7 +342,7 @@ impl ContentCalls {
                 let found = site.key.depends_only_on_url().then_some(purged.found);
                 Ok((purged, found))
             }
-            PurgeCoverage::Keys(site, keys) => {
+            PurgeCoverage::Keys { site, keys, .. } => {
                 let purges =
                     futures::stream::iter(keys).map(|key| self.fetcher.purge(&site, key, soft));
                 let purged = purges.buffer_unordered(CONCURRENT_KEYS_MAX).try_collect::<Vec<_>>();
@@ -398,7 +401,7 @@ fn millis(took: Duration) -> f64 {
 /// A short hash that identifies a purge in logs without revealing its target.
 fn log_hash(covered: &PurgeCoverage) -> String {
     match covered {
-        PurgeCoverage::Url(_, keys) | PurgeCoverage::Keys(_, keys) => {
+        PurgeCoverage::Url(_, keys) | PurgeCoverage::Keys { keys, .. } => {
             keys.first().map_or_else(String::new, |key| key.to_string().chars().take(8).collect())
         }
         PurgeCoverage::Matching(matchers) => match matchers.first() {

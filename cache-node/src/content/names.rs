@@ -129,13 +129,14 @@ impl ContentCalls {
     }
 
     /// The requests that a purge of a name covers: those of the stored version, the pinned one,
-    /// and the one that the upstream has now. One of them suffices.
+    /// and the one that the upstream has now. One of them suffices. Also returns how many invalid
+    /// entries the upstream's version has.
     pub(crate) async fn expand_for_purge(
         &self,
         expander: Expander,
         login: Option<&CallerLogin>,
         call: &ControlCall,
-    ) -> Result<Vec<NamedRequest>, ControlError> {
+    ) -> Result<(Vec<NamedRequest>, usize), ControlError> {
         let expander = expander.for_purge();
         let has_directories =
             matches!(expander.name(), ContentName::Repository(_) | ContentName::Prefix(_));
@@ -147,7 +148,10 @@ impl ContentCalls {
         // A sitemap that the cluster lacks may still list cached pages.
         let has_version = expansions.iter().any(|it| it.faults.is_empty());
         let wait = if has_version { OPTIONAL_DOCUMENT_WAIT } else { DOCUMENT_WAIT };
-        match self.run_expander(expander, DocumentSource::Upstream(login, wait), Some(call)).await {
+        let source = DocumentSource::Upstream(login, wait);
+        let current = self.run_expander(expander, source, Some(call)).await;
+        let invalid = current.as_ref().map_or(0, |current| current.faults.len());
+        match current {
             Ok(current) => expansions.push(current),
             Err(mut error) if !has_version => {
                 if has_directories && error.code == "unavailable" {
@@ -168,7 +172,7 @@ impl ContentCalls {
             requests.extend(allowed.map(NamedRequest::new));
             requests.extend(expansion.requests);
         }
-        Ok(requests)
+        Ok((requests, invalid))
     }
 
     async fn run_expander(

@@ -65,6 +65,8 @@ fn a_bad_entry_of_a_sitemap_does_not_stop_the_others() {
         assert!(run(command, "/broken").unwrap_err().contains("403"), "{command}");
         run(command, "/outdated").unwrap();
     }
+    let report = cluster.control("node-0", &["purge", &name("/outdated")]).output;
+    assert!(report.contains("Invalid entries were not purged:\n  1 of sitemap:"), "{report}");
     for path in ["/dead", "/outdated"] {
         cluster.control("node-0", &["unpin", &name(path)]);
     }

@@ -47,7 +47,7 @@ impl ListingPage {
     fn read(body: &[u8]) -> Option<Self> {
         let document = xml::decode(body)?;
         let (mut page, mut key, mut size) = (Self::default(), None, None);
-        for xml::XmlElement { path, text, text_bytes } in xml::read_elements(&document) {
+        for xml::XmlElement { path, text, text_bytes, .. } in xml::read_elements(&document) {
             match path.strip_prefix("/ListBucketResult")? {
                 _ if text_bytes > xml::TEXT_BYTES_MAX => return None,
                 "/Contents/Key" => key = Some(text),

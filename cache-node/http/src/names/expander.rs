@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use http::{HeaderMap, StatusCode};
+use percent_encoding::percent_decode_str;
 use shoal_proto::units::format_size;
 
 use super::base::NameBase;
@@ -419,11 +420,16 @@ impl Expander {
     /// Whether the globs select a file. A final slash stands for a folder, but a page may end in one.
     pub(super) fn selects(&self, path: &str) -> bool {
         let has_folders = !matches!(self.name, ContentName::Sitemap(_));
-        let is_match = |glob: &String| match has_folders && glob.ends_with('/') {
-            true => matches_file(&format!("{glob}*"), path),
-            // Pages are named by their URLs, in which a space is encoded.
-            false if !has_folders => matches_file(&glob.replace(' ', "%20"), path),
-            false => matches_file(glob, path),
+        let is_match = |glob: &String| {
+            if !has_folders {
+                // Pages are named by their URLs, in which spaces and other letters are encoded.
+                matches_file(&glob.replace(' ', "%20"), path)
+                    || matches_file(glob, &percent_decode_str(path).decode_utf8_lossy())
+            } else if glob.ends_with('/') {
+                matches_file(&format!("{glob}*"), path)
+            } else {
+                matches_file(glob, path)
+            }
         };
         let matches = |globs: &[String]| globs.iter().any(is_match);
         (self.spec.include.is_empty() || matches(&self.spec.include))

@@ -24,6 +24,10 @@ pub fn is_outdated_entry(status: u16) -> bool {
     matches!(status, 204 | 301..=303 | 307 | 308 | 404 | 410)
 }
 
+fn is_root(name: &str) -> bool {
+    matches!(name, "urlset" | "sitemapindex")
+}
+
 impl Expander {
     pub(super) fn add_sitemap(
         &mut self,
@@ -53,16 +57,24 @@ impl Expander {
             }
             return Ok(true);
         }
+        // Generators repeat, nest and concatenate the root, and print notices around it.
+        let mut is_complete = false;
         for element in xml::read_elements(text) {
-            let (link, bytes) = (element.text.trim(), element.text_bytes);
-            match element.path.as_str() {
-                "/urlset/url/loc" => self.add_entry(url, link, bytes, false)?,
-                "/sitemapindex/sitemap/loc" => self.add_entry(url, link, bytes, true)?,
-                "/urlset" | "/sitemapindex" => return Ok(true),
-                _ => {}
+            let mut names = element.path.rsplit('/');
+            let own = names.next().unwrap_or_default();
+            let is_in_root = names.clone().any(is_root);
+            match (names.next(), own) {
+                (Some(parent @ ("url" | "sitemap")), "loc")
+                    if is_in_root && !element.is_extension =>
+                {
+                    let link = element.text.trim();
+                    self.add_entry(url, link, element.text_bytes, parent == "sitemap")?;
+                    is_complete = false;
+                }
+                _ => is_complete |= is_root(own) && !is_in_root,
             }
         }
-        Ok(false)
+        Ok(is_complete)
     }
 
     /// Adds a page or another sitemap, given its link and that link's length in the document.

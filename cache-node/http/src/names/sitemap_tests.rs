@@ -4,11 +4,17 @@ use super::*;
 use crate::names::NameSpec;
 use crate::site::Sites;
 
+const NAME: &str = "sitemap:http://w/map";
+
 /// The pages of a sitemap, and the number of its faults.
 fn list_pages(body: &[u8]) -> Result<(String, usize), ResolveError> {
+    list_selected(&NameSpec::new(NAME), body)
+}
+
+fn list_selected(spec: &NameSpec, body: &[u8]) -> Result<(String, usize), ResolveError> {
     let site = toml::from_str("name = 'w'\nhosts = ['w']\norigin = 'http://o.test'").unwrap();
     let sites = Sites::new(vec![site]).unwrap();
-    let mut expander = Expander::new(&sites, &NameSpec::new("sitemap:http://w/map"))?;
+    let mut expander = Expander::new(&sites, spec)?;
     let (pending, headers) = (expander.next_document().unwrap(), HeaderMap::new());
     expander.add_document(&pending, ReadDocument { headers: &headers, body, sha256: [0; 32] })?;
     let found = expander.finish()?;
@@ -35,6 +41,32 @@ fn sitemaps_are_read_in_every_format_and_encoding() {
             }
         }
     }
+}
+
+#[test]
+fn slips_of_generators_cost_no_page() {
+    for layout in [
+        "<urlset><urlset>{a}{b}</urlset></urlset>",
+        "<urlset><url>{a}{b}</url></urlset>",
+        "<urlset>{a}</urlset><?xml version='1.0'?><urlset>{b}</urlset>",
+        "Notice: x<br>\n<urlset>{a}{b}</urlset></p><script>1 < 2",
+        "<urlset>{a}<url><i:image><i:caption>x<br>y</i:caption></i:image></url>{b}</urlset>",
+        "<urlset>{a}<url><n:news><n:title>I <3 R&D</n:title></n:news></url>{b}</urlset>",
+        "<urlset>{a}<url><image:loc>/i</image:loc></url>{b}</urlset>",
+    ] {
+        let text = layout.replace("{a}", "<url><loc>/a</loc></url>");
+        let text = text.replace("{b}", "<url><loc>/b</loc></url>");
+        assert_eq!(list_pages(text.as_bytes()), Ok(("/a /b".to_owned(), 0)), "{layout}");
+    }
+    let cut = "<urlset><url><loc>/a</loc></url></urlset><urlset><url><loc>/b</loc></url>";
+    assert!(list_pages(cut.as_bytes()).is_err());
+}
+
+#[test]
+fn patterns_match_the_encoded_names_of_pages() {
+    let spec = NameSpec { exclude: vec!["/über uns/*".into()], ..NameSpec::new(NAME) };
+    let text = "http://w/%C3%BCber%20uns/a\nhttp://w/über uns/b\nhttp://w/c";
+    assert_eq!(list_selected(&spec, text.as_bytes()), Ok(("/c".to_owned(), 0)));
 }
 
 #[test]

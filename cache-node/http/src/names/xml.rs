@@ -38,6 +38,8 @@ pub(super) struct XmlElement {
     /// Its text after the last child; incomplete if `text_bytes` exceeds [`TEXT_BYTES_MAX`].
     pub(super) text: String,
     pub(super) text_bytes: usize,
+    /// Whether its namespace prefix differs from its parent's, as in `<url><image:loc>`.
+    pub(super) is_extension: bool,
 }
 
 impl XmlElement {
@@ -61,27 +63,51 @@ impl XmlElement {
     }
 }
 
+/// An element whose end tag is still to come.
+struct OpenElement {
+    /// Its name with the namespace prefix.
+    name: String,
+    /// Where its part of the path begins.
+    path_start: usize,
+}
+
+impl OpenElement {
+    fn prefix(&self) -> Option<&str> {
+        self.name.split_once(':').map(|(prefix, _)| prefix)
+    }
+}
+
 /// The elements in the order in which they end, up to the first error. A document is complete only
-/// if its root is among them.
+/// if its root is among them. An end tag also closes the children that were left open, such as `<br>`.
 pub(super) fn read_elements(document: &str) -> impl Iterator<Item = XmlElement> {
     let mut reader = Reader::from_str(document);
     reader.config_mut().expand_empty_elements = true;
     // Many generators do not escape the `&` of a query.
     reader.config_mut().allow_dangling_amp = true;
-    let (mut path, mut parents) = (String::new(), Vec::new());
+    reader.config_mut().check_end_names = false;
+    reader.config_mut().allow_unmatched_ends = true;
+    let (mut path, mut open) = (String::new(), Vec::<OpenElement>::new());
     std::iter::from_fn(move || {
         let mut element = XmlElement::default();
         loop {
             match reader.read_event().ok()? {
                 Event::Start(tag) if path.len() + tag.name().0.len() < PATH_BYTES_MAX => {
-                    parents.push(path.len());
+                    let (name, path_start) = (tag.name().0.to_owned(), path.len());
+                    open.push(OpenElement { name, path_start });
                     path.push('/');
                     path.push_str(tag.local_name().into_inner());
                     element = XmlElement::default();
                 }
-                Event::End(_) => {
+                Event::End(tag) => {
+                    let Some(depth) = open.iter().rposition(|it| it.name == tag.name().0) else {
+                        continue;
+                    };
+                    path.truncate(open.get(depth + 1).map_or(path.len(), |it| it.path_start));
                     element.path.clone_from(&path);
-                    path.truncate(parents.pop()?);
+                    let ended = open.drain(depth..).next()?;
+                    path.truncate(ended.path_start);
+                    element.is_extension =
+                        open.last().is_some_and(|it| it.prefix() != ended.prefix());
                     return Some(element);
                 }
                 Event::Text(text) => element.add_text(&text),

@@ -39,10 +39,13 @@ pub(super) struct PurgeResult {
     matcher: String,
     /// The site that it belongs to.
     site: String,
-    /// Whether any node had an object for the URL, or was fetching it. Null when that is unknown: for
+    /// Whether any node had an object for the URL on disk, or was fetching it. Null when that is unknown: for
     /// prefixes, tags and sites, and where a site's keys include headers, cookies or the scheme.
     #[serde(default)]
     found: Option<bool>,
+    /// Entries of a sitemap that were left out, since they are invalid or are missing sitemaps.
+    #[serde(default)]
+    invalid: u64,
     /// The purge's position in the index; null when it failed.
     position: Option<u64>,
     /// Nodes that have applied the purge; null when it failed.
@@ -115,7 +118,21 @@ impl PurgeResults {
                  query; --prefix covers everything under a URL.\n"
             ),
         };
-        table + &sum + &absent + &self.describe_pins()
+        table + &sum + &absent + &self.describe_invalid() + &self.describe_pins()
+    }
+
+    /// The sitemaps with entries that were left out; empty if there are none.
+    fn describe_invalid(&self) -> String {
+        let incomplete = self.purges.iter().filter(|purged| purged.invalid > 0);
+        let lines =
+            incomplete.map(|it| format!("\n  {} of {}", it.invalid, redact_name(&it.target, &[])));
+        match list_first(lines, "\n  ") {
+            named if named.is_empty() => named,
+            named => format!(
+                "\nInvalid entries were not purged:{named}\n`shoal prefetch` names their faults; \
+                 --prefix covers everything under a URL.\n"
+            ),
+        }
     }
 
     /// The pins that have lost content; empty if there are none.
