@@ -2,7 +2,7 @@
 //! accepts no more copies, and hands off objects that no other node has. Then it can be stopped.
 //!
 //! After a stop signal, a node drains for `edge.stop_wait`, and then stops whether it has finished
-//! or not.
+//! or not. It may return with its disk, so other nodes take its objects only into spare room.
 //!
 //! Meanwhile it answers with `Connection: close`: load balancers notice a stop only seconds later,
 //! and a `preStop` sleep cannot inform clients. A connection that stays idle is simply closed at
@@ -51,6 +51,7 @@ pub(crate) struct DrainParts {
 pub(crate) struct DrainHandle {
     wanted: watch::Sender<bool>,
     cordoned: watch::Sender<bool>,
+    is_stopping: Arc<AtomicBool>,
     status: watch::Receiver<DrainStatus>,
     /// The super-node that this process can run.
     super_node: Option<watch::Receiver<Option<Arc<SuperNode>>>>,
@@ -69,10 +70,12 @@ impl DrainHandle {
     fn stalled_after(stalled_after: Duration, parts: DrainParts, tasks: &Tasks) -> Self {
         let (wanted, requested) = watch::channel(false);
         let (status_sender, status) = watch::channel(DrainStatus::serving());
-        let worker = DrainWorker { parts, status_sender, stalled_after };
+        let is_stopping = Arc::<AtomicBool>::default();
+        let worker =
+            DrainWorker { parts, status_sender, stalled_after, is_stopping: is_stopping.clone() };
         let cordoned = watch::Sender::new(false);
         tasks.spawn_until_stopped("drain", worker.run(requested, cordoned.subscribe()));
-        Self { wanted, cordoned, status, super_node: None }
+        Self { wanted, cordoned, is_stopping, status, super_node: None }
     }
 
     /// The progress.
@@ -82,6 +85,7 @@ impl DrainHandle {
 
     /// Begins a drain because the process is told to stop.
     pub(crate) fn begin(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
         self.wanted.send_replace(true);
     }
 
@@ -146,6 +150,7 @@ struct DrainWorker {
     parts: DrainParts,
     status_sender: watch::Sender<DrainStatus>,
     stalled_after: Duration,
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl DrainWorker {
@@ -171,6 +176,7 @@ impl DrainWorker {
     }
 
     fn begin(&mut self) {
+        self.parts.handoff.is_spare = self.is_stopping.load(Ordering::Relaxed);
         self.parts.handoff.begin();
         self.parts.handoff.directory.set_draining(true);
         self.parts.leaving.store(true, Ordering::Relaxed);
@@ -252,8 +258,9 @@ impl DrainWorker {
 
     /// Goes through the store once, without a time limit.
     async fn hand_off_all(&mut self) {
-        let Self { parts: DrainParts { handoff, metrics, .. }, status_sender, stalled_after } =
-            self;
+        let Self {
+            parts: DrainParts { handoff, metrics, .. }, status_sender, stalled_after, ..
+        } = self;
         let report = |handoff: &HandoffRunner, progress| match progress {
             HandoffProgress::Safe { copied_bytes: None } => {}
             HandoffProgress::Safe { copied_bytes: Some(bytes) } => {

@@ -12,7 +12,7 @@ use shoal_base::backoff::Backoff;
 use shoal_proto::{ObjectId, ObjectKey};
 
 use super::holdings::pages;
-use super::placing::{CopyWait, WantedCopy, offer_copies, request_copies};
+use super::placing::{CopyWait, WantedCopy, offer_copies, request_copies, split_off_replaced};
 use crate::clock;
 use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
 use crate::fetch::{Fetcher, HandoffResult};
@@ -133,6 +133,8 @@ impl HandoffRunner {
         sent: &mut HashSet<ObjectKey>,
         wait: &CopyWait,
     ) -> Vec<(WantedCopy, HandoffResult)> {
+        // A node that has the successor would accept the request, and keep its own version.
+        let (replaced, requests) = split_off_replaced(&self.fetcher, requests).await;
         let seeks_room = !self.is_spare && !wait.is_stalled(SPARE_ROOM_WAIT);
         let (offered, direct): (Vec<_>, Vec<_>) =
             requests.into_iter().partition(|copy| seeks_room && !sent.contains(&copy.key));
@@ -140,6 +142,7 @@ impl HandoffRunner {
         let nodes = view.nodes_staying().map(|node| node.id).filter(|id| *id != me).collect();
         let mut answers = offer_copies(&self.fetcher, offered, nodes).await;
         answers.extend(request_copies(&self.fetcher, direct).await);
+        answers.extend(replaced.into_iter().map(|copy| (copy, HandoffResult::Gone)));
         let taken = answers.iter().filter(|(_, it)| matches!(it, HandoffResult::Taken(_)));
         sent.extend(taken.map(|(copy, _)| copy.key));
         answers
@@ -212,7 +215,7 @@ impl HandoffRunner {
                 match answer {
                     HandoffResult::Taken(length) => hand_off.record_request(now, key, Some(length)),
                     HandoffResult::Refused => hand_off.record_request(now, key, None),
-                    // A purge covers the object: it needs no copy.
+                    // The object was purged or replaced, and needs no copy.
                     HandoffResult::Gone => page.retain(|(own, _)| *own != key),
                 }
             }

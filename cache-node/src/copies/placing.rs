@@ -35,6 +35,18 @@ pub(crate) async fn request_copies(
     calls.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
 }
 
+/// Separates the copies of objects that have a successor on other nodes, which come first.
+pub(crate) async fn split_off_replaced(
+    fetcher: &Fetcher,
+    copies: Vec<WantedCopy>,
+) -> (Vec<WantedCopy>, Vec<WantedCopy>) {
+    let checks = futures::stream::iter(copies)
+        .map(|copy| async move { (copy, fetcher.is_replaced(&copy.key).await) });
+    let checked: Vec<_> = checks.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await;
+    let select = |wanted| checked.iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
+    (select(true), select(false))
+}
+
 /// Like [`request_copies`], but a target gets its copy only if none of `nodes` has spare room.
 pub(crate) async fn offer_copies(
     fetcher: &Fetcher,

@@ -119,7 +119,8 @@ async fn drain_without_progress_is_stalled() {
     let parts = parts(dir.path(), &tasks).await;
     store_one(&parts.handoff.store).await;
     let (status_sender, mut shown) = watch::channel(DrainStatus::new("draining", ""));
-    let mut worker = DrainWorker { parts, status_sender, stalled_after: STALLED_SOON };
+    let (stalled_after, is_stopping) = (STALLED_SOON, Arc::default());
+    let mut worker = DrainWorker { parts, status_sender, stalled_after, is_stopping };
     let stalled = tokio::select! {
         () = worker.hand_off_all() => panic!("the handoff cannot finish"),
         stalled = until(&mut shown, |status| status.stalled) => stalled,

@@ -1,10 +1,14 @@
 //! Tests draining: a node hands off its last copies before it leaves, and clients notice nothing.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use serde_json::Value;
 
-use crate::common::{Cluster, ClusterSetup, FinishedCommand, Origin, turn, until};
+use crate::common::{
+    Cluster, ClusterSetup, FinishedCommand, Origin, ScriptedOrigin, answer, turn, until,
+};
 use std::time::Duration;
 
 /// Body lengths, from one that fits in a record to one of several chunks.
@@ -93,6 +97,28 @@ fn stale_objects_are_handed_off_and_revalidated() {
         assert_eq!(origin.bytes_for(target), length, "{target} was downloaded again");
         assert!(origin.requests_for(target) > 1, "{target} was not validated");
     }
+}
+
+#[test]
+fn a_drain_does_not_wait_for_copies_of_replaced_versions() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let is_changed = Arc::new(AtomicBool::new(false));
+    let has_changed = Arc::clone(&is_changed);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let (age, body) =
+            if has_changed.load(Ordering::SeqCst) { (600, "new") } else { (3, "old") };
+        answer(request, out, 200, &format!("cache-control: max-age={age}"), body.as_bytes())
+    });
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let targets: Vec<_> = (0..24).map(|number| format!("/{number}")).collect();
+    let urls: Vec<_> = targets.iter().map(|target| format!("{}{target}", origin.url())).collect();
+    let command: Vec<_> = ["prefetch"].into_iter().chain(urls.iter().map(String::as_str)).collect();
+    assert_eq!(cluster.control("node-0", &command).code, Some(0));
+    is_changed.store(true, Ordering::SeqCst);
+    for target in &targets {
+        until("the new version", DEADLINE, || (fetch(&cluster, 1, target) == b"new").then_some(()));
+    }
+    assert_eq!(status(&drain(&cluster, "node-0", &["--timeout", "30s"]))["state"], "drained");
 }
 
 /// After SIGTERM, a node keeps serving for a while with `Connection: close`, hands off its last

@@ -67,6 +67,20 @@ fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
 }
 
 #[test]
+fn a_restart_evicts_no_last_copies_of_other_nodes() {
+    const OBJECTS: (usize, usize) = (400, 100_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    let mut node = cluster.restart_with("node-0", "edge", "stop_wait = \"4s\"");
+    let before = read_everywhere(&cluster, &origin, OBJECTS);
+    node.terminate();
+    assert!(node.wait(Duration::from_secs(60)).success());
+    let _node = cluster.revive("node-0");
+    let missed = count_misses(&cluster, &origin, &[0, 1, 2], OBJECTS);
+    assert!(missed <= before + 10, "{missed} misses after the restart, {before} before");
+}
+
+#[test]
 fn large_objects_that_fit_once_stay() {
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "96MiB");

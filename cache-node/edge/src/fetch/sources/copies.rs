@@ -85,6 +85,12 @@ impl Fetcher {
         }
     }
 
+    /// Whether other nodes hold the successor of the key's stored object.
+    pub async fn is_replaced(&self, key: &ObjectKey) -> bool {
+        let Some(stored) = self.inner.store.get_uncounted(key).await else { return false };
+        self.inner.is_replaced(stored.manifest()).await
+    }
+
     /// Asks a node to take a copy of a stored object.
     pub async fn hand_off_copy(
         &self,
