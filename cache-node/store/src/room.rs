@@ -45,19 +45,20 @@ pub(super) fn space(dir: &Path) -> Option<Space> {
     Some(Space { size_bytes: bytes(space.f_blocks), free_bytes: bytes(space.f_bavail) })
 }
 
-/// Evicts files when other programs use the space that must stay free, until the store is closed
-/// or dropped.
+/// Follows the disk's free space, and evicts files when other programs use the space that must stay
+/// free, until the store is closed or dropped.
 pub(super) fn spawn_keep_free(shared: &Arc<StoreState>) {
-    if shared.keep_free_percent == 0 {
-        return;
-    }
+    shared.measure_capacity();
     let store = Arc::downgrade(shared);
     shared.disk.background.spawn_until_stopped("store-keep-free", async move {
         loop {
             tokio::time::sleep(KEEP_FREE_INTERVAL).await;
             let Some(shared) = store.upgrade() else { return };
-            let checked = shared.run("store-keep-free", |shared| shared.check_disk(1)).await;
-            if checked.is_err()
+            let check = |shared: &Arc<StoreState>| {
+                shared.measure_capacity();
+                if shared.keep_free_percent == 0 { Ok(()) } else { shared.check_disk(1) }
+            };
+            if shared.run("store-keep-free", check).await.is_err()
                 && let Err(error) = shared.free_disk_space(1).await
             {
                 tracing::debug!(%error, "no file can be evicted to keep the disk free");
@@ -93,20 +94,39 @@ impl StoreState {
     }
 
     /// Evicts at least `bytes` of files because the file system is full, and more if the catalog's
-    /// reserve is not free. The pack counts as a file. Evicting bodies in the catalog would not help,
+    /// reserve is not free; only the reserve, if `bytes` cannot fit. The pack counts as a file. Evicting bodies in the catalog would not help,
     /// since RocksDB frees their space later.
     pub(super) async fn free_disk_space(self: &Arc<Self>, bytes: u64) -> Result<()> {
         self.run_eviction(move |shared| {
             shared.disk.reclaim_waiting();
-            let (bytes, mut freed_bytes) = (bytes.max(shared.shortage_bytes(bytes)), 0);
-            while freed_bytes < bytes {
-                let Some(evicted_bytes) = shared.evict_next(Victims::Files, bytes)? else { break };
+            // A quota refuses writes although the file system has free space.
+            let needed_bytes =
+                Some(shared.shortage_bytes(bytes)).filter(|it| *it > 0).unwrap_or(bytes);
+            let wanted_bytes = if needed_bytes <= shared.evictable_bytes() {
+                needed_bytes.max(bytes)
+            } else {
+                shared.shortage_bytes(bytes.min(1))
+            };
+            let mut freed_bytes = 0;
+            while freed_bytes < wanted_bytes
+                && let Some(evicted_bytes) = shared.evict_next(Victims::Files, wanted_bytes)?
+            {
                 freed_bytes += evicted_bytes;
             }
             shared.disk.pack.limit_spare_blocks(0);
-            if freed_bytes < bytes { Err(shared.full(bytes, Full::Disk)) } else { Ok(()) }
+            if freed_bytes < needed_bytes {
+                Err(shared.full(needed_bytes, Full::Disk))
+            } else {
+                Ok(())
+            }
         })
         .await
+    }
+
+    /// The charge of the objects that are neither protected nor in use.
+    fn evictable_bytes(&self) -> u64 {
+        let (protected_bytes, _) = read(&self.table).protected_usage();
+        self.budget.used().saturating_sub(self.budget.pinned() + protected_bytes)
     }
 
     /// Fails if writing `bytes` would leave too little free space for the catalog, which needs some
@@ -148,6 +168,19 @@ impl StoreState {
             work(shared)
         };
         self.run("store-evict", work).await
+    }
+
+    /// Estimates at which size the store will be full, since the disk or the number of objects may
+    /// limit it before the budget does.
+    pub(super) fn measure_capacity(&self) {
+        let Some(space) = space(&self.dir) else { return };
+        let (used_bytes, objects) = (self.budget.used(), read(&self.table).len() as u64);
+        let reserve_bytes = reserve_bytes(space.size_bytes);
+        let by_disk = space.capacity_bytes(self.keep_free_percent, used_bytes, reserve_bytes);
+        let objects_max = self.objects_max as u64;
+        let has_most_objects = objects >= objects_max - objects_max / SPARE_MARGIN_PART;
+        let capacity_bytes = if has_most_objects { by_disk.min(used_bytes) } else { by_disk };
+        self.full_at_bytes.store(capacity_bytes, Ordering::Relaxed);
     }
 
     pub(super) fn note_full(&self, needed_bytes: u64) {

@@ -60,6 +60,17 @@ impl Space {
         let evictable_bytes = stored_bytes.saturating_sub(self.size_bytes / KEPT_PART);
         wanted_bytes.saturating_sub(self.free_bytes).min(evictable_bytes)
     }
+
+    /// How much a store with `stored_bytes` can hold before it must evict, to keep `percent` of the
+    /// file system and `reserve_bytes` free.
+    pub(super) fn capacity_bytes(self, percent: u8, stored_bytes: u64, reserve_bytes: u64) -> u64 {
+        let usable_bytes = stored_bytes.saturating_add(self.free_bytes);
+        let within_percent =
+            usable_bytes.saturating_sub(self.size_bytes / 100 * u64::from(percent));
+        within_percent
+            .max(self.size_bytes / KEPT_PART)
+            .min(usable_bytes.saturating_sub(reserve_bytes))
+    }
 }
 
 impl Sizing {

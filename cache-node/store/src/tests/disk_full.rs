@@ -122,6 +122,42 @@ async fn a_full_disk_evicts_packed_bodies_and_goes_on() {
 }
 
 #[tokio::test]
+async fn nothing_is_evicted_for_an_object_that_cannot_fit_on_the_disk() {
+    let test = "nothing_is_evicted_for_an_object_that_cannot_fit_on_the_disk";
+    let Some(dir) = small_directory(test) else { return };
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    for number in 0..20 {
+        put(&store, number, CHUNK).await;
+    }
+    let huge = store.begin(head(20, Some(190 * MIB))).await.unwrap();
+    let error = write(&huge, 0, body(20, CHUNK)).await.unwrap_err();
+    assert!(matches!(error, StoreError::NoRoom { cause: Full::Disk, .. }), "{error}");
+    assert_eq!(store.usage().objects, 20);
+}
+
+#[tokio::test]
+async fn spare_room_follows_the_free_space_of_the_disk() {
+    let test = "spare_room_follows_the_free_space_of_the_disk";
+    let Some(dir) = small_directory(test) else { return };
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    std::fs::write(dir.path().join("other"), vec![0xa5; 100 * MIB]).unwrap();
+    for number in 0..100 {
+        put(&store, number, 3 * CHUNK).await;
+    }
+    store.close().await;
+    drop(store);
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    assert!(!store.has_spare_room(8 * MIB as u64), "the disk is still full");
+    std::fs::remove_file(dir.path().join("other")).unwrap();
+    let freed = async {
+        while !store.has_spare_room(8 * MIB as u64) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), freed).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_search_for_files_evicts_no_body_from_the_catalog() {
     const ROWS: u64 = 10_500;
     let dir = tempfile::tempdir().unwrap();
