@@ -47,7 +47,8 @@ impl ListingPage {
     fn read(body: &[u8]) -> Option<Self> {
         let document = xml::decode(body)?;
         let (mut page, mut key, mut size) = (Self::default(), None, None);
-        for xml::XmlElement { path, text, text_bytes, .. } in xml::read_elements(&document) {
+        for xml::XmlElement { path, text } in xml::read_elements(&document) {
+            let xml::XmlText { kept: text, bytes: text_bytes } = text;
             match path.strip_prefix("/ListBucketResult")? {
                 _ if text_bytes > xml::TEXT_BYTES_MAX => return None,
                 "/Contents/Key" => key = Some(text),
@@ -55,7 +56,9 @@ impl ListingPage {
                 "/Contents" => page.objects.push((key.take()?, size.take())),
                 "/EncodingType" => page.is_encoded = text.trim() == "url",
                 "/IsTruncated" => page.is_truncated = text.trim() == "true",
-                "/NextContinuationToken" => page.next_token = Some(text),
+                "/NextContinuationToken" => {
+                    page.next_token = Some(text).filter(|it| !it.is_empty())
+                }
                 "" => return Some(page),
                 _ => {}
             }
@@ -112,5 +115,24 @@ impl Expander {
             Some(token) => self.queue_listing(name, Some(&token)),
             None => Err(self.invalid_document(url, "a listing with a token for its next page")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(content: &str) -> Option<ListingPage> {
+        ListingPage::read(format!("<ListBucketResult>{content}</ListBucketResult>").as_bytes())
+    }
+
+    #[test]
+    fn unbalanced_listings_and_empty_tokens_are_not_accepted() {
+        let entry = "<Contents><Key>a</Key></Contents>";
+        assert_eq!(read(entry).unwrap().objects, [("a".to_owned(), None)]);
+        for slip in ["<Marker>", "<Contents>", "</x>", "<Contents><Key>a<b>c</Key></Contents>"] {
+            assert!(read(&format!("{slip}{entry}")).is_none(), "{slip}");
+        }
+        assert_eq!(read("<NextContinuationToken/>").unwrap().next_token, None);
     }
 }

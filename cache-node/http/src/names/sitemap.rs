@@ -24,10 +24,6 @@ pub fn is_outdated_entry(status: u16) -> bool {
     matches!(status, 204 | 301..=303 | 307 | 308 | 404 | 410)
 }
 
-fn is_root(name: &str) -> bool {
-    matches!(name, "urlset" | "sitemapindex")
-}
-
 impl Expander {
     pub(super) fn add_sitemap(
         &mut self,
@@ -57,21 +53,38 @@ impl Expander {
             }
             return Ok(true);
         }
-        // Generators repeat, nest and concatenate the root, and print notices around it.
-        let mut is_complete = false;
-        for element in xml::read_elements(text) {
-            let mut names = element.path.rsplit('/');
-            let own = names.next().unwrap_or_default();
-            let is_in_root = names.clone().any(is_root);
-            match (names.next(), own) {
-                (Some(parent @ ("url" | "sitemap")), "loc")
-                    if is_in_root && !element.is_extension =>
-                {
-                    let link = element.text.trim();
-                    self.add_entry(url, link, element.text_bytes, parent == "sitemap")?;
-                    is_complete = false;
+        self.add_tagged_entries(url, text)
+    }
+
+    /// Takes every `loc` that is not an image's, however the tags around it are nested: generators
+    /// leave tags open, repeat the root and print notices. Returns whether all roots are closed.
+    fn add_tagged_entries(&mut self, url: &ResolvedUrl, text: &str) -> Result<bool, ResolveError> {
+        let (mut open_roots, mut is_complete) = (0_usize, false);
+        let (mut is_index, mut is_in_image, mut is_in_link) = (false, false, false);
+        for tag in xml::read_tags(text) {
+            let name = tag.local_name().to_ascii_lowercase();
+            if std::mem::take(&mut is_in_link) {
+                if name == "loc" && tag.is_end {
+                    self.add_entry(url, tag.text.kept.trim(), tag.text.bytes, is_index)?;
+                } else {
+                    self.record_fault(self.invalid_document(url, "free of tags within links"))?;
                 }
-                _ => is_complete |= is_root(own) && !is_in_root,
+            }
+            match (name.as_str(), tag.is_end) {
+                ("urlset" | "sitemapindex", false) => {
+                    (open_roots, is_complete) = (open_roots + 1, false);
+                    is_index = name == "sitemapindex";
+                }
+                ("urlset" | "sitemapindex", true) if open_roots > 0 => {
+                    open_roots -= 1;
+                    is_complete = open_roots == 0;
+                }
+                ("image", is_end) => is_in_image = !is_end,
+                ("url", true) => is_in_image = false,
+                ("loc", false) => {
+                    is_in_link = open_roots > 0 && !is_in_image && tag.name != "image:loc"
+                }
+                _ => {}
             }
         }
         Ok(is_complete)

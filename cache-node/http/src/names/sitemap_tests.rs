@@ -52,11 +52,18 @@ fn slips_of_generators_cost_no_page() {
         "Notice: x<br>\n<urlset>{a}{b}</urlset></p><script>1 < 2",
         "<urlset>{a}<url><i:image><i:caption>x<br>y</i:caption></i:image></url>{b}</urlset>",
         "<urlset>{a}<url><n:news><n:title>I <3 R&D</n:title></n:news></url>{b}</urlset>",
+        "<urlset>{a}<url><lastmod>2020<br><loc>/b</loc></url></urlset>",
+        "<urlset>{a}<URL><LOC>/b</LOC></URL></urlset>",
+        &format!("<urlset>{{a}}{}{{b}}</urlset>", "<br>".repeat(50_000)),
         "<urlset>{a}<url><image:loc>/i</image:loc></url>{b}</urlset>",
     ] {
         let text = layout.replace("{a}", "<url><loc>/a</loc></url>");
         let text = text.replace("{b}", "<url><loc>/b</loc></url>");
         assert_eq!(list_pages(text.as_bytes()), Ok(("/a /b".to_owned(), 0)), "{layout}");
+    }
+    for link in ["<loc>/b<br>c</loc>", "<loc>/b"] {
+        let text = format!("<urlset><url>{link}</url><url><loc>/a</loc></url></urlset>");
+        assert_eq!(list_pages(text.as_bytes()), Ok(("/a".to_owned(), 1)), "{link}");
     }
     let cut = "<urlset><url><loc>/a</loc></url></urlset><urlset><url><loc>/b</loc></url>";
     assert!(list_pages(cut.as_bytes()).is_err());
@@ -86,7 +93,8 @@ fn entities_are_not_expanded_and_broken_sitemaps_are_refused() {
     let page = "<url><loc>/a?&e;</loc></url>";
     let declared = format!("<!DOCTYPE urlset [<!ENTITY e 'x'>]><urlset>{page}</urlset>");
     assert_eq!(list_pages(declared.as_bytes()).unwrap().0, "/a?&e;");
-    let deep = format!("<urlset>{page}{}{}</urlset>", "<a>".repeat(999), "</a>".repeat(999));
+    let [starts, ends] = ["<a>", "</a>"].map(|tag| tag.repeat(xml::OPEN_TAGS_MAX));
+    let deep = format!("<urlset>{page}{starts}{ends}</urlset>");
     for text in [deep, format!("<urlset>{page}"), "<html></html>".to_owned(), "Gone".to_owned()] {
         let error = list_pages(text.as_bytes()).unwrap_err();
         assert!(error.problem.ends_with("is not a complete sitemap"), "{error}");

@@ -1,4 +1,4 @@
-//! PURE. Reads the elements of listings and sitemaps, one at a time.
+//! PURE. Reads the tags of sitemaps and the elements of listings, one at a time.
 //!
 //! Invariants: no document type is resolved, so no entity can expand or load anything. The kept text
 //! and the nesting are bounded.
@@ -11,10 +11,12 @@ use quick_xml::events::{BytesRef, Event};
 
 /// Most invalid sequences in a document. Each grows to three bytes.
 const INVALID_MAX: usize = 1024 * 1024;
-/// Longest [`XmlElement::text`], in bytes.
+/// Longest [`XmlText::kept`], in bytes.
 pub(super) const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// Longest [`XmlElement::path`], in bytes.
 const PATH_BYTES_MAX: usize = 512;
+/// Most start tags without an end tag: two for each entry of the largest sitemap.
+pub(super) const OPEN_TAGS_MAX: usize = 100_000;
 
 /// The text of a document in UTF-8 or UTF-16; `None` if much of it is neither.
 pub(super) fn decode(body: &[u8]) -> Option<Cow<'_, str>> {
@@ -30,23 +32,19 @@ pub(super) fn decode(body: &[u8]) -> Option<Cow<'_, str>> {
     char::decode_utf16(units).collect::<Result<String, _>>().ok().map(Cow::Owned)
 }
 
-/// A complete element.
+/// The text between two tags.
 #[derive(Default)]
-pub(super) struct XmlElement {
-    /// The names of its ancestors and its own, without namespace prefixes: `/urlset/url/loc`.
-    pub(super) path: String,
-    /// Its text after the last child; incomplete if `text_bytes` exceeds [`TEXT_BYTES_MAX`].
-    pub(super) text: String,
-    pub(super) text_bytes: usize,
-    /// Whether its namespace prefix differs from its parent's, as in `<url><image:loc>`.
-    pub(super) is_extension: bool,
+pub(super) struct XmlText {
+    /// Incomplete if `bytes` exceeds [`TEXT_BYTES_MAX`].
+    pub(super) kept: String,
+    pub(super) bytes: usize,
 }
 
-impl XmlElement {
+impl XmlText {
     fn add_text(&mut self, text: &str) {
-        self.text_bytes += text.len();
-        if self.text_bytes <= TEXT_BYTES_MAX {
-            self.text.push_str(text);
+        self.bytes += text.len();
+        if self.bytes <= TEXT_BYTES_MAX {
+            self.kept.push_str(text);
         }
     }
 
@@ -63,59 +61,78 @@ impl XmlElement {
     }
 }
 
-/// An element whose end tag is still to come.
-struct OpenElement {
-    /// Its name with the namespace prefix.
-    name: String,
-    /// Where its part of the path begins.
-    path_start: usize,
+/// A start or end tag.
+pub(super) struct XmlTag {
+    /// The name with its namespace prefix.
+    pub(super) name: String,
+    pub(super) is_end: bool,
+    /// The text since the tag before.
+    pub(super) text: XmlText,
 }
 
-impl OpenElement {
-    fn prefix(&self) -> Option<&str> {
-        self.name.split_once(':').map(|(prefix, _)| prefix)
+impl XmlTag {
+    pub(super) fn local_name(&self) -> &str {
+        self.name.split_once(':').map_or(&self.name, |(_, name)| name)
     }
 }
 
-/// The elements in the order in which they end, up to the first error. A document is complete only
-/// if its root is among them. An end tag also closes the children that were left open, such as `<br>`.
-pub(super) fn read_elements(document: &str) -> impl Iterator<Item = XmlElement> {
+/// The tags up to the first syntax error, whether they are balanced or not.
+pub(super) fn read_tags(document: &str) -> impl Iterator<Item = XmlTag> {
     let mut reader = Reader::from_str(document);
-    reader.config_mut().expand_empty_elements = true;
+    let config = reader.config_mut();
+    config.expand_empty_elements = true;
+    (config.check_end_names, config.allow_unmatched_ends) = (false, true);
     // Many generators do not escape the `&` of a query.
-    reader.config_mut().allow_dangling_amp = true;
-    reader.config_mut().check_end_names = false;
-    reader.config_mut().allow_unmatched_ends = true;
-    let (mut path, mut open) = (String::new(), Vec::<OpenElement>::new());
+    config.allow_dangling_amp = true;
+    let mut open = 0_usize;
     std::iter::from_fn(move || {
-        let mut element = XmlElement::default();
+        let mut text = XmlText::default();
         loop {
             match reader.read_event().ok()? {
-                Event::Start(tag) if path.len() + tag.name().0.len() < PATH_BYTES_MAX => {
-                    let (name, path_start) = (tag.name().0.to_owned(), path.len());
-                    open.push(OpenElement { name, path_start });
-                    path.push('/');
-                    path.push_str(tag.local_name().into_inner());
-                    element = XmlElement::default();
+                Event::Start(tag) if open < OPEN_TAGS_MAX => {
+                    open += 1;
+                    return Some(XmlTag { name: tag.name().0.to_owned(), is_end: false, text });
                 }
                 Event::End(tag) => {
-                    let Some(depth) = open.iter().rposition(|it| it.name == tag.name().0) else {
-                        continue;
-                    };
-                    path.truncate(open.get(depth + 1).map_or(path.len(), |it| it.path_start));
-                    element.path.clone_from(&path);
-                    let ended = open.drain(depth..).next()?;
-                    path.truncate(ended.path_start);
-                    element.is_extension =
-                        open.last().is_some_and(|it| it.prefix() != ended.prefix());
-                    return Some(element);
+                    open = open.saturating_sub(1);
+                    return Some(XmlTag { name: tag.name().0.to_owned(), is_end: true, text });
                 }
-                Event::Text(text) => element.add_text(&text),
-                Event::CData(text) => element.add_text(&text),
-                Event::GeneralRef(reference) => element.add_reference(&reference),
+                Event::Text(part) => text.add_text(&part),
+                Event::CData(part) => text.add_text(&part),
+                Event::GeneralRef(reference) => text.add_reference(&reference),
                 Event::Start(_) | Event::Eof => return None,
                 _ => {}
             }
+        }
+    })
+}
+
+/// A complete element.
+pub(super) struct XmlElement {
+    /// The names of its ancestors and its own, without namespace prefixes: `/List/Contents/Key`.
+    pub(super) path: String,
+    /// Its text after the last child.
+    pub(super) text: XmlText,
+}
+
+/// The elements in the order in which they end, up to the first error or unbalanced tag. A document
+/// is complete only if its root is among them.
+pub(super) fn read_elements(document: &str) -> impl Iterator<Item = XmlElement> {
+    let (mut tags, mut path) = (read_tags(document), String::new());
+    std::iter::from_fn(move || {
+        loop {
+            let tag = tags.next()?;
+            let name = tag.local_name();
+            if tag.is_end {
+                let parent_bytes = path.strip_suffix(name)?.strip_suffix('/')?.len();
+                let element = XmlElement { path: path.clone(), text: tag.text };
+                path.truncate(parent_bytes);
+                return Some(element);
+            }
+            if path.len() + name.len() >= PATH_BYTES_MAX || name.contains('/') {
+                return None;
+            }
+            path.extend(["/", name]);
         }
     })
 }
