@@ -137,6 +137,8 @@ pub struct PurgeItemResult {
     pub position: Option<u64>,
     /// Nodes that have applied the purge.
     pub nodes_acknowledged: Option<u64>,
+    /// Entries of a sitemap that were left out.
+    pub invalid: u64,
     /// Why it failed.
     pub error: Option<Value>,
 }

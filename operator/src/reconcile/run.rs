@@ -81,7 +81,11 @@ fn record_purge_result(
     status.done = status::count(purged.purges.len()) - status.failed;
     if purged.failed == 0 {
         status.finished_at = Some(now_s);
-        return condition_update("Complete", true, "Purged", "no node serves what was purged");
+        let message = match purged.purges.iter().map(|one| one.invalid).sum::<u64>() {
+            0 => "no node serves what was purged".to_owned(),
+            count => format!("invalid entries of sitemaps were not purged: {count}; the rest was"),
+        };
+        return condition_update("Complete", true, "Purged", message);
     }
     let why = purged.purges.iter().find_map(|one| one.error.as_ref()).map(|error| {
         let text = |key: &str| error[key].as_str().unwrap_or_default();
