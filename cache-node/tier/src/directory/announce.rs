@@ -80,6 +80,10 @@ impl Directory {
         let mut batch = Vec::new();
         while changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
             gather_changes(&mut changes, &mut batch, self.is_busy()).await;
+            // A late removal would undo the publication of an object that was fetched again.
+            batch.retain(|HoldingChange { key, object, held, .. }| {
+                *held != HeldChunks::Nothing || (self.local.held)(key) != Some(*object)
+            });
             for part in split_into_batches(&batch) {
                 self.send_batch(part).await;
             }
