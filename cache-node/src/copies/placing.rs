@@ -41,7 +41,7 @@ pub(crate) async fn split_off_replaced(
     copies: Vec<WantedCopy>,
 ) -> (Vec<WantedCopy>, Vec<WantedCopy>) {
     let checks = futures::stream::iter(copies)
-        .map(|copy| async move { (copy, fetcher.is_replaced(&copy.key).await) });
+        .map(|copy| async move { (copy, fetcher.is_replaced(copy.key).await) });
     let checked: Vec<_> = checks.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await;
     let select = |wanted| checked.iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
     (select(true), select(false))

@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use serde_json::json;
 use tempfile::TempDir;
 
-use crate::common::{Cluster, ClusterSetup, Reply, ScriptedOrigin, answer, until, wide_turn};
+use crate::common::{
+    Cluster, ClusterSetup, Process, Reply, ScriptedOrigin, Site, answer, until, wide_turn,
+};
 
 const LIFETIME_S: u64 = 2;
 const OBJECTS: usize = 24;
@@ -89,4 +92,61 @@ fn a_refusal_closes_the_copies_that_other_nodes_would_serve_while_they_validate(
     for (node, object) in (0..OBJECTS).flat_map(|object| [(1, object), (2, object)]) {
         assert_eq!(fixture.read(node, object).head.status, 403, "/{object} at node {node}");
     }
+}
+
+/// Starts three nodes that keep one copy, and an origin whose bodies and lifetime `version` selects.
+fn start_with_versions(folder: &TempDir) -> (Cluster, Site, [Process; 3], Arc<AtomicU16>) {
+    let version = Arc::new(AtomicU16::new(0));
+    let current = Arc::clone(&version);
+    let origin = ScriptedOrigin::start(move |request, out| {
+        let (age, body) = match current.load(Ordering::Relaxed) {
+            0 => (LIFETIME_S, "A"),
+            1 => (LIFETIME_S, "B"),
+            2 => (600, "A"),
+            3 => (600, "B"),
+            _ => return answer(request, out, 503, "", b""),
+        };
+        let lines = format!("Cache-Control: max-age={age}\r\nETag: \"{body}\"");
+        answer(request, out, 200, &lines, body.as_bytes())
+    });
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let nodes =
+        ["node-0", "node-1", "node-2"].map(|it| cluster.restart_with(it, "cluster", "copies = 1"));
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "stale_if_error_s": 600 } }));
+    (cluster, site, nodes, version)
+}
+
+fn read_all(site: &Site, node: usize) -> String {
+    let read = |object| site.edge(node).get(&format!("/{object}")).unwrap().body;
+    String::from_utf8((0..OBJECTS).flat_map(read).collect()).unwrap()
+}
+
+#[test]
+fn peers_find_a_version_that_the_origin_has_restored() {
+    let (_turn, folder) = (wide_turn(), tempfile::tempdir().unwrap());
+    let (_cluster, site, _nodes, version) = start_with_versions(&folder);
+    for (number, node) in [0, 1, 0].into_iter().enumerate() {
+        version.store(number as u16, Ordering::Relaxed);
+        read_all(&site, node);
+        wait_until_stale();
+    }
+    version.store(4, Ordering::Relaxed);
+    until("node 2 serves the restored version", Duration::from_secs(20), || {
+        (read_all(&site, 2) == "A".repeat(OBJECTS)).then_some(())
+    });
+}
+
+#[test]
+fn a_drain_hands_off_a_stale_copy_whose_successor_was_just_lost() {
+    let (_turn, folder) = (wide_turn(), tempfile::tempdir().unwrap());
+    let (cluster, site, [_first, second, _third], version) = start_with_versions(&folder);
+    for (number, node) in [(0, 0), (3, 1)] {
+        version.store(number, Ordering::Relaxed);
+        read_all(&site, node);
+        wait_until_stale();
+    }
+    drop(second);
+    let finished = cluster.control("node-0", &["drain", "--timeout", "60s"]);
+    assert_eq!(finished.code, Some(0), "{}", finished.errors);
+    assert_eq!(cluster.metric("node-2", "shoal_store_objects"), OBJECTS as f64);
 }

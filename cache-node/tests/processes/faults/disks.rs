@@ -127,6 +127,30 @@ fn a_super_node_with_a_full_disk_fails_no_request() {
     drop(again);
 }
 
+#[test]
+fn a_copy_that_meets_a_full_disk_asks_the_origin_for_nothing() {
+    if !is_root() {
+        return;
+    }
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
+    let cluster = setup.flags(&["--store-budget", "1GiB"]).start();
+    cluster.stop_member("node-1");
+    let config = cluster.config_file("node-1");
+    let log = |name: &str| folder.path().join(name);
+    let disk = TmpfsDisk::mount(&config.with_file_name("data"), NODE_DISK_SIZE, &log("disk.log"));
+    assert_eq!(cluster.edge(0).get("/o/3000000/a").unwrap().head.status, 200);
+    let node = shoal(&["node", "--config", config.to_str().unwrap()]);
+    let _node = Process::start(&mut disk.wrap_command(&node), &log("full.log"));
+    cluster.until_ready("node-1");
+    // Less than the catalog's reserve remains, so the node refuses only bodies.
+    let filler = disk.fill();
+    let file = File::options().write(true).open(&filler.0).unwrap();
+    file.set_len(file.metadata().unwrap().len() - (16 << 20)).unwrap();
+    assert_eq!(cluster.control("node-0", &["drain", "--timeout", "4s"]).code, Some(1));
+    assert_eq!(origin.requests(), 1);
+}
+
 /// The number of concurrent responses.
 const CLIENTS: usize = 12;
 /// An object size larger than the part of an object that a node keeps in memory.

@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::follow_fill::{FillFollower, UnsharedFills};
 use super::from_peers::{PeerPull, PullState};
+use crate::directory::AcquireOutcome;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::{ObjectHolders, RemoteFill};
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
@@ -85,10 +86,21 @@ impl Fetcher {
         }
     }
 
-    /// Whether other nodes hold the successor of the key's stored object.
-    pub async fn is_replaced(&self, key: &ObjectKey) -> bool {
-        let Some(stored) = self.inner.store.get_uncounted(key).await else { return false };
-        self.inner.is_replaced(stored.manifest()).await
+    /// Whether a node that stays confirms that it holds the successor of the key's stored object.
+    pub async fn is_replaced(&self, key: ObjectKey) -> bool {
+        let FetchParts { store, directory, peers, .. } = &self.inner.parts;
+        let Some(stored) = store.get_uncounted(&key).await else { return false };
+        let indexed = directory.lookup(key, &stored.manifest().head().site).await;
+        let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
+        let successor = ObjectHolders::new(&head, holders);
+        let Some(successor) = successor.filter(|it| it.object != stored.object_id()) else {
+            return false;
+        };
+        let view = directory.view();
+        let Some(holder) = successor.nodes.iter().find(|node| view.is_staying(node.id)) else {
+            return false;
+        };
+        peers.manifest(holder, key, successor.object).await.is_ok()
     }
 
     /// Asks a node to take a copy of a stored object.
@@ -228,7 +240,7 @@ impl FlightJob {
             }
             (None, None) => FlightStep::NextSource,
         };
-        if matches!(step, FlightStep::NextSource) {
+        if matches!(step, FlightStep::NextSource | FlightStep::FetchRest(_)) {
             // Only a partly received copy is worth another request to the origin.
             if self.live.is_none() {
                 return FlightEnd::default().into_step();
@@ -236,7 +248,7 @@ impl FlightJob {
             if let Some(request) = self.flight.take_reader_request() {
                 self.request = FetchRequest { range: None, ..*request };
             } else if lacks_origin_request {
-                return FlightEnd::aborted("the node that offered this copy was lost").into_step();
+                return FlightEnd::aborted("the rest of this copy cannot be obtained").into_step();
             }
         }
         if self.live.is_some() || pulls.is_hidden() {

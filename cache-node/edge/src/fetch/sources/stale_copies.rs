@@ -62,14 +62,9 @@ impl FetcherState {
     /// Owners do not receive a successor that is never fresh.
     pub(crate) async fn has_successor(&self, manifest: &Manifest) -> bool {
         let (head, now_ms) = (manifest.head(), clock::unix_ms());
-        !head.freshness.is_fresh(now_ms)
-            && is_usable_in_outage(head, now_ms)
-            && self.is_replaced(manifest).await
-    }
-
-    /// Whether the index names another object for the key, and other nodes hold it.
-    pub(crate) async fn is_replaced(&self, manifest: &Manifest) -> bool {
-        let head = manifest.head();
+        if head.freshness.is_fresh(now_ms) || !is_usable_in_outage(head, now_ms) {
+            return false;
+        }
         let indexed = on_heap(|| self.directory.lookup(head.key, &head.site)).await;
         let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
         ObjectHolders::new(&head, holders).is_some_and(|it| it.object != manifest.object_id())
