@@ -40,12 +40,8 @@ fn await_version(edge: impl Fn() -> Client, path: &str, version: u8) {
     });
 }
 
-/// With one copy, a node does not have what another has fetched.
 fn start_cluster(folder: &tempfile::TempDir, origin: &ScriptedOrigin) -> Cluster {
-    ClusterSetup::new(folder.path(), origin.url())
-        .members(1, 2)
-        .variable("SHOAL_COPIES", "1")
-        .start()
+    ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start()
 }
 
 #[test]
