@@ -68,13 +68,20 @@ fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
 
 #[test]
 fn a_restart_evicts_no_last_copies_of_other_nodes() {
-    const OBJECTS: (usize, usize) = (400, 100_000);
+    // Too long for a peer's memory, from which popular objects move to their next owner's disk.
+    const OBJECTS: (usize, usize) = (108, 1 << 20);
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
-    let cluster = start(&folder, &origin, "16MiB");
+    let cluster = start(&folder, &origin, "48MiB");
+    let count_evicted_last_copies = || {
+        let sum = |metric| sum_metric(&cluster, &["node-1", "node-2"], metric);
+        sum("shoal_store_evictions_total") - sum("shoal_store_last_copies_spared_total")
+    };
     let mut node = cluster.restart_with("node-0", "edge", "stop_wait = \"4s\"");
     let before = read_everywhere(&cluster, &origin, OBJECTS);
+    let evicted = count_evicted_last_copies();
     node.terminate();
     assert!(node.wait(Duration::from_secs(60)).success());
+    assert_eq!(count_evicted_last_copies(), evicted);
     let _node = cluster.revive("node-0");
     let missed = count_misses(&cluster, &origin, &[0, 1, 2], OBJECTS);
     assert!(missed <= before + 10, "{missed} misses after the restart, {before} before");
