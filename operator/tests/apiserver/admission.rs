@@ -100,9 +100,21 @@ async fn default_limits_count_against_the_quota() {
     let volume = json!({ "replicas": 1, "storage": { "type": "Volume" } });
     fixture.create_cluster_and_pool(1, volume).await;
     fixture.wait_for_status("a ready pool", is_ready).await;
+    // Until then, the API server does not enforce the quota.
+    eventually("a quota that counts both pods", || async {
+        let used = fixture.api::<ResourceQuota>().get("cpu").await.ok()?.status?.used?;
+        (used.get("limits.cpu")?.0 == "2").then_some(())
+    })
+    .await;
     let has_stopped = || locked(&fixture.tier).history.iter().any(|it| it.starts_with("end "));
 
     set_default("1500m").await;
+    // The API server reads limits from a cache.
+    eventually("an applied default", || async {
+        let refusal = fixture.kubectl(&plane, "run probe --image=none --dry-run=server").err()?;
+        refusal.contains("limits.cpu=1500m").then_some(())
+    })
+    .await;
     fixture.patch_pool("edge", json!({ "memory": "128Mi" })).await;
     let waits = |it: &PoolStatus| it.plan.iter().any(|step| step.blocked_by == "Admission");
     fixture.wait_for_status("a closed gate", |it| waits(it) || has_stopped()).await;
