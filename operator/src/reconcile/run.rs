@@ -241,3 +241,22 @@ async fn delete_later<K: Writable>(
     context.delete(object).await.during("delete a finished run")?;
     Ok(Action::await_change())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_complete_purge_reports_the_entries_that_it_left_out() {
+        let describe = |body: Value| {
+            let purged = serde_json::from_value(body).unwrap();
+            let update = record_purge_result(&mut PurgeStatus::default(), &purged, 0);
+            json!(status::conditions(&[], 0, None, vec![update]))[0]["message"].clone()
+        };
+        assert_eq!(describe(json!({ "purges": [{}] })), "no node serves what was purged");
+        assert_eq!(
+            describe(json!({ "purges": [{ "invalid": 2 }, { "invalid": 1 }] })),
+            "invalid entries of sitemaps were not purged: 3; the rest was"
+        );
+    }
+}
