@@ -12,7 +12,7 @@ use crate::clock;
 use crate::files::{self, FileError, PLAIN_MODE, SECRET_MODE};
 use crate::secrets::{SecretError, SecretFile};
 use crate::tls::issuing::{AUTHORITY_VALID_S, authority_params, member_params};
-use crate::tls::{TlsFiles, is_issued_by};
+use crate::tls::{ChainFault, TlsFiles, certify_key, find_issuing_fault, lifetime};
 
 /// Bytes of a cluster's secret.
 pub const SECRET_BYTES: usize = 32;
@@ -34,20 +34,15 @@ pub enum CaError {
     /// The CA's key exists, but its certificate is missing or has another name.
     #[error("{0} has no ca.pem beside it; put the CA's certificate there, or use another folder")]
     NoCertificate(PathBuf),
-    /// The CA's key has a format or an algorithm that cannot sign here.
-    #[error("{0} is not an ECDSA, Ed25519 or RSA key in PKCS #8; convert it with `openssl pkey`")]
+    /// The CA's key has a format that cannot sign here.
+    #[error("{0} is not in PKCS #8; convert it with `openssl pkey`")]
     UnsupportedKey(PathBuf),
-    /// Members would refuse the certificates that the CA issues.
-    #[error(
-        "ca.key in {folder} is not the key of a CA called {subject:?} in ca.pem; restore both \
-         files of that CA, or use another folder"
-    )]
-    Mismatch {
-        /// The CA's folder.
-        folder: PathBuf,
-        /// The subject that the CA must have.
-        subject: String,
-    },
+    /// The CA's files in this folder cannot be used together.
+    #[error("ca.pem and ca.key in {0} {1}; restore both files of the CA, or use another folder")]
+    Unusable(PathBuf, ChainFault),
+    /// Members would refuse the certificates of the CA in this file.
+    #[error("members would refuse what the CA in {0} issues ({1}); use another folder")]
+    Refused(PathBuf, String),
     /// Key or certificate could not be made or read.
     #[error("certificate of {subject}: {source}")]
     Certificate {
@@ -65,17 +60,18 @@ pub enum CaError {
 pub struct CertificateAuthority {
     certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
+    /// When the CA is valid, in Unix seconds.
+    validity: Option<(i64, i64)>,
 }
 
 impl CertificateAuthority {
-    /// Opens the CA in `folder`, or creates it. `subject` must be the same on every call.
+    /// Opens the CA in `folder`, or creates it with this `subject`.
     ///
     /// # Errors
     /// When its files cannot be read or written, or do not belong together.
     pub fn open(folder: &Path, subject: &str) -> Result<Self, CaError> {
         let failed = |source| CaError::Certificate { subject: subject.to_owned(), source };
         let (cert_path, key_path) = (folder.join("ca.pem"), folder.join("ca.key"));
-        let params = authority_params(subject, now_s(), AUTHORITY_VALID_S);
         let existing = (files::read_small(&cert_path)?, files::read_small(&key_path)?);
         let (certificate_pem, key_pem) = match existing {
             (Some(certificate_pem), Some(key_pem)) => (certificate_pem, key_pem),
@@ -83,6 +79,7 @@ impl CertificateAuthority {
             (None, Some(_)) => return Err(CaError::NoCertificate(key_path)),
             (None, None) => {
                 let key = KeyPair::generate().map_err(failed)?;
+                let params = authority_params(subject, now_s(), AUTHORITY_VALID_S);
                 let certificate_pem = params.self_signed(&key).map_err(failed)?.pem();
                 files::make_folder(folder)?;
                 files::write_atomically(&key_path, key.serialize_pem().as_bytes(), SECRET_MODE)?;
@@ -93,14 +90,24 @@ impl CertificateAuthority {
         let trusted = SecretFile::from_bytes(&cert_path, certificate_pem.clone().into_bytes())
             .certificates()?;
         let key = SecretFile::from_bytes(&key_path, key_pem.into_bytes()).private_key()?;
+        let unusable = |fault| CaError::Unusable(folder.into(), fault);
+        let chain = certify_key(trusted.clone(), key.clone_key()).map_err(unusable)?;
+        let own = chain.cert.first().ok_or_else(|| unusable(ChainFault::Damaged))?;
         let key = KeyPair::try_from(&key).map_err(|_| CaError::UnsupportedKey(key_path))?;
-        let authority = Self { certificate_pem, issuer: Issuer::new(params, key) };
-        // A sample shows a wrong key or subject before any member's files are replaced.
+        let issuer = Issuer::from_ca_cert_der(own, key).map_err(failed)?;
+        let authority = Self { certificate_pem, issuer, validity: lifetime(own) };
+        // A sample shows the CA's constraints before any member's files are replaced.
         let (sample, _) = authority.sign("sample")?;
-        if !is_issued_by(sample.der(), trusted, Duration::from_millis(clock::unix_ms())) {
-            return Err(CaError::Mismatch { folder: folder.into(), subject: subject.into() });
+        let now = Duration::from_millis(clock::unix_ms());
+        match find_issuing_fault(sample.der(), trusted, now) {
+            Some(fault) => Err(CaError::Refused(cert_path, fault)),
+            None => Ok(authority),
         }
-        Ok(authority)
+    }
+
+    /// The CA's validity, if it does not cover that of the certificates which it issues now.
+    pub fn find_short_validity(&self) -> Option<(i64, i64)> {
+        self.validity.filter(|(from_s, to_s)| *from_s > now_s() || *to_s < now_s() + VALID_S)
     }
 
     /// Issues a certificate for the member called `name` and stores it in `folder`.

@@ -41,7 +41,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 pub use chain::{ChainFault, certify_key};
-pub use check::{format_validity, is_issued_by};
+pub use check::{find_issuing_fault, format_validity};
 pub use origin::OriginVerifier;
 pub use refused::{CertificateFault, CertificateRefusal};
 pub use served::{HTTP1, ServedTls};

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::exit::CliError;
-use super::output::print;
+use super::output::{print, print_note};
 use crate::ca::{CertificateAuthority, ensure_secret};
 use crate::config::{MEMBER_NAME_EXPECTED, is_member_name};
-use crate::tls::TlsFiles;
+use crate::tls::{TlsFiles, format_validity};
 
-/// The CA's subject. It matches the manual's OpenSSL commands, which may have created the files.
+/// The subject of a new CA.
 const CA_SUBJECT: &str = "Shoal CA";
 /// The files with secrets that all members share.
 const SECRETS: [&str; 2] = ["secret", "admin-token"];
@@ -42,7 +42,8 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), CliError> {
         ));
     }
     let folder = &args.dir;
-    let authority = CertificateAuthority::open(folder, CA_SUBJECT)?;
+    let (authority, warning) = open_authority(folder)?;
+    warning.iter().for_each(|warning| print_note(warning));
     for secret in SECRETS {
         ensure_secret(&folder.join(secret))?;
     }
@@ -60,6 +61,26 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), CliError> {
     ))
 }
 
+/// Opens or creates the CA. Also returns what the user must know about it.
+fn open_authority(folder: &Path) -> Result<(CertificateAuthority, Option<String>), CliError> {
+    let has = |name: &str| folder.join(name).exists();
+    let is_replaced = !has("ca.pem") && SECRETS.into_iter().any(has);
+    let authority = CertificateAuthority::open(folder, CA_SUBJECT)?;
+    let warning = if is_replaced {
+        let text = "the folder has secrets but had no CA, so a new CA was created. Members of an \
+                    earlier CA refuse its certificates: restore that CA, or renew all members.";
+        Some(text.to_owned())
+    } else {
+        authority.find_short_validity().and_then(format_validity).map(|dates| {
+            format!(
+                "ca.pem is valid only {dates}. Members ignore that, but other TLS clients refuse \
+                 its certificates at other times; a new folder gets a new CA."
+            )
+        })
+    };
+    Ok((authority, warning))
+}
+
 fn issue(authority: &CertificateAuthority, folder: &Path, name: &str) -> Result<(), CliError> {
     let files = TlsFiles {
         ca: folder.join("ca.pem"),
@@ -71,7 +92,16 @@ fn issue(authority: &CertificateAuthority, folder: &Path, name: &str) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{
+        CertificateParams, DnType, DnValue, GeneralSubtree, KeyIdMethod, KeyPair, NameConstraints,
+    };
+    use rustls_pki_types::CertificateDer;
+    use rustls_pki_types::pem::PemObject;
+
     use super::*;
+    use crate::tls::issuing::{AUTHORITY_VALID_S, authority_params};
+
+    const KEY_ID: &[u8] = b"the id of another CA";
 
     fn run_certs(folder: &Path, names: &[&str]) -> Result<(), CliError> {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
@@ -109,22 +139,69 @@ mod tests {
         assert_eq!(std::fs::read(folder.path().join("ca.key")).unwrap(), b"kept");
     }
 
+    /// Writes a CA as another tool would, valid for `valid_s`.
+    fn write_foreign_ca(folder: &Path, valid_s: i64, change: impl FnOnce(&mut CertificateParams)) {
+        let now_s = (crate::clock::unix_ms() / 1_000).cast_signed();
+        let (mut params, key) =
+            (authority_params("", now_s, valid_s), KeyPair::generate().unwrap());
+        let name = DnValue::PrintableString("Other".try_into().unwrap());
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.key_identifier_method = KeyIdMethod::PreSpecified(KEY_ID.to_vec());
+        change(&mut params);
+        std::fs::write(folder.join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();
+        std::fs::write(folder.join("ca.key"), key.serialize_pem()).unwrap();
+    }
+
     #[test]
     fn a_refused_renewal_keeps_the_members_files() {
-        for (subject, replaced) in [(CA_SUBJECT, &["ca.key"][..]), ("Other", &["ca.key", "ca.pem"])]
-        {
-            let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-            let read = |name: &str| std::fs::read(own.path().join(name)).unwrap();
-            run_certs(own.path(), &["node-0"]).unwrap();
-            let before = ["node-0.pem", "node-0.key"].map(read);
-            CertificateAuthority::open(other.path(), subject).unwrap();
-            for name in replaced {
-                std::fs::copy(other.path().join(name), own.path().join(name)).unwrap();
-            }
+        let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let read = |name: &str| std::fs::read(own.path().join(name)).unwrap();
+        run_certs(own.path(), &["node-0"]).unwrap();
+        let before = ["node-0.pem", "node-0.key"].map(read);
+        write_foreign_ca(other.path(), AUTHORITY_VALID_S, |params| {
+            let permitted_subtrees = vec![GeneralSubtree::DnsName("example.com".to_owned())];
+            params.name_constraints =
+                Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+        });
+        for (name, cause) in [("ca.key", "do not belong together"), ("ca.pem", "NameConstraint")] {
+            std::fs::copy(other.path().join(name), own.path().join(name)).unwrap();
             let refused = run_certs(own.path(), &["node-0"]).unwrap_err().text();
-            assert!(refused.contains("is not the key of a CA called \"Shoal CA\""), "{refused}");
+            assert!(refused.contains(cause), "{refused}");
             assert_eq!(["node-0.pem", "node-0.key"].map(read), before);
         }
+    }
+
+    #[test]
+    fn certificates_name_a_foreign_ca_as_it_names_itself() {
+        let folder = tempfile::tempdir().unwrap();
+        write_foreign_ca(folder.path(), AUTHORITY_VALID_S, |_| {});
+        run_certs(folder.path(), &["node-0"]).unwrap();
+        let issued = CertificateDer::from_pem_file(folder.path().join("node-0.pem")).unwrap();
+        assert!(issued.windows(KEY_ID.len()).any(|part| part == KEY_ID));
+    }
+
+    #[test]
+    fn a_ca_that_expires_early_or_replaces_another_is_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let warn = || open_authority(folder.path()).unwrap().1.unwrap_or_default();
+        assert_eq!(warn(), "");
+        run_certs(folder.path(), &["node-0"]).unwrap();
+        write_foreign_ca(folder.path(), 3_600, |_| {});
+        assert!(warn().contains("is valid only from"));
+        for name in ["ca.pem", "ca.key"] {
+            std::fs::remove_file(folder.path().join(name)).unwrap();
+        }
+        assert!(warn().contains("a new CA was created"));
+    }
+
+    #[test]
+    fn links_to_a_missing_ca_are_not_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["ca.pem", "ca.key"] {
+            std::os::unix::fs::symlink("unmounted", folder.path().join(name)).unwrap();
+        }
+        assert!(run_certs(folder.path(), &["node-0"]).unwrap_err().text().contains("ca.pem"));
+        assert!(folder.path().join("ca.key").is_symlink());
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! PURE. Checks an identity like other members do, to find out early why they would refuse it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use x509_parser::time::ASN1Time;
@@ -23,24 +25,29 @@ pub(super) fn faults(pem: &Pem, name: &str, now: Duration) -> Vec<String> {
     }
 }
 
-/// Whether members that trust `authorities` accept `certificate` at the time `now`.
-pub fn is_issued_by(
+/// Why members that trust `authorities` refuse `certificate` at the time `now`, if they do.
+pub fn find_issuing_fault(
     certificate: &CertificateDer<'_>,
     authorities: Vec<CertificateDer<'_>>,
     now: Duration,
-) -> bool {
+) -> Option<String> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(authorities);
-    let callers = WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).build();
-    let now = UnixTime::since_unix_epoch(now);
-    callers.is_ok_and(|callers| callers.verify_client_cert(certificate, &[], now).is_ok())
+    let Some(callers) = build_caller_verifier(roots.into()) else {
+        return Some("the CA's certificate cannot be used".to_owned());
+    };
+    let verified = callers.verify_client_cert(certificate, &[], UnixTime::since_unix_epoch(now));
+    verified.err().map(|error| error.to_string())
+}
+
+fn build_caller_verifier(roots: Arc<rustls::RootCertStore>) -> Option<Arc<dyn ClientCertVerifier>> {
+    WebPkiClientVerifier::builder_with_provider(roots, provider()).build().ok()
 }
 
 fn refusals(pem: &Pem, name: &str, now: UnixTime) -> Result<BTreeSet<String>, IdentityError> {
     let (roots, chain) = (pem.roots()?, pem.chain()?);
     let Some((leaf, intermediates)) = chain.split_first() else { return Ok(BTreeSet::new()) };
-    let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
-    let callers = callers.map_err(|_| pem.invalid_ca())?;
+    let callers = build_caller_verifier(roots.clone()).ok_or_else(|| pem.invalid_ca())?;
     let servers = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
     let servers = servers.map_err(|_| pem.invalid_ca())?;
     let dates = describe_wrong_dates(&chain, now.as_secs());
