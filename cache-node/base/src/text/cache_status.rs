@@ -33,23 +33,32 @@ pub struct CacheStatusEntry {
 
 /// Parses the field's value, with several lines joined.
 pub fn read(text: &str) -> Vec<CacheStatusEntry> {
-    split(text, ',').take(MEMBERS_MAX).filter_map(parse_member).collect()
+    let mut rest = Some(text);
+    let members = std::iter::from_fn(|| {
+        let text = rest?;
+        let first = split(text, ',').next()?;
+        let entry = parse_member(first);
+        // The quotes of a malformed member may be open, so it ends at its first comma.
+        let end = if entry.is_some() { Some(first.len()) } else { text.find(',') };
+        rest = end.and_then(|end| text.get(end + 1..));
+        Some(entry)
+    });
+    members.take(MEMBERS_MAX).flatten().collect()
 }
 
 /// Splits a text at `separator`, except within quotes.
 fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let (mut quoted, mut escaped) = (false, false);
-    let parts = text.split(move |c: char| {
+    text.split(move |c: char| {
         let ends = c == separator && !quoted;
         quoted ^= c == '"' && !escaped;
         escaped = c == '\\' && quoted && !escaped;
         ends
-    });
-    parts.map(str::trim)
+    })
 }
 
 fn parse_member(text: &str) -> Option<CacheStatusEntry> {
-    let mut parts = split(text, ';');
+    let mut parts = split(text, ';').map(str::trim);
     let mut entry =
         CacheStatusEntry { cache: parse_value(parts.next()?)?, ..CacheStatusEntry::default() };
     for part in parts.take(PARAMETERS_MAX) {
@@ -123,6 +132,9 @@ mod tests {
         assert_eq!(read("a; hit, \"open").len(), 1);
         let all = read("a; key=:YQ==:, HIT from b, shoal; hit");
         assert_eq!(all.iter().map(|it| it.cache.as_str()).collect::<Vec<_>>(), ["a", "shoal"]);
+        for own in ["shoal; hit", "shoal; detail=\"a, b\""] {
+            assert_eq!(read(&format!("a; detail=\"open, {own}")), read(own));
+        }
         assert_eq!(read("a; ttl=x; fwd-status=99999")[0].ttl, None);
         assert_eq!(read(&"a,".repeat(1_000)).len(), MEMBERS_MAX);
     }
