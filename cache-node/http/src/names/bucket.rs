@@ -39,7 +39,8 @@ struct ListingPage {
     /// The key and the size of each object.
     objects: Vec<(String, Option<u64>)>,
     is_encoded: bool,
-    is_truncated: bool,
+    /// `None` if the page does not say; its token then decides.
+    is_truncated: Option<bool>,
     next_token: Option<String>,
 }
 
@@ -47,7 +48,8 @@ impl ListingPage {
     fn read(body: &[u8]) -> Option<Self> {
         let document = xml::decode(body)?;
         let (mut page, mut key, mut size) = (Self::default(), None, None);
-        for xml::XmlElement { path, text } in xml::read_elements(&document) {
+        let mut elements = xml::read_elements(&document);
+        while let Some(xml::XmlElement { path, text }) = elements.next() {
             let xml::XmlText { kept: text, bytes: text_bytes } = text;
             match path.strip_prefix("/ListBucketResult")? {
                 _ if text_bytes > xml::TEXT_BYTES_MAX => return None,
@@ -55,16 +57,30 @@ impl ListingPage {
                 "/Contents/Size" => size = text.trim().parse::<u64>().ok(),
                 "/Contents" => page.objects.push((key.take()?, size.take())),
                 "/EncodingType" => page.is_encoded = text.trim() == "url",
-                "/IsTruncated" => page.is_truncated = text.trim() == "true",
+                "/IsTruncated" => page.is_truncated = Some(parse_boolean(&text)?),
                 "/NextContinuationToken" => {
                     page.next_token = Some(text).filter(|it| !it.is_empty())
                 }
-                "" => return Some(page),
+                // A store that fails after its status line reports that in the body.
+                "/Error" => return None,
+                "" => return elements.next().is_none().then_some(page),
                 _ => {}
             }
         }
         None
     }
+}
+
+fn parse_boolean(text: &str) -> Option<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+fn format_token(token: &str) -> String {
+    format!("continuation-token={}&", encode_component(token))
 }
 
 impl Expander {
@@ -74,7 +90,7 @@ impl Expander {
         name: &BucketPrefix,
         token: Option<&str>,
     ) -> Result<(), ResolveError> {
-        let token = token.map(|token| format!("continuation-token={}&", encode_component(token)));
+        let token = token.map(format_token);
         let target = format!(
             "{}?{}encoding-type=url&list-type=2&prefix={}",
             listing_path(&self.base.site, name),
@@ -108,10 +124,10 @@ impl Expander {
             let object = self.base.url(format!("{bucket}/{}", encode_path(&key)))?;
             self.add_request(NamedRequest { bytes, ..NamedRequest::new(object) })?;
         }
-        if !page.is_truncated {
+        if !page.is_truncated.unwrap_or(page.next_token.is_some()) {
             return Ok(());
         }
-        match page.next_token {
+        match page.next_token.filter(|token| !url.target.contains(&format_token(token))) {
             Some(token) => self.queue_listing(name, Some(&token)),
             None => Err(self.invalid_document(url, "a listing with a token for its next page")),
         }
@@ -134,5 +150,16 @@ mod tests {
             assert!(read(&format!("{slip}{entry}")).is_none(), "{slip}");
         }
         assert_eq!(read("<NextContinuationToken/>").unwrap().next_token, None);
+    }
+
+    #[test]
+    fn a_listing_that_may_be_incomplete_does_not_pass_as_complete() {
+        let flag = |text: &str| read(&format!("<IsTruncated>{text}</IsTruncated>"));
+        for (text, is_truncated) in [("True", true), (" 1", true), ("FALSE", false), ("0", false)] {
+            assert_eq!(flag(text).unwrap().is_truncated, Some(is_truncated), "{text}");
+        }
+        assert!(flag("yes").is_none());
+        assert!(read("<Error><Code>InternalError</Code></Error>").is_none());
+        assert!(read("</ListBucketResult><ListBucketResult>").is_none());
     }
 }

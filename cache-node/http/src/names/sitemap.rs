@@ -59,7 +59,7 @@ impl Expander {
     /// Takes every `loc` that is not an image's, however the tags around it are nested: generators
     /// leave tags open, repeat the root and print notices. Returns whether all roots are closed.
     fn add_tagged_entries(&mut self, url: &ResolvedUrl, text: &str) -> Result<bool, ResolveError> {
-        let (mut open_roots, mut is_complete) = (0_usize, false);
+        let (mut open_roots, mut has_root) = (0_usize, false);
         let (mut is_index, mut is_in_image, mut is_in_link) = (false, false, false);
         for tag in xml::read_tags(text) {
             let name = tag.local_name().to_ascii_lowercase();
@@ -72,13 +72,10 @@ impl Expander {
             }
             match (name.as_str(), tag.is_end) {
                 ("urlset" | "sitemapindex", false) => {
-                    (open_roots, is_complete) = (open_roots + 1, false);
+                    (open_roots, has_root) = (open_roots + 1, true);
                     is_index = name == "sitemapindex";
                 }
-                ("urlset" | "sitemapindex", true) if open_roots > 0 => {
-                    open_roots -= 1;
-                    is_complete = open_roots == 0;
-                }
+                ("urlset" | "sitemapindex", true) => open_roots = open_roots.saturating_sub(1),
                 ("image", is_end) => is_in_image = !is_end,
                 ("url", true) => is_in_image = false,
                 ("loc", false) => {
@@ -87,7 +84,7 @@ impl Expander {
                 _ => {}
             }
         }
-        Ok(is_complete)
+        Ok(has_root && open_roots == 0)
     }
 
     /// Adds a page or another sitemap, given its link and that link's length in the document.

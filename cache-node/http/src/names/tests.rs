@@ -278,7 +278,14 @@ fn a_prefix_expands_to_the_paths_that_the_aws_cli_requests() {
 #[test]
 fn endless_listings_and_lists_of_millions_are_refused() {
     let name = json!({ "name": "s3://b/", "site": "http://store" });
-    let endless = expand(name.clone(), |_| listing(std::iter::empty(), Some("same".into())));
+    let repeated = expand(name.clone(), |_| listing(std::iter::empty(), Some("same".into())));
+    assert!(repeated.unwrap_err().contains("a token for its next page"));
+    // A token announces a next page even without `IsTruncated`.
+    let endless = expand(name.clone(), |target| {
+        let (body, link) =
+            listing(std::iter::empty(), Some(blake3::hash(target.as_bytes()).to_string()));
+        (body.replace("<IsTruncated>true</IsTruncated>", ""), link)
+    });
     assert!(endless.unwrap_err().contains("more than 1000 pages"));
     let huge = expand(name, |_| listing((0..=REQUESTS_MAX).map(|key| key.to_string()), None));
     assert!(huge.unwrap_err().contains("more than 200000 objects"));
