@@ -162,6 +162,7 @@ impl StoreError {
             io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
                 "a file is in the way: move it, or name another directory"
             }
+            _ if path.is_symlink() => "it is a symbolic link: replace it with its target",
             _ => "check the disk under it, or name another directory",
         };
         Self::Directory { path: path.to_owned(), action, remedy, source }
@@ -224,6 +225,15 @@ mod tests {
              or lower the store's budget"
         );
         assert_eq!(error.kind(), ErrorKind::Retry);
+    }
+
+    #[test]
+    fn a_pack_that_is_a_symbolic_link_is_named_as_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pack");
+        std::os::unix::fs::symlink("elsewhere", &path).unwrap();
+        let text = crate::pack::Pack::open(path, 1).unwrap_err().to_string();
+        assert!(text.contains("it is a symbolic link"), "{text}");
     }
 
     #[test]

@@ -102,6 +102,8 @@ impl Store {
     /// # Errors
     /// As [`Store::begin`].
     pub fn begin_borrowed(&self, head: ObjectHead) -> Result<Arc<PartialObject>> {
+        // If the owner refuses the object, this disk must take it.
+        self.shared.check_health(head.key)?;
         let (written, nothing) =
             (WrittenChunks::new(&head)?, self.shared.budget.empty_reservation());
         let partial = PartialObject::new(&self.shared, head, written, nothing, None)?;

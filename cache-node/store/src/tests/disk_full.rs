@@ -260,6 +260,7 @@ async fn a_catalog_that_refused_a_write_comes_back_with_the_disk() {
     let mut refusal = store.refusal();
     assert!(refusal.borrow().is_some());
     assert!(matches!(store.begin(head(9, None)).await, Err(StoreError::NotStored { .. })));
+    assert!(matches!(store.begin_borrowed(head(9, Some(1))), Err(StoreError::NotStored { .. })));
     assert_stored(&store, 1, 100).await;
 
     // Removals are now missing in the catalog, so the mark must be refused.
