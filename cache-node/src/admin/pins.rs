@@ -112,6 +112,10 @@ pub struct PinStatus {
     /// Why the last attempt to fetch the pin's missing content failed. The cluster repeats it.
     #[serde(default)]
     pub refetch_error: Option<String>,
+    /// Invalid entries of a sitemap, which the pin leaves out. Only the call that creates the pin
+    /// has this key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invalid: Option<usize>,
 }
 
 /// The result of comparing a pin with its upstream.

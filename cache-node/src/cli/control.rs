@@ -13,6 +13,7 @@ use super::exit::{CliError, FAILED};
 use super::run_on_current_thread;
 use crate::admin::client::{self, ControlRequest};
 use crate::admin::{ClusterReport, ControlError, Trust, gather};
+use crate::clock;
 use crate::secrets::{self, SecretFile};
 use crate::text::units::{DURATION_EXPECTED, parse_duration};
 
@@ -20,6 +21,9 @@ use crate::text::units::{DURATION_EXPECTED, parse_duration};
 const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 /// How long each voter has to answer the quorum check that follows a failed command.
 const QUORUM_DEADLINE: Duration = Duration::from_secs(1);
+/// How long a poll without an answer is repeated, and at what interval.
+const POLL_RETRY_WAIT: Duration = Duration::from_secs(5);
+const POLL_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The calls that change nothing, although their method is `POST`.
 const READ_ONLY_POSTS: [&str; 4] = ["/v1/content", "/v1/explain", "/v1/pins/compare", "/v1/swarm"];
 
@@ -109,6 +113,23 @@ impl ControlArgs {
         body: Value,
     ) -> Result<T, CliError> {
         self.try_call(method, path, body).await?.map_err(|error| refusal_error(&error))
+    }
+
+    /// Reads the progress of work that continues on the member. A short interruption, such as the
+    /// reload of a proxy, does not end the wait.
+    ///
+    /// # Errors
+    /// As [`ControlArgs::call`].
+    pub(super) async fn poll<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+        let begun = clock::monotonic();
+        loop {
+            match self.try_call(Method::GET, path, Value::Null).await {
+                Err(_) if clock::since(begun) < POLL_RETRY_WAIT.min(self.timeout) => {
+                    tokio::time::sleep(POLL_RETRY_PAUSE).await;
+                }
+                answer => return answer?.map_err(|error| refusal_error(&error)),
+            }
+        }
     }
 
     /// Calls the member, and returns its answer or its refusal.
@@ -202,6 +223,30 @@ mod tests {
             assert_eq!(refused.code(), crate::cli::exit::USAGE, "{wrong}");
             assert!(refused.text().contains("expected host:port"), "{wrong}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_poll_outlasts_a_short_interruption() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let admin = listener.local_addr().unwrap().to_string();
+        let serve = async {
+            for status in ["", "502 Bad Gateway", "200 OK"] {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                assert!(stream.read(&mut [0; 4_096]).await.unwrap() > 0);
+                if !status.is_empty() {
+                    let response = format!("HTTP/1.1 {status}\r\ncontent-length: 1\r\n\r\n7");
+                    stream.write_all(response.as_bytes()).await.unwrap();
+                }
+            }
+            std::future::pending().await
+        };
+        let target = AdminArgs { admin, admin_ca: None };
+        let args = ControlArgs { target, token_file: None, timeout: POLL_RETRY_WAIT, json: false };
+        let polled =
+            tokio::select! { polled = args.poll::<u8>("/") => polled, never = serve => never };
+        assert_eq!(polled.unwrap(), 7);
     }
 
     #[test]

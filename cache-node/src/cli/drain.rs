@@ -16,6 +16,8 @@ use crate::text::units::format_size;
 
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Path of the control call.
+const PATH: &str = "/v1/drain";
 
 /// `shoal drain`'s flags.
 #[derive(Debug, Args)]
@@ -55,7 +57,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), CliError> {
 impl DrainArgs {
     async fn call(&self, method: Method) -> Result<DrainStatus, CliError> {
         let body = if method == Method::POST { json!({}) } else { Value::Null };
-        self.control.call(method, "/v1/drain", body).await
+        self.control.call(method, PATH, body).await
     }
 
     async fn wait(&self, mut status: DrainStatus) -> Result<DrainStatus, CliError> {
@@ -76,7 +78,7 @@ impl DrainArgs {
                 last = now;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
-            status = self.call(Method::GET).await?;
+            status = self.control.poll(PATH).await?;
         }
         Ok(status)
     }

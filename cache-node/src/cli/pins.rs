@@ -84,8 +84,8 @@ pub(super) fn run_pin(args: &PinArgs) -> Result<(), CliError> {
         while let Some(progress) = pin.building.filter(|_| !args.no_wait) {
             show_progress(&format_progress(progress));
             tokio::time::sleep(POLL_INTERVAL).await;
-            let path = format!("{PATH}/{}", pin.id);
-            pin = args.control.call(Method::GET, &path, Value::Null).await?;
+            let polled = args.control.poll(&format!("{PATH}/{}", pin.id)).await?;
+            pin = PinStatus { invalid: pin.invalid, ..polled };
         }
         Ok(pin)
     });
@@ -170,7 +170,13 @@ fn format_outcome(pin: &PinStatus) -> String {
     }
     let resolved = pin.resolved.as_ref().map(|it| format!(" at {it}")).unwrap_or_default();
     let (objects, size) = (format_count(*objects, "object"), format_size(pin.bytes));
-    format!("pinned {name}{resolved} (id {id}): {objects}, {size}, copies: {copies}\n")
+    let invalid = match pin.invalid {
+        None | Some(0) => String::new(),
+        Some(count) => {
+            format!("Invalid entries were left out: {count}; `shoal prefetch` names them.\n")
+        }
+    };
+    format!("pinned {name}{resolved} (id {id}): {objects}, {size}, copies: {copies}\n{invalid}")
 }
 
 fn format_list(list: &PinList) -> String {

@@ -252,7 +252,7 @@ impl PrefetchArgs {
         let (mut last, mut progressed_at) = ((0, 0, 0), clock::monotonic());
         let (begun, mut rate) = (clock::monotonic(), RecentProgress::default());
         loop {
-            let report: PrefetchReport = self.control.call(Method::GET, &path, Value::Null).await?;
+            let report: PrefetchReport = self.control.poll(&path).await?;
             show_progress(&match report.total_bytes {
                 0 => format_progress(&before, &report, urls),
                 _ => format_byte_progress(&report, rate.estimate(clock::since(begun), &report)),

@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, StatusCode};
+use futures::FutureExt;
+use http::{HeaderMap, Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -48,6 +49,8 @@ struct ExpandBody {
 enum DocumentSource<'a> {
     /// The read path, which contacts the upstream, with the time that a document may take.
     Upstream(Option<&'a CallerLogin>, Duration),
+    /// The upstream alone, likewise. Nothing is stored.
+    Current(Option<&'a CallerLogin>, Duration),
     /// The cluster's stored copies, whatever their age.
     Stored,
     /// The answers of the newest pin.
@@ -149,7 +152,16 @@ impl ContentCalls {
         let has_version = expansions.iter().any(|it| it.faults.is_empty());
         let wait = if has_version { OPTIONAL_DOCUMENT_WAIT } else { DOCUMENT_WAIT };
         let source = DocumentSource::Upstream(login, wait);
-        let current = self.run_expander(expander, source, Some(call)).await;
+        let mut current = self.run_expander(expander.clone(), source, Some(call)).await;
+        // The read path may have answered from the cache, while clients have found newer pages by
+        // other links.
+        if current.is_ok()
+            && matches!(expander.name(), ContentName::Sitemap(_) | ContentName::Playlist(_))
+            && let source = DocumentSource::Current(login, OPTIONAL_DOCUMENT_WAIT)
+            && let Ok(newest) = self.run_expander(expander, source, Some(call)).await
+        {
+            expansions.extend(std::mem::replace(&mut current, Ok(newest)));
+        }
         let invalid = current.as_ref().map_or(0, |current| current.faults.len());
         match current {
             Ok(current) => expansions.push(current),
@@ -209,26 +221,27 @@ impl ContentCalls {
             (pending.source.as_ref().unwrap_or(&pending.url), pending.bytes_max());
         let plain = |status, body| NamedDocument { status, headers: HeaderMap::new(), body };
         let missing = || plain(StatusCode::NOT_FOUND, Vec::new());
-        match source {
+        let (read, wait) = match source {
             DocumentSource::Stored => {
                 let body = Box::pin(self.fetcher.find_stored_document(url)).await;
                 // A stored redirect or error must not be mistaken for an empty sitemap.
                 let body = body.filter(|body| !body.trim_ascii().is_empty());
-                Ok(body.map_or_else(missing, |body| plain(StatusCode::OK, body)))
+                return Ok(body.map_or_else(missing, |body| plain(StatusCode::OK, body)));
             }
             DocumentSource::Pinned => {
                 let pinned = Box::pin(self.fetcher.find_pinned_document(url, bytes_max)).await;
-                Ok(pinned.unwrap_or_else(missing))
+                return Ok(pinned.unwrap_or_else(missing));
             }
             DocumentSource::Upstream(login, wait) => {
-                let read = Box::pin(self.fetcher.read_document(url, login, bytes_max));
-                let late = |_| Err(format!("no complete response within {wait:?}"));
-                let read = tokio::time::timeout(wait, read).await.unwrap_or_else(late);
-                read.map_err(|why| {
-                    ControlError::unavailable(describe_problem(name, url, &why), RETRY)
-                })
+                (self.fetcher.read_document(url, login, bytes_max).boxed(), wait)
             }
-        }
+            DocumentSource::Current(login, wait) => {
+                (self.fetcher.read_current(url, login, &Method::GET, bytes_max).boxed(), wait)
+            }
+        };
+        let late = |_| Err(format!("no complete response within {wait:?}"));
+        let read = tokio::time::timeout(wait, read).await.unwrap_or_else(late);
+        read.map_err(|why| ControlError::unavailable(describe_problem(name, url, &why), RETRY))
     }
 }
 

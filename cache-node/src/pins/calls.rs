@@ -125,10 +125,11 @@ impl PinCalls {
             return Err(quota_error(refusal));
         }
         tracing::info!(caller = call.caller(), serial, site, copies, is_open, "pinning");
+        let invalid = Some(expansion.faults.len());
         let (requests, resolved) = (expansion.requests, expansion.resolved);
         let build = PinBuild { copies, quota, requests, resolved, login, registration };
         self.content.tasks.spawn_until_stopped("pin-build", self.keeper.clone().run_build(build));
-        calls::json(self.read_status(&id).await?)
+        calls::json(PinStatus { invalid, ..self.read_status(&id).await? })
     }
 
     /// Whether a pin has all the content that a call selects.
@@ -322,6 +323,7 @@ impl PinCalls {
             error,
             lacks_room,
             refetch_error,
+            invalid: None,
         }
     }
 }

@@ -1,5 +1,8 @@
 //! Sitemaps of a web server that compresses its pages, and lists some that no longer exist.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use serde_json::Value;
 
 use crate::common::{ScriptedOrigin, answer, share_cluster};
@@ -65,6 +68,8 @@ fn a_bad_entry_of_a_sitemap_does_not_stop_the_others() {
         assert!(run(command, "/broken").unwrap_err().contains("403"), "{command}");
         run(command, "/outdated").unwrap();
     }
+    let report = cluster.control("node-0", &["pin", &name("/outdated")]).output;
+    assert!(report.contains("Invalid entries were left out: 1;"), "{report}");
     let report = cluster.control("node-0", &["purge", &name("/outdated")]).output;
     assert!(report.contains("Invalid entries were not purged:\n  1 of sitemap:"), "{report}");
     for path in ["/dead", "/outdated"] {
@@ -83,4 +88,28 @@ fn a_prefetch_warms_the_page_to_which_an_entry_has_moved() {
         assert_eq!(site.edge(node).get("/page").unwrap().body, b"plain");
     }
     assert_eq!(origin.requests_for("/page").len(), fetches);
+}
+
+#[test]
+fn a_purge_covers_the_pages_of_the_cached_sitemap_and_of_the_current_one() {
+    let has_changed = Arc::new(AtomicBool::new(false));
+    let origin = ScriptedOrigin::start({
+        let has_changed = Arc::clone(&has_changed);
+        move |request, out| {
+            let page = if has_changed.load(Ordering::Relaxed) { "/new" } else { "/old" };
+            let body = format!("<urlset><url><loc>{page}</loc></url></urlset>");
+            answer(request, out, 200, "cache-control: max-age=600\r\n", body.as_bytes())
+        }
+    });
+    let cluster = share_cluster(1);
+    let site = cluster.add_site(origin.url());
+    let count_fetches = |target| {
+        assert_eq!(site.edge(0).get(target).unwrap().head.status, 200);
+        origin.requests_for(target).len()
+    };
+    assert_eq!(["/map", "/old", "/new", "/new"].map(count_fetches), [1; 4]);
+    has_changed.store(true, Ordering::Relaxed);
+    let name = format!("sitemap:http://{}.test/map", site.name());
+    run_for(&cluster, &site, &["purge", &name]).unwrap();
+    assert_eq!(["/old", "/new"].map(count_fetches), [2; 2]);
 }

@@ -187,12 +187,13 @@ impl Fetcher {
     pub async fn read_current(
         &self,
         url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
         method: &Method,
         bytes_max: usize,
     ) -> Result<NamedDocument, String> {
-        let built = self.build_named_request(url, None, method.clone()).await;
+        let built = self.build_named_request(url, login, method.clone()).await;
         let request = built.map_err(|error| error.reason)?;
-        let fetched = self.pass_named(&request, request.fills_as_site()).await;
+        let fetched = self.pass_named(&request, login.is_none() && request.fills_as_site()).await;
         collect_document(fetched.map_err(|error| error.to_string())?, bytes_max).await
     }
 
