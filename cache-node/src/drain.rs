@@ -208,6 +208,8 @@ impl DrainWorker {
             let _ = view.wait_for(known).await;
             self.parts.handoff.begin();
         }
+        // The other nodes must first stop counting on this node's copies.
+        tokio::time::sleep(POLL_INTERVAL).await;
         loop {
             let (stored, before) = (store.stored(), view.borrow().clone());
             self.hand_off_all().await;

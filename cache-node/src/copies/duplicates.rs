@@ -21,8 +21,8 @@ const TICK: Duration = Duration::from_millis(100);
 const SEARCH_BUDGET_DIVISOR: u64 = 32;
 /// Otherwise the pause after a search is this many times as long as the search took.
 const PAUSE_FACTOR: u32 = 500;
-/// Minimum pauses with and without new writes. An idle node searches too, since other nodes may have
-/// copied its objects.
+/// Minimum pauses with and without new writes or members. An idle node searches too, since other
+/// nodes may have copied its objects.
 const BUSY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const IDLE_PAUSE_MIN: Duration = Duration::from_secs(10);
 /// A search ends after this many duplicates, and resumes once half as many objects were evicted.
@@ -45,11 +45,12 @@ pub(crate) async fn mark_duplicates(store: Arc<Store>, directory: Arc<Directory>
     let (mut known, mut epoch) = (Vec::<Duplicate>::new(), None);
     let (mut searched_at, mut pause, mut written_bytes, mut evicted) =
         (clock::monotonic(), Duration::ZERO, 0, 0);
-    let budget_bytes = store.usage().budget_bytes;
+    let (budget_bytes, mut searched_epoch) = (store.usage().budget_bytes, directory.view().epoch);
     loop {
         tokio::time::sleep(TICK).await;
         let new_bytes = store.written_bytes() - written_bytes;
-        let pause_min = if new_bytes > 0 { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
+        let has_changed = new_bytes > 0 || searched_epoch != directory.view().epoch;
+        let pause_min = if has_changed { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
         let is_due = new_bytes >= budget_bytes / SEARCH_BUDGET_DIVISOR
             || (search.after.is_some() && store.evicted() - evicted >= DUPLICATES_MAX as u64 / 2)
             || clock::since(searched_at) >= pause.max(pause_min);
@@ -61,6 +62,7 @@ pub(crate) async fn mark_duplicates(store: Arc<Store>, directory: Arc<Directory>
         {
             (searched_at, written_bytes, evicted) =
                 (clock::monotonic(), store.written_bytes(), store.evicted());
+            searched_epoch = directory.view().epoch;
             let found = search.run().await;
             pause =
                 found.as_ref().map_or(Duration::ZERO, |_| clock::since(searched_at) * PAUSE_FACTOR);

@@ -125,8 +125,8 @@ impl HandoffRunner {
         }
     }
 
-    /// A drain uses any node's spare room before it makes a target evict. The keys in `sent` were
-    /// accepted but have not arrived, so they go straight to their next target.
+    /// A drain uses any node's spare room and duplicates before it makes a target evict last copies.
+    /// The keys in `sent` were accepted but have not arrived, so they go straight to their next target.
     async fn send_requests(
         &self,
         requests: Vec<WantedCopy>,

@@ -70,13 +70,37 @@ pub(super) fn spawn_keep_free(shared: &Arc<StoreState>) {
 impl Store {
     /// Whether `bytes` more would leave the store well below the level at which it evicts.
     pub fn has_spare_room(&self, bytes: u64) -> bool {
-        let StoreState { budget, full_at_bytes, .. } = &*self.shared;
-        let limit = budget.limit().min(full_at_bytes.load(Ordering::Relaxed));
-        budget.used().saturating_add(bytes) <= limit - limit / SPARE_MARGIN_PART
+        let limit = self.shared.capacity_bytes();
+        self.shared.budget.used().saturating_add(bytes) <= limit - limit / SPARE_MARGIN_PART
+    }
+
+    /// Evicts duplicates, even those that are still read, until `bytes` more fit. Returns false,
+    /// and evicts nothing, if that would also take last copies.
+    pub async fn displace_duplicates(&self, bytes: u64) -> bool {
+        let displace = move |shared: &StoreState| {
+            shared.disk.reclaim_waiting();
+            let wanted_bytes = shared.budget.used().saturating_add(bytes);
+            let needed_bytes = wanted_bytes.saturating_sub(shared.capacity_bytes());
+            let turn = shared.commit_turn();
+            let Some(taken) = write(&shared.table).take_any_duplicates(needed_bytes) else {
+                return Ok(false);
+            };
+            let evicted: Vec<_> =
+                taken.into_iter().map(|(key, entry)| shared.evicted(key, entry, &turn)).collect();
+            drop(turn);
+            shared.disk.try_reclaim_waiting()?;
+            Ok(evicted.iter().all(Result::is_ok))
+        };
+        self.has_spare_room(bytes) || self.shared.run_eviction(displace).await.unwrap_or(false)
     }
 }
 
 impl StoreState {
+    /// The size at which the store evicts.
+    fn capacity_bytes(&self) -> u64 {
+        self.budget.limit().min(self.full_at_bytes.load(Ordering::Relaxed))
+    }
+
     /// Reserves bytes of the budget, evicting objects if necessary.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: u64) -> Result<Reservation> {
         if let Some(reservation) = self.budget.reserve(bytes) {
@@ -94,8 +118,8 @@ impl StoreState {
     }
 
     /// Evicts at least `bytes` of files because the file system is full, and more if the catalog's
-    /// reserve is not free; only the reserve, if `bytes` cannot fit. The pack counts as a file. Evicting bodies in the catalog would not help,
-    /// since RocksDB frees their space later.
+    /// reserve is not free; only the reserve, if `bytes` cannot fit. The pack counts as a file.
+    /// Evicting bodies in the catalog would not help, since RocksDB frees their space later.
     pub(super) async fn free_disk_space(self: &Arc<Self>, bytes: u64) -> Result<()> {
         self.run_eviction(move |shared| {
             shared.disk.reclaim_waiting();
@@ -183,6 +207,7 @@ impl StoreState {
         self.full_at_bytes.store(capacity_bytes, Ordering::Relaxed);
     }
 
+    /// Records an eviction at once. It also shows a quota, which the free space does not.
     pub(super) fn note_full(&self, needed_bytes: u64) {
         self.full_at_bytes
             .store(self.budget.used().saturating_add(needed_bytes), Ordering::Relaxed);

@@ -328,6 +328,7 @@ impl Peers {
             source,
             is_spare,
             is_popular,
+            is_last,
             filled_bytes,
             ..
         } = copy;
@@ -337,6 +338,7 @@ impl Peers {
             holder_node_id: holder.0,
             is_spare,
             is_popular,
+            is_last,
             filled_bytes,
             lease_id: lease.map_or(0, |lease| lease.0),
             sealed_source: self.sealer.seal(&key, source)?,

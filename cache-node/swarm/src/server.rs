@@ -2,7 +2,7 @@
 //! members, as ensured by mutual TLS on the cluster listener, and identify objects by hashes only.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -34,6 +34,8 @@ use crate::store::{Store, StoredObject};
 /// Most concurrent streams to peers; further requests are refused, so that the caller tries another
 /// holder.
 const UPLOADS_MAX: usize = 256;
+/// What an object takes in the store besides its body: its headers and the rest of its last block.
+const OVERHEAD_BYTES: u64 = 8 * 1024;
 
 /// Another node's request to take a copy.
 #[derive(Clone, Debug)]
@@ -54,6 +56,8 @@ pub struct CopyRequest {
     pub is_popular: bool,
     /// The length of the holder's fill or of a spare copy; 0 if it is unknown, and for other copies.
     pub filled_bytes: u64,
+    /// The holder leaves with the last copy, so a spare copy may also displace duplicates.
+    pub is_last: bool,
     /// Set by the node that accepts the request.
     pub room: Option<Arc<PromisedRoom>>,
 }
@@ -119,6 +123,19 @@ impl ChunkUpload {
 }
 
 impl PeerService {
+    /// Promises the room for a copy; `None` if this node does not take it.
+    async fn promise_room(&self, request: &v1::TakeCopyRequest) -> Option<PromisedRoom> {
+        let (store, promised, bytes) = (&self.store, &self.promised_bytes, request.filled_bytes);
+        if request.is_last {
+            let room =
+                PromisedRoom::claim(promised, bytes.saturating_add(OVERHEAD_BYTES), |_| true);
+            let fits = store.displace_duplicates(promised.load(Ordering::Acquire)).await;
+            return room.filter(|_| fits);
+        }
+        let fits = |total: u64| !request.is_spare || store.has_spare_room(total);
+        PromisedRoom::claim(promised, bytes, fits).filter(|_| !store.should_decline_copy(bytes))
+    }
+
     /// Creates the service. Requests for copies are added to the queues of `copies`.
     pub fn new(
         me: NodeId,
@@ -341,8 +358,7 @@ impl Peer for PeerService {
         let lease = Some(LeaseId(request.lease_id)).filter(|lease| lease.0 != 0);
         let holder = NodeId(request.holder_node_id);
         let source = self.copies.sealer.open(&key, &request.sealed_source)?;
-        let fits = |bytes: u64| !request.is_spare || self.store.has_spare_room(bytes);
-        let room = PromisedRoom::claim(&self.promised_bytes, request.filled_bytes, fits);
+        let room = if held { None } else { self.promise_room(&request).await };
         let copy = CopyRequest {
             key,
             object,
@@ -350,12 +366,12 @@ impl Peer for PeerService {
             lease,
             source,
             is_spare: request.is_spare,
+            is_last: request.is_last,
             is_popular: request.is_popular,
             filled_bytes: request.filled_bytes,
             room: room.map(Arc::new),
         };
-        let taken =
-            !held && copy.room.is_some() && !self.store.should_decline_copy(request.filled_bytes);
+        let taken = copy.room.is_some();
         if taken {
             let busy = |_| RpcError::new(ErrorKind::Busy, "too many copies are queued here");
             self.copies.queue.try_send(copy).map_err(busy)?;

@@ -6,8 +6,8 @@ use tempfile::TempDir;
 
 use crate::busy_nodes::sum_metric;
 use crate::common::{
-    Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, share_cluster, until,
-    whole_turn, wide_turn,
+    Cluster, ClusterSetup, Origin, ScriptedOrigin, VersionedOrigin, answer, parse_version,
+    share_cluster, until, whole_turn, wide_turn,
 };
 
 fn start(folder: &TempDir, origin: &Origin, budget: &str) -> Cluster {
@@ -53,6 +53,12 @@ fn read_everywhere(cluster: &Cluster, origin: &Origin, objects: (usize, usize)) 
         .map(|nodes| count_misses(cluster, origin, &nodes, objects))[3]
 }
 
+/// How many objects node-1 and node-2 have evicted that were no duplicates.
+fn count_evicted_last_copies(cluster: &Cluster) -> f64 {
+    let sum = |metric| sum_metric(cluster, &["node-1", "node-2"], metric);
+    sum("shoal_store_evictions_total") - sum("shoal_store_last_copies_spared_total")
+}
+
 #[test]
 fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
     const OBJECTS: (usize, usize) = (360, 100_000);
@@ -72,16 +78,12 @@ fn a_restart_evicts_no_last_copies_of_other_nodes() {
     const OBJECTS: (usize, usize) = (108, 1 << 20);
     let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
     let cluster = start(&folder, &origin, "48MiB");
-    let count_evicted_last_copies = || {
-        let sum = |metric| sum_metric(&cluster, &["node-1", "node-2"], metric);
-        sum("shoal_store_evictions_total") - sum("shoal_store_last_copies_spared_total")
-    };
     let mut node = cluster.restart_with("node-0", "edge", "stop_wait = \"4s\"");
     let before = read_everywhere(&cluster, &origin, OBJECTS);
-    let evicted = count_evicted_last_copies();
+    let evicted = count_evicted_last_copies(&cluster);
     node.terminate();
     assert!(node.wait(Duration::from_secs(60)).success());
-    assert_eq!(count_evicted_last_copies(), evicted);
+    assert_eq!(count_evicted_last_copies(&cluster), evicted);
     let _node = cluster.revive("node-0");
     let missed = count_misses(&cluster, &origin, &[0, 1, 2], OBJECTS);
     assert!(missed <= before + 10, "{missed} misses after the restart, {before} before");
@@ -210,6 +212,73 @@ fn a_drain_fills_an_empty_node_before_a_full_one_evicts() {
     drain(&cluster, "node-0", &[]);
     let evicted = count_evicted() - before;
     assert!(evicted <= 10.0, "{evicted} evictions although node-2 has room");
+}
+
+#[test]
+fn a_drain_displaces_duplicates_that_are_read_before_any_last_copy() {
+    const OBJECTS: (usize, usize) = (250, 100_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    count_misses(&cluster, &origin, &[0, 1, 2], OBJECTS);
+    for node in [0, 1, 2, 0, 1, 2] {
+        count_misses(&cluster, &origin, &[node], OBJECTS);
+    }
+    let evicted = count_evicted_last_copies(&cluster);
+    drain(&cluster, "node-0", &[]);
+    assert!(cluster.metric("node-0", "shoal_drain_objects_total") > 0.0);
+    assert_eq!(count_evicted_last_copies(&cluster), evicted);
+}
+
+/// The index has forgotten such an object, so a client's write might not invalidate it.
+#[test]
+fn an_idle_node_drops_from_memory_what_the_owner_has_evicted() {
+    let origin = ScriptedOrigin::start(|request, out| {
+        let is_page = request.target.starts_with("/page");
+        let (lifetime, bytes) =
+            if is_page { ("max-age=600", 2_000) } else { ("no-cache", 900_000) };
+        answer(
+            request,
+            out,
+            200,
+            &format!("cache-control: {lifetime}\netag: \"1\""),
+            &vec![7; bytes],
+        )
+    });
+    let (_turn, folder) = (wide_turn(), tempfile::tempdir().unwrap());
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
+    let cluster = setup.flags(&["--store-budget", "16MiB", "--store-memory", "1MiB"]).start();
+    let _node = cluster.restart_with("node-1", "cluster", "copies = 1");
+    for number in 0..60 {
+        cluster.edge(1 - number / 30).get(&format!("/page{}", number % 30)).unwrap();
+    }
+    // Used objects are checked when their uses are reported.
+    std::thread::sleep(Duration::from_secs(4));
+    let held_bytes = cluster.metric("node-0", "shoal_store_memory_bytes");
+    // Only the node that reads an object without a lifetime stores it.
+    for number in 0..180 {
+        cluster.edge(1).get(&format!("/file{}", number / 3)).unwrap();
+    }
+    until("node-0 drops borrowed pages", Duration::from_secs(90), || {
+        (cluster.metric("node-0", "shoal_store_memory_bytes") < held_bytes).then_some(())
+    });
+}
+
+#[test]
+fn only_if_cached_finds_small_objects_at_their_owners() {
+    let (cluster, origin) = (share_cluster(3), Origin::start(&[]));
+    let site = cluster.add_site(origin.url());
+    let request = |node: usize, target: &str| {
+        let cached = [("cache-control", "only-if-cached")];
+        site.edge(node).request("GET", target, &cached).unwrap().head.status
+    };
+    for target in (0..6).map(|number| format!("/o/2000/{number}")) {
+        assert_eq!(request(0, &target), 504);
+        site.edge(0).get(&target).unwrap();
+        until("all nodes find the object", Duration::from_secs(30), || {
+            (0..3).all(|node| request(node, &target) == 200).then_some(())
+        });
+    }
+    assert_eq!(origin.requests(), 6);
 }
 
 #[test]

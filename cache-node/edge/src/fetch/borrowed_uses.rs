@@ -26,6 +26,9 @@ const REPORT_BUDGET_DIVISOR: u64 = 24;
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Likewise for the pause between two checks of unused objects.
+const CHECK_PAUSE_FACTOR: u32 = 500;
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Most keys per call.
 const KEYS_PER_CALL_MAX: usize = 4_096;
 const OWNERS_AT_ONCE: usize = 8;
@@ -37,6 +40,7 @@ impl Fetcher {
         let inner = &self.inner;
         let step_bytes = inner.store.usage().budget_bytes / REPORT_BUDGET_DIVISOR;
         let (mut pause, mut epoch) = (PAUSE_MIN, inner.directory.view().epoch);
+        let mut check_all_at = clock::monotonic();
         loop {
             let (due_bytes, paused_at) =
                 (inner.store.written_bytes() + step_bytes, clock::monotonic());
@@ -46,10 +50,11 @@ impl Fetcher {
                 tokio::time::sleep(TICK).await;
             }
             let (view, mut by_owner) = (inner.directory.view(), HashMap::<_, Vec<_>>::new());
-            // Unused objects are checked only if their owners may have lost them.
+            // Unused objects are checked rarely, unless their owners may have lost them.
             let is_new_view = std::mem::replace(&mut epoch, view.epoch) != view.epoch;
-            let checks_all = is_new_view || inner.store.written_bytes() > due_bytes;
             let begun = clock::monotonic();
+            let checks_all =
+                is_new_view || inner.store.written_bytes() > due_bytes || begun >= check_all_at;
             for (key, count) in inner.store.take_borrowed_uses() {
                 if (count > 0 || checks_all)
                     && let Some(owner) = find_owner(&view, &key)
@@ -65,6 +70,10 @@ impl Fetcher {
             let orphans =
                 futures::stream::iter(reports).buffer_unordered(OWNERS_AT_ONCE).concat().await;
             pause = (clock::since(begun) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+            if checks_all {
+                check_all_at =
+                    begun + (clock::since(begun) * CHECK_PAUSE_FACTOR).min(CHECK_PAUSE_MAX);
+            }
             let settle = |key| async move {
                 if !is_new_view || on_heap(|| inner.return_to_owner(key)).await.is_none() {
                     inner.store.forget_borrowed(&key);

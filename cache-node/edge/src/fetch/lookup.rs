@@ -168,8 +168,16 @@ impl Fetcher {
         }
     }
 
-    /// A lent object counts as stored for the requests that start no download.
+    /// A lent object counts as stored for the requests that start no download, and so does the
+    /// owner's small one for those that start no flight.
     async fn find_stored_or_lent(&self, request: &FetchRequest) -> LocalLookup {
+        if request.client.only_if_cached
+            && request.fallback_reason().is_none()
+            && self.inner.directory.has_session_lease()
+            && self.inner.store.locate(&request.key).is_none()
+        {
+            on_heap(|| self.inner.relay(request.key)).await;
+        }
         if (request.client.only_if_cached || request.method == Method::HEAD)
             && self.inner.store.locate(&request.key).is_none()
             && let Some(lent) = on_heap(|| self.inner.find_lent(request)).await

@@ -1,6 +1,7 @@
 //! Selects what a full store evicts, and takes it out of the table: cold duplicates first, then the
 //! victims of the eviction policy.
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -77,8 +78,7 @@ impl ObjectTable {
         let mut skipped = 0;
         while skipped < WARM_DUPLICATES_MAX.min(self.duplicates.len()) {
             let (key, object) = self.duplicates.pop_front()?;
-            let entry = self.get(&key).filter(|it| it.object_id == object && !it.is_protected);
-            let Some(entry) = entry else { continue };
+            let Some(entry) = self.find_duplicate(&key, object) else { continue };
             let is_small = victims == Victims::Files && entry.is_inline();
             if entry.used_at_bytes.load(Ordering::Relaxed) <= cold_until
                 && !is_small
@@ -91,6 +91,35 @@ impl ObjectTable {
             skipped += 1;
         }
         None
+    }
+
+    /// Removes duplicates with at least `needed_bytes`, warm ones too; none if there are too few.
+    /// Those that wait for an expected use stay.
+    pub(crate) fn take_any_duplicates(
+        &mut self,
+        needed_bytes: u64,
+    ) -> Option<Vec<(ObjectKey, TableEntry)>> {
+        let (mut chosen, mut chosen_bytes) = (HashSet::new(), 0);
+        let (mut listed, mut kept) = (self.duplicates.iter(), Vec::new());
+        while chosen_bytes < needed_bytes {
+            let (key, object) = *listed.next()?;
+            let Some(entry) = self.find_duplicate(&key, object) else { continue };
+            if entry.is_held() || entry.used_at_bytes.load(Ordering::Relaxed) > self.written_bytes {
+                kept.push((key, object));
+            } else if chosen.insert(key) {
+                chosen_bytes += entry.bytes();
+            }
+        }
+        let passed = self.duplicates.len() - listed.len();
+        self.duplicates.drain(..passed);
+        self.duplicates.extend(kept);
+        self.metrics.last_copies_spared.inc_by(chosen.len() as u64);
+        chosen.into_iter().map(|key| Some((key, self.take(&key)?))).collect()
+    }
+
+    /// The entry of a listed duplicate, unless it was replaced or protected since.
+    fn find_duplicate(&self, key: &ObjectKey, object: ObjectId) -> Option<&TableEntry> {
+        self.get(key).filter(|it| it.object_id == object && !it.is_protected)
     }
 
     /// Like [`ObjectTable::take_victim`], but evicts only the end of objects with at least

@@ -58,6 +58,22 @@ async fn duplicates_stay_while_they_are_read_or_expected() {
 }
 
 #[tokio::test]
+async fn a_last_copy_displaces_warm_duplicates_but_only_if_they_suffice() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path()).await;
+    mark(&store, &[1, 3, 3, 5, 7]);
+    store.expect_use(&key(1));
+    let _reader = store.get(&key(5)).await.unwrap();
+    assert!(!store.displace_duplicates(3 * cost(SMALL) as u64).await);
+    assert_eq!(store.usage().objects as u64, ROOM);
+    assert!(store.displace_duplicates(2 * cost(SMALL) as u64).await);
+    for number in 100..102 {
+        put(&store, number, SMALL).await;
+    }
+    assert_eq!(stored_numbers(&store), [0, 1, 2, 4, 5, 6, 8, 9]);
+}
+
+#[tokio::test]
 async fn prefetched_duplicate_stays_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path()).await;

@@ -132,10 +132,14 @@ impl Reply {
 
     /// The error response for a request that neither the cache nor the origin could serve.
     pub(crate) fn failed(site: &Site, error: &FetchError, forwarded: ForwardReason) -> Self {
-        tracing::info!(site = site.name(), %error, "a request failed");
+        if !matches!(error, FetchError::NotCached) {
+            tracing::info!(site = site.name(), %error, "a request failed");
+        }
         let (status, detail) = match error {
             FetchError::NotCached => {
-                return Self::refused(StatusCode::GATEWAY_TIMEOUT, "only-if-cached");
+                // The client has asked for this answer.
+                let reply = Self::refused(StatusCode::GATEWAY_TIMEOUT, "only-if-cached");
+                return Self { failed: false, ..reply };
             }
             FetchError::Origin(OriginError::Unreachable { .. }) => {
                 (StatusCode::BAD_GATEWAY, "origin unreachable")

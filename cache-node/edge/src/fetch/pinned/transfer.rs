@@ -74,6 +74,7 @@ impl FlightJob {
             source,
             is_spare: false,
             is_popular: false,
+            is_last: false,
             filled_bytes: 0,
             room: None,
         };

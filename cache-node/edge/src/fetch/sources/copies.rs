@@ -22,7 +22,6 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::follow_fill::{FillFollower, UnsharedFills};
 use super::from_peers::{PeerPull, PullState};
-use crate::directory::AcquireOutcome;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::{ObjectHolders, RemoteFill};
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
@@ -90,10 +89,7 @@ impl Fetcher {
     pub async fn is_replaced(&self, key: ObjectKey) -> bool {
         let FetchParts { store, directory, peers, .. } = &self.inner.parts;
         let Some(stored) = store.get_uncounted(&key).await else { return false };
-        let indexed = directory.lookup(key, &stored.manifest().head().site).await;
-        let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
-        let successor = ObjectHolders::new(&head, holders);
-        let Some(successor) = successor.filter(|it| it.object != stored.object_id()) else {
+        let Some((_, successor)) = self.inner.find_other_version(stored.manifest()).await else {
             return false;
         };
         let view = directory.view();
@@ -115,7 +111,8 @@ impl Fetcher {
         self.inner.request_copy(&stored, to).await
     }
 
-    /// Like [`Fetcher::hand_off_copy`], but prefers the node of highest rank that has spare room.
+    /// Like [`Fetcher::hand_off_copy`], but prefers the node of highest rank that has spare room
+    /// or duplicates.
     /// `refused_bytes` has the candidates, each with the smallest length that it has refused.
     pub async fn hand_off_to_spare_room(
         &self,
@@ -130,7 +127,7 @@ impl Fetcher {
         let Some(stored) = stored else { return HandoffResult::Gone };
         let (view, length) = (inner.directory.view(), stored.manifest().length());
         let is_popular = inner.store.is_popular(&key);
-        let copy = CopyRequest { is_popular, ..inner.describe_copy(&stored, true) };
+        let copy = CopyRequest { is_popular, is_last: true, ..inner.describe_copy(&stored, true) };
         let ranked = owners::rank(&key, refused_bytes.keys().copied());
         for node in ranked {
             let refused = refused_bytes.get(&node).filter(|it| length < it.load(Ordering::Relaxed));
@@ -164,6 +161,7 @@ impl FetcherState {
             source,
             is_spare,
             is_popular,
+            is_last: false,
             filled_bytes: if is_spare { stored.manifest().length() } else { 0 },
             room: None,
         }
@@ -329,6 +327,7 @@ impl FlightJob {
             source,
             is_spare: false,
             is_popular: false,
+            is_last: false,
             filled_bytes: self.live.as_ref().and_then(|live| live.head().length).unwrap_or(0),
             room: None,
         }

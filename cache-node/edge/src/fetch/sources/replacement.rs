@@ -7,10 +7,7 @@ use std::time::Duration;
 use http::StatusCode;
 
 use crate::clock;
-use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
-use crate::fetch::flights::holders::ObjectHolders;
-use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{Extent, FetchRequest};
 use crate::store::StoredObject;
@@ -24,12 +21,9 @@ impl FetcherState {
         if !self.directory.has_session_lease() {
             return false;
         }
-        let own_head = own.manifest().head();
-        let lookup = on_heap(|| self.directory.lookup(own_head.key, &own_head.site));
-        let indexed = tokio::time::timeout(INDEX_WAIT, lookup).await;
-        let Ok(Some(AcquireOutcome::Have { head, holders, .. })) = indexed else { return false };
-        head.fresh_until_ms > own_head.freshness.fresh_until_ms().max(clock::unix_ms())
-            && ObjectHolders::new(&head, holders).is_some_and(|it| it.object != own.object_id())
+        let other = tokio::time::timeout(INDEX_WAIT, self.find_other_version(own.manifest())).await;
+        let Ok(Some((head, _))) = other else { return false };
+        head.fresh_until_ms > own.manifest().head().freshness.fresh_until_ms().max(clock::unix_ms())
     }
 
     /// Fills the key of `outdated` with the response to `request`, if that is a whole object that may be

@@ -62,12 +62,20 @@ impl FetcherState {
     /// Owners do not receive a successor that is never fresh.
     pub(crate) async fn has_successor(&self, manifest: &Manifest) -> bool {
         let (head, now_ms) = (manifest.head(), clock::unix_ms());
-        if head.freshness.is_fresh(now_ms) || !is_usable_in_outage(head, now_ms) {
-            return false;
-        }
-        let indexed = on_heap(|| self.directory.lookup(head.key, &head.site)).await;
-        let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
-        ObjectHolders::new(&head, holders).is_some_and(|it| it.object != manifest.object_id())
+        !head.freshness.is_fresh(now_ms)
+            && is_usable_in_outage(head, now_ms)
+            && self.find_other_version(manifest).await.is_some()
+    }
+
+    /// The object that the index names for the key of `own`, if that is another one.
+    pub(super) async fn find_other_version(
+        &self,
+        own: &Manifest,
+    ) -> Option<(IndexHead, ObjectHolders)> {
+        let indexed = on_heap(|| self.directory.lookup(own.head().key, &own.head().site)).await;
+        let AcquireOutcome::Have { head, holders, .. } = indexed? else { return None };
+        let holders = ObjectHolders::new(&head, holders)?;
+        (holders.object != own.object_id()).then_some((head, holders))
     }
 
     /// The head of a key's object, here or on another node, unless a purge covers it.
