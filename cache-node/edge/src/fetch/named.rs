@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flate2::read::MultiGzDecoder;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use http::header::LINK;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_http::config::forwarded::ClientEndpoint;
@@ -63,11 +63,12 @@ impl Fetcher {
         attempt: impl Fn() -> F,
     ) -> Result<T, String>
     where
-        F: Future<Output = Result<T, CallerError>>,
+        F: Future<Output = Result<T, CallerError>> + Send,
     {
         let begun = clock::monotonic();
         loop {
-            let CallerError { reason, is_limited } = match Box::pin(attempt()).await {
+            // Erasing the type keeps callers' futures within the compiler's recursion limit.
+            let CallerError { reason, is_limited } = match attempt().boxed().await {
                 Ok(done) => return Ok(done),
                 Err(error) => error,
             };
