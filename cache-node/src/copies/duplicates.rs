@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::{NodeId, ObjectId, ObjectKey, RpcError};
+use tokio::sync::mpsc;
 
 use crate::clock;
 use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
@@ -40,33 +41,25 @@ struct DuplicateSearch {
 
 /// Keeps the store's list of duplicates up to date; never returns.
 pub(crate) async fn mark_duplicates(store: Arc<Store>, directory: Arc<Directory>) {
-    let mut search =
+    let (sender, found) = mpsc::channel(1);
+    let search =
         DuplicateSearch { store: store.clone(), directory: directory.clone(), after: None };
-    let (mut known, mut epoch) = (Vec::<Duplicate>::new(), None);
-    let (mut searched_at, mut pause, mut written_bytes, mut evicted) =
-        (clock::monotonic(), Duration::ZERO, 0, 0);
-    let (budget_bytes, mut searched_epoch) = (store.usage().budget_bytes, directory.view().epoch);
+    tokio::join!(search.repeat(sender), apply_views(&store, &directory, found));
+}
+
+/// Gives the store each found list without the duplicates whose other holder does not stay. A change
+/// of the view applies at once, also during a search.
+async fn apply_views(
+    store: &Store,
+    directory: &Directory,
+    mut found: mpsc::Receiver<Vec<Duplicate>>,
+) {
+    let (mut views, mut known, mut epoch) = (directory.watch_view(), Vec::new(), None);
     loop {
-        tokio::time::sleep(TICK).await;
-        let new_bytes = store.written_bytes() - written_bytes;
-        let has_changed = new_bytes > 0 || searched_epoch != directory.view().epoch;
-        let pause_min = if has_changed { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
-        let is_due = new_bytes >= budget_bytes / SEARCH_BUDGET_DIVISOR
-            || (search.after.is_some() && store.evicted() - evicted >= DUPLICATES_MAX as u64 / 2)
-            || clock::since(searched_at) >= pause.max(pause_min);
-        let has_peers = || directory.view().nodes_staying().nth(1).is_some();
-        if is_due
-            && !store.has_spare_room(budget_bytes / 2)
-            && directory.has_session_lease()
-            && has_peers()
-        {
-            (searched_at, written_bytes, evicted) =
-                (clock::monotonic(), store.written_bytes(), store.evicted());
-            searched_epoch = directory.view().epoch;
-            let found = search.run().await;
-            pause =
-                found.as_ref().map_or(Duration::ZERO, |_| clock::since(searched_at) * PAUSE_FACTOR);
-            (known, epoch) = (found.unwrap_or_default(), None);
+        tokio::select! {
+            Some(list) = found.recv() => (known, epoch) = (list, None),
+            Ok(()) = views.changed() => {}
+            else => return,
         }
         let view = directory.view();
         if epoch.replace(view.epoch) != Some(view.epoch) {
@@ -77,6 +70,37 @@ pub(crate) async fn mark_duplicates(store: Arc<Store>, directory: Arc<Directory>
 }
 
 impl DuplicateSearch {
+    /// Searches whenever that is due, and sends each result.
+    async fn repeat(mut self, results: mpsc::Sender<Vec<Duplicate>>) {
+        let (store, directory) = (self.store.clone(), self.directory.clone());
+        let (mut searched_at, mut pause) = (clock::monotonic(), Duration::ZERO);
+        let (mut written_bytes, mut evicted, mut epoch) = (0, 0, directory.view().epoch);
+        let budget_bytes = store.usage().budget_bytes;
+        while !results.is_closed() {
+            tokio::time::sleep(TICK).await;
+            let (new_bytes, view) = (store.written_bytes() - written_bytes, directory.view());
+            let has_changed = new_bytes > 0 || epoch != view.epoch;
+            let pause_min = if has_changed { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
+            let is_due = new_bytes >= budget_bytes / SEARCH_BUDGET_DIVISOR
+                || (self.after.is_some() && store.evicted() - evicted >= DUPLICATES_MAX as u64 / 2)
+                || clock::since(searched_at) >= pause.max(pause_min);
+            if is_due
+                && !store.has_spare_room(budget_bytes / 2)
+                && directory.has_session_lease()
+                && view.nodes_staying().nth(1).is_some()
+            {
+                (written_bytes, evicted, epoch) =
+                    (store.written_bytes(), store.evicted(), view.epoch);
+                searched_at = clock::monotonic();
+                let found = self.run().await;
+                pause = found
+                    .as_ref()
+                    .map_or(Duration::ZERO, |_| clock::since(searched_at) * PAUSE_FACTOR);
+                let _ = results.send(found.unwrap_or_default()).await;
+            }
+        }
+    }
+
     async fn run(&mut self) -> Result<Vec<Duplicate>, RpcError> {
         let (view, me) = (self.directory.view(), self.directory.node_id());
         let (mut found, mut foreign) = (Vec::new(), Vec::new());

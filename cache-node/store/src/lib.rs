@@ -366,6 +366,11 @@ impl Store {
         read(&self.shared.table).is_popular(key)
     }
 
+    /// Lets an object outlast new ones, unless it is a cold duplicate.
+    pub fn mark_popular(&self, key: &ObjectKey) {
+        read(&self.shared.table).expect_use(key, 0);
+    }
+
     /// Marks an object as popular. It is not evicted as a duplicate until the store has written as many
     /// further bytes as its budget.
     pub fn expect_use(&self, key: &ObjectKey) {

@@ -371,8 +371,9 @@ impl Peer for PeerService {
             filled_bytes: request.filled_bytes,
             room: room.map(Arc::new),
         };
-        let taken = copy.room.is_some();
-        if taken {
+        // A refusal of a last copy would tell the caller that this node is full.
+        let taken = copy.room.is_some() || (held && request.is_last);
+        if copy.room.is_some() {
             let busy = |_| RpcError::new(ErrorKind::Busy, "too many copies are queued here");
             self.copies.queue.try_send(copy).map_err(busy)?;
         }

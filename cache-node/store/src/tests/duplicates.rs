@@ -40,21 +40,24 @@ async fn duplicates_are_evicted_first() {
 }
 
 #[tokio::test]
-async fn duplicates_stay_while_they_are_read_or_expected() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path(), 100 * cost(SMALL), 0).await;
-    for number in (0..100).rev() {
-        put(&store, number, SMALL).await;
+async fn duplicates_stay_while_they_are_expected_and_large_ones_while_they_are_read() {
+    for (bytes, kept) in [(MIB + 1, [0, 1, 3]), (SMALL, [1, 3, 4])] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path(), 100 * cost(bytes), 0).await;
+        for number in (0..100).rev() {
+            put(&store, number, bytes).await;
+        }
+        mark(&store, &[0, 1, 2]);
+        store.expect_use(&key(1));
+        store.mark_popular(&key(2));
+        // `expect_use` also applies to a copy that replaces the object.
+        put(&store, 1, bytes).await;
+        for number in 100..110 {
+            drop(store.get(&key(0)).await);
+            put(&store, number, bytes).await;
+        }
+        assert_eq!(stored_numbers(&store)[..3], kept);
     }
-    mark(&store, &[0, 1, 2]);
-    store.expect_use(&key(1));
-    // `expect_use` also applies to a copy that replaces the object.
-    put(&store, 1, SMALL).await;
-    for number in 100..110 {
-        drop(store.get(&key(0)).await.unwrap());
-        put(&store, number, SMALL).await;
-    }
-    assert_eq!(stored_numbers(&store)[..3], [0, 1, 3]);
 }
 
 #[tokio::test]

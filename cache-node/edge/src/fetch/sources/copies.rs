@@ -78,7 +78,7 @@ impl Fetcher {
                 job.prepare_pinned_copy().await;
                 job.run().await;
                 if is_popular {
-                    store.expect_use(&key);
+                    store.mark_popular(&key);
                 }
                 drop(slot);
             });
