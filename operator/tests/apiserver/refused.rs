@@ -277,13 +277,13 @@ async fn retries_back_off(fixture: &OperatorFixture, operator: &Operator) {
         (reconciliations, operator.metric("shoal_operator_writes_total"))
     };
     let before = read_counters();
-    for _ in 0..8 {
+    eventually("eight reconciliations", || async {
         fixture.touch().await;
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+        (read_counters().0 - before.0 >= 8.0).then_some(())
+    })
+    .await;
     let now = read_counters();
     let (rounds, writes) = (now.0 - before.0, now.1 - before.1);
-    assert!(rounds >= 4.0, "{rounds} reconciliations");
     // Three volumes are refused.
     assert!(writes < 2.0 * rounds, "{writes} writes in {rounds} reconciliations");
     fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
