@@ -160,12 +160,12 @@ async fn ctrl_c_stops_all_processes() {
     let mut child = start(&line.split(' ').collect::<Vec<_>>());
     let pid = child.id().unwrap();
     let mut stderr_lines = BufReader::new(child.stderr.take().unwrap()).lines();
-    let mut last_line = String::new();
-    while !last_line.contains("round 1") {
+    let mut errors = String::new();
+    while !errors.contains("round 1") {
         let Some(line) = stderr_lines.next_line().await.unwrap() else {
-            panic!("the benchmark exited before its first round: {last_line}");
+            panic!("the benchmark exited before its first round:\n{errors}");
         };
-        last_line = line;
+        errors.extend([&line, "\n"]);
     }
     let folder_prefix = format!("/shoal-http-{pid}-");
     assert!(processes_in(&folder_prefix) >= 4, "two nginx, a node, a super-node");
