@@ -2,8 +2,8 @@
 //! the log: losing them costs at most one duplicate fill per key.
 //!
 //! Invariants: a key has at most one live lease; a lease ends only when its holder publishes or
-//! releases it, when it expires, or when its holder was suspected and is gone; the table is
-//! bounded.
+//! releases it, when it expires, or when its holder was suspected and is gone; a late renewal does
+//! not revive a lease that its holder has ended; the table is bounded.
 
 #[cfg(test)]
 mod tests;
@@ -102,6 +102,8 @@ pub(crate) struct LeaseTable {
     lease_ms: u64,
     leases: HashMap<ObjectKey, LeaseRecord>,
     passes: HashMap<ObjectKey, u64>,
+    /// The leases that their holders have ended recently, with the time of the preceding sweep.
+    ended: HashMap<LeaseId, u64>,
     /// The time of the last sweep; 0 before the first.
     swept_ms: u64,
 }
@@ -109,7 +111,8 @@ pub(crate) struct LeaseTable {
 impl LeaseTable {
     /// Creates an empty table. Leases expire after `lease_ms` without renewal.
     pub(crate) fn new(lease_ms: u64) -> Self {
-        Self { lease_ms, leases: HashMap::new(), passes: HashMap::new(), swept_ms: 0 }
+        let (leases, passes, ended) = Default::default();
+        Self { lease_ms, leases, passes, ended, swept_ms: 0 }
     }
 
     /// The number of leases.
@@ -162,17 +165,17 @@ impl LeaseTable {
         LeaseAnswer::Fill(self.insert(now_ms, claim, Some(fence_position)))
     }
 
-    /// Records or renews a lease that the key's other home granted. Returns false if another lease
-    /// is live here.
+    /// Records or renews a lease that the key's other home granted. Returns false if it has ended,
+    /// or another lease is live here.
     pub(crate) fn shadow(&mut self, now_ms: u64, claim: LeaseClaim, began: Option<u64>) -> bool {
         if self.live_lease(now_ms, &claim.key).is_some() {
             return self.renew(now_ms, claim);
         }
-        let has_room = self.leases.len() < LEASES_MAX;
-        if has_room {
+        let is_adopted = self.leases.len() < LEASES_MAX && !self.ended.contains_key(&claim.id);
+        if is_adopted {
             self.insert(now_ms, claim, began);
         }
-        has_room
+        is_adopted
     }
 
     /// Renews a lease. Returns false if it is not live here.
@@ -195,6 +198,9 @@ impl LeaseTable {
 
     /// Removes a lease that has ended here or at the key's other home; returns whether it was here.
     pub(crate) fn end(&mut self, claim: LeaseClaim) -> bool {
+        if self.ended.len() < LEASES_MAX {
+            self.ended.insert(claim.id, self.swept_ms);
+        }
         let ends = self.claimed(claim).is_some();
         if ends {
             self.leases.remove(&claim.key);
@@ -239,6 +245,7 @@ impl LeaseTable {
         }
         self.leases.retain(|_, lease| now_ms < lease.until_ms);
         self.passes.retain(|_, until| now_ms < *until);
+        self.ended.retain(|_, ended_ms| now_ms < *ended_ms + self.lease_ms);
     }
 
     fn claimed(&mut self, claim: LeaseClaim) -> Option<&mut LeaseRecord> {

@@ -140,6 +140,21 @@ fn the_second_home_knows_who_fills() {
 }
 
 #[test]
+fn a_late_renewal_does_not_revive_an_ended_lease() {
+    let mut home = LeaseTable::new(LEASE_MS);
+    home.acquire(0, &query(A), false, grant(1), up);
+    home.publish_ended(1, claim(1, 1, A), true);
+    // At the second home, the end may overtake the first report.
+    home.end(claim(1, 2, C));
+    home.sweep(LEASE_MS / 2);
+    assert!(!home.shadow(LEASE_MS / 2, claim(1, 1, A), None));
+    assert!(!home.shadow(LEASE_MS / 2, claim(1, 2, C), None));
+    assert_eq!(filled(home.acquire(LEASE_MS / 2, &query(B), false, grant(3), up)), 3);
+    home.sweep(LEASE_MS);
+    assert!(home.ended.is_empty());
+}
+
+#[test]
 fn a_lease_survives_while_publishing_and_ends_on_success() {
     let mut home = LeaseTable::new(LEASE_MS);
     home.acquire(0, &query(A), false, grant(1), up);
