@@ -78,17 +78,21 @@ impl Directory {
     /// Sends the changes as they come.
     pub(super) async fn send_changes(self: Arc<Self>, mut changes: mpsc::Receiver<HoldingChange>) {
         let mut batch = Vec::new();
-        while changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
+        while !batch.is_empty() || changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
             gather_changes(&mut changes, &mut batch, self.is_busy()).await;
-            // A late removal would undo the publication of an object that was fetched again.
-            batch.retain(|HoldingChange { key, object, held, .. }| {
-                *held != HeldChunks::Nothing || (self.local.held)(key) != Some(*object)
-            });
+            // A late removal undoes the publication of an object that was fetched again. It is left
+            // out, or corrected if the object has returned while it was under way.
+            batch.retain(|change| !self.is_outdated_removal(change));
             for part in split_into_batches(&batch) {
                 self.send_batch(part).await;
             }
-            batch.clear();
+            batch.retain(|change| self.is_outdated_removal(change));
+            batch.iter_mut().for_each(|change| change.held = HeldChunks::All);
         }
+    }
+
+    fn is_outdated_removal(&self, change: &HoldingChange) -> bool {
+        change.held == HeldChunks::Nothing && (self.local.held)(&change.key) == Some(change.object)
     }
 
     async fn send_batch(&self, changes: &[HoldingChange]) {
