@@ -266,6 +266,7 @@ impl PinKeeper {
         {
             tracing::warn!(%error, "the release of pinned objects was not stored");
         }
+        self.export_metrics();
     }
 
     fn find_own_abandoned_builds(&self) -> Vec<u64> {

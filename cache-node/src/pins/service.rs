@@ -102,8 +102,9 @@ impl PinKeeper {
                 return vec![KeepAnswer::Pending; objects.len()];
             }
         }
+        // Nobody queries a node that drains, so one of the two views is about to change.
         if self.is_draining() {
-            return vec![KeepAnswer::Declined; objects.len()];
+            return vec![KeepAnswer::Pending; objects.len()];
         }
         let mut protection = self.protection.lock().await;
         let (mut bytes, mut count) = store.protected_usage();
@@ -128,6 +129,7 @@ impl PinKeeper {
             tracing::warn!(%error, "pinned objects could not be protected");
             return vec![KeepAnswer::Pending; objects.len()];
         }
+        self.export_metrics();
         for (PinnedObject { key, object, .. }, answer) in objects.iter().zip(&mut answers) {
             if *answer == KeepAnswer::Pending || !store.is_protected(key, *object) {
                 continue;

@@ -13,6 +13,7 @@ use crate::common::{
     AfterReply, Client, Cluster, ClusterSetup, FinishedCommand, Origin, OriginGate, ScriptedOrigin,
     run, shoal, turn, until,
 };
+use crate::hardware::link;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const BODY_BYTES: usize = 700_000;
@@ -143,6 +144,26 @@ fn a_cordoned_node_hands_over_but_stays_ready_and_a_lost_one_is_replaced_at_once
     wait_for_bodies(&cluster, &except(keeper), 2);
     let _returned = cluster.revive(keeper);
     wait_for_bodies(&cluster, &except(keeper), 1);
+}
+
+#[test]
+fn a_node_that_is_the_last_to_see_the_end_of_its_cordon_gets_its_copy_back() {
+    let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, origin.url());
+    read_report(&pin(&cluster, TARGET, &["--id", "a"]));
+    let keeper = wait_for_bodies(&cluster, &NODES, 2)[0];
+    let (file, seeds) = (cluster.config_file(keeper), "super_nodes = [\"127.0.0.1:");
+    let config = fs::read_to_string(&file).unwrap();
+    let (before, after) = config.split_once(seeds).unwrap();
+    link::start(after.split('"').next().unwrap().parse().unwrap(), Duration::from_millis(700));
+    fs::write(&file, format!("{before}super_nodes = [\"{}:{after}", link::FAR_HOST)).unwrap();
+    cluster.stop_member(keeper);
+    let _distant = cluster.revive(keeper);
+    for (method, elsewhere) in [("POST", 2), ("DELETE", 1)] {
+        cluster.call(keeper, method, "/v1/cordon", &json!({}));
+        wait_for_bodies(&cluster, &[keeper], 2 - elsewhere);
+        wait_for_bodies(&cluster, &except(keeper), elsewhere);
+    }
 }
 
 #[test]

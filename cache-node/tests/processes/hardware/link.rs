@@ -9,12 +9,12 @@ use std::time::Duration;
 use shoal_node::clock;
 
 /// The address of the link's far end.
-pub(super) const FAR_HOST: &str = "127.0.0.2";
+pub(crate) const FAR_HOST: &str = "127.0.0.2";
 /// The maximum number of pieces in flight in one direction.
 const PIECES_MAX: usize = 4_096;
 
 /// Forwards this port of [`FAR_HOST`] to the same port of 127.0.0.1, until the test process exits.
-pub(super) fn start(port: u16, round_trip: Duration) {
+pub(crate) fn start(port: u16, round_trip: Duration) {
     let listener = TcpListener::bind((FAR_HOST, port)).unwrap();
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {

@@ -1,7 +1,7 @@
 //! Super-nodes on slow disks, on a hung disk, and far apart: the tier replaces its leader, and purges
 //! work.
 
-mod link;
+pub(crate) mod link;
 
 use std::fs;
 use std::path::Path;
