@@ -361,6 +361,11 @@ impl Store {
         write(&self.shared.table).add_duplicate(key, object);
     }
 
+    /// Records that an object cannot be borrowed. Reads then keep it as a duplicate, like a large one.
+    pub fn mark_needs_disk(&self, key: &ObjectKey) {
+        read(&self.shared.table).mark_needs_disk(key);
+    }
+
     /// Whether an object has been used often enough to outlast new ones.
     pub fn is_popular(&self, key: &ObjectKey) -> bool {
         read(&self.shared.table).is_popular(key)

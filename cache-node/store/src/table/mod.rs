@@ -10,7 +10,7 @@ mod victims;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, Range};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use shoal_proto::manifest::chunk_length;
@@ -42,6 +42,8 @@ pub(super) struct TableEntry {
     pub(super) absent: Option<Arc<Absent>>,
     /// See [`super::protection`].
     pub(super) is_protected: bool,
+    /// Its readers need it on this disk, even if it is small.
+    needs_disk: AtomicBool,
     /// Incremented with every new manifest of the same object.
     generation: u32,
     reservation: Reservation,
@@ -62,6 +64,7 @@ impl TableEntry {
             chunk_size: record.chunk_size,
             absent: Absent::read(record.chunks, &record.absent).map(Arc::new),
             is_protected: record.is_protected,
+            needs_disk: AtomicBool::new(false),
             generation: 0,
             reservation,
             reader: Mutex::new(reader),
@@ -317,6 +320,12 @@ impl ObjectTable {
         if let Some(entry) = self.get(key) {
             self.eviction.mark_popular(&key_prefix(key));
             entry.on_use(self.written_bytes.saturating_add(bytes));
+        }
+    }
+
+    pub(super) fn mark_needs_disk(&self, key: &ObjectKey) {
+        if let Some(entry) = self.get(key) {
+            entry.needs_disk.store(true, Ordering::Relaxed);
         }
     }
 

@@ -68,8 +68,8 @@ fn find_by_prefix(
 }
 
 impl ObjectTable {
-    /// Removes a duplicate that is cold once `needed_bytes` are stored. Reads do not keep a small one
-    /// warm, since its readers can borrow it.
+    /// Removes a duplicate that is cold once `needed_bytes` are stored. Reads do not keep one warm if
+    /// its readers can borrow it.
     pub(crate) fn take_duplicate(
         &mut self,
         victims: Victims,
@@ -81,7 +81,8 @@ impl ObjectTable {
             let (key, object) = self.duplicates.pop_front()?;
             let Some(entry) = self.find_duplicate(&key, object) else { continue };
             let is_small = victims == Victims::Files && entry.is_inline();
-            let can_borrow = entry.length <= SMALL_OBJECT_BYTES_MAX;
+            let can_borrow =
+                entry.length <= SMALL_OBJECT_BYTES_MAX && !entry.needs_disk.load(Ordering::Relaxed);
             let cold_until = cold_until.max(if can_borrow { self.written_bytes } else { 0 });
             if entry.used_at_bytes.load(Ordering::Relaxed) <= cold_until
                 && !is_small

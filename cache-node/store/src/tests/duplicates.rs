@@ -40,14 +40,18 @@ async fn duplicates_are_evicted_first() {
 }
 
 #[tokio::test]
-async fn duplicates_stay_while_they_are_expected_and_large_ones_while_they_are_read() {
-    for (bytes, kept) in [(MIB + 1, [0, 1, 3]), (SMALL, [1, 3, 4])] {
+async fn duplicates_stay_while_they_are_expected_or_read_by_those_who_cannot_borrow_them() {
+    let cases = [(MIB + 1, false, [0, 1, 3]), (SMALL, true, [0, 1, 3]), (SMALL, false, [1, 3, 4])];
+    for (bytes, needs_disk, kept) in cases {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), 100 * cost(bytes), 0).await;
         for number in (0..100).rev() {
             put(&store, number, bytes).await;
         }
         mark(&store, &[0, 1, 2]);
+        if needs_disk {
+            store.mark_needs_disk(&key(0));
+        }
         store.expect_use(&key(1));
         store.mark_popular(&key(2));
         // `expect_use` also applies to a copy that replaces the object.

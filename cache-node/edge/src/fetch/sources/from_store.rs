@@ -21,6 +21,7 @@ use shoal_http::message::hop;
 use shoal_http::rights;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
+use super::from_owner::is_sent_inline;
 use crate::clock;
 use crate::directory::FenceVerdict;
 use crate::fetch::request::types::{FetchRequest, HitQuery, Lookup, StaleReason};
@@ -90,6 +91,9 @@ impl Fetcher {
             return LocalLookup::Nothing;
         }
         let head = stored.manifest().head();
+        if !is_sent_inline(head) {
+            self.inner.store.mark_needs_disk(&request.key);
+        }
         let (verdict, by_site) = (self.inner.directory.verdict(head), request.judge(head));
         let Some(freshness) = by_site.freshness().filter(|_| verdict != FenceVerdict::Gone) else {
             return LocalLookup::Nothing;
