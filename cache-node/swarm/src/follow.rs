@@ -38,7 +38,7 @@ pub(super) enum FollowTarget {
     /// A running fill, or the object that resulted from it.
     Fill { key: ObjectKey, lease: LeaseId, needs: FollowerNeeds },
     /// An object that is stored here: only other followers are reported.
-    Stored,
+    Stored(Arc<StoredObject>),
 }
 
 /// The options in a follower's request.
@@ -92,9 +92,9 @@ pub(super) fn stream(
         let mut follower =
             FollowerStream { messages, membership, growth: 0, started, schedule: None, metrics };
         let ended = match find {
-            FollowTarget::Stored => {
+            FollowTarget::Stored(stored) => {
                 follower.send_members().await;
-                follower.report_members().await
+                follower.report_members(Some(stored)).await
             }
             FollowTarget::Fill { key, lease, needs } => {
                 match find_fill(&store, &fills, key, lease).await {
@@ -177,7 +177,7 @@ impl FollowerStream {
         let whole = chunks.is_some_and(|chunks| chunks <= FOLLOWED_WHOLE_CHUNKS);
         self.send(Event::Head(head.into())).await;
         self.send_members().await;
-        let manifest = match source {
+        let (manifest, stored) = match source {
             FollowSource::Growing(live) => {
                 // A node that only copies an object of unknown length opens a new follow stream when it
                 // gains a reader.
@@ -197,20 +197,21 @@ impl FollowerStream {
                         self.send_chunk(index, hash, data).await;
                     }
                 }
-                manifest.clone()
+                (manifest.clone(), Some(stored))
             }
         };
         drop(reading);
         self.send(Event::Done(v1::FollowDone { manifest: Some(manifest.as_ref().into()) })).await;
-        if whole { Ok(()) } else { self.report_members().await }
+        if whole { Ok(()) } else { self.report_members(stored).await }
     }
 
-    /// Sends the chunks of a growing object, or their hashes, until it is complete.
+    /// Sends the chunks of a growing object, or their hashes, until it is complete. Returns the object
+    /// too if it was stored.
     async fn send_growth(
         &mut self,
         live: &Arc<Live>,
         whole: bool,
-    ) -> Result<Arc<Manifest>, FollowError> {
+    ) -> Result<(Arc<Manifest>, Option<Arc<StoredObject>>), FollowError> {
         let (mut progress, mut next) = (live.watch(), 0);
         loop {
             // Read the end first, so that the loop below sees everything that led to it.
@@ -221,8 +222,10 @@ impl FollowerStream {
             }
             let piece_due = self.plan_piece(live, next);
             match end {
-                Some(LiveEnd::Done(stored)) => return Ok(stored.manifest().clone()),
-                Some(LiveEnd::Passed(manifest)) => return Ok(manifest),
+                Some(LiveEnd::Done(stored)) => {
+                    return Ok((stored.manifest().clone(), Some(stored)));
+                }
+                Some(LiveEnd::Passed(manifest)) => return Ok((manifest, None)),
                 Some(LiveEnd::Failed(message)) => {
                     let reason = if live.is_unread() { Reason::Unread } else { Reason::Origin };
                     return Err(FollowError::Failed(reason, message));
@@ -289,8 +292,12 @@ impl FollowerStream {
         clock::since(self.started).as_millis() as u64
     }
 
-    /// Reports the other followers whenever they change.
-    async fn report_members(&mut self) -> Result<(), FollowError> {
+    /// Reports the other followers whenever they change. Meanwhile `_held` cannot be evicted, since
+    /// the follower still requests its chunks.
+    async fn report_members(
+        &mut self,
+        _held: Option<Arc<StoredObject>>,
+    ) -> Result<(), FollowError> {
         loop {
             self.membership.changed().await;
             self.send_members().await;

@@ -325,8 +325,7 @@ impl Peer for PeerService {
             let needs = FollowerNeeds { copy: request.copy, pieces: request.pieces };
             FollowTarget::Fill { key, lease: LeaseId(request.lease_id), needs }
         } else {
-            self.stored(key, id_from("object_id", &request.object_id)?).await?;
-            FollowTarget::Stored
+            FollowTarget::Stored(self.stored(key, id_from("object_id", &request.object_id)?).await?)
         };
         let (store, fills) = (self.store.clone(), self.fills.clone());
         // The response starts at once; its first message follows when the origin has sent a head.

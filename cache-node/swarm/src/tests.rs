@@ -1,6 +1,7 @@
 //! Peers over real sockets: honest ones, lying ones, and ones that disappear.
 
 mod bad_peers;
+mod eviction;
 mod liar;
 mod pieces;
 mod refused;
