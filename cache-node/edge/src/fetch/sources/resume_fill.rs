@@ -19,6 +19,9 @@ use crate::fetch::request::types::Result;
 
 /// How long the origin has to respond before the flight returns to the slow holders.
 const ORIGIN_DEADLINE: Duration = Duration::from_secs(5);
+/// Holes that are at most this far apart share a request to the origin. A swarm fetches chunks out of
+/// order, so it leaves many small holes.
+const HOLE_DISTANCE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 impl FlightJob {
     /// Converts a range of a growing object into a range of the representation that it belongs to.
@@ -64,13 +67,14 @@ impl FlightJob {
     async fn fill_holes(&self, live: &Arc<Live>, known: u64) -> Result<(), String> {
         let size = u64::from(live.head().chunk_size);
         let chunks = u32::try_from(known.div_ceil(size)).unwrap_or(u32::MAX);
-        if holes(live, chunks).is_empty() {
+        let list_missing = || (0..chunks).filter(|chunk| !live.has_chunk(*chunk));
+        if list_missing().next().is_none() {
             return Ok(());
         }
         if let Err(error) = self.inner.gatherer.mend(live, chunks).await {
             tracing::debug!(%error, "no other follower has the lost filler's chunks");
         }
-        for hole in holes(live, chunks) {
+        for hole in join_holes(list_missing(), size) {
             let part = u64::from(hole.start) * size..(u64::from(hole.end) * size).min(known);
             self.fetch_range(live, part).await?;
         }
@@ -140,14 +144,27 @@ impl FlightJob {
     }
 }
 
-/// The ranges of chunks below `count` that this node lacks.
-fn holes(live: &Live, count: u32) -> Vec<Range<u32>> {
+/// PURE. The ranges of chunks to request, so that they cover the ascending `missing` ones.
+fn join_holes(missing: impl Iterator<Item = u32>, chunk_bytes: u64) -> Vec<Range<u32>> {
     let mut holes: Vec<Range<u32>> = Vec::new();
-    for chunk in (0..count).filter(|chunk| !live.has_chunk(*chunk)) {
+    for chunk in missing {
         match holes.last_mut() {
-            Some(last) if last.end == chunk => last.end += 1,
+            Some(last) if u64::from(chunk - last.end) * chunk_bytes <= HOLE_DISTANCE_BYTES_MAX => {
+                last.end = chunk + 1;
+            }
             _ => holes.push(chunk..chunk + 1),
         }
     }
     holes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holes_that_are_close_together_share_a_request() {
+        let missing = [1, 2, 4, 9, 15, 16];
+        assert_eq!(join_holes(missing.into_iter(), 1024 * 1024), [1..10, 15..17]);
+    }
 }
