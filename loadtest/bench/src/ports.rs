@@ -1,28 +1,19 @@
-//! Finds free ports for the servers that a benchmark starts.
+//! Reserves ports for the servers that a benchmark starts.
 
-use std::collections::BTreeSet;
-use std::net::{SocketAddr, TcpListener};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use tokio::net::TcpSocket;
 
-/// How many ports to try for one address.
-const ATTEMPTS_MAX: usize = 100;
+/// Sockets that are bound, but do not listen. The kernel gives their ports to no other process,
+/// while a server that names one with `SO_REUSEADDR` can listen on it.
+static RESERVATIONS: Mutex<Vec<TcpSocket>> = Mutex::new(Vec::new());
 
-/// The ports returned so far. A server binds its port later, and until then the kernel may offer
-/// that port again.
-static ASSIGNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-
-/// A loopback address with a free port that no earlier call has returned.
+/// A loopback address whose port stays reserved until this process ends.
 pub(crate) fn free_address() -> Result<SocketAddr> {
-    for _ in 0..ATTEMPTS_MAX {
-        let address = TcpListener::bind(("127.0.0.1", 0)).and_then(|it| it.local_addr());
-        let address = address.context("cannot find a free port on 127.0.0.1")?;
-        if ASSIGNED.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port()) {
-            return Ok(address);
-        }
-    }
-    bail!("cannot find an unused port on 127.0.0.1; widen net.ipv4.ip_local_port_range")
+    reserve().context("cannot reserve a port on 127.0.0.1")
 }
 
 /// Like [`free_address`], for `count` addresses.
@@ -30,14 +21,33 @@ pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
     (0..count).map(|_| free_address()).collect()
 }
 
+fn reserve() -> io::Result<SocketAddr> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+    let address = socket.local_addr()?;
+    RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner).push(socket);
+    Ok(address)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::net::TcpListener;
+
     use super::*;
 
     /// Among this many ports, the kernel almost always repeats some.
     #[test]
-    fn no_port_is_returned_twice() {
-        let addresses: BTreeSet<_> = free_addresses(1_000).unwrap().into_iter().collect();
-        assert_eq!(addresses.len(), 1_000);
+    fn a_port_is_given_to_nobody_but_its_server() {
+        let addresses: BTreeSet<_> = free_addresses(500).unwrap().into_iter().collect();
+        assert_eq!(addresses.len(), 500);
+        for _ in 0..1_000 {
+            let other = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+            assert!(!addresses.contains(&other), "{other}");
+        }
+        for address in addresses {
+            TcpListener::bind(address).unwrap();
+        }
     }
 }

@@ -2,9 +2,8 @@
 //! `tests/control-plane/build.sh`. Concurrent tests share one; it stops when the last test drops
 //! it.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::net::TcpListener;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -18,6 +17,7 @@ use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
 use shoal_operator::crd;
+use tokio::net::TcpSocket;
 use tokio::sync::OnceCell;
 
 /// The tests' own administrator token.
@@ -53,11 +53,12 @@ pub(crate) fn programs() -> PathBuf {
     PathBuf::from(String::from_utf8(output.stdout).unwrap().trim())
 }
 
-/// A free port that no earlier call has returned. Its user may bind it much later.
+/// Reserves a port by a socket that never listens. Its user may bind it much later.
 pub(crate) fn free_port() -> u16 {
-    static ASSIGNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let find = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    std::iter::repeat_with(find).find(|port| ASSIGNED.lock().unwrap().insert(*port)).unwrap()
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    Box::leak(Box::new(socket)).local_addr().unwrap().port()
 }
 
 impl ControlPlane {
