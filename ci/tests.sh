@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Lints and builds the workspace, and runs the tests of the given levels: tests.sh [core] [system].
 # `core` is `make test`, `system` is `make test-system`. Goes on after a failure, so that one run shows
-# them all, and fails in the end. The summary has the time of each step, and every check that was skipped.
+# them all, and fails in the end. The summary has the time of each step, every check that was skipped,
+# and the messages of failed tests.
 #
 # Tests with real processes mostly wait, so test programs run side by side, each on its own ports. They
 # judge how long things take, so what only computes runs at the lowest priority.
@@ -24,6 +25,7 @@ export RUSTC_WORKSPACE_WRAPPER CLIPPY_ARGS=-Dwarnings
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+touch "$work/panics"
 
 # step NAME COMMAND...: prints the command's output in one piece, and notes its time and its failure.
 step() {
@@ -33,6 +35,7 @@ step() {
     # A subshell, so that the time excludes background steps that end meanwhile.
     (time "$@" >"$log" 2>&1 </dev/null) 2>"$log.time" || result=FAILED
     grep -a '^SKIPPED ' "$log" >>"$work/skipped" || true
+    [ "$result" = ok ] || grep -a -m 10 -A 4 'panicked at' "$log" >>"$work/panics" || true
     # Process tests that wait for their turn are reported as slow.
     sed -i '/^test .* has been running for over 60 seconds$/d' "$log"
     printf '%-7s %s: %s\n' "$result" "$name" "$(<"$log.time")" | tee -a "$work/steps" | sed 's/^/\n== /' | cat - "$log"
@@ -124,5 +127,5 @@ for index in "${!background[@]}"; do
 done
 [ -z "$system" ] || step installation deploy/packages/check.sh "$work/packages"
 
-printf '\n' && cat "$work/steps" "$work/skipped"
+printf '\n' && cat "$work/steps" "$work/skipped" "$work/panics"
 ! grep -q '^FAILED' "$work/steps"
