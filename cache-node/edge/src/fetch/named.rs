@@ -54,6 +54,11 @@ impl From<FetchError> for CallerError {
     }
 }
 
+/// Whether a request carries the site's credentials. A caller's login takes their place.
+fn is_sent_as_site(request: &FetchRequest, login: Option<&CallerLogin>) -> bool {
+    login.is_none() && request.fills_as_site()
+}
+
 impl Fetcher {
     /// Repeats an attempt while the site's budget refuses it: the other downloads of a name may
     /// hold the budget for longer than one request may wait. Each attempt must build its request,
@@ -99,7 +104,7 @@ impl Fetcher {
         method: Method,
     ) -> Result<(FetchRequest, Fetched), CallerError> {
         let request = self.build_named_request(url, login, method).await?;
-        let as_site = login.is_none() && request.fills_as_site();
+        let as_site = is_sent_as_site(&request, login);
         let is_listing = request.policy.resource == ResourceKind::Listing
             || (as_site && names::is_hub_document(&request.site, &request.target));
         let fetched = if is_listing || request.site.bypass {
@@ -194,7 +199,7 @@ impl Fetcher {
     ) -> Result<NamedDocument, String> {
         let built = self.build_named_request(url, login, method.clone()).await;
         let request = built.map_err(|error| error.reason)?;
-        let fetched = self.pass_named(&request, login.is_none() && request.fills_as_site()).await;
+        let fetched = self.pass_named(&request, is_sent_as_site(&request, login)).await;
         collect_document(fetched.map_err(|error| error.to_string())?, bytes_max).await
     }
 

@@ -11,8 +11,8 @@ use crate::edge::Edge;
 use crate::edge::request::settled::RequestParts;
 use crate::fetch::FetchRequest;
 
-/// Returns the legacy key of the request's URL if this node has an object under that key but none
-/// under the current one.
+/// Returns the legacy key of the request's URL if this node or the key's owner has an object under
+/// that key, but none under the current one.
 pub(crate) async fn find_legacy_key(
     edge: &Edge,
     request: &RequestParts<'_>,
