@@ -117,7 +117,10 @@ impl FetcherState {
         }
         self.write_small(&object).await?;
         self.peers.metrics().copies_taken.inc();
-        if kind != ExchangeKind::FirstCopy {
+        if kind == ExchangeKind::FirstCopy {
+            // The caller publishes the object for this node.
+            self.directory.wait_for_removal(id).await;
+        } else {
             self.announce(head.key, id).await;
         }
         Some(())

@@ -1,7 +1,7 @@
 //! Announces what this node holds: changes are gathered for some milliseconds, sent in batches, and
 //! kept until the tier has committed them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use shoal_proto::id::OBJECT_REF_BYTES;
@@ -78,21 +78,30 @@ impl Directory {
     /// Sends the changes as they come.
     pub(super) async fn send_changes(self: Arc<Self>, mut changes: mpsc::Receiver<HoldingChange>) {
         let mut batch = Vec::new();
-        while !batch.is_empty() || changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
+        while changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
             gather_changes(&mut changes, &mut batch, self.is_busy()).await;
-            // A late removal undoes the publication of an object that was fetched again. It is left
-            // out, or corrected if the object has returned while it was under way.
-            batch.retain(|change| !self.is_outdated_removal(change));
+            // A late removal would undo the publication of an object that was fetched again. An
+            // object that returns after this check finds its removal in `removing`.
+            let removals = batch.iter().filter(|change| change.held == HeldChunks::Nothing);
+            self.removing.send_replace(removals.map(|change| change.object).collect());
+            batch.retain(|HoldingChange { key, object, held, .. }| {
+                *held != HeldChunks::Nothing || (self.local.held)(key) != Some(*object)
+            });
             for part in split_into_batches(&batch) {
                 self.send_batch(part).await;
             }
-            batch.retain(|change| self.is_outdated_removal(change));
-            batch.iter_mut().for_each(|change| change.held = HeldChunks::All);
+            self.removing.send_modify(HashSet::clear);
+            batch.clear();
         }
     }
 
-    fn is_outdated_removal(&self, change: &HoldingChange) -> bool {
-        change.held == HeldChunks::Nothing && (self.local.held)(&change.key) == Some(change.object)
+    /// Waits until no earlier removal of an object that this node has stored again can overtake the
+    /// object's publication.
+    pub async fn wait_for_removal(&self, object: ObjectId) {
+        let mut removing = self.removing.subscribe();
+        let committed = removing.wait_for(|objects| !objects.contains(&object));
+        // Without a tier, the publication fails too.
+        let _ = tokio::time::timeout(ms(WRITE_DEADLINE_MS), committed).await;
     }
 
     async fn send_batch(&self, changes: &[HoldingChange]) {

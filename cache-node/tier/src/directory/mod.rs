@@ -55,6 +55,7 @@ mod tests;
 mod tierless;
 mod types;
 
+use std::collections::HashSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -63,7 +64,7 @@ use parking_lot::{Mutex, RwLock};
 use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
-use shoal_proto::{Manifest, NodeId, ObjectKey, RpcError};
+use shoal_proto::{Manifest, NodeId, ObjectId, ObjectKey, RpcError};
 use tokio::sync::{mpsc, watch};
 
 pub use announce::{HeldChunks, HoldingChange};
@@ -135,6 +136,8 @@ pub struct Directory {
     /// This node is about to leave.
     draining: watch::Sender<bool>,
     changes: mpsc::Sender<HoldingChange>,
+    /// The objects whose removal is on its way to the tier.
+    removing: watch::Sender<HashSet<ObjectId>>,
     publications: mpsc::Sender<batches::QueuedPublication>,
     lease_streams: lease_streams::LeaseStreams,
     miss_rate: Mutex<busy::MissRate>,
@@ -204,6 +207,7 @@ impl Directory {
             last_session_id: AtomicU64::new(0),
             draining: watch::Sender::default(),
             changes: changes.0,
+            removing: watch::Sender::default(),
             publications: publications.0,
             lease_streams,
             miss_rate: Mutex::default(),
@@ -332,6 +336,7 @@ impl Directory {
             self.backlog.lock().record(key, PendingChange::Publish(manifest.object_id()));
             return Ok(true);
         }
+        self.wait_for_removal(manifest.object_id()).await;
         if let Some(lease) = tier_lease.filter(|_| self.is_busy())
             && let Some(is_current) = self.publish_in_batch(key, lease, &request).await
         {
