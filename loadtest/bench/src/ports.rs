@@ -40,8 +40,9 @@ mod tests {
     /// Among this many ports, the kernel almost always repeats some.
     #[test]
     fn a_port_is_given_to_nobody_but_its_server() {
-        let addresses: BTreeSet<_> = free_addresses(500).unwrap().into_iter().collect();
-        assert_eq!(addresses.len(), 500);
+        crate::http::raise_open_files();
+        let addresses: BTreeSet<_> = free_addresses(1_000).unwrap().into_iter().collect();
+        assert_eq!(addresses.len(), 1_000);
         for _ in 0..1_000 {
             let other = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
             assert!(!addresses.contains(&other), "{other}");

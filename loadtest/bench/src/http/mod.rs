@@ -256,7 +256,7 @@ async fn measure_misses(
 }
 
 /// Raises the open-file limit of this process and its children, because the default is usually low.
-fn raise_open_files() {
+pub(crate) fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     // If this fails, connections fail later, and that is reported.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
