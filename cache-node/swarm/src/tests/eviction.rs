@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Stores twice the node's budget in other objects, and reads each so that it outlasts unread ones.
+/// Stores twice the node's budget in other objects, which outlast unread ones.
 async fn flood(node: &TestPeer) {
     let body = body(LENGTH);
     for number in 100..126 {
