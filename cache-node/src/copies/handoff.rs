@@ -8,8 +8,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use shoal_base::backoff::Backoff;
-use shoal_proto::{ObjectId, ObjectKey};
+use shoal_proto::{NodeId, ObjectId, ObjectKey, RpcError};
 
 use super::holdings::pages;
 use super::placing::{CopyWait, WantedCopy, offer_copies, request_copies, split_off_replaced};
@@ -148,6 +149,31 @@ impl HandoffRunner {
         answers
     }
 
+    /// The other holders of each object. Holders of `popular` objects are told so, since the drain's
+    /// further copies would evict a copy that they have not read yet. Those that have lost theirs are
+    /// left out.
+    async fn find_holders(
+        &self,
+        page: &[KeyedObject],
+        popular: &HashSet<ObjectKey>,
+    ) -> Result<Vec<Vec<NodeId>>, RpcError> {
+        let (mut others, view) =
+            (self.directory.find_other_holders(page).await?, self.directory.view());
+        let reports = view.nodes_staying().map(|node| {
+            let held = page.iter().zip(&others).filter(|(_, holders)| holders.contains(&node.id));
+            let keys = held.map(|((key, _), _)| *key).filter(|key| popular.contains(key)).collect();
+            async move {
+                let lost = self.fetcher.report_popular(node, keys).await;
+                lost.into_iter().map(|key| (key, node.id)).collect::<Vec<_>>()
+            }
+        });
+        let lost: HashSet<_> = join_all(reports).await.into_iter().flatten().collect();
+        for ((key, _), holders) in page.iter().zip(&mut others) {
+            holders.retain(|node| !lost.contains(&(*key, *node)));
+        }
+        Ok(others)
+    }
+
     /// Returns when all of `page` is on other nodes or no longer complete here, or after `timeout`
     /// without progress; `checked` objects were done before it.
     async fn hand_off_page(
@@ -160,6 +186,9 @@ impl HandoffRunner {
         let (count, begun, taken) = (page.len(), clock::monotonic(), self.taken);
         let (mut hand_off, mut requested, mut sent) = (HandOff::default(), false, HashSet::new());
         let mut wait = CopyWait::begin(Backoff::new(POLL_INTERVAL, POLL_INTERVAL));
+        // Selected first, since the transfer of a copy counts as a use.
+        let keys = page.iter().map(|(key, _)| *key);
+        let popular = keys.filter(|key| !self.is_spare && self.store.is_popular(key)).collect();
         loop {
             page.retain(|(key, object)| self.store.holding(key) == Some((*object, None)));
             if page.is_empty() || wait.is_stalled(timeout) {
@@ -170,7 +199,7 @@ impl HandoffRunner {
                 };
             }
             let safe = |page: &[KeyedObject]| checked + count - page.len();
-            let others = match self.directory.find_other_holders(&page).await {
+            let others = match self.find_holders(&page, &popular).await {
                 Ok(others) => others,
                 Err(error) => {
                     tracing::debug!(%error, "cannot query other holders");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::busy_nodes::sum_metric;
@@ -172,6 +173,36 @@ fn a_drain_keeps_popular_objects_and_a_prefetch_its_copies() {
     assert_eq!(count_misses(&cluster, &origin, &[1], POPULAR), 0);
 }
 
+#[test]
+fn a_drain_keeps_popular_objects_of_which_other_nodes_have_unread_copies() {
+    const POPULAR: (usize, usize) = (30, 20_000);
+    let (_turn, folder, origin) = (wide_turn(), tempfile::tempdir().unwrap(), Origin::start(&[]));
+    let cluster = start(&folder, &origin, "16MiB");
+    count_misses(&cluster, &origin, &[0, 1, 2], (180, 300_000));
+    for node in [0, 1, 0, 1, 0, 1] {
+        count_misses(&cluster, &origin, &[node], POPULAR);
+    }
+    // node-1 now sends the objects of node-0 from its memory to their new owners.
+    wait_for_new_owners(&cluster, &["node-1", "node-2"], || {
+        cluster.call("node-0", "POST", "/v1/cordon", &json!({}));
+    });
+    drain(&cluster, "node-0", &[]);
+    cluster.kill("node-0");
+    assert_eq!(count_misses(&cluster, &origin, &[1], POPULAR), 0);
+}
+
+/// Waits until `nodes` have stored objects after `change`, and store no further ones.
+fn wait_for_new_owners(cluster: &Cluster, nodes: &[&str], change: impl FnOnce()) {
+    let count_stored = || sum_metric(cluster, nodes, "shoal_store_objects_stored_total");
+    let (before, mut last) = (count_stored(), 0.0);
+    change();
+    until("the new owners have them", Duration::from_secs(60), || {
+        std::thread::sleep(Duration::from_secs(1));
+        let stored = count_stored();
+        (std::mem::replace(&mut last, stored) == stored && stored > before).then_some(())
+    });
+}
+
 /// The index would forget such objects, so a client's write might not invalidate them.
 #[test]
 fn popular_objects_return_from_memory_after_the_loss_of_their_only_disk() {
@@ -182,15 +213,7 @@ fn popular_objects_return_from_memory_after_the_loss_of_their_only_disk() {
     for _ in 0..4 {
         count_misses(&cluster, &origin, &[0], POPULAR);
     }
-    let count_stored =
-        || sum_metric(&cluster, &["node-0", "node-2"], "shoal_store_objects_stored_total");
-    let (before, mut last) = (count_stored(), 0.0);
-    cluster.kill("node-1");
-    until("the new owners have them", Duration::from_secs(60), || {
-        std::thread::sleep(Duration::from_secs(1));
-        let stored = count_stored();
-        (std::mem::replace(&mut last, stored) == stored && stored > before).then_some(())
-    });
+    wait_for_new_owners(&cluster, &["node-0", "node-2"], || cluster.kill("node-1"));
     assert_eq!(count_misses(&cluster, &origin, &[2], POPULAR), 0);
 }
 

@@ -82,6 +82,11 @@ impl Fetcher {
             futures::stream::iter(orphans).for_each_concurrent(RETURNS_AT_ONCE, settle).await;
         }
     }
+
+    /// Makes another node's copies outlast new objects. Returns the keys that its disk lacks.
+    pub async fn report_popular(&self, holder: &Member, keys: Vec<ObjectKey>) -> Vec<ObjectKey> {
+        self.inner.report_uses(holder, keys.into_iter().map(|key| (key, u8::MAX)).collect()).await
+    }
 }
 
 impl FetcherState {
