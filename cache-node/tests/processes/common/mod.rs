@@ -40,6 +40,8 @@ const CLUSTER_PORTS: u16 = 510;
 /// The ports for clusters. `ci/compat.sh` runs at the same time as these tests, and uses the ports
 /// between the two ranges.
 const CLUSTER_RANGES: [Range<u16>; 2] = [18_800..26_000, 27_000..32_400];
+/// The last two digits of the base ports of `deploy/checks/clients.sh`, which also runs meanwhile.
+const CLIENT_CHECKS_OFFSET: u16 = 80;
 /// The ports for single servers. They lie below the system's ephemeral ports.
 const SINGLE_RANGE: Range<u16> = 32_400..32_768;
 
@@ -81,7 +83,8 @@ pub(crate) fn free_base_port() -> u16 {
     let blocks = CLUSTER_RANGES
         .into_iter()
         .flat_map(|ports| (ports.start..ports.end - CLUSTER_PORTS).step_by(600));
-    let bases: Vec<u16> = blocks.flat_map(|block| (block..block + 100).step_by(10)).collect();
+    let bases = blocks.flat_map(|block| (block..block + 100).step_by(10));
+    let bases: Vec<u16> = bases.filter(|base| base % 100 != CLIENT_CHECKS_OFFSET).collect();
     let offset = (std::process::id() as usize).wrapping_mul(53);
     // Every candidate advances the counter. Otherwise a call that skips a taken base would return
     // the base of the next call.
