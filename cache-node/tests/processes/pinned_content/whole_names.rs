@@ -310,10 +310,10 @@ fn the_list_of_pins_shows_names_that_have_moved_or_could_not_be_compared() {
         assert_eq!(find("digest").unwrap()["upstream"], Value::Null);
         ["tag", "branch"].map(|id| find(id).unwrap()["upstream"]["has_moved"].as_bool())
     };
-    assert_eq!(
-        [WORKS, CHANGED, 503, HANGS].map(compare),
-        [Some(false), Some(true), None, None].map(|it| [it; 2])
-    );
+    assert_eq!([WORKS, CHANGED].map(compare), [[Some(false); 2], [Some(true); 2]]);
+    // The token expires, so the outage also fails its renewal.
+    thread::sleep(Duration::from_secs(1));
+    assert_eq!([503, HANGS].map(compare), [[None; 2]; 2]);
     let moved = list(CHANGED, &[]);
     assert!(moved.contains(&format!("open/app:1 has moved to sha256:{newer}")), "{moved}");
     assert!(moved.contains("branch: model:org/m has moved to ffff"), "{moved}");

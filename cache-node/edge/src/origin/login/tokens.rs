@@ -32,6 +32,9 @@ const LIFETIME_S: u64 = 60;
 const LIFETIME_S_MAX: u64 = 3_600;
 /// Time for which a refusal is remembered, in milliseconds.
 const REFUSED_MS: u64 = 5_000;
+/// A temporary failure is remembered for as long as the attempt took, between this time and
+/// [`REFUSED_MS`]. A server that hangs then delays few requests, and a single error fails few.
+const FAILED_MS_MIN: u64 = 1_000;
 /// Maximum number of tokens per generation.
 const TOKENS_MAX: usize = 4_096;
 
@@ -139,6 +142,7 @@ impl OriginClient {
         }
         let known = held.as_ref().map(|token| token.challenge.clone());
         let challenge = refused.as_ref().map(|(challenge, _)| challenge.clone()).or(known)?;
+        let asked_ms = clock::unix_ms();
         let result = match &challenge {
             Challenge::Basic => user
                 .map(|user| (user.clone(), LIFETIME_S_MAX))
@@ -165,7 +169,8 @@ impl OriginClient {
                     now_ms < token.expires_ms && refused.is_none() && token.user.as_ref() == user
                 });
                 let (value, expires_ms) = valid.map_or((None, 0), |it| (it.value, it.expires_ms));
-                (value, now_ms + REFUSED_MS, expires_ms)
+                let failed_ms = now_ms.saturating_sub(asked_ms).clamp(FAILED_MS_MIN, REFUSED_MS);
+                (value, now_ms + if is_unavailable { failed_ms } else { REFUSED_MS }, expires_ms)
             }
         };
         let user = user.cloned();
