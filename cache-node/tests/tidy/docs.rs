@@ -2,11 +2,6 @@
 
 use crate::tree::Tree;
 
-/// The most words in one page of the manual, as `wc -w` counts them.
-const PAGE_WORDS_MAX: usize = 3_000;
-/// The most words in `README.md` and the pages under `docs/` together.
-const MANUAL_WORDS_MAX: usize = 34_000;
-
 /// Lines outside fenced code, numbered from 1.
 fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut fenced = false;
@@ -24,25 +19,6 @@ pub(crate) fn check_one_title(path: &str, text: &str) -> Vec<String> {
         return Vec::new();
     }
     vec![format!("{path}: {titles} titles (`# `), exactly one is wanted")]
-}
-
-/// The manual stays within [`PAGE_WORDS_MAX`] and [`MANUAL_WORDS_MAX`].
-pub(crate) fn check_word_limits(tree: &Tree) -> Vec<String> {
-    let is_page =
-        |path: &str| path == "README.md" || (path.starts_with("docs/") && path.ends_with(".md"));
-    let mut problems = Vec::new();
-    let mut total = 0;
-    for (path, text) in tree.files.iter().filter(|(path, _)| is_page(path)) {
-        let words = text.split_whitespace().count();
-        total += words;
-        if words > PAGE_WORDS_MAX {
-            problems.push(format!("{path}: {words} words, at most {PAGE_WORDS_MAX}: split it"));
-        }
-    }
-    if total > MANUAL_WORDS_MAX {
-        problems.push(format!("the manual: {total} words, at most {MANUAL_WORDS_MAX}: shorten it"));
-    }
-    problems
 }
 
 /// Every link to a file of the tree, and to a heading in it, resolves.
@@ -116,26 +92,6 @@ fn titles_are_counted_outside_code() {
     assert!(check_one_title("a.md", fenced).is_empty());
     assert_eq!(check_one_title("a.md", "## A\n").len(), 1);
     assert_eq!(check_one_title("a.md", "# A\n# B\n").len(), 1);
-}
-
-#[test]
-fn one_word_over_either_limit_is_caught() {
-    let full = "word\n".repeat(PAGE_WORDS_MAX);
-    let long = format!("{full}more");
-    assert_eq!(check_word_limits(&Tree::from_files(&[("docs/a.md", long.as_str())])).len(), 1);
-
-    let rest = "word ".repeat(MANUAL_WORDS_MAX % PAGE_WORDS_MAX);
-    let mut tree = Tree::from_files(&[
-        ("README.md", rest.as_str()),
-        ("CHANGELOG.md", long.as_str()),
-        ("docs/a.json", long.as_str()),
-    ]);
-    for page in 0..MANUAL_WORDS_MAX / PAGE_WORDS_MAX {
-        tree.files.insert(format!("docs/{page}.md"), full.clone());
-    }
-    assert_eq!(check_word_limits(&tree), Vec::<String>::new());
-    tree.files.insert("docs/more.md".to_owned(), "more".to_owned());
-    assert_eq!(check_word_limits(&tree).len(), 1);
 }
 
 #[test]

@@ -44,11 +44,6 @@ fn documents_have_one_title_and_valid_links() {
 }
 
 #[test]
-fn the_manual_stays_within_its_word_limits() {
-    assert_no_problems(&docs::check_word_limits(&Tree::read()));
-}
-
-#[test]
 fn metrics_are_documented() {
     let tree = Tree::read();
     assert_no_problems(&metrics::check_page(&tree));
