@@ -53,6 +53,10 @@ def free_port():
         return probe.getsockname()[1]
 
 
+# UDP sockets that reserve the base ports with their numbers against other runs.
+RESERVATIONS = []
+
+
 def free_base_port():
     """A base whose whole range, as `shoal up` derives it, is free."""
     for base in range(20080, 30000, 1000):
@@ -62,6 +66,10 @@ def free_base_port():
                     with socket.socket() as probe:
                         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                         probe.bind(("127.0.0.1", base + group + member))
+            if all(lock.getsockname()[1] != base for lock in RESERVATIONS):
+                lock = socket.socket(type=socket.SOCK_DGRAM)
+                lock.bind(("127.0.0.1", base))
+                RESERVATIONS.append(lock)
         except OSError:
             continue
         return base
