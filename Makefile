@@ -1,5 +1,5 @@
-# Every recipe that CI or a person needs. The dev profile serves all of them, and all of them name
-# the workspace in the same way, so that nothing is built twice.
+# Every recipe that CI or a person needs. `run` and `test` share the build of the profile `quick`. The
+# other checks share that of `dev`, and name the workspace in the same way, so that nothing is built twice.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -39,22 +39,17 @@ demo: build ## Kill the leader and a node under load, and judge the result
 
 .PHONY: test-system test-all upgrade soak operator-bench advisories
 
+test: ## Run the cache's unit tests and its main job on real clusters
+	@ci/deps.sh run
+	$(CARGO) fmt --all --check
+	@ci/tests.sh core
+
 # What tests leave to look at is in target/artefacts, whether they pass or not.
-TESTS = ci/artefacts.sh begin && trap ci/artefacts.sh EXIT && ci/tests.sh
-
-test: ## Check form and lints; run the tests that need only Rust and the distribution's packages
-	@ci/deps.sh http charts
-	$(CARGO) fmt --all --check
-	@$(TESTS) core
-
-test-system: ## Check API server, charts, clients, packages, images, traces, licences and scripts; run the long variants of tests
+test-system: ## Run all checks except those of test; needs root
 	@ci/deps.sh http charts clients scripts
-	@$(TESTS) system
+	@ci/artefacts.sh begin && trap ci/artefacts.sh EXIT && ci/tests.sh system
 
-test-all: ## Run test and test-system side by side, as CI does
-	@ci/deps.sh http charts clients scripts
-	$(CARGO) fmt --all --check
-	@$(TESTS) core system
+test-all: test test-system ## Run test and test-system, as CI does
 
 # RELEASE=commit upgrades from another release, PREVIOUS=file from a built program.
 upgrade: deps ## Upgrade a cluster from the last release under load, with purges and site changes

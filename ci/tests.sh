@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Lints and builds the workspace, and runs the tests of the given levels: tests.sh [core] [system].
-# `core` is `make test`, `system` is `make test-system`. Goes on after a failure, so that one run shows
-# them all, and fails in the end. The summary has the time of each step, every check that was skipped,
-# and the messages of failed tests.
+# Builds and runs the tests of one level: tests.sh core|system. `core` is `make test`: the cache's unit
+# tests and its main job, in the profile of `make run`. `system` is `make test-system`: everything else.
+# Goes on after a failure, so that one run shows them all, and fails in the end. The summary has the
+# time of each step, every check that was skipped, and the messages of failed tests.
 #
 # Tests with real processes mostly wait, so test programs run side by side, each on its own ports. They
 # judge how long things take, so what only computes runs at the lowest priority.
@@ -10,22 +10,24 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/env.sh
 
-core='' system=''
-for level in "${@:-none}"; do
-    case $level in
-    core) core=yes ;;
-    system) system=yes ;;
-    *) printf 'usage: ci/tests.sh [core] [system]\n' >&2 && exit 64 ;;
-    esac
-done
+level=${1:-}
+[[ $level =~ ^(core|system)$ ]] || { printf 'usage: ci/tests.sh core|system\n' >&2 && exit 64; }
 
-# clippy compiles the workspace, so that lints and tests need one compilation instead of two.
-RUSTC_WORKSPACE_WRAPPER=$(command -v clippy-driver)
-export RUSTC_WORKSPACE_WRAPPER CLIPPY_ARGS=-Dwarnings
+# The crates whose tests all belong to `core`. It also has most tests of the node, the store and the tier.
+core_crates=(shoal-{proto,kernel,base,http,swarm,edge,origin})
+# The process tests of `core`, as filters. They need no other program.
+main_job=(
+    common::ports:: purges:: private_content:: variants::every_client
+    sharing::{forty_users,one_clients_credentials,in_an_outage_all_nodes,a_new_origin_response}
+    restarts::{a_restarted_cluster,small_files_are_hits,a_killed_leader,a_killed_node}
+    pins::{drain_moves_the_only_copy,purge_wins_over_older_pins}
+)
+# The simulation and the long variants of tests belong to `system`.
+simulation=supernode::sim:: long=_at_length
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-touch "$work/panics"
+touch "$work/panics" "$work/results"
 
 # step NAME COMMAND...: prints the command's output in one piece, and notes its time and its failure.
 step() {
@@ -35,6 +37,7 @@ step() {
     # A subshell, so that the time excludes background steps that end meanwhile.
     (time "$@" >"$log" 2>&1 </dev/null) 2>"$log.time" || result=FAILED
     grep -a '^SKIPPED ' "$log" >>"$work/skipped" || true
+    grep -a '^test result: ' "$log" >>"$work/results" || true
     [ "$result" = ok ] || grep -a -m 10 -A 4 'panicked at' "$log" >>"$work/panics" || true
     # Process tests that wait for their turn are reported as slow.
     sed -i '/^test .* has been running for over 60 seconds$/d' "$log"
@@ -50,14 +53,18 @@ programs() {
     done < <(grep -P "\t$pattern\$" "$work/programs")
 }
 
-# A line each: the program, the folder of its package, its name.
-time cargo build --workspace --all-targets --locked --message-format=json-render-diagnostics |
-    jq -r 'select(.reason == "compiler-artifact" and .profile.test and .executable)
-        | [.executable, (.manifest_path | rtrimstr("/Cargo.toml")), .target.name] | @tsv' \
-        >"$work/programs"
-for name in apiserver processes shoal_tier; do
-    grep -qP "\t$name\$" "$work/programs" || { printf 'ci/tests.sh: there are no tests %s\n' "$name" >&2 && exit 1; }
-done
+# build ARGUMENT...: builds, and lists the test programs with the folder of their package and their name.
+build() {
+    time cargo test --no-run --locked --message-format=json-render-diagnostics "$@" |
+        jq -r 'select(.reason == "compiler-artifact" and .profile.test and .executable)
+            | [.executable, (.manifest_path | rtrimstr("/Cargo.toml")), .target.name] | @tsv' \
+            >"$work/programs"
+}
+
+# find_program NAME: prints the path of a test program.
+find_program() {
+    grep -P "\t$1\$" "$work/programs" | cut -f1 || { printf 'ci/tests.sh: there are no tests %s\n' "$1" >&2 && exit 1; }
+}
 
 # Installs or builds the other programs first, so that no test waits for a compiler.
 provide_programs() {
@@ -68,21 +75,17 @@ provide_programs() {
 # The process test that needs a collector; a filter that matches nothing would pass.
 test_collector() {
     local program
-    program=$(grep -P '\tprocesses$' "$work/programs" | cut -f1)
+    program=$(find_program processes)
     env -C cache-node "$program" --ignored traces:: | tee "$work/collector" &&
         grep -q '^test result: ok. [1-9]' "$work/collector"
 }
 
-# Long variants of tests belong to `system`.
-simulation=supernode::sim:: long=_at_length
 simulate() {
     renice -n 19 -p "$BASHPID" >/dev/null
-    [ -z "$system" ] || programs shoal_tier "$long"
-    [ -z "$core" ] || programs shoal_tier "$simulation" --skip "$long"
+    programs shoal_tier "$long" "$simulation"
 }
 
 check_deployment() {
-    [ -n "$system" ] || return 0
     renice -n 19 -p "$BASHPID" >/dev/null
     step images deploy/images/check.sh
     step packages env PROFILE=dev deploy/packages/build.sh "$work/packages"
@@ -94,38 +97,67 @@ check_deployment() {
 
 # Each of these keeps two cores busy, so one follows the other.
 test_clusters() {
-    [ -z "$system" ] || programs apiserver --test-threads 5
+    programs apiserver --test-threads 5
     # Each test gets a thread, in which it waits for its turn.
-    [ -z "$core" ] || programs processes --test-threads 512 --skip "$long"
-    if [ -n "$system" ]; then
-        programs '(integration|processes)' "$long"
-        step collector test_collector
-    fi
+    programs processes --test-threads 512 --skip "$long" "${main_job[@]/#/--skip=}"
+    programs '(integration|processes)' "$long"
+    step collector test_collector
 }
 
 test_others() {
-    if [ -n "$core" ]; then
-        programs '(?!(apiserver|processes)$)[\w-]+' --test-threads 2 --skip "$simulation" --skip "$long"
-        step "earlier releases" ci/compat.sh
-    fi
-    if [ -n "$system" ]; then
-        programs shoal_store "$long"
-        step clients deploy/checks/clients.sh --quick
-    fi
+    programs '(?!(apiserver|processes|tidy|shoal_(node|store|tier))$)[\w-]+' --test-threads 2 --skip "$long"
+    step "earlier releases" ci/compat.sh
+    programs shoal_store "$long"
+    step clients deploy/checks/clients.sh --quick
 }
 
-[ -z "$system" ] || step programs provide_programs
-background=(test_clusters simulate check_deployment) jobs=()
-for lane in "${background[@]}"; do
-    "$lane" >"$work/$lane" &
-    jobs+=("$!")
-done
-test_others
-for index in "${!background[@]}"; do
-    wait "${jobs[index]}"
-    cat "$work/${background[index]}"
-done
-[ -z "$system" ] || step installation deploy/packages/check.sh "$work/packages"
+test_main_job() {
+    programs processes --test-threads 3 --skip "$long" "${main_job[@]}"
+}
+
+test_units() {
+    programs '(?!processes$)[\w-]+' --test-threads 4 --skip "$simulation" --skip "$long"
+}
+
+# run_side_by_side FUNCTION...: the first prints at once, the others when they have finished.
+run_side_by_side() {
+    local lane
+    local -A jobs
+    for lane in "${@:2}"; do
+        "$lane" >"$work/$lane" &
+        jobs[$lane]=$!
+    done
+    "$1"
+    for lane in "${@:2}"; do
+        wait "${jobs[$lane]}"
+        cat "$work/$lane"
+    done
+}
+
+if [ "$level" = core ]; then
+    build --profile quick ${ROCKSDB_LIB_DIR:+--no-default-features} --lib --test tidy --test processes \
+        "${core_crates[@]/#/--package=}" --package=shoal-{node,store,tier}
+    listed=$("$(find_program processes)" --list)
+    for filter in "${main_job[@]}"; do
+        [[ $listed == *"$filter"* ]] || { printf 'ci/tests.sh: no test matches %s\n' "$filter" >&2 && exit 1; }
+    done
+    run_side_by_side test_units test_main_job
+else
+    time cargo clippy --workspace --all-targets --locked -- -D warnings
+    build --workspace "${core_crates[@]/#/--exclude=}"
+    for name in apiserver processes shoal_tier; do
+        find_program "$name" >/dev/null
+    done
+    step programs provide_programs
+    run_side_by_side test_others test_clusters simulate check_deployment
+    step installation deploy/packages/check.sh "$work/packages"
+fi
 
 printf '\n' && cat "$work/steps" "$work/skipped" "$work/panics"
+awk '{ passed += $4; failed += $6 } END { printf "%d passed, %d failed\n", passed, failed }' "$work/results"
+[ "$level" = system ] || cat <<'END'
+
+Only `make test-all` runs: clippy, the other process tests, the simulation, the model, the operator,
+the load tester, earlier releases, charts, real clients, packages, images, licences and scripts.
+END
 ! grep -q '^FAILED' "$work/steps"

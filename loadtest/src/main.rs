@@ -9,6 +9,7 @@ use shoal_load::output::{EXIT_FAILED, EXIT_USAGE};
 use shoal_loadtest::cli::{self, LoadtestCli};
 use shoal_loadtest::commands;
 
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

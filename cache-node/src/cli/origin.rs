@@ -21,6 +21,9 @@ pub(super) struct OriginArgs {
     /// Maximum bytes per second across all responses, such as 20MiB
     #[arg(long, value_name = "SIZE")]
     rate: Option<String>,
+    /// Lifetime of responses, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = OriginScenario::loopback(SEED).max_age_s)]
+    max_age: u64,
     /// Stop when standard input ends
     #[arg(long, hide = true)]
     exit_with_parent: bool,
@@ -35,6 +38,7 @@ pub(super) fn run(args: &OriginArgs) -> Result<(), CliError> {
     let scenario = OriginScenario {
         listen: args.listen,
         rate_bytes_per_s: rate.transpose()?,
+        max_age_s: args.max_age,
         ..OriginScenario::loopback(SEED)
     };
     run_on_current_thread(async {

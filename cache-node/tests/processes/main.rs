@@ -3,8 +3,8 @@
 //!
 //! `faults` tests the loss of members, links and disk space under load.
 //!
-//! Tests that start a cluster take turns, so that a machine with two cores is enough. They need the
-//! binaries of the whole workspace: run `make test`, or `cargo build --workspace` first.
+//! Tests that start a cluster take turns, so that a machine with two cores is enough. Some need the
+//! binaries of the whole workspace: run `make build` first.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "a failing test shows the output of the processes")]

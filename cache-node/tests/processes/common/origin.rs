@@ -1,18 +1,17 @@
 //! Runs the deterministic test origin as a process. It counts what it sends, and can misbehave on
 //! request.
 
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Client, Process, binary};
+use super::{Client, Process, shoal};
 
 /// The deadline for the origin to start listening.
 const READY_DEADLINE: Duration = Duration::from_secs(20);
 
-/// A running `shoal-loadtest origin`.
+/// A running `shoal origin`.
 pub(crate) struct Origin {
     url: String,
     _process: Process,
@@ -23,11 +22,10 @@ impl Origin {
     /// Starts an origin with these extra flags.
     pub(crate) fn start(flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let mut command = Command::new(binary("shoal-loadtest"));
-        command.args(["origin", "--json", "--listen", "127.0.0.1:0"]).args(flags);
-        let mut process = Process::start(&mut command, &folder.path().join("origin.log"));
-        let description: Value = serde_json::from_str(&process.first_line(READY_DEADLINE)).unwrap();
-        let url = description["listen"].as_str().unwrap().to_owned();
+        let mut command = shoal(&["origin", "--listen", "127.0.0.1:0"]);
+        let mut process = Process::start(command.args(flags), &folder.path().join("origin.log"));
+        let line = process.first_line(READY_DEADLINE);
+        let url = line.trim().strip_prefix("listening on ").unwrap().to_owned();
         Self { url, _process: process, _folder: folder }
     }
 

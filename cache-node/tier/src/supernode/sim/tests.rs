@@ -6,7 +6,7 @@ use super::plan::SimPlan;
 use super::planted::ALL;
 use super::run::run;
 
-/// Seeds of `make test-system`, and of `make test`.
+/// Seeds of the long variant, and of the short one.
 const SEEDS_LONG: u64 = 300;
 const SEEDS_QUICK: u64 = 12;
 /// A planted bug must be found within this many seeds.
