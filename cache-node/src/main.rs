@@ -9,6 +9,6 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> ExitCode {
     // Before any TLS connection: without a provider, rustls panics at its first use. An error means
     // that a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    shoal_base::tls::install_provider();
     shoal_node::cli::main(std::env::args_os())
 }

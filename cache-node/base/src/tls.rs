@@ -297,8 +297,15 @@ impl Security {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// The ciphers of every TLS connection.
+#[expect(deprecated, reason = "the provider with post-quantum algorithms needs another C library")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
+}
+
+/// Makes [`provider`] the default of libraries that configure TLS themselves, unless there is one.
+pub fn install_provider() {
+    let _ = Arc::unwrap_or_clone(provider()).install_default();
 }
 
 /// The member's name in its certificate, unless a group shares it.

@@ -17,7 +17,6 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use hyper_rustls::ConfigBuilderExt;
-use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -109,7 +108,7 @@ impl Trust {
 /// # Errors
 /// When the file cannot be used.
 pub(crate) fn client_tls(authority: Option<&Path>) -> Result<ClientConfig, String> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(shoal_base::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
     let mut roots = RootCertStore::empty();

@@ -56,7 +56,7 @@ async fn call(security: &Security, address: &str, name: &str) -> Code {
 }
 
 fn install_provider() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    shoal_base::tls::install_provider();
 }
 
 #[tokio::test]

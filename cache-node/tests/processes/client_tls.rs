@@ -27,7 +27,7 @@ fn write_certificate(folder: &Path, host: &str) -> CertificateDer<'static> {
 fn request(port: u16, host: &str, trusted: &CertificateDer<'static>) -> io::Result<String> {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.clone()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = shoal_base::tls::provider();
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = builder.unwrap().with_root_certificates(roots).with_no_client_auth();

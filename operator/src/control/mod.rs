@@ -14,7 +14,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future;
 use http::{HeaderValue, Method, StatusCode};
-use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -291,7 +290,7 @@ fn connector(pem: &[u8]) -> Result<TlsConnector, String> {
     if roots.is_empty() {
         return Err(invalid(&"it has no certificate"));
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(shoal_base::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| invalid(&error))?
         .with_root_certificates(roots)

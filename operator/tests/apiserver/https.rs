@@ -7,7 +7,6 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::json;
@@ -35,7 +34,7 @@ pub(crate) async fn acceptor(client: Client, pod: &Pod) -> Option<Option<TlsAcce
     let data = secret.data.filter(|data| data.contains_key("ca.crt"))?;
     let chain = CertificateDer::pem_slice_iter(&data.get("tls.crt")?.0);
     let key = PrivateKeyDer::from_pem_slice(&data.get("tls.key")?.0).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(shoal_base::tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

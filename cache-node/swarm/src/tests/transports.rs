@@ -76,7 +76,7 @@ pub(crate) struct PeerTestCa {
 impl PeerTestCa {
     pub(crate) fn new() -> Self {
         // gRPC's TLS uses the process's default provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        shoal_base::tls::install_provider();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();

@@ -25,7 +25,7 @@ use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use shoal_node::secrets::{self, SecretFile};
@@ -130,7 +130,7 @@ fn address_pair(extras: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
 }
 
 fn tls_config(protocol: &Protocol, needs_tls: bool) -> Result<ClientConfig> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = shoal_node::tls::provider();
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
     if protocol.insecure {

@@ -67,7 +67,7 @@ pub(crate) fn load_system_roots() -> RootCertStore {
 pub(crate) fn tls_builder(
     roots: Arc<RootCertStore>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, OriginSetupError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = shoal_base::tls::provider();
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(OriginVerifier::new(roots))))

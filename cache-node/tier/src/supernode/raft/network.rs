@@ -14,7 +14,7 @@ use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::errors::{Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse};
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse};
 use openraft::raft::{VoteRequest, VoteResponse};
 use parking_lot::Mutex;
@@ -255,16 +255,11 @@ impl<C: WireConfig, L: Link<C>> RaftNetworkV2<C> for RaftPeer<L> {
         &mut self,
         request: AppendEntriesRequest<C>,
         _: RPCOption,
-    ) -> LinkResult<AppendEntriesResponse<C>, C> {
-        let from_start = request.prev_log_id.is_none();
+    ) -> LinkResult<AppendResult<C>, C> {
+        let previous = request.prev_log_id;
+        let last = wire::find_last_appended(&request);
         let reply = self.send_append(wire::append_to_wire(request)).await?;
-        match wire::append_reply_from_wire(reply).map_err(malformed)? {
-            // The library assumes that an append at the start of the log never conflicts.
-            AppendEntriesResponse::Conflict if from_start => {
-                Err(malformed("a conflict before the log's start"))
-            }
-            appended => Ok(appended),
-        }
+        wire::append_reply_from_wire(reply, previous, last).map_err(malformed)
     }
 
     async fn vote(

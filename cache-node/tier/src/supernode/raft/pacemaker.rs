@@ -11,7 +11,7 @@ use std::time::Instant;
 use futures::future::{Either, select};
 use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::TypeConfigExt;
@@ -21,7 +21,7 @@ use shoal_proto::RpcError;
 
 use super::closed;
 use super::pace::{HEARTBEAT_MS, Pace};
-use super::wire::{Vote, WireConfig};
+use super::wire::{Vote, WireConfig, find_last_appended};
 use crate::{as_ms, clock, ms};
 
 /// Interval between checks of a follower's timers, in milliseconds.
@@ -174,9 +174,9 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
             pace.record_other_log(request.last_log_id);
             pace.accepts_log(now_ms, request.last_log_id) && !pace.is_leased(now_ms, is_pre_vote)
         });
-        if !is_pre_vote && (is_willing || request.leadership_transfer) {
-            // The flag bypasses the library's leases, and none of its other checks.
-            request.leadership_transfer = true;
+        if !is_pre_vote && (is_willing || request.leadership_transfer_from.is_some()) {
+            // This bypasses the library's leases, and none of its other checks.
+            request.leadership_transfer_from = Some(reply.vote);
             return self.core.vote(request).await.map_err(closed);
         }
         reply.vote_granted =
@@ -191,10 +191,10 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
     pub(super) async fn answer_append(
         &self,
         request: AppendEntriesRequest<C>,
-    ) -> Result<AppendEntriesResponse<C>, RpcError> {
+    ) -> Result<AppendResult<C>, RpcError> {
         self.pace.check_disk()?;
         let leader = request.vote;
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last = find_last_appended(&request);
         let is_confirmed = self.pace.with(|pace, now_ms| {
             // On a slow disk, the leader may cancel the call before it is answered.
             pace.record_message(now_ms, leader);
@@ -204,11 +204,11 @@ impl<C: WireConfig, M: RaftStateMachine<C>> Pacemaker<C, M> {
         let appended = pin!(self.core.append_entries(request));
         let reply = match select(appended, pin!(self.confirm_again(leader, is_confirmed))).await {
             Either::Left((reply, _)) => reply.map_err(closed)?,
-            Either::Right(_) => AppendEntriesResponse::Success,
+            Either::Right(_) => Ok(last),
         };
         self.pace.with(|pace, now_ms| {
             pace.record_message(now_ms, leader);
-            if matches!(reply, AppendEntriesResponse::Success) {
+            if reply.is_ok() {
                 pace.record_confirmed(leader, last);
             }
         });

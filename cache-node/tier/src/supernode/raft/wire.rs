@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{EntryPayload, Membership, RaftTypeConfig};
 use shoal_proto::wire::{WireError, v1};
@@ -143,34 +143,40 @@ pub(super) fn append_from_wire<C: WireConfig>(
     })
 }
 
-pub(super) fn append_reply_to_wire<C: WireConfig>(
-    reply: AppendEntriesResponse<C>,
-) -> v1::AppendReply {
+/// The last entry that a follower has once it has accepted the request.
+pub(super) fn find_last_appended<C: WireConfig>(
+    request: &AppendEntriesRequest<C>,
+) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
+
+/// The core accepts all entries of a request, or none.
+pub(super) fn append_reply_to_wire<C: WireConfig>(reply: AppendResult<C>) -> v1::AppendReply {
     use v1::append_reply::Result;
     let result = match reply {
-        AppendEntriesResponse::Success => Result::Success(v1::Blank {}),
-        AppendEntriesResponse::PartialSuccess(None) => Result::PartialEmpty(v1::Blank {}),
-        AppendEntriesResponse::PartialSuccess(Some(id)) => {
-            Result::PartialSuccess(log_id_to_wire(id))
-        }
-        AppendEntriesResponse::Conflict => Result::Conflict(v1::Blank {}),
-        AppendEntriesResponse::HigherVote(vote) => Result::HigherVote(vote_to_wire(&vote)),
+        Ok(_) => Result::Success(v1::Blank {}),
+        Err(AppendError::Conflict { .. }) => Result::Conflict(v1::Blank {}),
+        Err(AppendError::HigherVote(vote)) => Result::HigherVote(vote_to_wire(&vote)),
     };
     v1::AppendReply { result: Some(result) }
 }
 
+/// Reads the reply to a request with the entries after `previous`, up to `last`.
 pub(super) fn append_reply_from_wire<C: WireConfig>(
     wire: v1::AppendReply,
-) -> Result<AppendEntriesResponse<C>, WireError> {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult<C>, WireError> {
     use v1::append_reply::Result;
     Ok(match wire.result.ok_or_else(|| missing("result"))? {
-        Result::Success(_) => AppendEntriesResponse::Success,
-        Result::PartialEmpty(_) => AppendEntriesResponse::PartialSuccess(None),
-        Result::PartialSuccess(id) => {
-            AppendEntriesResponse::PartialSuccess(Some(log_id_from_wire(id)))
+        Result::Success(_) => Ok(last),
+        Result::PartialEmpty(_) => Ok(None),
+        Result::PartialSuccess(id) => Ok(Some(log_id_from_wire(id))),
+        Result::Conflict(_) => {
+            let at_start = || WireError::field("result", "a conflict", "none at the log's start");
+            Err(AppendError::Conflict { log_id: previous.ok_or_else(at_start)?, hint: None })
         }
-        Result::Conflict(_) => AppendEntriesResponse::Conflict,
-        Result::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from_wire(vote)),
+        Result::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(vote))),
     })
 }
 
@@ -178,7 +184,7 @@ pub(super) fn vote_request_to_wire<C: WireConfig>(request: &VoteRequest<C>) -> v
     v1::VoteRequest {
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.map(log_id_to_wire),
-        leader_transfer: request.leadership_transfer,
+        leader_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
@@ -187,7 +193,8 @@ pub(super) fn vote_request_from_wire<C: WireConfig>(
 ) -> Result<VoteRequest<C>, WireError> {
     let last_log_id = wire.last_log_id.map(log_id_from_wire);
     let mut request = VoteRequest::new(required_vote(wire.vote)?, last_log_id);
-    request.leadership_transfer = wire.leader_transfer;
+    // The message does not name the former leader. `Pacemaker::answer_vote` fills it in.
+    request.leadership_transfer_from = wire.leader_transfer.then_some(request.vote);
     Ok(request)
 }
 

@@ -299,7 +299,7 @@ impl SimRaft {
             purged: index(metrics.purged),
             snapshot: index(metrics.snapshot),
             configs: members.membership().get_joint_config().clone(),
-            learners: members.membership().learner_ids().collect(),
+            learners: members.membership().non_write_voter_ids().collect(),
             silent_ms: silent.collect(),
             replicated: replicated.collect(),
             failed: metrics.running_state.err().map(|error| error.to_string()),

@@ -26,7 +26,8 @@ proptest! {
             prop_assert_eq!(wire::meta_from_wire(wire::meta_to_wire(&meta)), Ok(meta));
         }
         let _ = try_decode::<v1::AppendRequest>(&bytes).map(wire::append_from_wire::<Types>);
-        let _ = try_decode::<v1::AppendReply>(&bytes).map(wire::append_reply_from_wire::<Types>);
+        let _ = try_decode::<v1::AppendReply>(&bytes)
+            .map(|reply| wire::append_reply_from_wire::<Types>(reply, None, None));
         let _ = try_decode::<v1::VoteRequest>(&bytes).map(wire::vote_request_from_wire::<Types>);
         let _ = try_decode::<v1::VoteReply>(&bytes).map(wire::vote_reply_from_wire::<Types>);
     }
