@@ -2,7 +2,8 @@
 //!
 //! Invariants: the body length is unambiguous; anything that two parsers could read differently is
 //! rejected. Earlier checks: hyper rejects differing or non-numeric `Content-Length` lines, and
-//! `Transfer-Encoding` in HTTP/1.0; [`crate::origin::transport::framing`] rejects malformed lines of both.
+//! `Transfer-Encoding` in HTTP/1.0; [`crate::origin::transport::framing`] rejects malformed lines of both,
+//! and a head that has both.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -46,14 +47,10 @@ pub(crate) fn check(
     Ok(CheckedResponse { parts, incoming, declared, expected })
 }
 
-/// Accepts `Transfer-Encoding` only as a single `chunked` without `Content-Length`. Anything else
-/// may be response smuggling.
+/// Accepts `Transfer-Encoding` only as a single `chunked`. Anything else may be response smuggling.
 fn check_coding(headers: &HeaderMap) -> Result<(), &'static str> {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     let Some(coding) = codings.next() else { return Ok(()) };
-    if headers.contains_key(CONTENT_LENGTH) {
-        return Err("both Transfer-Encoding and Content-Length");
-    }
     let chunked = coding.as_bytes().trim_ascii().eq_ignore_ascii_case(b"chunked");
     let is_alone = chunked && codings.next().is_none();
     is_alone.then_some(()).ok_or("a Transfer-Encoding other than chunked")

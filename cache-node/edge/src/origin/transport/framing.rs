@@ -1,6 +1,6 @@
 //! PURE. Scans HTTP/1.1 response heads for the malformed header lines that hyper drops. Most are
 //! harmless, but a malformed line about the body length is not: another parser could see the body
-//! end elsewhere.
+//! end elsewhere. The same holds for a `Content-Length` beside `Transfer-Encoding`, which hyper drops too.
 //!
 //! A head begins with the first byte received after a request line was written. If an upload's body
 //! looks like a request line, the worst result is that the response to that upload is rejected.
@@ -20,6 +20,8 @@ pub(crate) struct FramingScanner {
     has_control: bool,
     /// The line before was about framing.
     after_framing: bool,
+    /// Which of [`FRAMING`] the current head has had.
+    seen: [bool; 2],
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl FramingScanner {
         }
     }
 
-    /// Observes received bytes; returns whether they contain a malformed framing header.
+    /// Observes received bytes; returns whether they contain malformed or conflicting framing headers.
     pub(crate) fn on_read(&mut self, bytes: &[u8]) -> bool {
         let mut is_bad = false;
         for byte in bytes {
@@ -84,10 +86,14 @@ impl FramingScanner {
             ScanStage::Headers { interim } if line.is_empty() => {
                 self.after_framing = false;
                 self.stage = if interim { ScanStage::StatusLine } else { ScanStage::Body };
-                false
+                std::mem::take(&mut self.seen) == [true, true]
             }
             ScanStage::Headers { .. } => {
                 let about = is_about_framing(line);
+                let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
+                for (seen, framing) in self.seen.iter_mut().zip(FRAMING) {
+                    *seen |= name.eq_ignore_ascii_case(framing);
+                }
                 let folded = line.starts_with(b" ") || line.starts_with(b"\t");
                 let is_bad =
                     folded && self.after_framing || about && (has_control || !has_valid_name(line));
@@ -156,6 +162,7 @@ mod tests {
             ("Transfer-Encoding: chunked\r\n\tgzip", true),
             ("Content-Length: 5\r\n 0", true),
             ("Content-Length: 5\r\nX: 1\r\n folded", false),
+            ("Content-Length: 5\r\nX: 1\r\ntransfer-encoding: chunked", true),
             ("Content-Length-Limit: 5", false),
             ("X-Content-Length : 5", false),
             ("X Y: 1", false),
