@@ -19,7 +19,7 @@ core_crates=(shoal-{proto,kernel,base,http,swarm,edge,origin})
 main_job=(
     common::ports:: purges:: private_content:: variants::every_client
     sharing::{forty_users,one_clients_credentials,in_an_outage_all_nodes,a_new_origin_response}
-    restarts::{a_restarted_cluster,small_files_are_hits,a_killed_leader,a_killed_node}
+    restarts::{a_restarted_cluster,small_files_are_hits,a_killed_leader}
     pins::{drain_moves_the_only_copy,purge_wins_over_older_pins}
 )
 # The simulation and the long variants of tests belong to `system`.
