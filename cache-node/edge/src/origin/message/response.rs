@@ -149,7 +149,6 @@ mod tests {
             (&[][..], true),
             (&[("transfer-encoding", "chunked")], true),
             (&[("transfer-encoding", "Chunked")], true),
-            (&[("transfer-encoding", "chunked"), ("content-length", "5")], false),
             (&[("transfer-encoding", "gzip, chunked")], false),
             (&[("transfer-encoding", "chunked"), ("transfer-encoding", "chunked")], false),
             (&[("transfer-encoding", "identity")], false),

@@ -184,7 +184,7 @@ impl AsyncRead for TrackedConnection {
         self.state.record_read();
         if !self.state.is_http2 && self.heads.on_read(&buf.filled()[filled..]) {
             self.state.bad_framing.store(true, Ordering::Relaxed);
-            let reason = "a malformed line about framing";
+            let reason = "malformed or conflicting framing headers";
             return Poll::Ready(Err(io::Error::new(ErrorKind::InvalidData, reason)));
         }
         Poll::Ready(Ok(()))
