@@ -3,6 +3,7 @@
 //! Window and frame sizes are set explicitly: hyper's defaults halve the throughput of a single
 //! stream. Every call has a deadline; see [`with_deadline`].
 
+mod connector;
 mod lane;
 mod lane_socket;
 mod listener;
@@ -33,6 +34,7 @@ pub use refusals::RefusalRecorder;
 pub use unbuffered::{UnbufferedStream, respond_unbuffered};
 
 use crate::tls::{Security, claims_name};
+use connector::{ChannelConnector, parse_expected_name};
 use record::{RecordingLayer, Side};
 
 /// Flow-control window of a stream, in bytes.
@@ -93,7 +95,7 @@ impl Channels {
         if let Some(channel) = open.channels.get(&at) {
             return Ok(channel.clone());
         }
-        let inner = self.endpoint(address, name)?.connect_lazy();
+        let inner = self.open_channel(address, name)?;
         let channel = Channel { inner, side: Side::Calling(name.into()) };
         if open.channels.len() >= CHANNELS_MAX {
             open.channels.clear();
@@ -102,13 +104,16 @@ impl Channels {
         Ok(channel)
     }
 
-    fn endpoint(&self, address: &str, name: &str) -> Result<Endpoint, RpcError> {
+    fn open_channel(
+        &self,
+        address: &str,
+        name: &str,
+    ) -> Result<tonic::transport::Channel, RpcError> {
         let bad = |error: tonic::transport::Error| {
             let message = format!("address {address:?}: {error}; expected host:port");
             RpcError::new(ErrorKind::Invalid, message)
         };
-        let tls = self.security.client(name);
-        let scheme = if tls.is_some() { "https" } else { "http" };
+        let scheme = if matches!(self.security, Security::Mutual(_)) { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(bad)?
             .connect_timeout(Duration::from_millis(CONNECT_DEADLINE_MS))
@@ -120,10 +125,10 @@ impl Channels {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
             .http2_max_header_list_size(16 * 1024);
-        match tls {
-            Some(tls) => endpoint.tls_config(tls).map_err(bad),
-            None => Ok(endpoint),
-        }
+        let Security::Mutual(identity) = &self.security else { return Ok(endpoint.connect_lazy()) };
+        let connector =
+            ChannelConnector { identity: identity.clone(), expected: parse_expected_name(name)? };
+        Ok(tonic::transport::Channel::new(connector, endpoint))
     }
 }
 

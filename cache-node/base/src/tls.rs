@@ -3,7 +3,8 @@
 //! servers check the name that a caller claims with [`claims_name`].
 //!
 //! The files of an identity can be replaced while the member runs. [`Security::reload`] accepts a
-//! consistent set of files, and new connections use it; open connections continue unchanged.
+//! consistent set of files, and new connections use it; open connections continue as long as
+//! the CA covers them.
 //!
 //! Plain text is possible only with [`Security::Insecure`], which the configuration must request.
 //!
@@ -11,6 +12,7 @@
 //! |---|---|
 //! | `chain` | PURE: joins a private key with its certificate chain |
 //! | `check` | PURE: finds reasons why other members would refuse an identity |
+//! | `connections` | ends the connections that a replaced CA no longer covers |
 //! | [`issuing`] | PURE: the contents of the certificates that Shoal issues |
 //! | `origin` | PURE: verifies the certificates of origins |
 //! | `pairing` | PURE: pairs the certificates and keys of a directory |
@@ -21,6 +23,7 @@
 
 mod chain;
 mod check;
+mod connections;
 pub mod issuing;
 mod origin;
 mod pairing;
@@ -35,13 +38,14 @@ use std::time::Duration;
 
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 pub use chain::{ChainFault, certify_key};
 pub use check::{find_issuing_fault, format_validity};
+pub use connections::MemberSocket;
 pub use origin::OriginVerifier;
 pub use refused::{CertificateFault, CertificateRefusal};
 pub use served::{HTTP1, ServedTls};
@@ -49,6 +53,7 @@ pub use served_files::ServedError;
 
 use crate::current::Current;
 use crate::secrets::{SecretError, SecretFile};
+use connections::MemberConnections;
 
 /// The name in every member's certificate.
 pub const MEMBER_NAME: &str = "member.shoal.internal";
@@ -123,6 +128,7 @@ pub struct MemberIdentity {
     /// The files.
     pub files: TlsFiles,
     current: Current<LoadedIdentity>,
+    connections: MemberConnections,
 }
 
 /// The identity in use, and the TLS settings built from it.
@@ -132,6 +138,7 @@ struct LoadedIdentity {
     pem: Pem,
     server: ServerConfig,
     client: ClientConfig,
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 /// The contents of an identity's files.
@@ -158,10 +165,11 @@ impl Pem {
         let (roots, chain) = (self.roots()?, self.chain()?);
         let key = self.key.private_key().map_err(IdentityError::for_key(KEY))?;
         let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+        let verifier = callers.build().map_err(|_| self.invalid_ca())?;
         let server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
-            .with_client_cert_verifier(callers.build().map_err(|_| self.invalid_ca())?)
+            .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(unusable)?;
         let client = ClientConfig::builder_with_provider(provider())
@@ -170,7 +178,7 @@ impl Pem {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
             .map_err(unusable)?;
-        Ok(LoadedIdentity { generation, pem: self, server, client })
+        Ok(LoadedIdentity { generation, pem: self, server, client, verifier })
     }
 
     fn roots(&self) -> Result<Arc<RootCertStore>, IdentityError> {
@@ -214,6 +222,10 @@ impl Pem {
 }
 
 impl MemberIdentity {
+    pub(crate) fn generation(&self) -> u64 {
+        self.current.with(|loaded| loaded.generation)
+    }
+
     /// Returns an acceptor for connections that offer one of `protocols`, which are in order of
     /// preference, and present a certificate from the cluster's CA.
     pub(crate) fn acceptor(&self, protocols: &[&[u8]]) -> TlsAcceptor {
@@ -243,7 +255,8 @@ impl Security {
     /// When a file cannot be read, or the files do not match.
     pub fn from_files(files: &TlsFiles) -> Result<Self, IdentityError> {
         let current = Current::new(Pem::read(files)?.load(0)?);
-        Ok(Self::Mutual(Arc::new(MemberIdentity { files: files.clone(), current })))
+        let connections = MemberConnections::default();
+        Ok(Self::Mutual(Arc::new(MemberIdentity { files: files.clone(), current, connections })))
     }
 
     fn loaded(&self) -> Option<Arc<LoadedIdentity>> {
@@ -269,7 +282,15 @@ impl Security {
         self.loaded().map_or_else(Vec::new, |loaded| check::faults(&loaded.pem, name, now))
     }
 
-    /// Loads the files again; returns true if they have changed and are used from now on.
+    /// A warning with the file and the remedy, if the current certificate expires soon. `now` is the
+    /// time since the Unix epoch.
+    pub fn expiry_warning(&self, now: Duration) -> Option<String> {
+        let warning = check::describe_near_expiry(self.lifetime()?, now.as_secs())?;
+        Some(format!("{CERT} {} {warning}", self.loaded()?.pem.cert.path().display()))
+    }
+
+    /// Loads the files again; returns true if they have changed and are used from now on. Ends the
+    /// connections that the CA no longer covers.
     ///
     /// # Errors
     /// When the changed files cannot be used, for example because only one of them has been
@@ -281,19 +302,15 @@ impl Security {
             return Ok(false);
         }
         member.current.set(now.load(before.generation + 1)?);
+        let current = member.current.get();
+        if current.pem.ca != before.pem.ca {
+            let ended = member.connections.end_refused(&*current.verifier);
+            tracing::info!(
+                ended,
+                "the CA has changed; connections that it does not cover were ended"
+            );
+        }
         Ok(true)
-    }
-
-    /// The current TLS settings for a gRPC channel to the member called `name`, as in
-    /// [`expected_name`]; `None` for plain text.
-    pub fn client(&self, name: &str) -> Option<ClientTlsConfig> {
-        let loaded = self.loaded()?;
-        let Pem { ca, cert, key } = &loaded.pem;
-        let config = ClientTlsConfig::new()
-            .identity(Identity::from_pem(cert.bytes(), key.bytes()))
-            .ca_certificate(Certificate::from_pem(ca.bytes()))
-            .domain_name(expected_name(name));
-        Some(config)
     }
 }
 

@@ -2,15 +2,19 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use shoal_proto::wire::v1;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use super::*;
-use crate::rpc::{self, Channels, ClusterListener, RefusalRecorder};
+use crate::rpc::{self, Channels, ClusterListener, Lane, LaneConnector, LaneEnd, RefusalRecorder};
 use crate::tasks::Tasks;
 use crate::tls::{Security, claims_name};
 
@@ -35,13 +39,25 @@ impl TestCa {
     }
 }
 
+struct EchoLanes;
+
+impl rpc::ServesLanes for EchoLanes {
+    fn serve(&self, lane: Lane, _: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut reader, mut writer) = tokio::io::split(lane.stream);
+            let _ = tokio::io::copy(&mut reader, &mut writer).await;
+        })
+    }
+}
+
 /// Starts a server without services: a client that passes TLS gets `Unimplemented`.
 async fn serve(security: &Security, tasks: &Tasks) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let refusals = RefusalRecorder::default();
     let router = rpc::server(refusals.clone()).add_routes(tonic::service::Routes::default());
-    let cluster_listener = ClusterListener::new(listener, security, None, refusals);
+    let cluster_listener =
+        ClusterListener::new(listener, security, Some(Arc::new(EchoLanes)), refusals);
     let stop = tasks.token();
     tasks.spawn_until_stopped("server", async move {
         let _ = rpc::serve_at(router, cluster_listener, stop, Duration::ZERO).await;
@@ -51,7 +67,11 @@ async fn serve(security: &Security, tasks: &Tasks) -> String {
 
 async fn call(security: &Security, address: &str, name: &str) -> Code {
     let channel = Channels::new(security.clone()).channel_to(address, name).unwrap();
-    let mut client = v1::index_client::IndexClient::new(channel);
+    call_channel(&channel).await
+}
+
+async fn call_channel(channel: &rpc::Channel) -> Code {
+    let mut client = v1::index_client::IndexClient::new(channel.clone());
     client.whois(v1::WhoisRequest::default()).await.unwrap_err().code()
 }
 
@@ -144,6 +164,53 @@ async fn an_authority_is_replaced_while_members_run() {
     assert_ne!(call(&late, &address, "node-0").await, Code::Unimplemented);
     assert_eq!((server.generation(), caller.generation()), (3, 2));
     tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+async fn echoes(lane: &mut LaneEnd) -> bool {
+    lane.write_u8(7).await.is_ok() && lane.flush().await.is_ok() && lane.read_u8().await.is_ok()
+}
+
+#[tokio::test]
+async fn a_removed_ca_ends_the_channels_and_lanes_that_it_covered() {
+    for is_incoming in [true, false] {
+        let [old, new] = [TestCa::new(), TestCa::new()];
+        let files = [new.member("own"), new.member("kept"), old.member("expelled")];
+        let cas = [&files[0], &files[2]].map(|files| std::fs::read(&files.ca).unwrap());
+        let [own, kept, expelled] = files.each_ref().map(|files| {
+            std::fs::write(&files.ca, cas.concat()).unwrap();
+            Security::from_files(files).unwrap()
+        });
+        let tasks = Tasks::new();
+        let connect = async |other: &Security| {
+            let [caller, server] = if is_incoming { [other, &own] } else { [&own, other] };
+            let address = serve(server, &tasks).await;
+            let channel = Channels::new(caller.clone()).channel_to(&address, "").unwrap();
+            assert_eq!(call_channel(&channel).await, Code::Unimplemented);
+            let lane = LaneConnector::new(caller).unwrap().connect(&address, "").await;
+            let mut lane = lane.unwrap().unwrap();
+            assert!(echoes(&mut lane).await);
+            (channel, lane)
+        };
+        let (kept_channel, mut kept_lane) = connect(&kept).await;
+        let (channel, mut lane) = connect(&expelled).await;
+
+        std::fs::write(&files[0].ca, &cas[0]).unwrap();
+        let waiting = tokio::time::timeout(Duration::from_secs(30), lane.read_u8());
+        let (read, _) = tokio::join!(waiting, async { own.reload().unwrap() });
+        assert!(read.unwrap().is_err(), "an idle lane ends");
+        for attempt in ["the open connection", "a new connection"] {
+            assert_ne!(call_channel(&channel).await, Code::Unimplemented, "{attempt}");
+        }
+        assert!(echoes(&mut kept_lane).await);
+        assert_eq!(call_channel(&kept_channel).await, Code::Unimplemented);
+
+        replace(&files[2], &new.member("expelled"), &[|files| &files.cert, |files| &files.key]);
+        assert!(expelled.reload().unwrap());
+        // The first call may still find the refused connection.
+        call_channel(&channel).await;
+        assert_eq!(call_channel(&channel).await, Code::Unimplemented, "the old channel recovers");
+        tasks.shutdown(Duration::from_secs(5)).await;
+    }
 }
 
 #[test]

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use rustls_pki_types::ServerName;
 use shoal_proto::limits::CONNECT_DEADLINE_MS;
 use shoal_proto::{ErrorKind, RpcError};
 use socket2::{SockRef, TcpKeepalive};
@@ -15,9 +14,10 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use super::connector::parse_expected_name;
 use super::lane_socket::LaneSocket;
 use super::refusals::RefusalRecorder;
-use crate::tls::{HTTP2, MemberIdentity, Security, expected_name, member_name};
+use crate::tls::{HTTP2, MemberIdentity, MemberSocket, Security, member_name};
 
 /// The ALPN name of lanes.
 pub const LANE: &[u8] = b"shoal-lane/1";
@@ -47,7 +47,7 @@ pub type LaneEnd = tokio_rustls::client::TlsStream<BufReader<LaneSocket>>;
 /// The server side of a lane.
 pub struct Lane {
     /// The connection, after the handshake.
-    pub stream: tokio_rustls::server::TlsStream<TcpStream>,
+    pub stream: tokio_rustls::server::TlsStream<MemberSocket>,
     /// The member at the other end.
     pub caller: LaneCaller,
 }
@@ -60,13 +60,13 @@ pub struct LaneCaller {
 
 impl Lane {
     pub(super) fn new(
-        mut stream: tokio_rustls::server::TlsStream<TcpStream>,
+        mut stream: tokio_rustls::server::TlsStream<MemberSocket>,
         refusals: RefusalRecorder,
     ) -> Self {
         let (socket, session) = stream.get_mut();
         session.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
         let certified = session.peer_certificates().and_then(|chain| member_name(chain.first()?));
-        let address = || Some(socket.peer_addr().ok()?.ip().to_string());
+        let address = || Some(socket.tcp().peer_addr().ok()?.ip().to_string());
         let name = certified.or_else(address).unwrap_or_else(|| "unknown".to_owned());
         Self { stream, caller: LaneCaller { name, refusals } }
     }
@@ -106,23 +106,24 @@ impl LaneConnector {
     /// # Errors
     /// `Retry` when the member does not answer in time or has another name.
     pub async fn connect(&self, address: &str, name: &str) -> Result<Option<LaneEnd>, RpcError> {
-        let expected = ServerName::try_from(expected_name(name)).map_err(|_| {
-            RpcError::new(ErrorKind::Invalid, format!("{name:?} is not a valid member name"))
-        })?;
+        let expected = parse_expected_name(name)?;
         let deadline = Duration::from_millis(CONNECT_DEADLINE_MS);
         let connect = async {
             let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;
             enable_keep_alive(&socket);
+            let socket = MemberSocket::new(socket, self.identity.generation());
             let socket = BufReader::with_capacity(READ_BYTES, LaneSocket::new(socket));
             self.identity.connector(&[self.protocol, HTTP2]).connect(expected, socket).await
         };
         let failed = |why: String| RpcError::new(ErrorKind::Retry, format!("{name}: {why}"));
-        let stream = tokio::time::timeout(deadline, connect)
+        let mut stream = tokio::time::timeout(deadline, connect)
             .await
             .map_err(|_| failed(format!("no connection within {} ms", deadline.as_millis())))?
             .map_err(|error| failed(error.to_string()))?;
-        let agreed = stream.get_ref().1.alpn_protocol() == Some(self.protocol);
+        let (socket, session) = stream.get_mut();
+        socket.get_mut().stream.follow_ca(&self.identity, session);
+        let agreed = session.alpn_protocol() == Some(self.protocol);
         Ok(agreed.then_some(stream))
     }
 }

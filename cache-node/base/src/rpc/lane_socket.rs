@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+
+use crate::tls::MemberSocket;
 
 /// Length of a TLS record's header in bytes. Its last two bytes are the length of the rest.
 const RECORD_HEADER_BYTES: usize = 5;
@@ -84,7 +85,7 @@ impl RecordPosition {
 /// A connection that carries TLS records from its first byte on.
 #[derive(Debug)]
 pub struct LaneSocket {
-    stream: TcpStream,
+    pub(super) stream: MemberSocket,
     record: RecordPosition,
     expected: ReceiveWatermark,
     /// The socket's current low-water mark, in bytes.
@@ -92,7 +93,7 @@ pub struct LaneSocket {
 }
 
 impl LaneSocket {
-    pub(super) fn new(stream: TcpStream) -> Self {
+    pub(super) fn new(stream: MemberSocket) -> Self {
         let (record, expected) = (RecordPosition::default(), ReceiveWatermark::default());
         Self { stream, record, expected, mark: 1 }
     }
@@ -113,7 +114,7 @@ impl AsyncRead for LaneSocket {
         let mark = self.record.choose_mark(self.expected.0.load(Ordering::Relaxed));
         if mark != self.mark {
             // The kernel reports the socket as readable if this many bytes have already arrived.
-            shoal_kernel::set_receive_mark(&self.stream, mark as u32)?;
+            shoal_kernel::set_receive_mark(self.stream.tcp(), mark as u32)?;
             self.mark = mark;
         }
         Poll::Pending
@@ -154,7 +155,7 @@ impl AsyncWrite for LaneSocket {
 mod tests {
     use futures::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -192,6 +193,7 @@ mod tests {
     async fn waiting_read_raises_the_mark_and_lowers_it_for_a_short_frame() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let stream = MemberSocket::new(stream, 0);
         let (mut socket, mut other) = (LaneSocket::new(stream), listener.accept().await.unwrap().0);
         let (record, mut buffer) = (encode_record(16), [0; 64]);
         socket.expected.set_expected_bytes(10_000);

@@ -21,7 +21,7 @@ use tonic::transport::server::TcpIncoming;
 use super::lane::{Lane, ServesLanes, enable_keep_alive};
 use super::{MemberRouter, RefusalRecorder};
 use crate::tasks::{self, Tasks};
-use crate::tls::{CertificateRefusal, HTTP2, MemberIdentity, Security};
+use crate::tls::{CertificateRefusal, HTTP2, MemberIdentity, MemberSocket, Security};
 
 /// Most unsent bytes in a socket's buffer. Data that has not left the process can still be
 /// reordered by priority.
@@ -128,15 +128,16 @@ struct Acceptor {
 
 impl Acceptor {
     /// Secures a connection. Returns it if it is for the gRPC server; a lane is served in a task.
-    async fn accept(self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
+    async fn accept(self, stream: TcpStream) -> Option<TlsStream<MemberSocket>> {
         limit_unsent(&stream);
         let _ = stream.set_nodelay(true);
         let peer = stream.peer_addr();
+        let stream = MemberSocket::new(stream, self.member.generation());
         let of_lanes = self.lanes.as_ref().map_or(&[][..], |lanes| lanes.protocols());
         let handshake = self.member.acceptor(&[of_lanes, &[HTTP2]].concat()).accept(stream);
         let deadline = Duration::from_millis(HANDSHAKE_MS);
         let secured = tokio::time::timeout(deadline, handshake).await;
-        let stream = match secured.map_err(io::Error::other).flatten() {
+        let mut stream = match secured.map_err(io::Error::other).flatten() {
             Ok(stream) => stream,
             Err(error) => {
                 tracing::debug!(%error, "a TLS handshake failed");
@@ -147,11 +148,13 @@ impl Acceptor {
                 return None;
             }
         };
-        if !stream.get_ref().1.alpn_protocol().is_some_and(|agreed| of_lanes.contains(&agreed)) {
+        let (socket, session) = stream.get_mut();
+        socket.follow_ca(&self.member, session);
+        if !session.alpn_protocol().is_some_and(|agreed| of_lanes.contains(&agreed)) {
             return Some(stream);
         }
         let (lanes, permit) = (self.lanes?, self.permits.try_acquire_owned().ok()?);
-        enable_keep_alive(stream.get_ref().0);
+        enable_keep_alive(stream.get_ref().0.tcp());
         let lane = lanes.serve(Lane::new(stream, self.refusals), self.stop);
         self.tasks.spawn_until_stopped("lane", async move {
             lane.await;

@@ -17,6 +17,13 @@ use super::{
     CA, CERT, CertificateFault, IdentityError, MEMBER_NAME, Pem, lifetime, node_name, provider,
 };
 
+const DAY_S: i64 = 86_400;
+/// A member warns this long before its certificate expires, in seconds.
+const EXPIRY_WARNING_S_MAX: i64 = 30 * DAY_S;
+/// It warns only within this last percentage of the validity. Automatic issuers renew when a third
+/// is left, so their short certificates cause no warning.
+const EXPIRY_WARNING_PERCENT: i64 = 25;
+
 /// Returns a sentence for each fault, with the file and the remedy.
 pub(super) fn faults(pem: &Pem, name: &str, now: Duration) -> Vec<String> {
     match refusals(pem, name, UnixTime::since_unix_epoch(now)) {
@@ -116,4 +123,39 @@ pub(super) fn describe_wrong_dates(chain: &[CertificateDer<'_>], now_s: u64) -> 
 pub fn format_validity((from_s, to_s): (i64, i64)) -> Option<String> {
     let shown = |at_s| ASN1Time::from_timestamp(at_s).ok();
     Some(format!("from {} to {}", shown(from_s)?, shown(to_s)?))
+}
+
+/// A warning about a certificate that is still valid at `now_s`, but expires soon. The text follows
+/// the name of its file, and changes once per day.
+pub(super) fn describe_near_expiry((from_s, to_s): (i64, i64), now_s: u64) -> Option<String> {
+    let left_s = to_s.saturating_sub(i64::try_from(now_s).ok()?);
+    let warning_s = ((to_s - from_s) * EXPIRY_WARNING_PERCENT / 100).min(EXPIRY_WARNING_S_MAX);
+    if !(0..warning_s).contains(&left_s) {
+        return None;
+    }
+    let left = match left_s / DAY_S {
+        0 => "a day".to_owned(),
+        days => format!("{} days", days + 1),
+    };
+    let date = ASN1Time::from_timestamp(to_s).ok()?;
+    Some(format!("expires within {left}, on {date}; renew it, or other members will refuse it"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expiry_is_announced_weeks_ahead_but_not_before_an_automatic_renewal() {
+        let warn = |valid_days: i64, left_days: i64| {
+            let now_s = (valid_days - left_days) * DAY_S + 1;
+            describe_near_expiry((0, valid_days * DAY_S), now_s.unsigned_abs())
+        };
+        assert!(warn(365, 30).unwrap().starts_with("expires within 30 days, on Jan  1"));
+        assert!(warn(365, 1).unwrap().starts_with("expires within a day"));
+        assert!(warn(90, 22).is_some());
+        for (valid_days, left_days) in [(365, 31), (90, 29), (3, 1), (365, 0)] {
+            assert_eq!(warn(valid_days, left_days), None, "{left_days} of {valid_days}");
+        }
+    }
 }
