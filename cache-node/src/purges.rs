@@ -125,9 +125,7 @@ impl ContentCalls {
             .buffered(CONCURRENT_PURGES_MAX)
             .collect()
             .await;
-        let failed = done.iter().filter(|one| !one["error"].is_null()).count();
-        let took_ms = millis(clock::since(begun));
-        Ok(json!({ "purges": done, "failed": failed, "took_ms": took_ms }))
+        report_purges(&done, clock::since(begun))
     }
 
     fn check(
@@ -358,6 +356,19 @@ impl ContentCalls {
     }
 }
 
+/// The result of a call. If any purge has failed, it is a 503 with the same report, so that a caller
+/// that reads only the status repeats the call.
+fn report_purges(done: &[Value], took: Duration) -> CallResult {
+    let errors: Vec<_> = done.iter().filter_map(|one| one.get("error")).collect();
+    let report = json!({ "purges": done, "failed": errors.len(), "took_ms": millis(took) });
+    let Some(first) = errors.first() else { return Ok(report) };
+    let text = |key: &str| first[key].as_str().unwrap_or_default();
+    let message = format!("{} of {} purges failed: {}", errors.len(), done.len(), text("message"));
+    let mut error = ControlError::unavailable(message, text("remedy"));
+    error.report = Some(Box::new(report));
+    Err(error)
+}
+
 /// What a purge names within its site, as the caller wrote it.
 fn read_target(purge: &Value) -> String {
     ["url", "prefix", "tag", "name"]
@@ -416,6 +427,17 @@ fn log_hash(covered: &PurgeCoverage) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_failed_purge_fails_the_call_and_keeps_the_report() {
+        let failed = json!({ "error": ControlError::unavailable("no leader", "wait") });
+        let done = [json!({ "position": 7 }), failed];
+        assert_eq!(report_purges(&done[..1], Duration::ZERO).unwrap()["failed"], 0);
+        let error = report_purges(&done, Duration::ZERO).unwrap_err();
+        assert_eq!(error.status(), 503);
+        assert_eq!(error.to_string(), "1 of 2 purges failed: no leader; wait");
+        assert_eq!(error.report.unwrap()["purges"], json!(done));
+    }
 
     #[test]
     fn a_list_of_tags_is_purged_whole_and_tag_by_tag() {

@@ -11,6 +11,7 @@
 //! | [`listeners`] | TCP listeners with room for bursts of connections |
 //! | [`exchange`] | one HTTP request to an admin listener |
 //! | [`membership`] | PURE: the members of the cluster |
+//! | [`health`] | PURE: the verdict on a cluster's health |
 //! | [`metrics`], [`telemetry`], [`trace`], [`events`] | metrics, traces and recent log lines |
 //! | [`signals`], [`refusals`], [`current`] | signals, logged refusals, replaceable values |
 
@@ -45,6 +46,7 @@ pub mod current;
 pub mod events;
 pub mod exchange;
 pub mod files;
+pub mod health;
 pub mod input;
 pub mod listeners;
 pub mod membership;

@@ -291,6 +291,9 @@ metrics! {
     pub struct DirectoryMetrics {
         /// 1 while the session lease is valid.
         session: IntGauge = gauge("shoal_session_up");
+        /// 1 while the node has a session lease, or most nodes have none. At 0 it may be cut off, and
+        /// revalidates with origins.
+        knows_all_purges: IntGauge = gauge("shoal_knows_all_purges");
         /// Sessions started.
         sessions: IntCounter = counter("shoal_sessions_begun_total");
         /// Calls to super-nodes that failed and were repeated at another one.

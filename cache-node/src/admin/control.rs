@@ -10,7 +10,7 @@ use std::time::Duration;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use shoal_proto::{ErrorKind, RpcError};
 use tokio::runtime::Handle;
 
@@ -156,6 +156,9 @@ pub struct ControlError {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub rule: Option<String>,
+    /// The results of a call that has run but failed. The response has its keys beside `error`.
+    #[serde(skip)]
+    pub report: Option<Box<Value>>,
 }
 
 /// The rule that a change must be based on the current membership.
@@ -171,7 +174,7 @@ impl ControlError {
     ) -> Self {
         let refusal = (status == StatusCode::BAD_REQUEST).then_some(AdminRefusal::Invalid);
         let (code, message, remedy) = (code.to_owned(), message.into(), remedy.into());
-        Self { status, refusal, code, message, remedy, rule: None }
+        Self { status, refusal, code, message, remedy, rule: None, report: None }
     }
 
     /// The call is invalid: 400.
@@ -203,6 +206,25 @@ impl ControlError {
         Self { refusal: Some(refusal), ..self }
     }
 
+    /// Reads the body of an error response.
+    ///
+    /// # Errors
+    /// When it has no valid `error`.
+    pub fn from_body(status: StatusCode, body: &[u8]) -> Result<Self, serde_json::Error> {
+        let mut keys: Map<String, Value> = serde_json::from_slice(body)?;
+        let error: Self = serde_json::from_value(keys.remove("error").unwrap_or_default())?;
+        let report = (!keys.is_empty()).then(|| Box::new(Value::Object(keys)));
+        Ok(Self { status, report, ..error })
+    }
+
+    /// The body of the response.
+    pub(super) fn to_body(&self) -> Value {
+        let report = self.report.as_deref().and_then(Value::as_object);
+        let mut keys = report.cloned().unwrap_or_default();
+        keys.insert("error".to_owned(), json!(self));
+        Value::Object(keys)
+    }
+
     /// Its HTTP status.
     pub fn status(&self) -> StatusCode {
         self.status
@@ -229,6 +251,9 @@ impl From<RpcError> for ControlError {
                 (StatusCode::INTERNAL_SERVER_ERROR, "internal", remedy)
             }
             ErrorKind::Retry | ErrorKind::Busy | ErrorKind::Redirect | ErrorKind::Closed => {
+                if let Some((message, remedy)) = stated {
+                    return Self::unavailable(message, remedy);
+                }
                 let remedy = "try again once `shoal status` shows that the tier has a leader";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", remedy)
             }

@@ -181,6 +181,6 @@ async fn read_body(body: Incoming) -> Result<Value, ControlError> {
 }
 
 fn error_response(error: &ControlError) -> Response<Full<Bytes>> {
-    let body = serde_json::json!({ "error": error }).to_string();
+    let body = error.to_body().to_string();
     response(error.status, JSON_TYPE, body.into())
 }

@@ -12,6 +12,7 @@
 //! | `gather` | queries all members |
 //! | `history` | the figures of the last minutes |
 //! | `report` | PURE: the status of a cluster |
+//! | `health` | PURE: the verdict on that status |
 //! | `sites` | PURE: the traffic and the state of each site |
 //! | `listing` | the documents of `shoal ls` |
 //! | `changes` | the documents of `shoal history` |
@@ -34,6 +35,7 @@ mod control;
 mod earlier_releases;
 pub mod gather;
 mod guard;
+pub(crate) mod health;
 mod history;
 pub mod listing;
 mod members;

@@ -3,7 +3,9 @@
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use shoal_base::health::{ClusterHealth, NO_QUORUM};
 
+use super::health::judge_report;
 use super::pins::PinCounts;
 use super::sites::{SiteSummary, TrafficCounts, TrafficSummary, offload_percent, summarize_sites};
 use super::status::{
@@ -25,6 +27,8 @@ pub struct ClusterReport {
     pub at_ms: u64,
     /// The cluster's id.
     pub cluster_id: String,
+    /// The verdict on its health.
+    pub health: ClusterHealth,
     /// Name of the Raft leader; null while unknown.
     pub leader: Option<String>,
     /// The Raft term.
@@ -74,6 +78,11 @@ pub struct MemberReport {
     pub log_disk: Option<LogDiskStatus>,
     /// Why clients or members refuse its certificates: at most 8 per listener.
     pub certificate_problems: Vec<String>,
+    /// A warning that its member certificate expires soon.
+    pub certificate_warning: Option<String>,
+    /// True if the node has a session lease, or most nodes have none. If false, it may be cut off, and
+    /// revalidates with origins. Null for super-nodes and earlier releases.
+    pub knows_all_purges: Option<bool>,
 }
 
 /// A recent event on a member.
@@ -148,8 +157,9 @@ impl ClusterReport {
         });
         let sites = summarize_sites(answers.iter().flat_map(|answer| &answer.sites));
         let figures = answers.iter().filter_map(|answer| answer.figures.as_ref());
-        Self {
+        let report = Self {
             at_ms,
+            health: ClusterHealth::default(),
             cluster_id: first.cluster_id.clone(),
             leader: latest.leader.clone().filter(|_| !is_lost),
             term: latest.term,
@@ -161,22 +171,13 @@ impl ClusterReport {
             sites,
             pins: answers.iter().filter(|it| it.leader.is_some()).find_map(|it| it.pins),
             events: merge_events(answers),
-        }
+        };
+        Self { health: judge_report(&report), ..report }
     }
 
-    /// Describes the missing quorum, if there is no leader and most voters do not answer.
+    /// Describes the missing quorum with its remedy, if there is no quorum.
     pub fn missing_quorum(&self) -> Option<String> {
-        let voters = self.members.iter().filter(|member| member.seen.voter);
-        let (count, silent) = (voters.clone().count(), voters.filter(|voter| !voter.reachable));
-        let silent: Vec<&str> = silent.map(|voter| voter.seen.name.as_str()).collect();
-        let (answering, needed) = (count - silent.len(), count / 2 + 1);
-        (self.leader.is_none() && count > 0 && answering < needed).then(|| {
-            format!(
-                "no quorum: {answering} of {count} voters answer, and changes need {needed}; start \
-                 {}, or use `shoal recover` if their disks are lost",
-                silent.join(", ")
-            )
-        })
+        self.health.find(NO_QUORUM).map(ToString::to_string)
     }
 }
 
@@ -210,6 +211,8 @@ impl MemberReport {
             drain: answer.and_then(|answer| answer.drain.clone()),
             clock_skew_ms: None,
             log_disk: answer.and_then(|answer| answer.log_disk.clone()),
+            certificate_warning: answer.and_then(|answer| answer.certificate_warning.clone()),
+            knows_all_purges: answer.and_then(|answer| answer.knows_all_purges),
             certificate_problems: answer
                 .map(|it| it.certificate_problems.clone())
                 .unwrap_or_default(),
@@ -379,7 +382,8 @@ pub(crate) mod tests {
         let first = answer("node-2", "node", 1, Some("super-0"));
         let report =
             ClusterReport::new(&first, &[first.clone(), answer("super-0", "super", 1, None)], 5);
-        assert_eq!((&report.leader, report.missing_quorum()), (&None, None));
+        assert_eq!(report.leader, None);
+        assert!(report.missing_quorum().unwrap().contains("answer, but have no leader"));
         let first = answer("node-2", "node", 1, None);
         let missing = ClusterReport::new(&first, std::slice::from_ref(&first), 5).missing_quorum();
         assert!(

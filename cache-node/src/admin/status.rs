@@ -41,6 +41,10 @@ pub struct StatusDocument {
     pub mode: Option<ModeStatus>,
     /// The members, as in the view.
     pub members: Vec<MemberStatus>,
+    /// Nodes that are down and no longer in `members`, but that purges still wait for. Only super-nodes
+    /// report them.
+    #[serde(default)]
+    pub forgotten_nodes: Vec<String>,
     /// How voters are chosen; only from a leader that chooses them.
     #[serde(default)]
     pub selection: Option<SelectionStatus>,
@@ -61,6 +65,13 @@ pub struct StatusDocument {
     /// Why clients or members refuse its certificates: at most 8 per listener.
     #[serde(default)]
     pub certificate_problems: Vec<String>,
+    /// A warning that its member certificate expires soon.
+    #[serde(default)]
+    pub certificate_warning: Option<String>,
+    /// True if the node has a session lease, or most nodes have none. If false, it may be cut off, and
+    /// revalidates with origins. Null for super-nodes and earlier releases.
+    #[serde(default)]
+    pub knows_all_purges: Option<bool>,
     /// Recent events in its process, oldest first.
     #[serde(default)]
     pub events: Vec<LogLine>,

@@ -105,12 +105,14 @@ impl Relay {
             client::call((&node.admin_address, &self.trust), request, ANSWER_DEADLINE).await;
         let (status, body) = answer.map_err(|error| failed(error.to_string()))?;
         let invalid = |_| failed(format!("its answer with the status {status} is invalid"));
-        let answer: Value = serde_json::from_slice(&body).map_err(invalid)?;
         if status.is_success() {
-            return Ok(answer);
+            return serde_json::from_slice(&body).map_err(invalid);
         }
-        let ControlError { code, message, remedy, .. } =
-            serde_json::from_value(answer["error"].clone()).map_err(invalid)?;
-        Err(ControlError::new(status, &code, format!("{}: {message}", node.name), remedy))
+        let ControlError { code, message, remedy, report, .. } =
+            ControlError::from_body(status, &body).map_err(invalid)?;
+        let mut error =
+            ControlError::new(status, &code, format!("{}: {message}", node.name), remedy);
+        error.report = report;
+        Err(error)
     }
 }

@@ -159,8 +159,7 @@ impl ControlArgs {
             let invalid = |error| CliError::run(format!("invalid answer from {shown}: {error}"));
             return serde_json::from_slice(&body).map(Ok).map_err(invalid);
         }
-        let refusal: Value = serde_json::from_slice(&body).unwrap_or_default();
-        serde_json::from_value(refusal["error"].clone()).map(Err).map_err(|_| {
+        ControlError::from_body(code, &body).map(Err).map_err(|_| {
             CliError::run(format!("{shown} answers {code}; is that a Shoal admin listener?"))
         })
     }

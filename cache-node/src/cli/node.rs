@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use rustix::fs::{Access, access};
 
 use super::exit::CliError;
+use super::members::lost;
 use super::output::{key_value_table, print};
 use super::{listen_for_signals, logging};
 use crate::admin::tokens::Tokens;
@@ -27,7 +28,10 @@ use crate::tls::{Security, format_validity};
 
 /// `shoal node`'s flags.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(super) struct NodeArgs {
+    #[command(subcommand)]
+    action: Option<NodeCommand>,
     /// The configuration file, TOML; flags and variables override it
     #[arg(long, env = CONFIG_VARIABLE, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -39,6 +43,12 @@ pub(super) struct NodeArgs {
     /// Stop when standard input ends
     #[arg(long, hide = true)]
     exit_with_parent: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeCommand {
+    /// Declares that nodes that are down will not return, so that purges no longer need them
+    Lost(lost::LostArgs),
 }
 
 /// A flag and a variable for each configuration key.
@@ -111,13 +121,19 @@ fn build_argument(key: &Key) -> Arg {
 
 /// Runs the member, or checks its configuration.
 pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
-    let NodeArgs { config: file, keys: KeyArgs(mut settings), check, exit_with_parent } = args;
+    let NodeArgs { action, config: file, keys: KeyArgs(mut settings), check, exit_with_parent } =
+        args;
+    if let Some(NodeCommand::Lost(args)) = action {
+        return lost::run(&args);
+    }
     let warning = use_otel_variables(&mut settings, |name| std::env::var(name).ok());
     let mut config = Config::load(file.as_deref(), settings.clone()).map_err(CliError::usage)?;
     config.warnings.extend(warning);
     config.warnings.extend(misspelt_variables(std::env::vars_os().map(|(name, _)| name)));
     config.warnings.extend(list_unused_files(&config));
     if check {
+        let now = Duration::from_millis(clock::wall_ms());
+        config.warnings.extend(config.cluster.security.expiry_warning(now));
         if let Some(log) = config.cache.as_ref().and_then(|cache| cache.edge.access_log.as_ref()) {
             let to_error = |source| node::NodeError::AccessLog { path: log.path.clone(), source };
             check_appendable(&log.path, &config.node.data_dir)

@@ -12,7 +12,7 @@ use http::Method;
 use serde_json::{Value, json};
 use shoal_http::names::is_name;
 
-use super::control::ControlArgs;
+use super::control::{ControlArgs, refusal_error};
 use super::exit::CliError;
 use super::list::{UrlList, find_url_fault, split};
 use super::listen_for_signals;
@@ -171,7 +171,7 @@ impl PurgeArgs {
                 &format!("{} failed", report.failed),
             ));
             let answer = tokio::select! {
-                answer = self.control.call(Method::POST, PATH, body(call)) => answer,
+                answer = self.send(body(call)) => answer,
                 () = signals.stop.cancelled() => Err(CliError::run("interrupted")),
             };
             let failure = match answer {
@@ -190,6 +190,14 @@ impl PurgeArgs {
         }
         print(&report)?;
         if report.failed == 0 { Ok(()) } else { Err(CliError::run(report.failures())) }
+    }
+
+    /// Sends one call, and returns its report, also if purges have failed.
+    async fn send(&self, body: Value) -> Result<PurgeResults, CliError> {
+        self.control.try_call(Method::POST, PATH, body).await?.or_else(|mut error| {
+            let report = error.report.take().and_then(|it| serde_json::from_value(*it).ok());
+            report.ok_or_else(|| refusal_error(&error))
+        })
     }
 
     fn body(&self, call: &[PendingPurge]) -> Value {

@@ -33,6 +33,7 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal site set", schema::<site::SiteReport>(generator)),
         ("shoal members", schema::<MembersDocument>(generator)),
         ("shoal members promote", schema::<members::TierChangeReport>(generator)),
+        ("shoal node lost", schema::<members::lost::LostNodesReport>(generator)),
         ("shoal drain", schema::<DrainStatus>(generator)),
         ("shoal history", schema::<HistoryList>(generator)),
         ("shoal history --verify", schema::<HistoryVerdict>(generator)),

@@ -36,12 +36,22 @@ impl CertificateProblems {
     }
 }
 
-/// Watches the files of this member's own certificate.
+/// Watches the files of this member's own certificate, and warns daily when it expires soon.
 pub(super) fn follow_member(running: &RunningMember) -> impl Future<Output = ()> + Send + use<> {
     let (reloaded, name) =
         (running.config.cluster.security.clone(), running.config.node.name.clone());
     let security = reloaded.clone();
-    let state = move || (security.lifetime(), security.faults(&name, now()));
+    let mut logged = None;
+    let state = move || {
+        let warning = security.expiry_warning(now());
+        if warning != logged
+            && let Some(warning) = &warning
+        {
+            tracing::warn!("{warning}");
+        }
+        logged = warning;
+        (security.lifetime(), security.faults(&name, now()))
+    };
     follow("member", "this member", running, move || reloaded.reload(), state)
 }
 
@@ -84,7 +94,7 @@ pub(super) fn report_refusals<F: Fn() -> bool + Send + Sync>(
     }
 }
 
-fn now() -> Duration {
+pub(super) fn now() -> Duration {
     Duration::from_millis(clock::wall_ms())
 }
 
@@ -95,12 +105,12 @@ fn follow<R, E, S>(
     whose: &'static str,
     running: &RunningMember,
     reload: R,
-    state: S,
+    mut state: S,
 ) -> impl Future<Output = ()> + Send + use<R, E, S>
 where
     R: Fn() -> Result<bool, E> + Clone + Send + 'static,
     E: Display + Send + 'static,
-    S: Fn() -> CertificateState + Send,
+    S: FnMut() -> CertificateState + Send,
 {
     let (metrics, mut reloads) = (running.certificates.clone(), running.signals.reloads());
     let problems = running.certificate_problems.clone();

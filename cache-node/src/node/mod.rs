@@ -295,7 +295,11 @@ impl RunningMember {
         let status = self.status.subscribe();
         let super_node = self.super_node.subscribe();
         let log_disk = move || Some(super_node.borrow().upgrade()?.disk_health().into());
+        let super_node = self.super_node.subscribe();
+        let list_forgotten =
+            move || Some(super_node.borrow().upgrade()?.list_forgotten_witnesses());
         let certificate_problems = self.certificate_problems.clone();
+        let security = self.config.cluster.security.clone();
         let state = AdminState {
             log_disk: Arc::new(log_disk.clone()),
             metrics: self.metrics.clone(),
@@ -305,7 +309,9 @@ impl RunningMember {
                 StatusDocument {
                     events: events::recent(),
                     log_disk: log_disk(),
+                    forgotten_nodes: list_forgotten().unwrap_or_default(),
                     certificate_problems: certificate_problems.list(),
+                    certificate_warning: security.expiry_warning(certificates::now()),
                     time_ms: Some(clock::wall_ms()),
                     ..role_status()
                 }

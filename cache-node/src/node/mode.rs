@@ -1,5 +1,6 @@
 //! Reports the mode of this member in log, metrics and status. `membership::mode` decides the mode.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -7,11 +8,28 @@ use tokio::sync::watch;
 use super::RunningMember;
 use crate::admin::ModeStatus;
 use crate::clock;
+use crate::directory::Directory;
 use crate::membership::mode::{Mode, ModeTracker, TierObservation};
 use crate::tasks::Tasks;
 
 /// Interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Tracks the mode of a caching node, and whether it knows all purges, until `tasks` stop.
+pub(super) fn follow_node(
+    running: &RunningMember,
+    directory: Arc<Directory>,
+    tasks: &Tasks,
+) -> watch::Receiver<Option<ModeStatus>> {
+    let observe = move || {
+        directory.export_purge_knowledge();
+        TierObservation {
+            tier_reachable: directory.has_session_lease(),
+            voters: directory.view().voters().count(),
+        }
+    };
+    follow(running, observe, tasks)
+}
 
 /// Tracks the mode until `tasks` stop. `observe` returns this member's current view of the tier.
 pub(super) fn follow(

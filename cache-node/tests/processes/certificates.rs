@@ -1,9 +1,12 @@
 //! Tests member certificates that have expired, or expire while the members run. The affected
-//! member logs the file, the date and the remedy, and loads a new certificate without a restart.
+//! member logs the file, the date and the remedy, and loads a new certificate without a restart. Also
+//! tests the replacement of the CA.
 
 #![expect(clippy::disallowed_methods, reason = "certificates are issued for the current time")]
 
 use std::fs;
+use std::ops::Range;
+use std::thread;
 use std::time::{Duration, SystemTime};
 
 use rcgen::{
@@ -35,19 +38,23 @@ impl TestIssuer {
 
     /// Issues a member a certificate that is valid for the two hours before `end`.
     fn issue(&self, cluster: &Cluster, name: &str, end: SystemTime) {
+        self.issue_without_ca(cluster, name, end - 2 * HOUR..end);
+        fs::write(cluster.data_dir().join(name).join("tls/ca.pem"), self.0.pem()).unwrap();
+    }
+
+    fn issue_without_ca(&self, cluster: &Cluster, name: &str, validity: Range<SystemTime>) {
         let names = [format!("{name}.node.shoal.internal"), "member.shoal.internal".to_owned()];
         let mut params = CertificateParams::new(names).unwrap();
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        params.not_before = (end - 2 * HOUR).into();
-        params.not_after = end.into();
+        params.not_before = validity.start.into();
+        params.not_after = validity.end.into();
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.0).unwrap();
         let tls = cluster.data_dir().join(name).join("tls");
         fs::write(tls.join("key.pem"), key.serialize_pem()).unwrap();
         fs::write(tls.join("cert.pem"), certificate.pem()).unwrap();
-        fs::write(tls.join("ca.pem"), self.0.pem()).unwrap();
     }
 }
 
@@ -169,4 +176,78 @@ fn certificates_that_expire_while_members_run_are_explained_and_replaced() {
     members[1] = cluster.revive("node-0");
     until("the node is admitted", DEADLINE, || is_up(&cluster, "node-0").then_some(()));
     assert_eq!(cluster.edge(0).get("/o/100/after").unwrap().head.status, 200);
+}
+
+#[test]
+fn log_status_and_check_warn_weeks_before_a_certificate_expires() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    cluster.stop_member("node-0");
+    cluster.stop_member("super-0");
+    let authority = TestIssuer::new();
+    let end = SystemTime::now() + 20 * 24 * HOUR - HOUR;
+    authority.issue(&cluster, "super-0", end);
+    authority.issue_without_ca(&cluster, "super-0", end - 365 * 24 * HOUR..end);
+    let warning = format!("cert.pem expires within 20 days, on {}", format_time(end));
+
+    let config = cluster.config_file("super-0");
+    let checked = run(&mut shoal(&["node", "--check", "--config", config.to_str().unwrap()]));
+    assert_eq!(checked.code, Some(0), "{}", checked.errors);
+    assert!(checked.output.contains(&warning), "{}", checked.output);
+    let member = cluster.revive("super-0");
+    until("the log warns", DEADLINE, || member.log().find(&warning));
+    until("the status warns", DEADLINE, || {
+        run(&mut shoal(&["status", "--admin", cluster.admin_url("super-0")])).output.find(&warning)
+    });
+}
+
+/// Replaces the CA in the three steps of `docs/security.md`, without a certificate for node-2.
+fn lock_out_third_node(cluster: &Cluster) {
+    let members = ["super-0", "node-0", "node-1", "node-2"];
+    let change = |names: &[&str], write_files: &dyn Fn(&str)| {
+        for name in names {
+            let log = cluster.data_dir().join(format!("logs/{name}.log"));
+            let count = || fs::read_to_string(&log).unwrap().matches("a new certificate").count();
+            let before = count();
+            write_files(name);
+            send_sighup(cluster.pid(name));
+            until("the files are loaded", DEADLINE, || (count() > before).then_some(()));
+        }
+    };
+    let ca_file = |name: &str| cluster.data_dir().join(name).join("tls/ca.pem");
+    let new = TestIssuer::new();
+    let both = fs::read_to_string(ca_file("node-0")).unwrap() + &new.0.pem();
+    let now = SystemTime::now();
+    change(&members, &|name| fs::write(ca_file(name), &both).unwrap());
+    change(&members[..3], &|name| new.issue_without_ca(cluster, name, now - HOUR..now + HOUR));
+    change(&members[..3], &|name| fs::write(ca_file(name), new.0.pem()).unwrap());
+    until("the tier has lost the node", DEADLINE, || (!is_up(cluster, "node-2")).then_some(()));
+}
+
+#[test]
+fn a_replaced_ca_locks_a_running_node_out_and_no_request_fails() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let purge = |name| cluster.control(name, &["purge", "http://localhost/a", "--timeout", "20s"]);
+    assert_eq!(purge("node-2").code, Some(0));
+    let fetch_everywhere = |number: usize| {
+        let size = [2_000, 1_500_000][number % 2];
+        for node in 0..3 {
+            let mut client = Client::for_host(cluster.edge_url((number + node) % 3), "localhost");
+            let reply = client.get(&format!("/o/{size}/{number}")).unwrap();
+            assert_eq!((reply.head.status, reply.body.len()), (200, size));
+        }
+    };
+    (0..6).for_each(fetch_everywhere);
+    thread::scope(|scope| {
+        let replacing = scope.spawn(|| lock_out_third_node(&cluster));
+        (6..500).take_while(|_| !replacing.is_finished()).for_each(fetch_everywhere);
+    });
+    assert_eq!(purge("node-2").code, Some(1));
+    let purged = purge("node-0");
+    assert_eq!(purged.code, Some(0), "{}", purged.errors);
 }

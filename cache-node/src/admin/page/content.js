@@ -17,13 +17,6 @@ const PIN_STATES = new Map([
 /** The number of the newest request; responses to older ones are dropped. */
 let newest = 0;
 
-/** Warnings about pins: [class, sentence]. `counts` is missing without pins. */
-export function findPinTroubles(counts) {
-  const troubles = [["lost", "objects without any copy"], ["degraded", "too few copies"]];
-  return troubles.filter(([state]) => counts?.[state]).map(([state, what]) =>
-    [PIN_STATES.get(state), `${whole(counts[state])} ${counts[state] > 1 ? "pins have" : "pin has"} ${what}`]);
-}
-
 /** The number of pins in each state, as the end of a sentence. */
 export function describePins(counts) {
   const states = [...PIN_STATES.keys()].filter((state) => counts?.[state]);

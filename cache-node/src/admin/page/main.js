@@ -2,12 +2,12 @@
 // rates made from the differences between two answers.
 
 import { SPANS_S, chart } from "./charts.js";
-import { describePins, findPinTroubles, watchContent } from "./content.js";
+import { describePins, watchContent } from "./content.js";
 import { fill, tag } from "./dom.js";
 import { watchHistory } from "./history.js";
-import { percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
+import { capitalise, percent, showNodes, showTier, tier, troubles, versions } from "./members.js";
 import { TIERS, countRequests, percentile, rates, sum, together } from "./rates.js";
-import { findSiteTroubles, showSites } from "./sites.js";
+import { showSites } from "./sites.js";
 import { watchSwarm } from "./swarm.js";
 import { bytes, flow, rate, share, time, whole } from "./units.js";
 
@@ -30,13 +30,10 @@ function say(place, text, kind = "") {
 
 function showHealth(report) {
   const found = troubles(report);
-  const errors = [...findPinTroubles(report.pins), ...findSiteTroubles(report.sites ?? [])];
-  const members = report.members.length;
-  const well = ["good", members > 1 ? `All ${members} members are up` : "The only member is up"];
-  const lines = found.length ? [...found, ...errors] : [...errors, well];
+  const lines = found.length ? found : [["good", capitalise(report.health.summary, report)]];
   fill(byId("health"), ...lines.map(([kind, text]) => tag("p", { class: `state ${kind}` }, text)));
   fill(byId("tier"), tier(report) + describePins(report.pins));
-  const bad = errors.length > 0 || found.some(([kind]) => kind !== "info");
+  const bad = found.some(([kind]) => kind !== "info");
   document.title = `${bad ? "(!) " : ""}Shoal: ${report.cluster_id}`;
 }
 

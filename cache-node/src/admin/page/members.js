@@ -1,11 +1,13 @@
-// The members: what is wrong with them in a sentence, the tier as a table, the nodes as another.
+// The members: the verdict on the cluster's health, the tier as a table, the nodes as another.
 
 import { fill, tag } from "./dom.js";
 import { percentile } from "./rates.js";
 import { bytes, flow, rate, time, whole } from "./units.js";
 
-/** Names in a sentence; more are counted. */
-const NAMES_MAX = 4;
+/** Most findings that are shown; more are counted. */
+const FINDINGS_MAX = 8;
+/** The class of each level of a finding. */
+const LEVEL_KINDS = { info: "info", warning: "warn", critical: "bad" };
 
 /** How a member stands, in a word, and the class that says how bad that is. */
 function state(member) {
@@ -42,41 +44,25 @@ function standing(member, report) {
   return member.voter ? "voter" : "learner";
 }
 
-function names(members) {
-  const all = members.map((member) => member.name);
-  const rest = all.splice(members.length > NAMES_MAX ? NAMES_MAX : -1);
-  const last = rest.length > 1 ? `${rest.length} more` : rest[0];
-  return all.length ? `${all.join(", ")} and ${last}` : last;
+/** Capitalises a sentence, unless it begins with a member's name. */
+export function capitalise(text, report) {
+  const [first] = text.split(/[ ,]/);
+  return report.members.some((member) => member.name === first) ? text : text[0].toUpperCase() + text.slice(1);
 }
 
-/** What is wrong, the worst first: [class, sentence]. */
+/** The findings of the report's verdict, the worst first: [class, sentence]. */
 export function troubles(report) {
-  const voters = report.members.filter((member) => member.voter);
-  const up = voters.filter((member) => member.reachable).length;
-  const found = [];
-  const tell = (kind, members, what) => {
-    if (members.length) found.push([kind, `${names(members)} ${members.length > 1 ? "are" : "is"} ${what}`]);
-  };
-  if (!voters.length) {
-    found.push(["bad", "No super-node is known yet. Nodes keep serving on their own; purges wait"]);
-  } else if (up <= voters.length / 2) {
-    found.push(["bad", `The tier is lost: ${up} of ${voters.length} voters up. `
-      + "Nodes keep serving on their own; purges wait"]);
+  // During an upgrade, an older member may answer this page.
+  const outdated = { level: "warning", message: "this member runs an earlier release", remedy: "reload the page" };
+  const findings = [...report.health?.findings ?? [outdated]];
+  // Such a report has no verdict, but a missing leader is an alarm in any report.
+  if (!report.leader && !findings.some(({ code }) => code === "no_quorum")) {
+    findings.unshift({ level: "critical", message: "no quorum: no leader is known" });
   }
-  const of = (word) => report.members.filter((member) => state(member)[0] === word);
-  tell("bad", of("down"), "down");
-  tell("warn", of("silent"), "silent: in the view, but not responding to this member");
-  tell("warn", report.members.filter((member) => member.drain?.stalled), "draining, and stalled");
-  for (const { name, log_disk: disk } of report.members) {
-    if (disk?.problem) found.push([disk.hung ? "bad" : "warn", `${name} has a ${disk.problem}`]);
-  }
-  for (const problem of new Set(report.members.flatMap((member) => member.certificate_problems ?? []))) {
-    const affected = report.members.filter((member) => member.certificate_problems?.includes(problem));
-    found.push(["bad", `Certificate on ${names(affected)}: ${problem}`]);
-  }
-  tell("info", of("draining"), "draining");
-  tell("info", of("joining"), "joining");
-  return found;
+  const omitted = findings.splice(FINDINGS_MAX);
+  if (omitted.length) findings.push({ level: omitted[0].level, message: `\`shoal status\` lists ${omitted.length} more` });
+  return findings.map(({ level, message, remedy }) =>
+    [LEVEL_KINDS[level], capitalise(remedy ? `${message}; ${remedy}` : message, report)]);
 }
 
 /** The tier in a few words. */

@@ -1,19 +1,11 @@
-// The sites: their problems as sentences, and their last minute as a table.
+// The sites: their last minute as a table.
 
 import { fill, tag } from "./dom.js";
 import { share, whole } from "./units.js";
 
-/** Most sentences about problems, most rows, and most reasons in a row. */
-const [PROBLEMS_MAX, ROWS_MAX, REASONS_MAX] = [3, 50, 3];
+/** Most rows, and most reasons in a row. */
+const [ROWS_MAX, REASONS_MAX] = [50, 3];
 const ORIGIN_KINDS = { idle: "soft", waiting: "warn", ok: "good", failing: "bad" };
-
-/** Warnings about sites: [class, sentence]. */
-export function findSiteTroubles(sites) {
-  const found = sites.filter((site) => site.problem).map(({ problem, last_minute: minute }) =>
-    [minute.server_errors ? "bad" : "warn", problem[0].toUpperCase() + problem.slice(1)]);
-  if (found.length <= PROBLEMS_MAX) return found;
-  return [...found.slice(0, PROBLEMS_MAX), ["warn", `${found.length} sites have problems in all`]];
-}
 
 export const describeOrigin = (state) => (state ? tag("span", { class: `state ${ORIGIN_KINDS[state]}` }, state) : "–");
 

@@ -101,9 +101,10 @@ fn object_lines(explained: &Value) -> Vec<(&'static str, String)> {
     let (tier, stored, chunks) = (text(&local["tier"]), &local["chunks_here"], &local["chunks"]);
     let (age, lifetime) = (seconds(&local["age_ms"]), seconds(&local["lifetime_ms"]));
     let lacks_quorum = explained["quorum"].as_bool() == Some(false);
+    let is_cut_off = explained["knows_all_purges"].as_bool().map_or(lacks_quorum, |knows| !knows);
     let state = match (local["fresh"].as_bool(), local["purged"].as_str()) {
         (_, Some("yes" | "softly")) => "purged",
-        (Some(true), _) if lacks_quorum => "unconfirmed",
+        (Some(true), _) if is_cut_off => "unconfirmed",
         (Some(true), _) => "fresh",
         _ => "stale",
     };

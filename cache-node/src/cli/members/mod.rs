@@ -3,6 +3,7 @@
 
 mod earlier_releases;
 mod find;
+pub(super) mod lost;
 mod text;
 
 use std::io::{self, IsTerminal};

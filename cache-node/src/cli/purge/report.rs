@@ -50,8 +50,8 @@ pub(super) struct PurgeResult {
     position: Option<u64>,
     /// Nodes that have applied the purge; null when it failed.
     nodes_acknowledged: Option<u64>,
-    /// Nodes that did not acknowledge it before their session lease expired: they treat nothing as
-    /// fresh until they have applied it.
+    /// Nodes that did not acknowledge it before their session lease expired: they revalidate with the
+    /// origin until they have applied it.
     nodes_expired: Option<u64>,
     /// The pins from which it has removed content.
     #[serde(default)]

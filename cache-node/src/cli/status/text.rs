@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use shoal_base::health::{ClusterHealth, HealthLevel};
+
 use crate::admin::sites::SiteSummary;
 use crate::admin::waits::{Percentiles, format_ms};
 use crate::admin::{ClusterReport, Hits, MemberReport, SelectionChange, SelectionStatus};
@@ -10,8 +12,6 @@ use crate::cli::output::{Column, PLAIN, RED, format_percent, format_table, or_da
 use crate::text::units::format_size;
 
 const BOLD: &str = "\x1b[1m";
-/// Smallest clock skew that is reported, in milliseconds.
-const SKEW_SHOWN_MS_MIN: u64 = 5_000;
 /// Most sites that are shown.
 const SITES_SHOWN_MAX: usize = 20;
 
@@ -24,35 +24,24 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
             "cluster {}, leader {leader}, term {}, applied position {}",
             report.cluster_id, report.term, report.applied_position
         )),
-        report.missing_quorum(),
-        format_absent_members(report),
+        Some(format_health(&report.health)),
         mode.map(|mode| {
             format!("mode {} since {}: {}", mode.name, format_date(mode.since_ms), mode.why)
         }),
         report.selection.as_ref().map(format_selection),
         report.pins.and_then(|pins| pins.describe()),
         format_builds(report),
-        format_clock_skew(report),
     ];
-    let head = lines
-        .into_iter()
-        .flatten()
-        .chain(report.members.iter().filter_map(format_disk_problem))
-        .chain(format_certificate_problems(report))
-        .chain(report.sites.iter().take(SITES_SHOWN_MAX).filter_map(|site| site.problem.clone()))
-        .collect::<Vec<_>>()
-        .join("\n");
+    let head = lines.into_iter().flatten().collect::<Vec<_>>().join("\n");
     let (members, nodes, sites) = (member_table(report), node_table(report), site_table(report));
     let plain = format!("{head}\n\n{members}\n{nodes}\n{sites}{}", format_totals(report));
     if colours { colourise(&plain, report) } else { plain }
 }
 
-fn format_absent_members(report: &ClusterReport) -> Option<String> {
-    let absent = report.members.iter().filter(|member| !member.reachable);
-    let names: Vec<_> =
-        absent.map(|it| format!("{} ({})", it.seen.name, it.state_label())).collect();
-    (!names.is_empty())
-        .then(|| format!("no answer from {}; check the process and its log", names.join(", ")))
+/// One line per finding, or the summary if there is none.
+fn format_health(health: &ClusterHealth) -> String {
+    let lines: Vec<_> = health.findings.iter().map(ToString::to_string).collect();
+    if lines.is_empty() { health.summary.clone() } else { lines.join("\n") }
 }
 
 /// Lists the members per build if they run different builds, as during an upgrade.
@@ -63,37 +52,6 @@ fn format_builds(report: &ClusterReport) -> Option<String> {
     }
     let groups = builds.iter().map(|(build, names)| format!("{build} on {}", names.join(", ")));
     (builds.len() > 1).then(|| format!("builds differ: {}", groups.collect::<Vec<_>>().join("; ")))
-}
-
-fn format_disk_problem(member: &MemberReport) -> Option<String> {
-    let problem = member.log_disk.as_ref()?.problem.as_ref()?;
-    Some(format!("{} has a {problem}; check the disk of its node.data_dir", member.seen.name))
-}
-
-/// One line per problem, since nodes usually share their sites' certificates.
-fn format_certificate_problems(report: &ClusterReport) -> Vec<String> {
-    let mut members: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for member in &report.members {
-        for problem in &member.certificate_problems {
-            members.entry(problem.as_str()).or_default().push(&member.seen.name);
-        }
-    }
-    members
-        .iter()
-        .map(|(problem, names)| format!("certificate on {}: {problem}", names.join(", ")))
-        .collect()
-}
-
-/// The members whose clocks differ from the others.
-fn format_clock_skew(report: &ClusterReport) -> Option<String> {
-    let wrong = report.members.iter().filter_map(|member| {
-        let skew_ms = member.clock_skew_ms.filter(|ms| ms.unsigned_abs() >= SKEW_SHOWN_MS_MIN)?;
-        let direction = if skew_ms > 0 { "ahead" } else { "behind" };
-        let seconds = (skew_ms.unsigned_abs() + 500) / 1_000;
-        Some(format!("{} is {seconds} s {direction}", member.seen.name))
-    });
-    let wrong = wrong.collect::<Vec<_>>().join(", ");
-    (!wrong.is_empty()).then(|| format!("clock skew: {wrong}; synchronise the clocks, as with NTP"))
 }
 
 fn member_table(report: &ClusterReport) -> String {
@@ -197,7 +155,7 @@ fn format_totals(report: &ClusterReport) -> String {
     )
 }
 
-/// Headings bold, the problems of sites and the lines of members that are not up in red.
+/// Headings bold, problems and the lines of members that are not up in red.
 fn colourise(plain: &str, report: &ClusterReport) -> String {
     let not_up = |line: &str| {
         report.members.iter().any(|member| {
@@ -205,7 +163,9 @@ fn colourise(plain: &str, report: &ClusterReport) -> String {
                 && line.split(' ').next() == Some(member.seen.name.as_str())
         })
     };
-    let is_problem = |line: &str| report.sites.iter().any(|it| it.problem.as_deref() == Some(line));
+    let problems = report.health.findings.iter().filter(|it| it.level >= HealthLevel::Warning);
+    let problems: Vec<_> = problems.map(ToString::to_string).collect();
+    let is_problem = |line: &str| problems.iter().any(|problem| problem == line);
     let lines = plain.lines().map(|line| match line {
         line if is_problem(line) => format!("{RED}{line}{PLAIN}\n"),
         heading if ["member ", "node ", "site "].iter().any(|it| heading.starts_with(*it)) => {
@@ -235,9 +195,9 @@ mod tests {
 
     const EXPECTED: &str = "\
 cluster c, leader super-1, term 2, applied position 42
-no answer from node-10 (silent); check the process and its log
-mode super-node since Tue, 14 Nov 2023 22:13:20 GMT: 3 voters keep the index
 the origin of site \"shop\" is failing: in the last minute, 3 of 6 origin requests failed; 1 of 12 responses were 5xx and 2 were stale
+node-10 is silent; check the process, and the route to its admin listener
+mode super-node since Tue, 14 Nov 2023 22:13:20 GMT: 3 voters keep the index
 
 member   role   state   tier    applied  cluster      edge         admin        version
 super-0  super  up      voter        41  127.0.0.1:1  -            127.0.0.1:3  0.1.0
@@ -331,6 +291,7 @@ first byte p50 < 0.5 ms, p99 9.7 ms
         for member in &mut report.members[2..] {
             member.certificate_problems.push("a.crt has expired".into());
         }
+        report.health = crate::admin::health::judge_report(&report);
         let shown = format_report(&report, false);
         assert!(shown.contains("\ncertificate on node-2, node-10: a.crt has expired\n"), "{shown}");
     }

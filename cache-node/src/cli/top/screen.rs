@@ -4,8 +4,9 @@
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style, Stylize};
-use ratatui::text::{Line, Span};
+use ratatui::text::Line;
 use ratatui::widgets::{Block, Borders, Paragraph, Row, Sparkline, Table};
+use shoal_base::health::HealthLevel;
 
 use super::rates::{RateTracker, TrafficRates};
 use crate::admin::sites::SiteSummary;
@@ -141,25 +142,29 @@ fn help(report: &ClusterReport, state: &ScreenState, lines: u16) -> String {
     format!("{order}   ↑↓ scroll ({}-{last} of {all})", state.skipped + 1)
 }
 
-/// One line on the cluster's health, coloured by severity.
-fn health(report: &ClusterReport) -> Line<'static> {
-    let voters: Vec<_> = report.members.iter().filter(|member| member.seen.voter).collect();
-    let voting = voters.iter().filter(|member| member.seen.state == "up").count();
-    let wrong: Vec<&MemberReport> = report.members.iter().filter(|member| !is_up(member)).collect();
-    let names: Vec<_> = wrong
-        .iter()
-        .map(|member| format!("{} {}", member.seen.name, member.state_label()))
-        .collect();
-    let summary = match wrong.len() {
-        _ if voters.is_empty() => Span::raw("no super-node is known yet").red(),
-        _ if voting * 2 <= voters.len() => Span::raw("the tier is lost").red(),
-        0 => Span::raw(format!("all {} members are up", report.members.len())).green(),
-        _ => Span::raw(names.join(", ")).red(),
+/// The verdict on the cluster's health, coloured by its level.
+fn health_line(report: &ClusterReport) -> Line<'static> {
+    let health = &report.health;
+    let colour = match health.level {
+        HealthLevel::Ok => Color::Green,
+        HealthLevel::Info => Color::Cyan,
+        HealthLevel::Warning => Color::Yellow,
+        HealthLevel::Critical => Color::Red,
     };
+    Line::from(format!(" {}", health.summary)).fg(colour).bold()
+}
+
+/// The state of the tier, and the number of findings that the screen omits.
+fn tier_line(report: &ClusterReport) -> Line<'static> {
+    let voters: Vec<_> = report.members.iter().filter(|member| member.seen.voter).collect();
+    let voting = voters.iter().filter(|member| member.reachable).count();
     let leader = report.leader.as_deref().unwrap_or("unknown");
     let mode = report.mode.as_ref().map_or("unknown", |mode| mode.name.as_str());
     let tier = format!("{voting} of {} voters, leader {leader}, mode {mode}", voters.len());
-    Line::from(vec![" ".into(), summary.bold(), "   ".into(), tier.into()])
+    Line::from(match report.health.findings.len() {
+        0 | 1 => format!(" {tier}"),
+        count => format!(" {tier}; `shoal status` lists {count} findings"),
+    })
 }
 
 fn draw_head(
@@ -184,11 +189,11 @@ fn draw_head(
         ("from origins", format_bytes_per_second(now.origin_bytes)),
         ("cached", format_size(report.totals.cached_bytes)),
     ];
-    let [first, figures_at] =
-        Layout::vertical([Constraint::Length(1), Constraint::Length(2)]).areas(area);
+    let [first, figures_at, last] = Layout::vertical([1, 2, 1].map(Constraint::Length)).areas(area);
+    frame.render_widget(tier_line(report), last);
     let line = match error {
         Some(trouble) => Line::from(format!(" {trouble}")).red().bold(),
-        None => health(report),
+        None => health_line(report),
     };
     frame.render_widget(line, first);
     // A narrow terminal omits the last figures.
@@ -338,7 +343,9 @@ mod tests {
     #[test]
     fn members_are_shown_with_their_rates() {
         let shown = screen(&busy(), &ScreenState::default(), (120, 30));
-        assert!(shown.contains("node-10 silent   1 of 1 voters, leader super-1"), "{shown}");
+        assert!(shown.lines().next().unwrap().contains("is failing"), "{shown}");
+        assert!(shown.contains("1 of 1 voters, leader super-1"), "{shown}");
+        assert!(shown.contains("lists 2 findings"), "{shown}");
         for figure in ["50.0 %", "100.0 %", "< 0.5 ms", "30.0", "2 KiB/s", "3 MiB"] {
             assert!(shown.lines().nth(2).unwrap().contains(figure), "{figure}: {shown}");
         }
@@ -348,6 +355,16 @@ mod tests {
         let sorted = screen(&busy(), &sorted, (120, 30));
         let first = sorted.lines().position(|line| line.contains(" node-2 "));
         assert!(first < sorted.lines().position(|line| line.contains(" super-0 ")), "{sorted}");
+    }
+
+    #[test]
+    fn a_missing_quorum_is_the_headline() {
+        let mut report = sample();
+        report.leader = None;
+        report.health = crate::admin::health::judge_report(&report);
+        let line = health_line(&report);
+        assert!(line.to_string().starts_with(" no quorum: "), "{line}");
+        assert_eq!(line.style.fg, Some(Color::Red));
     }
 
     #[test]

@@ -226,6 +226,7 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     cluster.kill("super-1");
     cluster.kill("super-2");
     browser.await_text("#tier", "1 of 3 voters up", LOSS_DEADLINE);
+    browser.await_text("#health .bad", "No quorum: 1 of 3 voters answer", LOSS_DEADLINE);
     cluster.kill("node-0");
     browser.await_text("#connection", "has not answered since", PAGE_DEADLINE);
     click(&mut browser, "#pause");

@@ -1,0 +1,188 @@
+//! PURE. Derives the verdict on a cluster's health from its report. `shoal_base::health` judges the
+//! quorum and the members' states; this module adds what members report about themselves.
+
+use std::collections::BTreeMap;
+
+use shoal_base::health::HealthLevel::{self, Critical, Info, Warning};
+use shoal_base::health::{ClusterHealth, HealthFinding, ObservedMember, format_names};
+
+use super::pins::PinCounts;
+use super::sites::SiteSummary;
+use super::{ClusterReport, MemberReport};
+
+/// Smallest clock skew that is reported, in milliseconds.
+const SKEW_MS_MIN: u64 = 5_000;
+/// Most findings about sites, and about each kind of certificate problem.
+const FINDINGS_PER_KIND_MAX: usize = 20;
+
+/// Judges everything in `report` except its own `health`.
+pub(crate) fn judge_report(report: &ClusterReport) -> ClusterHealth {
+    let members = &report.members;
+    let mut further = judge_nodes(report);
+    further.extend(members.iter().filter_map(judge_disk));
+    further.extend(judge_certificates(members, Critical, "certificate_refused", |it| {
+        it.certificate_problems.as_slice()
+    }));
+    further.extend(judge_certificates(members, Warning, "certificate_expiring", |it| {
+        it.certificate_warning.as_slice()
+    }));
+    further.extend(judge_clocks(members));
+    further.extend(judge_pins(report.pins.unwrap_or_default()));
+    further.extend(report.sites.iter().filter_map(judge_site).take(FINDINGS_PER_KIND_MAX));
+    let observed: Vec<_> = members.iter().map(observe_member).collect();
+    ClusterHealth::judge(report.leader.is_some(), &observed, further)
+}
+
+fn observe_member(member: &MemberReport) -> ObservedMember<'_> {
+    let seen = &member.seen;
+    ObservedMember {
+        name: &seen.name,
+        is_voter: seen.voter,
+        is_node: seen.role == "node" || seen.auto,
+        is_up: seen.state == "up",
+        is_draining: seen.draining,
+        answers: member.reachable,
+    }
+}
+
+fn judge_nodes(report: &ClusterReport) -> Vec<HealthFinding> {
+    let find = |level, code, state: &str, is_affected: fn(&MemberReport) -> bool| {
+        let affected = report.members.iter().filter(|member| is_affected(member));
+        let names: Vec<_> = affected.map(|member| member.seen.name.as_str()).collect();
+        HealthFinding::for_members(level, code, &names, state)
+    };
+    let cut_off = find(Warning, "cut_off", "cut off, and revalidating with origins", |it| {
+        it.knows_all_purges == Some(false)
+    });
+    let stalled = find(Warning, "drain_stalled", "draining, and stalled", |it| {
+        it.drain.as_ref().is_some_and(|drain| drain.stalled)
+    });
+    let state = "caching as usual, but purges, site changes, pins and joins wait for a quorum";
+    let caching = find(Info, "caching_without_quorum", state, |it| {
+        it.knows_all_purges == Some(true) && it.mode.as_deref() == Some("pure")
+    });
+    let cut_off = cut_off.map(|it| it.with_remedy("check the cluster port and the certificates"));
+    [cut_off, stalled, caching].into_iter().flatten().collect()
+}
+
+fn judge_disk(member: &MemberReport) -> Option<HealthFinding> {
+    let disk = member.log_disk.as_ref()?;
+    let message = format!("{} has a {}", member.seen.name, disk.problem.as_ref()?);
+    let finding = HealthFinding::new(if disk.hung { Critical } else { Warning }, "disk", message);
+    Some(finding.with_remedy("check the disk of its node.data_dir"))
+}
+
+/// One finding per problem, since nodes usually share their sites' certificates.
+fn judge_certificates(
+    members: &[MemberReport],
+    level: HealthLevel,
+    code: &'static str,
+    list_problems: fn(&MemberReport) -> &[String],
+) -> Vec<HealthFinding> {
+    let mut affected: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in members {
+        for problem in list_problems(member) {
+            affected.entry(problem.as_str()).or_default().push(&member.seen.name);
+        }
+    }
+    let findings = affected.iter().map(|(problem, names)| {
+        HealthFinding::new(
+            level,
+            code,
+            format!("certificate on {}: {problem}", format_names(names)),
+        )
+    });
+    findings.take(FINDINGS_PER_KIND_MAX).collect()
+}
+
+fn judge_clocks(members: &[MemberReport]) -> Option<HealthFinding> {
+    let wrong = members.iter().filter_map(|member| {
+        let skew_ms = member.clock_skew_ms.filter(|ms| ms.unsigned_abs() >= SKEW_MS_MIN)?;
+        let direction = if skew_ms > 0 { "ahead" } else { "behind" };
+        let seconds = (skew_ms.unsigned_abs() + 500) / 1_000;
+        Some(format!("{} is {seconds} s {direction}", member.seen.name))
+    });
+    let wrong = wrong.collect::<Vec<_>>().join(", ");
+    (!wrong.is_empty()).then(|| {
+        HealthFinding::new(Warning, "clock_skew", format!("clock skew: {wrong}"))
+            .with_remedy("synchronise the clocks, as with NTP")
+    })
+}
+
+fn judge_pins(pins: PinCounts) -> impl Iterator<Item = HealthFinding> {
+    let states = [
+        (pins.lost, Critical, "pins_lost", "objects without any copy"),
+        (pins.degraded, Warning, "pins_degraded", "too few copies"),
+    ];
+    states.into_iter().filter(|(count, ..)| *count > 0).map(|(count, level, code, problem)| {
+        let subject = if count == 1 { "pin has" } else { "pins have" };
+        HealthFinding::new(level, code, format!("{count} {subject} {problem}"))
+            .with_remedy("see `shoal pins`")
+    })
+}
+
+fn judge_site(site: &SiteSummary) -> Option<HealthFinding> {
+    let level = if site.last_minute.counts.server_errors > 0 { Critical } else { Warning };
+    Some(HealthFinding::new(level, "site", site.problem.clone()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::report::tests::sample;
+
+    /// Judges a voter, a learner and two nodes that were healthy before `change`.
+    fn judge(change: impl FnOnce(&mut ClusterReport)) -> ClusterHealth {
+        let mut report = sample();
+        report.sites.clear();
+        report.members[3].reachable = true;
+        change(&mut report);
+        judge_report(&report)
+    }
+
+    fn list_codes(health: &ClusterHealth) -> Vec<&str> {
+        health.findings.iter().map(|finding| finding.code).collect()
+    }
+
+    #[test]
+    fn members_that_all_answer_are_healthy_only_with_a_leader() {
+        let health = judge(|_| {});
+        assert_eq!((health.level, &*health.summary), (HealthLevel::Ok, "all 4 members are up"));
+        let health = judge(|report| report.leader = None);
+        assert_eq!(health.level, Critical);
+        assert_eq!(health.summary, "no quorum: 1 of 1 voters answer, but have no leader");
+    }
+
+    #[test]
+    fn a_closed_admin_port_is_no_lost_quorum() {
+        assert_eq!(list_codes(&judge(|report| report.members[0].reachable = false)), ["silent"]);
+    }
+
+    #[test]
+    fn nodes_without_a_quorum_are_caching_or_cut_off() {
+        let health = judge(|report| {
+            report.leader = None;
+            report.members[2].mode = Some("pure".into());
+            report.members[2].knows_all_purges = Some(true);
+            report.members[3].knows_all_purges = Some(false);
+        });
+        assert_eq!(list_codes(&health), ["no_quorum", "cut_off", "caching_without_quorum"]);
+        assert!(health.findings[1].message.starts_with("node-10 is cut off"));
+    }
+
+    #[test]
+    fn most_nodes_down_is_critical_until_they_are_declared_lost() {
+        let lose = |count: usize, is_declared: bool| {
+            judge(|report| {
+                for node in &mut report.members[2..2 + count] {
+                    node.reachable = false;
+                    node.seen.state = "down".into();
+                    node.seen.draining = is_declared;
+                }
+            })
+        };
+        assert_eq!(list_codes(&lose(1, false)), ["down"]);
+        assert_eq!(list_codes(&lose(2, false)), ["most_nodes_down", "down"]);
+        assert_eq!(list_codes(&lose(2, true)), ["left"]);
+    }
+}
