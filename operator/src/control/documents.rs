@@ -46,6 +46,8 @@ pub struct TierMember {
 pub struct StatusResponse {
     /// The members.
     pub members: Vec<MemberVersion>,
+    /// Nodes that are down and no longer in `members`, but that purges still wait for.
+    pub forgotten_nodes: Vec<String>,
     /// The number of pins by state. Only nodes report it.
     pub pins: Option<BTreeMap<String, u64>>,
 }

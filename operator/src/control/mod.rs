@@ -61,6 +61,8 @@ pub enum CallError {
         remedy: String,
         /// The call requested a pin that does not fit.
         lacks_room: bool,
+        /// The whole response, if the call has run and reports its results beside the error.
+        report: Option<Box<Value>>,
     },
     /// The answer cannot be parsed.
     #[error("{address} sent an invalid response: {reason}")]
@@ -81,6 +83,12 @@ impl CallError {
     /// The call requested a pin that does not fit.
     pub fn lacks_room(&self) -> bool {
         matches!(self, Self::Refused { lacks_room: true, .. })
+    }
+
+    /// The results of a call that has run but failed, such as a purge.
+    pub fn parse_report<T: DeserializeOwned>(&self) -> Option<T> {
+        let Self::Refused { report: Some(report), .. } = self else { return None };
+        T::deserialize(&**report).ok()
     }
 
     /// The same call would be refused again.
@@ -272,6 +280,7 @@ fn refused(address: String, status: StatusCode, bytes: &[u8]) -> CallError {
         message: field("message"),
         remedy: field("remedy"),
         lacks_room,
+        report: body.as_object().is_some_and(|keys| keys.len() > 1).then(|| Box::new(body)),
     }
 }
 

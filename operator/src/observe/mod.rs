@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
+use shoal_base::health::{ClusterHealth, ObservedMember};
 
 use crate::clock::unix_s;
 use crate::context::{Context, KubeResultExt, Result};
@@ -49,6 +50,8 @@ pub struct ClusterSnapshot {
     pub tier: Option<(AdminListener, TierReport)>,
     /// The number of nodes in that report.
     pub nodes: usize,
+    /// The nodes that are up.
+    pub up_nodes: Vec<String>,
     /// The nodes that went down without a drain.
     pub down_nodes: Vec<String>,
     /// The versions of members, by name.
@@ -81,7 +84,9 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
     let reports = caller.get_all::<_, MembersResponse>(hosts, "/v1/members").await;
     let report = reports.into_iter().find_map(|(host, report)| Some((host, report.ok()?)));
     let all = report.iter().flat_map(|(_, report)| &report.members);
-    let nodes = all.filter(|member| member.role == "node").count();
+    let nodes = all.filter(|member| member.role == "node");
+    let up_nodes = nodes.clone().filter(|it| it.state == "up").map(|it| it.name.clone()).collect();
+    let nodes = nodes.count();
     let tier = report.map(|(host, report)| (host, tier(report)));
     let versions = match &tier {
         Some((host, _)) => caller.get::<StatusResponse>(*host, "/status").await.unwrap_or_default(),
@@ -91,7 +96,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         .members
         .iter()
         .filter(|it| it.role == "node" && it.state == "down" && !it.draining);
-    let down_nodes = down.map(|node| node.name.clone()).collect();
+    let down_nodes = down.map(|node| node.name.clone()).chain(versions.forgotten_nodes).collect();
     let versions = versions.members.into_iter();
     let versions = versions.filter(|member| member.state == "up" && !member.version.is_empty());
     let template = template::super_template(cluster);
@@ -115,6 +120,7 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Cluste
         volumes,
         tier,
         nodes,
+        up_nodes,
         down_nodes,
         versions,
         stop_consents,
@@ -241,6 +247,29 @@ impl ClusterSnapshot {
         }
     }
 
+    /// The verdict on the quorum and the nodes, by the rules of `shoal status`: PURE.
+    pub fn judge_health(&self, facts: &ObservedTier) -> ClusterHealth {
+        let voter = ObservedMember { is_voter: true, ..ObservedMember::default() };
+        let mut members: Vec<_> = match &facts.tier {
+            Some(tier) => tier
+                .voters()
+                .map(|it| ObservedMember { name: &it.name, is_up: it.up, answers: it.up, ..voter })
+                .collect(),
+            None => facts
+                .members
+                .iter()
+                .map(|it| ObservedMember { name: &it.name, answers: it.is_running(), ..voter })
+                .collect(),
+        };
+        for (names, is_up) in [(&self.up_nodes, true), (&self.down_nodes, false)] {
+            let node =
+                ObservedMember { is_node: true, is_up, answers: is_up, ..Default::default() };
+            members.extend(names.iter().map(|name| ObservedMember { name, ..node }));
+        }
+        // Only a leader confirms the tier's report.
+        ClusterHealth::judge(facts.tier.is_some(), &members, Vec::new())
+    }
+
     fn member(&self, cluster: &CacheCluster, member: &CacheMember) -> SuperNodeFacts {
         let (name, status) = (member.name_any(), member.status.clone().unwrap_or_default());
         let tier = self.tier.as_ref().map(|(_, tier)| tier);
@@ -307,6 +336,7 @@ mod tests {
             message: String::new(),
             remedy: String::new(),
             lacks_room: false,
+            report: None,
         };
         assert_eq!(
             parse_consent(Err(refused(404))),

@@ -263,7 +263,7 @@ impl SuperNodeFacts {
     }
 
     /// Its container is running, according to the last report.
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.pod.as_ref().is_some_and(|pod| pod.running && !pod.terminating)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use kube::runtime::controller::Action;
+use shoal_base::health::{ClusterHealth, MOST_NODES_DOWN, NO_QUORUM};
 
 use super::parts::ReconcileParts;
 use super::{
@@ -188,8 +189,11 @@ fn cluster_status(
     let tier = facts.tier.as_ref();
     let (voters, up) = tier.map_or((0, 0), |tier| (tier.voters().count(), tier.voters_up()));
     let loss = loss::loss(facts, &observe::wanted(cluster));
-    let degraded = degraded(cluster, seen, plan, problem);
-    let conditions = conditions(cluster, facts, plan, loss.as_ref(), degraded, lacks_nodes);
+    let health = seen.judge_health(facts);
+    let nodes_down = health.find(MOST_NODES_DOWN).map(|it| ("MostNodesDown", it.to_string()));
+    let degraded = degraded(cluster, seen, plan, problem.or(nodes_down));
+    let conditions =
+        conditions(cluster, facts, &health, plan, loss.as_ref(), degraded, lacks_nodes);
     ClusterStatus {
         observed_generation: generation,
         cluster_id: facts.founded.then(|| names::cluster_id(cluster)),
@@ -228,6 +232,7 @@ fn degraded(
 fn conditions(
     cluster: &CacheCluster,
     facts: &ObservedTier,
+    health: &ClusterHealth,
     plan: &Plan,
     loss: Option<&MajorityLoss>,
     degraded: Option<ConditionReason>,
@@ -236,12 +241,13 @@ fn conditions(
     let (voters, up) =
         facts.tier.as_ref().map_or((0, 0), |tier| (tier.voters().count(), tier.voters_up()));
     let wanted = usize::try_from(cluster.spec.super_nodes.replicas).unwrap_or_default();
-    let quorum = facts.tier.as_ref().is_some_and(TierReport::has_quorum);
+    let no_quorum = health.find(NO_QUORUM);
     // The tier counts a super-node as up until some time after its pod has begun to stop.
     let runs = |it: &SuperNodeFacts| {
         it.pod.as_ref().is_some_and(|pod| pod.ready_since_s.is_some() && !pod.terminating)
     };
-    let is_ready = plan.is_done() && quorum && up == wanted && facts.members.iter().all(runs);
+    let is_ready =
+        plan.is_done() && no_quorum.is_none() && up == wanted && facts.members.iter().all(runs);
     let at_risk = facts.tier.is_some() && voters > 1 && up <= voters / 2 + 1 && up < voters;
     let summary = format!("{up} of {voters} voters are up, {wanted} are wanted");
     vec![
@@ -260,12 +266,10 @@ fn conditions(
                 summary.clone(),
             )
         },
-        condition_update(
-            "Available",
-            quorum,
-            if quorum { "Quorum" } else { "NoQuorum" },
-            summary.clone(),
-        ),
+        match no_quorum {
+            Some(finding) => condition_update("Available", false, "NoQuorum", &finding.message),
+            None => condition_update("Available", true, "Quorum", summary.clone()),
+        },
         if facts.tier.is_none() && plan.is_done() {
             condition_update(
                 "Progressing",
@@ -382,6 +386,7 @@ mod tests {
             volumes: BTreeMap::new(),
             tier: None,
             nodes: 0,
+            up_nodes: Vec::new(),
             down_nodes: Vec::new(),
             versions: BTreeMap::new(),
             stop_consents: BTreeMap::new(),
@@ -431,6 +436,8 @@ mod tests {
             assert!(required.message.contains(expected_message), "{required:?}");
             let recovery = reported.recovery.clone().unwrap_or_default();
             assert_eq!(recovery.survivors, survivors, "{recovery:?}");
+            let available = condition("Available");
+            assert!(available.message.starts_with("no quorum: "), "{available:?}");
             let progressing = condition("Progressing");
             assert_eq!(progressing.status, "True", "nothing is as wanted: {progressing:?}");
         }

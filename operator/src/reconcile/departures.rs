@@ -1,6 +1,10 @@
 //! Preserves pinned content when Kubernetes nodes are removed. A Shoal node on a departing Kubernetes
 //! node hands over its pinned copies while it still runs. A node that has disappeared with its storage
-//! is reported to the tier at once.
+//! is declared lost at once, and any other node once it has been away for minutes. Purges fail
+//! while most nodes are silent, so this must not wait for an administrator.
+//!
+//! Invariant: a node whose pod is ready is never declared lost. It may only be cut off from the tier,
+//! and would serve clients what was purged without it.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +25,11 @@ use crate::resources::names;
 
 /// The maximum number of nodes that one reconciliation cordons.
 const CORDONS_MAX: usize = 64;
+/// The maximum number of nodes that one reconciliation declares lost.
+const LOST_NODES_MAX: usize = 256;
+/// How long a node with a pod or a volume may be away before it is declared lost, in seconds. By
+/// default, Kubernetes waits as long before it evicts the pods of an unreachable machine.
+const AWAY_S_MAX: i64 = 300;
 
 fn find_machine(pod: &Pod) -> Option<&String> {
     pod.spec.as_ref()?.node_name.as_ref()
@@ -52,36 +61,81 @@ pub(super) async fn sync_cordons(parts: &mut ReconcileParts<'_, CachePool>, seen
     parts.run_all(work).await;
 }
 
-/// Declares a node lost if it is down and has neither a pod nor a volume.
+/// Declares the nodes lost that are down, and are not expected back.
 pub(super) async fn declare_lost(
     context: &Context,
     cluster: &CacheCluster,
     seen: &ClusterSnapshot,
     nodes: &Pods,
 ) -> Result {
-    let (Some((host, _)), machines) = (&seen.tier, context.machines.list()) else { return Ok(()) };
-    let volumes = context.api::<PersistentVolumeClaim>(cluster);
+    let Some((host, _)) = &seen.tier else { return Ok(()) };
+    let machines = context.machines.list();
+    let mut declared = 0;
     for name in &seen.down_nodes {
         // Kubernetes deletes the pods of a deleted machine only a minute later.
-        let has_pod = nodes.get(name).is_some_and(|pod| {
+        let pod = nodes.get(name).filter(|pod| {
             machines
                 .as_ref()
                 .zip(find_machine(pod))
                 .is_none_or(|(all, name)| all.contains_key(name))
         });
-        if has_pod || volumes.get_opt(&names::volume(name)).await.during("read a volume")?.is_some()
-        {
+        let is_lost = match pod {
+            Some(pod) => is_pod_lost(pod, seen.now_s),
+            None => {
+                let pool = find_restoring_pool(context, cluster, name).await?;
+                pool.is_none_or(|pool| is_restore_overdue(&pool, seen.now_s))
+            }
+        };
+        if !is_lost {
             continue;
         }
         let path = format!("/v1/nodes/{name}");
-        if let Err(error) =
-            seen.caller.send::<Value>(*host, &Method::DELETE, &path, &Value::Null).await
-        {
-            tracing::debug!(%error, node = name, "cannot declare a node lost; will retry");
+        match seen.caller.send::<Value>(*host, &Method::DELETE, &path, &Value::Null).await {
+            Ok(_) => declared += 1,
+            Err(error) => {
+                tracing::debug!(%error, node = name, "cannot declare a node lost; will retry");
+                // A node that has returned must not delay the others.
+                if !error.is_final() {
+                    break;
+                }
+            }
+        }
+        if declared == LOST_NODES_MAX {
             break;
         }
     }
     Ok(())
+}
+
+/// Whether a pod has long been stopped, pending, or on an unreachable machine: PURE. Kubernetes
+/// keeps such a pod for as long as its Node object exists.
+fn is_pod_lost(pod: &Pod, now_s: i64) -> bool {
+    (!pods::is_running(pod) || pods::is_unreachable(pod))
+        && pods::unready_since(pod).is_some_and(|since_s| now_s - since_s >= AWAY_S_MAX)
+}
+
+/// The pool that would start a node again on its volume; `None` if either is gone.
+async fn find_restoring_pool(
+    context: &Context,
+    cluster: &CacheCluster,
+    node: &str,
+) -> Result<Option<CachePool>> {
+    let volumes = context.api::<PersistentVolumeClaim>(cluster);
+    let volume = volumes.get_opt(&names::volume(node)).await.during("read a volume")?;
+    let volume = volume.filter(|volume| volume.metadata.deletion_timestamp.is_none());
+    let Some(pool) = volume.as_ref().and_then(|volume| volume.labels().get(names::POOL)) else {
+        return Ok(None);
+    };
+    context.api::<CachePool>(cluster).get_opt(pool).await.during("read a pool")
+}
+
+/// Whether a pool has long had unfinished steps: PURE. A node without a pod has no time of its own.
+fn is_restore_overdue(pool: &CachePool, now_s: i64) -> bool {
+    pool.status.iter().flat_map(|status| &status.conditions).any(|condition| {
+        condition.type_ == "Progressing"
+            && condition.status == "True"
+            && now_s - condition.last_transition_time.0.as_second() >= AWAY_S_MAX
+    })
 }
 
 /// The number of pins by state; `None` if the node does not answer.
@@ -98,4 +152,54 @@ pub(super) async fn find_lost_pins(seen: &ClusterSnapshot, node: &Pod) -> Option
     let lost = count_pins(&seen.caller, node).await?.remove("lost").filter(|count| *count > 0)?;
     let remedy = "`kubectl get cachepins` or `shoal pins` shows them; restore their upstreams, or unpin them";
     Some(("PinsLost", format!("{lost} of the pins have lost content: {remedy}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build_condition(kind: &str, status: &str) -> Value {
+        json!({
+            "type": kind, "status": status, "reason": "Test", "message": "",
+            "lastTransitionTime": "1970-01-01T00:00:00Z",
+        })
+    }
+
+    #[test]
+    fn a_pod_is_lost_after_minutes_unless_it_is_known_to_run() {
+        for (case, state, ready, containers_ready, is_lost) in [
+            ("on a vanished machine", "running", "False", "True", true),
+            ("stopped with its machine", "terminated", "False", "False", true),
+            ("waiting for its volume", "waiting", "False", "False", true),
+            ("cut off from the tier", "running", "True", "True", false),
+            ("running, but not ready", "running", "False", "False", false),
+        ] {
+            let conditions = [
+                build_condition("Ready", ready),
+                build_condition("ContainersReady", containers_ready),
+            ];
+            let pod: Pod = serde_json::from_value(json!({ "status": {
+                "conditions": conditions,
+                "containerStatuses": [{ "name": "shoal", "state": { state: {} } }],
+            }}))
+            .unwrap();
+            assert!(!is_pod_lost(&pod, AWAY_S_MAX - 1), "{case}");
+            assert_eq!(is_pod_lost(&pod, AWAY_S_MAX), is_lost, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_volume_without_a_pod_is_lost_once_its_pool_is_stuck() {
+        for (progressing, is_lost) in [("True", true), ("False", false)] {
+            let mut pool: CachePool = serde_json::from_value(json!({
+                "apiVersion": "shoal.dev/v1alpha1", "kind": "CachePool",
+                "metadata": { "name": "edge" }, "spec": { "clusterRef": { "name": "demo" } },
+            }))
+            .unwrap();
+            let condition = serde_json::from_value(build_condition("Progressing", progressing));
+            pool.status.get_or_insert_default().conditions.push(condition.unwrap());
+            assert!(!is_restore_overdue(&pool, AWAY_S_MAX - 1));
+            assert_eq!(is_restore_overdue(&pool, AWAY_S_MAX), is_lost);
+        }
+    }
 }

@@ -131,6 +131,8 @@ async fn call_first_nodes<T: DeserializeOwned>(
         match caller.send(host, &method, path, &body).await {
             Ok(answer) => return Ok((host, answer)),
             Err(error) if error.is_final() => return Err(error.into()),
+            // The call has run. Each further node would repeat its work and its wait.
+            Err(error @ CallError::Refused { report: Some(_), .. }) => return Err(error.into()),
             Err(error) => last = error,
         }
     }

@@ -52,8 +52,8 @@ pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Acti
     };
     let outcome: Result<_> = outcome.await;
     let now_s = unix_s();
-    let condition = match outcome {
-        Ok((_, purged)) => record_purge_result(&mut status, &purged, now_s),
+    let condition = match outcome.map(|(_, purged)| purged).or_else(read_failed_purges) {
+        Ok(purged) => record_purge_result(&mut status, &purged, now_s),
         Err(failure) => failure_condition(purge, &mut status.finished_at, failure, now_s)?,
     };
     let generation = purge.metadata.generation;
@@ -61,6 +61,12 @@ pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Acti
     status.conditions = status::conditions(&status.conditions, now_s, generation, vec![condition]);
     context.write_status(purge, &status).await.during("write a purge's status")?;
     Ok(Action::requeue(if status.finished_at.is_some() { RUN_WAIT } else { RETRY_WAIT }))
+}
+
+/// The report in the error response to failed purges. Earlier releases send it with the status 200.
+fn read_failed_purges(failure: Error) -> Result<PurgeResponseBody> {
+    let Error::Call(error) = &failure else { return Err(failure) };
+    error.parse_report::<PurgeResponseBody>().filter(|report| report.failed > 0).ok_or(failure)
 }
 
 /// Each node that is called with names sends requests to their upstream.

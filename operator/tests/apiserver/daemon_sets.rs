@@ -138,6 +138,33 @@ async fn departures_are_reported(
     fixture.wait_for_reason("Degraded", "Sound").await;
     let down = std::mem::take(&mut locked(&fixture.tier).down);
     assert_eq!(Vec::from_iter(down), [node], "a node with a pod may return");
+    most_nodes_vanish(fixture, kubectl, node).await;
+}
+
+/// The machine of `node` stops reporting, but keeps its Node object. Three others are gone entirely.
+async fn most_nodes_vanish(
+    fixture: &OperatorFixture,
+    kubectl: &impl Fn(&str) -> String,
+    node: &str,
+) {
+    let set_ready = |status: &str| {
+        let patch = json!({ "status": { "conditions": [
+            { "type": "Ready", "status": status, "lastTransitionTime": "2020-01-01T00:00:00Z" },
+            { "type": "ContainersReady", "status": "True" },
+        ]}});
+        kubectl(&format!("patch pod/{node} --subresource=status -p {patch}"));
+    };
+    set_ready("False");
+    let gone = [node, "edge-machines-x", "edge-machines-y", "edge-machines-forgotten"];
+    locked(&fixture.tier).down = gone.map(str::to_owned).into();
+    eventually("all are declared lost", || async {
+        fixture.touch().await;
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        locked(&fixture.tier).down.is_empty().then_some(())
+    })
+    .await;
+    set_ready("True");
+    fixture.wait_for_status("a ready pool", is_ready).await;
 }
 
 async fn a_corrected_selector_replaces_nothing(fixture: &OperatorFixture, before: &[String]) {

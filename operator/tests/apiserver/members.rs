@@ -33,6 +33,8 @@ pub(crate) struct FakeTier {
     /// Pods whose names have this prefix never run.
     pub(crate) never_run_prefix: Option<String>,
     pub(crate) purged: Vec<Value>,
+    /// Too few nodes confirm purges.
+    pub(crate) purges_fail: bool,
     /// The next founder may start a new tier: the previous members and their data are gone.
     pub(crate) may_refound: bool,
     /// Nodes that may stop without a hand-off.
@@ -228,6 +230,16 @@ impl FakeTier {
         (200, json!({ "state": state, "objects_left": left.unwrap_or(3), "stalled": false }))
     }
 
+    fn purge(&mut self, body: Value) -> (u16, Value) {
+        if self.purges_fail {
+            let (status, one) = refusal(503, "too few nodes");
+            return (status, json!({ "error": one["error"], "purges": [one], "failed": 1 }));
+        }
+        self.purged.push(body);
+        let one = json!({ "position": 7, "nodes_acknowledged": 2, "error": null });
+        (200, json!({ "purges": [one], "failed": 0 }))
+    }
+
     fn has_site(&self, name: &Value) -> bool {
         name.as_str().is_some_and(|name| self.sites.contains_key(name))
     }
@@ -282,11 +294,7 @@ impl FakeTier {
             {
                 refusal(400, &format!("there is no site {}", body["purges"][0]["site"]))
             }
-            ("/v1/purge", _) => {
-                self.purged.push(body);
-                let one = json!({ "position": 7, "nodes_acknowledged": 2, "error": null });
-                (200, json!({ "purges": [one], "failed": 0 }))
-            }
+            ("/v1/purge", _) => self.purge(body),
             ("/v1/prefetch", _) => {
                 self.runs += 1;
                 let id = if self.endless_run == Some(self.runs) { "endless" } else { "p1" };
@@ -310,11 +318,14 @@ impl FakeTier {
             }
             ("/v1/cordon", _) => json!(self.cordoned.remove(name)),
             ("/status", _) => {
-                let down = self
-                    .down
-                    .iter()
-                    .map(|it| json!({ "name": it, "role": "node", "state": "down" }));
-                json!({ "members": down.collect::<Vec<_>>(), "pins": { "lost": self.lost_pins } })
+                let (forgotten, down): (Vec<_>, Vec<_>) =
+                    self.down.iter().partition(|name| name.ends_with("forgotten"));
+                let down =
+                    down.iter().map(|it| json!({ "name": it, "role": "node", "state": "down" }));
+                json!({
+                    "members": down.collect::<Vec<_>>(), "pins": { "lost": self.lost_pins },
+                    "forgotten_nodes": forgotten,
+                })
             }
             _ => return refusal(404, "no such call"),
         };

@@ -50,6 +50,7 @@ pub(crate) async fn sites_and_runs(fixture: &OperatorFixture) {
     assert_eq!((done.done, done.bytes), (2, 9), "{done:?}");
     finished_runs_are_deleted_after_their_ttl(fixture).await;
     run_that_comes_before_its_site(fixture).await;
+    failed_purge_is_reported_and_repeated(fixture).await;
     prefetch_restarts_when_its_node_is_deleted(fixture).await;
     fixture.api::<CacheSite>().delete("docs", &DeleteParams::default()).await.unwrap();
     eventually("removal of the site", || async {
@@ -57,6 +58,17 @@ pub(crate) async fn sites_and_runs(fixture: &OperatorFixture) {
         (gone && !locked(&fixture.tier).sites.contains_key("docs")).then_some(())
     })
     .await;
+}
+
+async fn failed_purge_is_reported_and_repeated(fixture: &OperatorFixture) {
+    locked(&fixture.tier).purges_fail = true;
+    let purge = with_cluster_ref(json!({ "purges": [{ "site": "docs" }] }));
+    fixture.create::<CachePurge>(object(fixture.space, "CachePurge", "unconfirmed", purge)).await;
+    let reported =
+        fixture.wait_for_condition::<CachePurge>("unconfirmed", "Complete", "False").await;
+    assert_eq!(reported["message"], "1 purges failed: too few nodes; look");
+    locked(&fixture.tier).purges_fail = false;
+    fixture.wait_for_condition::<CachePurge>("unconfirmed", "Complete", "True").await;
 }
 
 /// A run with a TTL is deleted after it; other runs stay.
