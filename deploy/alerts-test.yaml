@@ -447,8 +447,35 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, severity: critical}
             exp_annotations:
-              summary: 'The super-nodes of a have no leader'
-              description: 'Purges and changes of the membership wait, and nodes validate what they serve.'
+              summary: 'The super-nodes of a have no quorum'
+              description: 'Purges, site changes, pins and joins wait. Nodes that reach most other nodes keep caching.'
+  - name: one lost quorum raises one critical alert
+    interval: 1m
+    input_series:
+      # One super-node of a is left.
+      - {series: 'shoal_index_leader{cluster="a", pod="s"}', values: '0x10'}
+      - {series: 'shoal_mode{cluster="a", pod="s", mode="pure"}', values: '1x10'}
+      - {series: 'shoal_mode{cluster="a", pod="n", mode="pure"}', values: '1x10'}
+      - {series: 'shoal_mode{cluster="a", pod="m", mode="pure"}', values: '1x10'}
+      # All super-nodes of b are killed, and its node m is also cut off from the other nodes.
+      - {series: 'shoal_index_leader{cluster="b", pod="s"}', values: '1 stale'}
+      - {series: 'shoal_mode{cluster="b", pod="n", mode="pure"}', values: '0 1x9'}
+      - {series: 'shoal_session_up{cluster="b", pod="n"}', values: '1 0x9'}
+      - {series: 'shoal_knows_all_purges{cluster="b", pod="n"}', values: '1 1x9'}
+      - {series: 'shoal_mode{cluster="b", pod="m", mode="pure"}', values: '0 1x9'}
+      - {series: 'shoal_session_up{cluster="b", pod="m"}', values: '1 0x9'}
+      - {series: 'shoal_knows_all_purges{cluster="b", pod="m"}', values: '1 0x9'}
+      # The only node of c does not reach the leader.
+      - {series: 'shoal_index_leader{cluster="c", pod="s"}', values: '1x10'}
+      - {series: 'shoal_mode{cluster="c", pod="n", mode="pure"}', values: '1x10'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster, severity) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="ShoalNoLeader", cluster="a", severity="critical"}', value: 1}
+          - {labels: '{alertname="ShoalNoLeader", cluster="b", severity="critical"}', value: 1}
+          - {labels: '{alertname="ShoalSessionDown", cluster="b", severity="warning"}', value: 1}
+          - {labels: '{alertname="ShoalWithoutTier", cluster="c", severity="critical"}', value: 1}
   - name: ShoalWithoutTier
     interval: 1m
     input_series:
@@ -461,7 +488,7 @@ tests:
           - exp_labels: {cluster: a, pod: n, severity: critical}
             exp_annotations:
               summary: 'n reaches no super-node'
-              description: 'It validates with the origins what it serves.'
+              description: 'Unless most nodes reach none either, it revalidates what it serves with the origins.'
   - name: ShoalLeaderChanges
     interval: 1m
     input_series:
@@ -601,7 +628,7 @@ tests:
           - exp_labels: {cluster: a, pod: n, severity: warning}
             exp_annotations:
               summary: 'n has no session with the super-nodes'
-              description: 'It validates with the origins what it serves.'
+              description: 'It may be cut off, so it revalidates what it serves with the origins.'
   - name: ShoalFileDescriptors
     interval: 1m
     input_series:

@@ -124,20 +124,28 @@ groups:
 
   - name: shoal.index
     rules:
+      - record: shoal:no_quorum
+        # Present while a cluster has no quorum. If all super-nodes are down, only the nodes' mode
+        # shows it.
+        expr: |
+          (sum by (namespace, cluster) (shoal_index_leader) == bool 0
+            or min by (namespace, cluster) (shoal_mode{mode="pure"})) == 1
       - alert: ShoalNoLeader
-        expr: sum by (namespace, cluster) (shoal_index_leader) == 0
+        expr: shoal:no_quorum
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The super-nodes of {{ $labels.cluster }} have no leader
-          description: Purges and changes of the membership wait, and nodes validate what they serve.
+          summary: The super-nodes of {{ $labels.cluster }} have no quorum
+          description: Purges, site changes, pins and joins wait. Nodes that reach most other nodes keep caching.
       - alert: ShoalWithoutTier
-        expr: max by (namespace, cluster, pod) (shoal_mode{mode="pure"}) == 1
+        expr: |
+          max by (namespace, cluster, pod) (shoal_mode{mode="pure"}) == 1
+            unless on (namespace, cluster) shoal:no_quorum
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.pod }} reaches no super-node'
-          description: It validates with the origins what it serves.
+          description: Unless most nodes reach none either, it revalidates what it serves with the origins.
       - alert: ShoalLeaderChanges
         expr: max by (namespace, cluster) (increase(shoal_index_leader_changes_total[15m])) > 5
         labels: {severity: warning}
@@ -262,12 +270,14 @@ groups:
           summary: Pinned content has too few copies
           description: 'Pins in the state {{ $labels.state }}: {{ $value }}.'
       - alert: ShoalSessionDown
-        expr: min by (namespace, cluster, pod) (shoal_session_up) == 0
+        expr: |
+          min by (namespace, cluster, pod) (shoal_session_up) == 0
+            unless on (namespace, cluster, pod) shoal_knows_all_purges == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.pod }} has no session with the super-nodes'
-          description: It validates with the origins what it serves.
+          description: It may be cut off, so it revalidates what it serves with the origins.
       - alert: ShoalFileDescriptors
         expr: |
           (process_open_fds / process_max_fds > 0.8) and on (instance) shoal_mode

@@ -51,8 +51,10 @@ OVERVIEW = ("shoal-overview", "Shoal: overview", "", [
              "Share of the requests to origins that failed or got a status of 500 or more.",
              [(0.01, "orange"), (0.05, "red")], link="sites", width=8),
         stat("Clusters without a leader", "short",
-             f"sum(sum by (namespace, cluster) (shoal_index_leader{BY}) == bool 0)",
-             "Purges wait while a cluster has no leader.", [(1, "red")], link="super-nodes", width=8),
+             f"sum(sum by (namespace, cluster) (shoal_index_leader{BY}) == bool 0 "
+             f"or min by (namespace, cluster) (shoal_mode{narrowed(BY, PURE)}))",
+             "With no quorum, purges, site changes, pins and joins wait.",
+             [(1, "red")], link="super-nodes", width=8),
         stat("Nodes in pure mode", "short",
              f"sum(shoal_mode{narrowed(BY, PURE)} unless on (namespace, cluster, instance) "
              f"shoal_member_info{narrowed(BY, SUPER_ROLE)})",
@@ -294,8 +296,9 @@ NODES = ("shoal-nodes", "Shoal: nodes", "pod", [
               "Where an access log is written and its disk is too slow."),
     ]),
     ("Session and process", [
-        graph("Session", "bool", [(f"shoal_session_up{POD}", "{{pod}}")],
-              "Without one a node asks origins before it serves what it has."),
+        graph("Session", "bool", [(f"shoal_session_up{POD}", "{{pod}}"),
+                                  (f"shoal_knows_all_purges{POD}", "{{pod}} knows all purges")],
+              "A node that may have missed a purge revalidates with the origins."),
         graph("Fence position", "short", [(f"shoal_fence_position{POD}", "{{pod}}")],
               "The newest purge that a node has applied: all lie together."),
         graph("Active purge fences", "short", [(f"shoal_fences{POD}", "{{pod}}")],

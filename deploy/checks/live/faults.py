@@ -136,6 +136,21 @@ def lost_tier(stage):
 
 
 @contextlib.contextmanager
+def lonely_node(stage):
+    """A node starts with an empty disk, and its only way to the tier is a link that is cut."""
+    host, port = stage.demo.leader().address.rsplit(":", 1)
+    link = Link(stage.lab, "127.0.0.2", (host, int(port)))
+    link.cut()
+    node = stage.demo.nodes[0]
+    node.kill()
+    node.start(env={**os.environ, "SHOAL_SUPER_NODES": f"127.0.0.2:{port}",
+                    "SHOAL_DATA_DIR": str(stage.lab.folder / "lonely")})
+    yield
+    node.again()
+    link.end()
+
+
+@contextlib.contextmanager
 def leaders_killed(stage):
     """One after the other, for as long as it takes."""
     def act(_turn):
@@ -569,8 +584,9 @@ NODES = [
     (slow_disk, ["ShoalSlowLog"], f"a super-node whose syncs take {SLOW_DISK_MS} ms more"),
     (cut_off, ["ShoalIndexBehind"], "a super-node is cut off from the others"),
     (spoilt_index, ["ShoalIndexMismatch"], "a digest changed on a super-node's disk"),
-    (lost_majority, ["ShoalNoLeader", "ShoalSessionDown"], "two of three super-nodes killed"),
-    (lost_tier, ["ShoalWithoutTier"], "all super-nodes killed"),
+    (lost_majority, ["ShoalNoLeader"], "two of three super-nodes killed"),
+    (lost_tier, ["ShoalNoLeader"], "all super-nodes killed"),
+    (lonely_node, ["ShoalWithoutTier", "ShoalSessionDown"], "a node that reaches no super-node"),
     (joining_crowd, [], f"{CROWD_NODES} nodes join at once over a slow link"),
 ]
 TIER = [

@@ -189,20 +189,27 @@ spec:
         severity: warning
   - name: shoal.index
     rules:
+    - expr: |
+        (sum by (namespace, cluster) (shoal_index_leader) == bool 0
+          or min by (namespace, cluster) (shoal_mode{mode="pure"})) == 1
+      record: shoal:no_quorum
     - alert: ShoalNoLeader
       annotations:
-        description: Purges and changes of the membership wait, and nodes validate what
-          they serve.
-        summary: The super-nodes of {{ $labels.cluster }} have no leader
-      expr: sum by (namespace, cluster) (shoal_index_leader) == 0
+        description: Purges, site changes, pins and joins wait. Nodes that reach most
+          other nodes keep caching.
+        summary: The super-nodes of {{ $labels.cluster }} have no quorum
+      expr: shoal:no_quorum
       for: 1m
       labels:
         severity: critical
     - alert: ShoalWithoutTier
       annotations:
-        description: It validates with the origins what it serves.
+        description: Unless most nodes reach none either, it revalidates what it serves
+          with the origins.
         summary: '{{ $labels.pod }} reaches no super-node'
-      expr: max by (namespace, cluster, pod) (shoal_mode{mode="pure"}) == 1
+      expr: |
+        max by (namespace, cluster, pod) (shoal_mode{mode="pure"}) == 1
+          unless on (namespace, cluster) shoal:no_quorum
       for: 2m
       labels:
         severity: critical
@@ -352,9 +359,11 @@ spec:
         severity: warning
     - alert: ShoalSessionDown
       annotations:
-        description: It validates with the origins what it serves.
+        description: It may be cut off, so it revalidates what it serves with the origins.
         summary: '{{ $labels.pod }} has no session with the super-nodes'
-      expr: min by (namespace, cluster, pod) (shoal_session_up) == 0
+      expr: |
+        min by (namespace, cluster, pod) (shoal_session_up) == 0
+          unless on (namespace, cluster, pod) shoal_knows_all_purges == 1
       for: 2m
       labels:
         severity: warning
@@ -1728,7 +1737,7 @@ data:
        "id": 25,
        "type": "timeseries",
        "title": "Session",
-       "description": "Without one a node asks origins before it serves what it has.",
+       "description": "A node that may have missed a purge revalidates with the origins.",
        "fieldConfig": {
         "defaults": {
          "unit": "bool",
@@ -1767,6 +1776,15 @@ data:
          },
          "expr": "shoal_session_up{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}",
          "legendFormat": "{{pod}}"
+        },
+        {
+         "refId": "B",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "shoal_knows_all_purges{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}",
+         "legendFormat": "{{pod}} knows all purges"
         }
        ],
        "gridPos": {
@@ -3486,7 +3504,7 @@ data:
        "id": 6,
        "type": "stat",
        "title": "Clusters without a leader",
-       "description": "Purges wait while a cluster has no leader.",
+       "description": "With no quorum, purges, site changes, pins and joins wait.",
        "links": [
         {
          "title": "More on super-nodes",
@@ -3544,7 +3562,7 @@ data:
           "type": "prometheus",
           "uid": "${datasource}"
          },
-         "expr": "sum(sum by (namespace, cluster) (shoal_index_leader{namespace=~\"$namespace\", cluster=~\"$cluster\"}) == bool 0)",
+         "expr": "sum(sum by (namespace, cluster) (shoal_index_leader{namespace=~\"$namespace\", cluster=~\"$cluster\"}) == bool 0 or min by (namespace, cluster) (shoal_mode{namespace=~\"$namespace\", cluster=~\"$cluster\", mode=\"pure\"}))",
          "legendFormat": "__auto",
          "instant": true,
          "range": false
