@@ -2,7 +2,8 @@
 
 use std::error::Error;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
+    "shoal/v1/witnesses.proto",
     "shoal/v1/history.proto",
     "shoal/v1/common.proto",
     "shoal/v1/peer.proto",

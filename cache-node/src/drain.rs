@@ -35,6 +35,8 @@ use crate::tasks::Tasks;
 
 /// The drain counts as stalled after this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
+/// Longest wait for the tier to take this node off the list of witnesses.
+const WITNESS_WAIT: Duration = Duration::from_secs(2);
 
 /// The parts of the node that a drain uses.
 pub(crate) struct DrainParts {
@@ -210,6 +212,7 @@ impl DrainWorker {
         }
         // The other nodes must first stop counting on this node's copies.
         tokio::time::sleep(POLL_INTERVAL).await;
+        let _ = tokio::time::timeout(WITNESS_WAIT, self.parts.handoff.directory.wait_until_no_witness()).await;
         loop {
             let (stored, before) = (store.stored(), view.borrow().clone());
             self.hand_off_all().await;

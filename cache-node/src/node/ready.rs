@@ -15,7 +15,7 @@ const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 const PINS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps the node's readiness up to date. With `has_stored_sites`, the node can serve without the
-/// tier: it then validates responses with their origins.
+/// tier.
 pub(super) async fn report_readiness(
     running: &RunningMember,
     directory: &Directory,

@@ -8,6 +8,7 @@
 //! | [`home`] | decides which nodes serve a key and which node fills it |
 //! | [`budget`] | PURE: divides the origin budget of a site among the nodes |
 //! | [`fences`] | PURE: matches objects against purges |
+//! | `witnesses` | PURE: when nodes may serve without the tier, and when a purge has succeeded |
 //! | [`pins`] | PURE: pins, and the placement of their copies |
 //! | [`facts`] | what every member reports about its own process |
 //! | [`history_journal`] | keeps a member's events on disk until they are committed |
@@ -31,6 +32,7 @@ pub mod pins;
 mod reminder;
 pub mod supernode;
 mod support;
+mod witnesses;
 
 use std::time::Duration;
 

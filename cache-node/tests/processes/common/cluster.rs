@@ -225,6 +225,18 @@ impl Cluster {
         });
     }
 
+    /// Waits until every node has saved all nodes as witnesses, which follows a start within a moment.
+    pub(crate) fn until_witnesses_are_known(&self) {
+        let nodes = self.description["nodes"].as_array().unwrap();
+        let names: Vec<_> = nodes.iter().map(|node| node["name"].as_str().unwrap()).collect();
+        for node in &names {
+            until(&format!("{node} knows all witnesses"), READY_DEADLINE, || {
+                let saved = fs::read(self.member_data(node).join("fences")).ok()?;
+                names.iter().all(|name| super::contains_bytes(&saved, name.as_bytes())).then_some(())
+            });
+        }
+    }
+
     /// Stops a member gracefully, and waits until it has exited.
     pub(crate) fn stop_member(&self, name: &str) {
         terminate(self.pid(name));

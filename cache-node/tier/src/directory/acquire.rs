@@ -101,7 +101,7 @@ impl Directory {
         }
     }
 
-    fn acquire_request(
+    pub(super) fn acquire_request(
         &self,
         key: ObjectKey,
         site: &str,

@@ -34,11 +34,15 @@ impl Directory {
         parse_located(self.node_id(), objects.len(), &located)
     }
 
-    /// Returns the other nodes that have chunks of an object, as the index knows it; none while no
-    /// super-node answers.
+    /// Returns the other nodes that have chunks of an object, as the index knows it. While no
+    /// super-node answers, returns those that other nodes know.
     pub async fn find_chunk_holders(&self, key: &ObjectKey, object: &ObjectId) -> Vec<ChunkHolder> {
         if !self.has_session_lease() {
-            return Vec::new();
+            let holders = Box::pin(self.lookup_tierless(*key)).await.into_iter();
+            return holders
+                .filter(|(_, held)| held == object)
+                .map(|(node, _)| node.into())
+                .collect();
         }
         let request = v1::LocateRequest { object_id: object.to_wire(), ..Default::default() };
         let reply = self.locate(key, request).await.unwrap_or_else(|error| {

@@ -24,6 +24,7 @@
 //! | `followed`, `seen_mark` | store on disk which tier this node follows, and how far |
 //! | `audits` | records and reads the history; compares the indexes |
 //! | `announce`, `holders` | reports what this node holds; queries what other nodes hold |
+//! | `witness` | confirms purges, and keeps a peer lease while no super-node answers |
 //! | `tierless` | home nodes, while no super-node answers |
 //! | `types` | requests and replies |
 //! | `backlog` | PURE: changes that the tier must receive once it answers again |
@@ -54,6 +55,7 @@ mod sites;
 mod tests;
 mod tierless;
 mod types;
+mod witness;
 
 use std::collections::HashSet;
 use std::sync::atomic::AtomicU64;
@@ -151,6 +153,7 @@ pub struct Directory {
     pins: pins::KnownPins,
     invalidations: PendingInvalidations,
     seen_mark: seen_mark::SeenMark,
+    witness: witness::LocalWitness,
 }
 
 impl Directory {
@@ -165,6 +168,10 @@ impl Directory {
         let (directory, queues) = Self::new(config, channels.clone(), metrics, local);
         let DirectoryQueues { changes, publications, streams } = queues;
         let directory = Arc::new(directory);
+        let journal = directory.open_journal();
+        tasks.spawn_until_stopped("fence-journal", directory.clone().save_and_confirm(journal));
+        tasks.spawn_until_stopped("peer-lease", directory.clone().keep_peer_lease());
+        tasks.spawn_until_stopped("saved-view", directory.clone().save_views());
         tasks.spawn_until_stopped("directory-session", directory.clone().keep_session());
         tasks.spawn_until_stopped("directory-leases", directory.clone().renew_leases());
         tasks.spawn_until_stopped("directory-announce", directory.clone().send_changes(changes));
@@ -220,6 +227,7 @@ impl Directory {
             invalidations: PendingInvalidations::open(config.followed.sibling(invalidations::FILE)),
             seen_mark: seen_mark::SeenMark::open(config.followed.sibling(seen_mark::FILE)),
             pins: pins::KnownPins::open(config.followed.sibling(saved_pins::FILE), position),
+            witness: witness::LocalWitness::new(&config),
             config,
             local,
         };
@@ -274,7 +282,7 @@ impl Directory {
         self.inventories.subscribe()
     }
 
-    /// Whether this node has a session lease. Without one, the node treats every object as stale.
+    /// Whether this node has a session lease, so that it can call the tier.
     pub fn has_session_lease(&self) -> bool {
         let holds = !self.lease_left().is_zero();
         self.metrics.session.set(i64::from(holds));
@@ -286,7 +294,7 @@ impl Directory {
     }
 
     /// Whether this node must work without the tier: its session lease has expired and was not
-    /// renewed within a moment. It must then validate everything that it serves.
+    /// renewed within a moment.
     pub async fn is_tierless(&self) -> bool {
         while !self.has_session_lease() {
             let tierless_at = *self.lease_until.read() + ms(TIERLESS_AFTER_MS);
@@ -331,6 +339,8 @@ impl Directory {
             self.notify_home_nodes(&key, &request, Self::handle_publish, HomeClient::publish).await;
             request.lease_id = 0;
             self.report_tierless_fill(manifest.head()).await;
+        } else if !self.has_session_lease() {
+            self.notify_home_nodes(&key, &request, Self::handle_publish, HomeClient::publish).await;
         }
         if !self.has_session_lease() {
             self.backlog.lock().record(key, PendingChange::Publish(manifest.object_id()));

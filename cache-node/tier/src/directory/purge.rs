@@ -4,7 +4,7 @@
 use prost::Message;
 use shoal_proto::limits::{SESSION_LEASE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
-use shoal_proto::{ObjectHead, ObjectKey, RpcError};
+use shoal_proto::{ErrorKind, ObjectHead, ObjectKey, RpcError};
 
 use super::homes::{Deadline, SuperNodeClient, should_fail_over};
 use super::{Directory, FenceRule, FenceTable, FenceVerdict};
@@ -18,7 +18,7 @@ impl Directory {
     /// Purges the matching objects; returns when no node serves them any more.
     ///
     /// # Errors
-    /// When the tier could not commit the purge in time.
+    /// When the tier could not commit the purge in time, or too few nodes have confirmed it.
     pub async fn purge(&self, fenced: &FenceRule) -> Result<v1::PurgeReply, RpcError> {
         self.purge_within(fenced, 0).await
     }
@@ -43,7 +43,10 @@ impl Directory {
         let reply = self.call(&spread, deadline, &request, SuperNodeClient::purge).await;
         self.check_not_refused()?;
         let reply = reply.map_err(|mut error| {
-            if should_fail_over(&error) && !self.has_session_lease() {
+            if error.kind == ErrorKind::NotFound {
+                // Too few witnesses have confirmed the fence.
+                error.kind = ErrorKind::Retry;
+            } else if should_fail_over(&error) && !self.has_session_lease() {
                 error.message = format!(
                     "cannot purge: the super-nodes are down or unreachable, or have no quorum \
                      (last error: {})",

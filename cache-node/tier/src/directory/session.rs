@@ -64,6 +64,10 @@ impl Directory {
                     Ok(()) => {}
                 }
             }
+            if !is_refused && !*self.witness.has_tried_tier.borrow() {
+                self.restore_view().await;
+                self.witness.has_tried_tier.send_replace(true);
+            }
             if is_refused || last_session_id != self.last_session_id.load(Ordering::Relaxed) {
                 reminder.reset();
             } else if reminder.note_failure(clock::monotonic()) {
@@ -107,10 +111,19 @@ impl Directory {
         all
     }
 
-    fn build_hello(&self, node: v1::NodeInfo) -> v1::Hello {
+    /// This node with its current role.
+    pub(super) fn describe_self(&self) -> v1::NodeInfo {
+        v1::NodeInfo {
+            role: v1::Role::from(*self.config.role.borrow()).into(),
+            draining: *self.draining.borrow(),
+            ..self.config.me.clone()
+        }
+    }
+
+    fn build_hello(&self) -> v1::Hello {
         v1::Hello {
             cluster_id: self.config.cluster.to_string(),
-            node: Some(node),
+            node: Some(self.describe_self()),
             fence_position: self.fence_position(),
             sites_revision: self.sites_revision.load(Ordering::Relaxed),
             tier: self.config.followed.get().map(Into::into),
@@ -133,13 +146,12 @@ impl Directory {
         let channel = self.channels.channel_to(address, name)?;
         let (up, queue) = mpsc::channel(UP_QUEUE_MAX);
         let mut role = self.config.role.clone();
-        let now = v1::Role::from(*role.borrow_and_update());
-        let node = v1::NodeInfo {
-            role: now.into(),
-            draining: *self.draining.borrow(),
-            ..self.config.me.clone()
-        };
-        let hello = self.build_hello(node);
+        role.mark_unchanged();
+        let needs_whole_view = self.is_view_edited();
+        if needs_whole_view {
+            self.changes_known.lock().reset();
+        }
+        let hello = self.build_hello();
         let sites_revision = hello.sites_revision;
         let sent_at = clock::monotonic();
         send(&up, Up::Hello(hello)).await?;
@@ -158,6 +170,9 @@ impl Directory {
             self.follow(tier.into()).await?;
         }
         self.refusal_reason.send_if_modified(|why| !std::mem::take(why).is_empty());
+        if needs_whole_view {
+            self.forget_returned();
+        }
         match welcome.view {
             Some(view) => self.apply_full_view(view)?,
             None => {
@@ -165,12 +180,16 @@ impl Directory {
                 tokio::time::timeout(deadline, changes).await.map_err(timed_out)??;
             }
         }
-        self.apply_fences(&welcome.fences.unwrap_or_default());
+        let mut fences = welcome.fences.unwrap_or_default();
+        // A welcome without a list means that this tier has no witnesses.
+        fences.witnesses.get_or_insert_default();
+        self.receive_fences(&fences);
         let lease = ms(welcome.lease_ms.into());
         let is_forgotten = clock::since(*self.lease_until.read()) >= FORGOTTEN_AFTER;
         self.extend_lease(sent_at + lease);
         self.metrics.sessions.inc();
         self.last_session_id.store(welcome.session_id, Ordering::Relaxed);
+        self.witness.has_tried_tier.send_replace(true);
         backoff.reset();
         // If this node has other sites, it is ready once it has received the new ones.
         if welcome.sites_revision == sites_revision {
@@ -200,12 +219,17 @@ impl Directory {
         let mut beat = tokio::time::interval(ms(HEARTBEAT_MS.into()));
         let mut unanswered: VecDeque<(u64, Instant)> = VecDeque::new();
         let mut sequence = 0u64;
+        let mut confirmations = self.witness.confirmed.subscribe();
+        confirmations.mark_changed();
         loop {
             tokio::select! {
                 _ = beat.tick() => {
                     let oldest = unanswered.front().map(|(_, sent_at)| clock::since(*sent_at));
                     if oldest.is_some_and(|age| age >= ms(UNANSWERED_MS_MAX)) {
                         return Err(RpcError::retry("heartbeats are not answered"));
+                    }
+                    if self.is_view_edited() {
+                        return Err(RpcError::retry("this node needs the tier's whole view"));
                     }
                     ticks = ticks.wrapping_add(1);
                     if !ticks.wrapping_sub(1).is_multiple_of(every) {
@@ -216,6 +240,10 @@ impl Directory {
                     let draining = *self.draining.borrow();
                     let stats = Some(v1::NodeStats { draining, ..(self.local.stats)() });
                     send(up, Up::Heartbeat(v1::Heartbeat { sequence, stats })).await?;
+                }
+                Ok(()) = confirmations.changed() => {
+                    let confirmed = *confirmations.borrow_and_update();
+                    send(up, Up::FenceAck(v1::FenceAck { position: 0, confirmed })).await?;
                 }
                 event = next_event(down) => match event? {
                     Down::HeartbeatAck(ack) => {
@@ -230,8 +258,8 @@ impl Directory {
                     Down::View(view) => self.apply_full_view(view)?,
                     Down::ViewChange(part) => drop(self.apply_view_change(part)?),
                     Down::Fences(batch) => {
-                        let position = self.apply_fences(&batch);
-                        send(up, Up::FenceAck(v1::FenceAck { position })).await?;
+                        let position = self.receive_fences(&batch);
+                        send(up, Up::FenceAck(v1::FenceAck { position, confirmed: None })).await?;
                     }
                     Down::Sites(table) => {
                         let revision = table.revision;
@@ -315,7 +343,7 @@ impl Directory {
         Ok(())
     }
 
-    fn publish_view(&self, view: ClusterView) {
+    pub(super) fn publish_view(&self, view: ClusterView) {
         *self.voters.write() = view.voters().cloned().collect();
         self.view.send_if_modified(|current| {
             let differs = *current != view;

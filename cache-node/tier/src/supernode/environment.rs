@@ -129,6 +129,11 @@ pub(super) trait SuperNodeEnv: Home {
         self.ledger(|ledger| (ledger.fence_acks(now_ms, position), ledger.former_until_ms()))
     }
 
+    /// The lists of witnesses by which a node may have a peer lease: the current one, and the former.
+    fn list_witnesses(&self) -> Vec<Vec<v1::NodeInfo>> {
+        self.index().list_witnesses()
+    }
+
     /// Calls `check` until it returns a value: after each acknowledgement from a member, and
     /// periodically.
     fn poll_after_acks<T: Send>(

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use shoal_proto::NodeId;
 use shoal_proto::limits::MEMBERS_MAX;
+use shoal_proto::wire::v1::{Confirmation, FenceAck};
 
 use super::timing::Timing;
 
@@ -57,6 +58,8 @@ struct LedgerSession {
     welcome: Option<u64>,
     /// Fences that were sent and not yet acknowledged, each with its sending time.
     unacked: VecDeque<(u64, u64)>,
+    /// What the member has confirmed as a witness.
+    confirmed: Option<Confirmation>,
     last_heartbeat_ms: u64,
     /// 0 before the welcome.
     trusted_until_ms: u64,
@@ -111,6 +114,7 @@ impl SessionLedger {
             acked: opened.fence_position,
             offered: opened.fence_position,
             welcome: None,
+            confirmed: None,
             unacked: VecDeque::new(),
             last_heartbeat_ms: now_ms,
             trusted_until_ms: 0,
@@ -151,6 +155,19 @@ impl SessionLedger {
                 session.unacked.pop_front();
             }
         }
+    }
+
+    /// Records an acknowledgement with its confirmation.
+    pub(super) fn receive_ack(&mut self, id: u64, ack: FenceAck) {
+        self.record_ack(id, ack.position);
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.confirmed = ack.confirmed.or(session.confirmed);
+        }
+    }
+
+    /// What a member has confirmed on its open session.
+    pub(super) fn find_confirmation(&self, node: NodeId) -> Option<Confirmation> {
+        self.sessions.get(self.open_ids.get(&node)?)?.confirmed
     }
 
     /// Records a heartbeat. Returns whether it must be answered, which renews the lease. `in_touch`

@@ -82,6 +82,7 @@ mod tests;
 mod timing;
 mod verify;
 mod view;
+mod witness_changes;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -302,6 +303,7 @@ impl SuperNode {
         tasks.spawn_until_stopped("tier-agreement", agreement::run(self.clone()));
         tasks.spawn_until_stopped("tier-cleanup", cleanup::run(self.clone()));
         tasks.spawn_until_stopped("tier-history", history::run(self.clone()));
+        tasks.spawn_until_stopped("tier-witnesses", witness_changes::run(self.clone()));
         tasks.spawn_until_stopped("tier-urls", self.clone().scan_urls());
     }
 

@@ -14,7 +14,7 @@ use super::SuperNode;
 use super::environment::SuperNodeEnv;
 use super::index::MemberEntry;
 use super::sweep::{SilentSuperNodes, find_silent};
-use crate::membership::Role;
+use crate::membership::{Member, Role};
 use crate::{gauge, ms};
 
 /// Most members declared down at once; the others follow in the next round.
@@ -87,14 +87,38 @@ impl SuperNode {
     pub async fn find_down_node(&self, name: &str) -> Result<MemberEntry, RpcError> {
         self.read_barrier(RPC_DEADLINE_MS).await?;
         let record = self.index.members_snapshot().find_named(name).cloned();
+        let record = record.or_else(|| self.find_forgotten_witness(name));
         record.filter(|it| it.member.role == Role::Node && !it.member.up).ok_or_else(|| {
             RpcError::invalid(format!("no node {name:?} is down"))
                 .with_remedy("`shoal status` lists the nodes")
         })
     }
 
+    /// The names of the nodes that purges wait for, although the view no longer lists them.
+    pub fn list_forgotten_witnesses(&self) -> Vec<String> {
+        let members = self.index.members_snapshot();
+        let names = self.index.list_witnesses().into_iter().flatten().map(|node| node.name);
+        let mut names: Vec<_> = names.filter(|name| members.find_named(name).is_none()).collect();
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    /// The index keeps only the nodes that went down last, but purges still wait for a witness.
+    fn find_forgotten_witness(&self, name: &str) -> Option<MemberEntry> {
+        let info = self.index.list_witnesses().into_iter().flatten().find(|it| it.name == name);
+        let member = Member::try_from(v1::Member { info, ..Default::default() }).ok()?;
+        Some(MemberEntry {
+            member: member.into(),
+            session_id: 0,
+            super_node: self.me(),
+            position: 0,
+        })
+    }
+
     /// Records that a node that is down will not return, as if it had drained. Keepers then replace its
-    /// pinned copies at once. If it returns nevertheless, its session replaces this record.
+    /// pinned copies at once, and purges no longer need its confirmation.
+    /// If it returns nevertheless, its session replaces this record.
     ///
     /// # Errors
     /// Those of [`SuperNode::find_down_node`]. After any other, the change may still take effect.

@@ -408,7 +408,7 @@ impl EstablishedSession<'_> {
         match event {
             Up::Hello(_) => return Err(RpcError::invalid("a second hello")),
             Up::FenceAck(ack) => {
-                sessions.ledger(|ledger| ledger.record_ack(id, ack.position));
+                sessions.ledger(|ledger| ledger.receive_ack(id, ack));
                 sessions.acks.send_replace(());
             }
             Up::SitesAck(ack) => sessions.record_sites_ack(id, ack.revision),

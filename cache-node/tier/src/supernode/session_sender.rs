@@ -31,6 +31,8 @@ pub(super) struct SessionSender<'a, E, O> {
     pub(super) opened: NewSession,
     /// The newest fence that was sent.
     offered: u64,
+    /// The position of the list of witnesses that was sent last.
+    list_position: u64,
     /// The revision of the sites that the member has, or was sent last.
     sites_revision: u64,
     /// The position up to which the member knows all changes of members; `None` if it needs whole
@@ -46,7 +48,7 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
         let is_ours = hello.tier.map(TierId::from) == env.tier_id();
         let members_position = hello.members_position.map(|known| if is_ours { known } else { 0 });
         let sites_revision = hello.sites_revision;
-        Self { env, outbox, opened, offered, sites_revision, members_position }
+        Self { env, outbox, opened, offered, list_position: 0, sites_revision, members_position }
     }
 
     /// Sends the welcome: the member's lease, the view, and the fences that it has missed.
@@ -54,6 +56,7 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
     pub(super) async fn welcome(&mut self, announce_all: bool) -> Result<(), RpcError> {
         let (env, session_id) = (self.env, self.opened.session_id);
         let now_ms = env.now_ms();
+        let witnesses = self.take_new_witnesses();
         // This step is atomic: either the welcome contains a purge's fence, or the purge finds the
         // session in the ledger.
         let (position, fences, sessions) = env.ledger(|ledger| {
@@ -73,7 +76,7 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
             heartbeat_ms: timing.heartbeat_ms_for(sessions),
             view: full_view.as_ref().map(v1::View::from),
             members_position,
-            fences: Some(v1::FenceBatch { fences, position, mark: env.index().mark() }),
+            fences: Some(v1::FenceBatch { fences, position, mark: env.index().mark(), witnesses }),
             super_node: Some(env.info().clone()),
             announce_all,
             sites_revision: env.index().sites_revision(),
@@ -107,10 +110,22 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
         Ok(())
     }
 
-    /// Sends the fences and sites that the member does not have yet.
+    /// Returns the list of witnesses if the member lacks it. Call this before the fences are read,
+    /// since a member must know all fences that precede its list.
+    fn take_new_witnesses(&mut self) -> Option<v1::WitnessList> {
+        let witnesses = self.env.index().witnesses();
+        let position = witnesses.current.as_ref().map_or(0, |list| list.position);
+        let is_new = std::mem::replace(&mut self.list_position, position) != position;
+        is_new.then(|| witnesses.current.clone().unwrap_or_default())
+    }
+
+    /// Sends the fences, witnesses and sites that the member does not have yet.
     pub(super) async fn send_updates(&mut self) -> Result<(), RpcError> {
         let session_id = self.opened.session_id;
-        if let Some(fences) = purge::take_new_fences(self.env, session_id, &mut self.offered) {
+        let witnesses = self.take_new_witnesses();
+        if let Some(fences) =
+            purge::take_new_fences(self.env, session_id, &mut self.offered, witnesses)
+        {
             self.outbox.send(Down::Fences(fences)).await?;
         }
         if self.env.index().sites_revision() != self.sites_revision {

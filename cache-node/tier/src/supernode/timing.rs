@@ -94,6 +94,11 @@ impl Timing {
         self.lease_ms() * 100
     }
 
+    /// How long a witness may be down before another node takes its place.
+    pub(super) fn keep_witness_ms(&self) -> u64 {
+        self.lease_ms() * 10
+    }
+
     /// Interval between sweeps of expired state.
     pub(super) fn sweep_every_ms(&self) -> u64 {
         (self.lease_ms() / 12).max(10)

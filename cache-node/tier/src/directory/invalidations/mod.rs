@@ -1,5 +1,6 @@
 //! Invalidates URLs after clients' writes. Unlike a purge, an invalidation cannot fail: its caller
 //! waits briefly, and it stays queued until the tier has committed it, also across restarts.
+//! While the session fails, nodes also pass it to each other (`witness`).
 //!
 //! | file | purpose |
 //! |---|---|
@@ -26,6 +27,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use self::queue::InvalidationQueue;
 pub use self::queue::{Invalidation, UrlPurge};
+pub(super) use self::voters::ORIGIN_DELAY_MS;
 pub use self::voters::ReportedFill;
 use super::{Directory, FenceRule};
 use crate::files::{self, FileError};
@@ -78,12 +80,16 @@ impl Directory {
     /// Invalidates a URL. Returns when no node serves it any more, or after less than a second.
     pub async fn invalidate(&self, url: UrlPurge, kind: Invalidation) {
         let (pending, (done, finished)) = (&self.invalidations, oneshot::channel());
+        let rules = url.list_rules(kind);
         let version = {
             let mut queue = pending.queue.lock();
             queue.push(url, kind, vec![Arc::new(done)]);
             queue.version()
         };
         pending.added.notify_one();
+        if self.is_session_failing() {
+            self.record_uncommitted(rules);
+        }
         let mut saved = pending.saved.subscribe();
         tokio::select! {
             _ = tokio::time::timeout(ms(WAIT_MS.into()), finished) => {}
@@ -94,6 +100,11 @@ impl Directory {
     /// The invalidations that the tier has not committed, as of the last write of their file.
     pub fn count_pending_invalidations(&self) -> i64 {
         self.metrics.invalidations.get()
+    }
+
+    /// The fences that the queued invalidations may need.
+    pub(super) fn list_pending_invalidations(&self) -> Vec<FenceRule> {
+        self.invalidations.queue.lock().list_rules()
     }
 
     /// Works through the queue whenever this node has a session lease.

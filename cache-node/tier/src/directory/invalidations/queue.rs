@@ -33,6 +33,18 @@ impl UrlPurge {
         [Matcher::Key(self.key), Matcher::Prefix(self.site.clone(), self.variants)]
     }
 
+    /// The fences of an invalidation, if the URL is cached.
+    pub(super) fn list_rules(&self, kind: Invalidation) -> Vec<FenceRule> {
+        let matchers = match kind {
+            Invalidation::IfCached | Invalidation::Hard | Invalidation::Soft => {
+                self.matchers().into()
+            }
+            Invalidation::KeyOnly | Invalidation::SoftKeyOnly => vec![Matcher::Key(self.key)],
+        };
+        let soft = matches!(kind, Invalidation::Soft | Invalidation::SoftKeyOnly);
+        matchers.into_iter().map(|matcher| FenceRule { matcher, soft }).collect()
+    }
+
     pub(super) fn to_wire(&self) -> v1::WrittenUrl {
         v1::WrittenUrl { key: self.key.to_wire(), variants: self.variants, site: self.site.clone() }
     }
@@ -118,15 +130,18 @@ impl InvalidationQueue {
                 .fences
                 .push(FenceRule { matcher: Matcher::Site(url.site), soft: true }, waiters);
         }
-        let matchers = match kind {
-            Invalidation::IfCached => return self.urls.push(url, waiters),
-            Invalidation::Hard | Invalidation::Soft => url.matchers().into(),
-            Invalidation::KeyOnly | Invalidation::SoftKeyOnly => vec![Matcher::Key(url.key)],
-        };
-        let soft = matches!(kind, Invalidation::Soft | Invalidation::SoftKeyOnly);
-        for matcher in matchers {
-            self.fences.push(FenceRule { matcher, soft }, waiters.clone());
+        if kind == Invalidation::IfCached {
+            return self.urls.push(url, waiters);
         }
+        for rule in url.list_rules(kind) {
+            self.fences.push(rule, waiters.clone());
+        }
+    }
+
+    /// The fences that the entries may need.
+    pub(super) fn list_rules(&self) -> Vec<FenceRule> {
+        let urls = self.urls.iter().flat_map(|url| url.list_rules(Invalidation::IfCached));
+        urls.chain(self.fences.iter().cloned()).collect()
     }
 
     /// Grows with every change.

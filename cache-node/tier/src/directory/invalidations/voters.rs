@@ -17,7 +17,7 @@ use crate::{clock, ms};
 /// How long each further voter may take once a majority has answered, in milliseconds.
 const STRAGGLER_WAIT_MS: u64 = 100;
 /// How long the origin is assumed to have taken for a stored object's head, in milliseconds.
-const ORIGIN_DELAY_MS: u64 = 60_000;
+pub(in crate::directory) const ORIGIN_DELAY_MS: u64 = 60_000;
 
 /// A response that this node is about to store.
 #[derive(Clone, Copy, Debug)]

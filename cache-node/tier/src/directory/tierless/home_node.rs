@@ -2,7 +2,7 @@
 //! in what other nodes have announced to it. It also answers while it reaches the tier itself,
 //! because the caller may not.
 //!
-//! Must not know HTTP or origins: the caller validates every object that is returned here.
+//! Must not know HTTP or origins: the caller judges every object that is returned here.
 
 use std::time::Instant;
 

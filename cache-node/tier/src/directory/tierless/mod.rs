@@ -1,15 +1,17 @@
 //! Finds holders and fillers while no super-node answers. A key's home is then the *node* that
-//! ranks first by rendezvous hashing over the last view. Every object that is found this way must
-//! be validated with the origin before it is served, since this node may have missed a purge.
+//! ranks first by rendezvous hashing over the last view. Home nodes know neither freshness nor purges,
+//! so the caller judges every object that is found this way.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `mod` | calls home nodes, this one included |
 //! | `home_node` | this node as a home |
+//! | `lookup` | finds holders without taking a lease |
 //! | `service` | serves `home_node` to other nodes |
 //! | `table` | PURE: announced holders |
 
 mod home_node;
+mod lookup;
 mod service;
 mod table;
 #[cfg(test)]

@@ -43,7 +43,11 @@ impl HomeService {
 #[tonic::async_trait]
 impl v1::home_server::Home for HomeService {
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> RpcResult<v1::AcquireReply> {
+        let only_look = request.get_ref().only_look;
         let ask = KeyQuery::try_from(self.authenticate(request, |request| request.node_id)?)?;
+        if only_look {
+            return Ok(Response::new(home::peek(&*self.0, &ask).await?));
+        }
         Ok(Response::new(home::acquire(&*self.0, &ask).await?))
     }
 
@@ -65,6 +69,13 @@ impl v1::home_server::Home for HomeService {
     async fn tell(&self, request: Request<v1::TellRequest>) -> RpcResult<v1::TellReply> {
         let request = self.authenticate(request, |request| request.node_id)?;
         Ok(Response::new(self.0.handle_announcement(&request)?))
+    }
+
+    async fn consult(&self, request: Request<v1::ConsultRequest>) -> RpcResult<v1::ConsultReply> {
+        // The caller may have joined after this node's last view.
+        let name = request.get_ref().node.as_ref().map_or("", |node| &node.name);
+        rpc::check_caller(self.0.channels.security(), &request, name)?;
+        Ok(Response::new(self.0.handle_consult(request.into_inner())?))
     }
 
     async fn followed(&self, _: Request<v1::FollowedRequest>) -> RpcResult<v1::FollowedReply> {

@@ -1,6 +1,6 @@
 //! PURE. The holders that were announced to a home node while no super-node answers. Errors and
 //! gaps only cost one more request to a peer or the origin: chunks are verified, and every object
-//! is validated with its origin before it is served.
+//! is judged by the node that serves it.
 //!
 //! Invariants: one object per key; the numbers of keys and of holders per key are bounded; a holder
 //! is forgotten [`KEPT_MS`] after its last announcement.

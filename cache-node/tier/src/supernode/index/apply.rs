@@ -106,7 +106,9 @@ impl<'a> GroupApplier<'a> {
             }
             // The audit begins when the position is written.
             Some(Command::Audit(_)) => Ok(DONE),
-            Some(Command::BeginHistory(_) | Command::RecordHistory(_)) => Ok(DONE),
+            Some(
+                Command::BeginHistory(_) | Command::RecordHistory(_) | Command::ChangeWitnesses(_),
+            ) => Ok(DONE),
             None => Ok(REFUSED),
         }
     }

@@ -18,7 +18,7 @@ use super::site_recovery::{detect_recovery, record_change};
 use super::sites::IndexedSites;
 use super::staging::Staging;
 use super::tables::DIGEST;
-use super::{Index, IndexError, IndexTables, decode, spans, storage};
+use super::{Index, IndexError, IndexTables, decode, spans, storage, witnesses};
 use crate::facts::hash_to_instance;
 
 /// The key of the position at which the history began, followed by the last one applied to it.
@@ -39,6 +39,7 @@ pub struct IndexedHistory {
     pub chain: Arc<HistoryChain>,
     spans: Arc<v1::LogSpans>,
     pub(super) site_recovery: Option<Arc<v1::SiteRecovery>>,
+    pub(super) witnesses: Arc<v1::Witnesses>,
 }
 
 /// Applies a command to the history. `None` is a command that was lost.
@@ -69,6 +70,11 @@ pub(super) fn apply(
             history.append(staging, &begin.event)?;
         }
         (Some(Command::RecordHistory(event)), Some(history)) => history.append(staging, event)?,
+        (Some(Command::ChangeWitnesses(change)), Some(history))
+            if history.began_position < position =>
+        {
+            witnesses::apply(&mut history.witnesses, staging, position, change)?;
+        }
         (Some(Command::PutMember(put)), Some(history))
             if put.node.as_ref().is_some_and(|node| node.role() == v1::Role::Super) =>
         {
@@ -134,7 +140,8 @@ impl IndexedHistory {
         let stored = db.get_cf(family, SITE_RECOVERY)?;
         let site_recovery = stored.map(|it| decode(DIGEST, &it)).transpose()?.map(Arc::new);
         let began_position = u64::from_be_bytes(*began);
-        Ok(Some(Self { began_position, chain: Arc::new(chain), spans, site_recovery }))
+        let witnesses = witnesses::load(db, began_position)?;
+        Ok(Some(Self { began_position, chain: Arc::new(chain), spans, site_recovery, witnesses }))
     }
 }
 

@@ -30,6 +30,7 @@ mod tables;
 mod tests;
 mod tracked_db;
 mod url_filter;
+mod witnesses;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -114,9 +115,9 @@ pub struct ChangePositions {
     pub sites_revision: u64,
 }
 
-/// The positions that every member must receive: that of the newest fence, and the revision of the
-/// sites.
-pub type BroadcastPositions = (u64, u64);
+/// The positions that every member must receive: those of the newest fence, of the sites, and of the
+/// list of witnesses.
+pub type BroadcastPositions = (u64, u64, u64);
 
 /// The parts of the state that are kept in memory. Cheap to clone, copied on write.
 #[derive(Clone, Default)]
@@ -176,11 +177,12 @@ impl Index {
     pub fn open(db: Arc<TrackedDb>) -> Result<Self, IndexError> {
         let tables = load(&db)?;
         let changes = read_changes(&tables);
+        let broadcast = watch::Sender::new(read_broadcast(&tables));
         Ok(Self {
             live: RwLock::new(VisibleState { db, tables, list: OnceLock::new() }),
             pending: Mutex::default(),
             changes: watch::Sender::new(changes),
-            broadcast: watch::Sender::new(changes.to_broadcast()),
+            broadcast,
             audits: Audits::default(),
             urls: Mutex::default(),
             #[cfg(test)]
@@ -253,6 +255,7 @@ impl Index {
 
     fn publish(&self, tables: IndexTables, db: Option<Arc<TrackedDb>>) {
         let changes = read_changes(&tables);
+        let news = read_broadcast(&tables);
         let mut live = self.live.write();
         if !Arc::ptr_eq(&live.tables.members, &tables.members) {
             live.list = OnceLock::new();
@@ -263,7 +266,6 @@ impl Index {
         drop(live);
         drop(replaced);
         self.changes.send_if_modified(|last| std::mem::replace(last, changes) != changes);
-        let news = changes.to_broadcast();
         self.broadcast.send_if_modified(|last| std::mem::replace(last, news) != news);
     }
 
@@ -450,10 +452,8 @@ impl Index {
     }
 }
 
-impl ChangePositions {
-    fn to_broadcast(self) -> BroadcastPositions {
-        (self.fence_position, self.sites_revision)
-    }
+fn read_broadcast(tables: &IndexTables) -> BroadcastPositions {
+    (tables.fences.position(), tables.sites.revision(), witnesses::read_position(tables))
 }
 
 fn apply_fences(table: &FenceTable, key: &ObjectKey, head: v1::IndexHead) -> Option<v1::IndexHead> {

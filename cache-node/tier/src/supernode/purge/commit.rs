@@ -8,14 +8,15 @@ use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{ErrorKind, RpcError};
 
 use super::super::environment::SuperNodeEnv;
-use super::deliver;
+use super::{deliver, witnessed};
 use crate::fences::FenceRule;
 
 /// Purges what `fenced` covers; returns when no member can serve it any more. Unless `wait_ms` is 0, it
 /// waits at most that long for the members, which receive the fence in any case.
 ///
 /// # Errors
-/// `Retry` when the fence could not be committed in time.
+/// `Retry` when the fence could not be committed in time. `NotFound` when it is committed, but too few
+/// witnesses confirm it: callers of every release report that kind, and try no other super-node.
 pub(in super::super) async fn purge(
     env: &impl SuperNodeEnv,
     fenced: &FenceRule,
@@ -29,8 +30,11 @@ pub(in super::super) async fn purge(
     env.wait_applied(position, WRITE_DEADLINE_MS).await?;
     let pins = env.mark_purged_pins(fenced, position).await?;
     let confirmed = pin!(deliver::confirm_everywhere(env, position));
-    let v1::FencesAckedReply { nodes_acknowledged, nodes_expired } = if wait_ms == 0 {
-        confirmed.await
+    let v1::FencesAckedReply { nodes_acknowledged, nodes_expired, .. } = if wait_ms == 0 {
+        let until_ms = env.now_ms() + env.timing().unreachable_wait_ms();
+        let reply = confirmed.await;
+        witnessed::confirm_fence(env, position, until_ms).await?;
+        reply
     } else {
         match select(confirmed, pin!(env.sleep(wait_ms.into()))).await {
             Either::Left((reply, _)) => reply,

@@ -10,6 +10,7 @@ use shoal_proto::{NodeId, RpcError};
 
 use super::super::environment::SuperNodeEnv;
 use super::super::ledger::FenceAckState;
+use super::witnessed::list_confirmations;
 use crate::membership::{Member, Role};
 
 /// Pause before another super-node is asked again, in milliseconds.
@@ -22,16 +23,17 @@ pub(in super::super) fn take_new_fences(
     env: &impl SuperNodeEnv,
     session_id: u64,
     offered: &mut u64,
+    witnesses: Option<v1::WitnessList>,
 ) -> Option<v1::FenceBatch> {
     let position = env.index().fence_position();
-    if position <= *offered {
+    if position <= *offered && witnesses.is_none() {
         return None;
     }
     let fences = env.index().fences_after(*offered);
     let now_ms = env.now_ms();
     env.ledger(|ledger| ledger.record_sent(now_ms, session_id, position));
     *offered = position;
-    Some(v1::FenceBatch { fences, position, mark: env.index().mark() })
+    Some(v1::FenceBatch { fences, position, mark: env.index().mark(), witnesses })
 }
 
 /// Waits until no member of any super-node can serve what the fence at `position` covers.
@@ -77,6 +79,7 @@ fn add_counts(sum: FencesAckedReply, reply: &FencesAckedReply) -> FencesAckedRep
     FencesAckedReply {
         nodes_acknowledged: sum.nodes_acknowledged.saturating_add(reply.nodes_acknowledged),
         nodes_expired: sum.nodes_expired.saturating_add(reply.nodes_expired),
+        ..sum
     }
 }
 
@@ -134,5 +137,6 @@ async fn confirm_here(env: &impl SuperNodeEnv, position: u64) -> FencesAckedRepl
     FencesAckedReply {
         nodes_acknowledged: u32::try_from(count(true)).unwrap_or(u32::MAX),
         nodes_expired: u32::try_from(count(false)).unwrap_or(u32::MAX),
+        confirmations: list_confirmations(env),
     }
 }

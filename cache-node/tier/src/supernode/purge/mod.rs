@@ -7,6 +7,7 @@
 //! | commit | `commit` | the tier commits a fence: the matcher at a log position. It marks the pins that it covers |
 //! | deliver | `deliver` | each super-node sends the fence to its members and waits for them |
 //! | apply | `directory/purge` | a node adds the fence to its table, and acknowledges it |
+//! | witness | `witnessed` | half of the witnesses confirm the fence, so that no node serves on a peer lease without it |
 //!
 //! After the commit, a member may serve covered objects only while it has not received the fence
 //! and its session lease is valid. Each super-node confirms the fence once all of its members have
@@ -18,9 +19,11 @@
 mod absences;
 mod commit;
 mod deliver;
+mod witnessed;
 mod writes;
 
 pub(super) use absences::Absences;
 pub(super) use commit::purge;
 pub(super) use deliver::{confirm, take_new_fences};
+pub(super) use witnessed::wait_for_half;
 pub(super) use writes::{UnfencedWrites, find_cached, record_fill};

@@ -16,20 +16,21 @@ use shoal_proto::manifest::Freshness;
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::{session_down::Event as Down, session_up::Event as Up};
 use shoal_proto::{LeaseId, ManifestId, NodeId, ObjectId, ObjectKey};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::super::raft::simulated::{SimProcess, within_ms};
 use super::batches::SimBatch;
 use super::net::StreamEnd;
 use super::node::info;
 use super::planted::PlantedBug;
-use super::world::{SimClock, SimWorld, with_subject};
+use super::world::{SimClock, SimWorld, TIMING, with_subject};
 use crate::clock::SteadyClock;
 use crate::fences::table::FenceTable;
 use crate::fences::{FenceSubject, FenceVerdict};
 use crate::membership::changes::ViewChanges;
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Role};
+use crate::witnesses::state::WitnessState;
 
 /// Heartbeats without an answer before another super-node is tried.
 const UNANSWERED_MAX: usize = 4;
@@ -82,9 +83,11 @@ pub(super) struct NodeDisk {
     /// The revision of its sites.
     sites_revision: u64,
     /// The tier that it follows.
-    tier: Option<TierId>,
+    pub(super) tier: Option<TierId>,
     /// The newest mark of that tier's log.
-    log_mark: Option<v1::LogMark>,
+    pub(super) log_mark: Option<v1::LogMark>,
+    /// Its journal of fences.
+    pub(super) known: Vec<v1::KnownPurges>,
 }
 
 impl NodeDisk {
@@ -118,6 +121,10 @@ pub(super) struct NodeMemory {
     pub(super) borrowed: BTreeMap<u8, SimObject>,
     /// Publications that wait for their batch.
     pub(super) batch: SimBatch,
+    pub(super) witness: WitnessState,
+    pub(super) confirmed: v1::Confirmation,
+    /// The sending side of its last session.
+    pub(super) session: Option<mpsc::WeakSender<(u64, Up)>>,
 }
 
 impl NodeMemory {
@@ -138,6 +145,9 @@ impl NodeMemory {
             flights,
             borrowed: BTreeMap::new(),
             batch: SimBatch::new(),
+            witness: WitnessState::default(),
+            confirmed: v1::Confirmation::default(),
+            session: None,
         }
     }
 }
@@ -174,7 +184,11 @@ impl SimNode {
     /// This node as it introduces itself.
     pub(super) fn node_info(&self) -> v1::NodeInfo {
         let cluster_address = info(self.id, v1::Role::Node).cluster_address;
-        v1::NodeInfo { cluster_address, ..info(self.member, v1::Role::Node) }
+        v1::NodeInfo {
+            edge_address: cluster_address.clone(),
+            cluster_address,
+            ..info(self.member, v1::Role::Node)
+        }
     }
 
     /// Starts a process with the content of the disk.
@@ -182,6 +196,16 @@ impl SimNode {
         let life = SimProcess::default();
         *self.process.lock() = life.clone();
         *self.memory.lock() = self.disk(|disk| NodeMemory::after(disk.mark, disk.tier));
+        let mut witness = WitnessState::new(
+            self.member,
+            TIMING.lease_ms(),
+            self.clock.mono_ms(),
+            self.followed(),
+            self.fence_position(),
+        );
+        self.apply_fences(&self.disk(|disk| witness.restore(&disk.known)));
+        self.memory(|soft| soft.witness = witness);
+        life.spawn(Arc::clone(self).keep_peer_lease());
         life.spawn(Arc::clone(self).keep_session());
         life.spawn(Arc::clone(self).generate_requests());
         life.spawn(Arc::clone(self).run_purge_passes());
@@ -236,7 +260,7 @@ impl SimNode {
         let is_unchecked = self.world.is_planted(PlantedBug::BorrowedIgnoresFences)
             && self.memory(|soft| soft.borrowed.contains_key(&key));
         let found = self.stored(key).filter(|found| is_unchecked || self.is_current(found));
-        found.filter(|_| self.lease_holds())
+        if self.knows_all_purges() { found } else { None }
     }
 
     /// Keeps a session open, trying one super-node after another.
@@ -257,7 +281,7 @@ impl SimNode {
         }
     }
 
-    async fn session(&self, to: u64) {
+    async fn session(self: &Arc<Self>, to: u64) {
         let sent_ms = self.clock.mono_ms();
         let (mut end, remote_end) = self.world.net.stream::<Up, Down>(self.id, to);
         let there = Arc::new(Mutex::new(Some(remote_end)));
@@ -294,15 +318,19 @@ impl SimNode {
             let Some(Some(Down::ViewChange(part))) = change else { return };
             self.apply_view_change(part);
         }
-        self.apply_fences(&welcome.fences.unwrap_or_default());
+        let mut fences = welcome.fences.unwrap_or_default();
+        fences.witnesses.get_or_insert_default();
+        self.memory(|soft| soft.session = Some(end.up.downgrade()));
+        self.receive_fences(&fences);
         self.extend_lease(sent_ms, welcome.lease_ms);
         self.memory(|soft| soft.last_session_id = welcome.session_id);
         self.world.trace_event(format_args!("{} has a session with {to}", self.id));
+        end.send(self.build_confirmation()).await;
         self.exchange_messages(&mut end, welcome.lease_ms).await;
     }
 
-    async fn exchange_messages(&self, end: &mut StreamEnd<Up, Down>, lease_ms: u32) {
-        let beat_ms = u64::from(super::world::TIMING.heartbeat_ms);
+    async fn exchange_messages(self: &Arc<Self>, end: &mut StreamEnd<Up, Down>, lease_ms: u32) {
+        let beat_ms = u64::from(TIMING.heartbeat_ms);
         let mut unanswered: VecDeque<(u64, u64)> = VecDeque::new();
         let mut sequence = 0;
         let mut next_ms = self.clock.mono_ms();
@@ -342,8 +370,8 @@ impl SimNode {
                     }
                 }
                 Some(Some(Down::Fences(batch))) => {
-                    let position = self.apply_fences(&batch);
-                    if !end.send(Up::FenceAck(v1::FenceAck { position })).await {
+                    let position = self.receive_fences(&batch);
+                    if !end.send(Up::FenceAck(v1::FenceAck { position, confirmed: None })).await {
                         return;
                     }
                 }
@@ -374,7 +402,7 @@ impl SimNode {
         });
     }
 
-    fn apply_fences(&self, batch: &v1::FenceBatch) -> u64 {
+    pub(super) fn apply_fences(&self, batch: &v1::FenceBatch) -> u64 {
         self.world.fills.record_fences(batch);
         self.disk(|disk| disk.record_log_mark(batch.mark));
         self.memory(|soft| {

@@ -168,15 +168,18 @@ impl SimFaultInjector {
             SimFault::Pause { host, for_ms } => self.pause(host, for_ms).await,
             SimFault::OneWay { from, to, for_ms } => self.cut(vec![(from, to)], for_ms).await,
             SimFault::Isolate { host, for_ms } => {
-                let others = self.all_hosts().into_iter().filter(|id| *id != host);
-                let links = others.flat_map(|id| [(host, id), (id, host)]).collect();
-                self.cut(links, for_ms).await
+                self.separate(&[host], &self.all_hosts(), for_ms).await
             }
             SimFault::Split { group, for_ms } => {
                 let others: Vec<u64> = self.state.lock().hosts.keys().copied().collect();
-                let others = others.iter().filter(|id| !group.contains(id));
-                let ways = others.flat_map(|a| group.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
-                self.cut(ways.collect(), for_ms).await
+                self.separate(&group, &others, for_ms).await
+            }
+            SimFault::CutOffNodes { group, from, for_ms } => {
+                self.separate(&group, &from, for_ms).await
+            }
+            SimFault::AddNode { id } => {
+                self.add_node(id);
+                true
             }
             SimFault::Lossy { host, for_ms } => {
                 self.world.net.set_lossy(host, true);
@@ -223,6 +226,7 @@ impl SimFaultInjector {
             SimAccident::RestoredTier { age_ms, away_ms } => {
                 self.restore_tier(age_ms, away_ms).await
             }
+            SimAccident::LongOutage => self.stop_tier_for_long().await,
             SimAccident::HungDisk => self.hang_leaders_disk().await,
             SimAccident::LongLinks { round_trip_ms } => self.lengthen_links(round_trip_ms).await,
             SimAccident::RestoredFollower { age_ms, other_lags } => {
@@ -281,6 +285,13 @@ impl SimFaultInjector {
         sleep_ms(for_ms).await;
         life.pause(false);
         true
+    }
+
+    /// Cuts both directions between a group and the `hosts` outside it.
+    async fn separate(&self, group: &[u64], hosts: &[u64], for_ms: u64) -> bool {
+        let others = hosts.iter().filter(|id| !group.contains(id));
+        let links = others.flat_map(|a| group.iter().flat_map(|b| [(*a, *b), (*b, *a)])).collect();
+        self.cut(links, for_ms).await
     }
 
     pub(super) async fn cut(&self, links: Vec<(u64, u64)>, for_ms: u64) -> bool {

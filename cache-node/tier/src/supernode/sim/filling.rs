@@ -75,7 +75,7 @@ impl SimNode {
         }
         // Without a session lease, an object that was fetched for an earlier request may have been
         // purged since.
-        let (called, trusts) = (now_us(), self.lease_holds());
+        let (called, trusts) = (now_us(), self.knows_all_purges());
         for attempt in 0..ATTEMPTS_MAX {
             let pause_ms = if attempt == 0 { 0 } else { (20 << (attempt - 1).min(5)).min(1_000) };
             self.clock.sleep(pause_ms).await;

@@ -19,6 +19,7 @@
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
 //! | `sites` | clients that change sites, and checks of the sites that nodes receive |
+//! | `witnesses` | peer leases, nodes that are cut off or join, and the check that nodes serve without the tier |
 //! | `writes` | checks which writes of clients get a fence |
 //! | `pins` | the keepers of pinned objects, and the check that the last copy stays |
 //! | `clients` | clients that write to the index, read it, and purge |
@@ -59,5 +60,6 @@ mod serving;
 mod sites;
 mod tests;
 mod tiers;
+mod witnesses;
 mod world;
 mod writes;

@@ -120,6 +120,7 @@ impl SimSuperNode {
         life.spawn(Arc::clone(&node).renew_membership());
         life.spawn(Arc::clone(&node).finish_joint_changes());
         life.spawn(Arc::clone(&node).begin_history());
+        life.spawn(Arc::clone(&node).change_witnesses());
         life.spawn(node.reap_expired());
         Ok(())
     }

@@ -25,17 +25,17 @@ impl SimNode {
     fn find_other_owner(&self, key: u8) -> Option<NodeId> {
         let is_full = self.world.plan.seed % FULL_SEEDS.1 < FULL_SEEDS.0;
         let owner = self.memory(|soft| find_owner(&soft.view, &object_key(key)).map(|it| it.id));
-        owner.filter(|owner| is_full && *owner != self.me() && self.lease_holds())
+        owner.filter(|owner| is_full && *owner != self.me() && self.knows_all_purges())
     }
 
     fn vouch_for(&self, object: &SimObject) -> Option<u64> {
         let position =
             object.with_fence_subject(|of| self.memory(|soft| soft.fences.vouch_for(of)));
-        position.filter(|_| self.lease_holds())
+        position.filter(|_| self.knows_all_purges())
     }
 
     fn admits_exchanged(&self, object: &SimObject, vouched: u64) -> bool {
-        self.lease_holds()
+        self.knows_all_purges()
             && self.verdict(object) == FenceVerdict::Clear
             && self.admits(object, vouched)
     }

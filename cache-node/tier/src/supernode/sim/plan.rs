@@ -23,6 +23,9 @@ const ACCIDENT: u64 = 1;
 /// One in this many seeds has wrong clocks and short lifetimes, and no other faults.
 const WRONG_CLOCKS_EVERY: u64 = 24;
 const WRONG_CLOCKS: u64 = 8;
+/// One in this many seeds has only the faults of `witnesses`.
+const WITNESS_FAULTS_EVERY: u64 = 6;
+const WITNESS_FAULTS: u64 = 3;
 /// The lifetime of responses in all other seeds, in milliseconds. It is longer than a run.
 const LONG_LIFETIME_MS: u64 = 60_000;
 /// In one in this many seeds, the nodes are busy. It is coprime to the other periods, so that these
@@ -80,6 +83,10 @@ pub(super) enum SimFault {
     EmptyFounder { by: u64, late_ms: u64 },
     /// A clone of a node runs for a while. The original is isolated for the first `isolated_ms`.
     Clone { host: u64, isolated_ms: u64, for_ms: u64 },
+    /// A group of nodes is cut off from these processes.
+    CutOffNodes { group: Vec<u64>, from: Vec<u64>, for_ms: u64 },
+    /// A new node joins.
+    AddNode { id: u64 },
     /// The only fault of its seed, since it checks that the tier copes.
     Accident(SimAccident),
 }
@@ -89,6 +96,8 @@ pub(super) enum SimFault {
 pub(super) enum SimAccident {
     /// The leader dies while the disks of `hosts` are slow.
     SlowDisks { hosts: Vec<u64>, sync_ms: u64 },
+    /// The whole tier is down for several leases, and nodes restart meanwhile.
+    LongOutage,
     /// The leader's disk hangs.
     HungDisk,
     /// The leader dies while the links between super-nodes have high latency.
@@ -125,6 +134,9 @@ impl SimFault {
             Self::LoseTier { .. } => "lost tier",
             Self::EmptyFounder { .. } => "empty founder",
             Self::Clone { .. } => "clone",
+            Self::CutOffNodes { .. } => "nodes cut off",
+            Self::AddNode { .. } => "new node",
+            Self::Accident(SimAccident::LongOutage) => "long outage",
             Self::Accident(SimAccident::SlowDisks { .. }) => "slow disks",
             Self::Accident(SimAccident::HungDisk) => "hung disk",
             Self::Accident(SimAccident::LongLinks { .. }) => "long links",
@@ -174,6 +186,10 @@ impl SimPlan {
             plan.add_wrong_clocks();
             return plan;
         }
+        if plan.has_witness_faults() {
+            plan.add_witness_faults();
+            return plan;
+        }
         if let Some(fault) = plan.special_fault(seed) {
             plan.faults.push(fault);
             return plan;
@@ -188,6 +204,10 @@ impl SimPlan {
         }
         plan.faults.sort_by_key(|(at_ms, _)| *at_ms);
         plan
+    }
+
+    pub(super) fn has_witness_faults(&self) -> bool {
+        self.seed % WITNESS_FAULTS_EVERY == WITNESS_FAULTS
     }
 
     /// Whether the nodes publish their fills in batches.

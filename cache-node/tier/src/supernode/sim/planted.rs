@@ -8,9 +8,16 @@
 //! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 use super::plan::{SimAccident, SimFault, SimPlan};
+use super::witnesses::SERVES;
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 32] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 38] = [
+    (PlantedBug::PurgeWithoutWitnesses, &[PURGE]),
+    (PlantedBug::NewNodesOutvote, &[PURGE]),
+    (PlantedBug::FencesNotSaved, &[PURGE]),
+    (PlantedBug::ConfirmedDespiteVotes, &[PURGE]),
+    (PlantedBug::WitnessesNotSaved, &[SERVES]),
+    (PlantedBug::VotesOnlyAfterExpiry, &[SERVES]),
     (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         PlantedBug::VoteNotSynced,
@@ -105,6 +112,18 @@ const PURGE: &str = "purge is linearizable";
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::supernode) enum PlantedBug {
+    /// A purge succeeds although most nodes are cut off.
+    PurgeWithoutWitnesses,
+    /// A purge counts only the newest list of witnesses.
+    NewNodesOutvote,
+    /// A witness forgets in a restart what it has confirmed.
+    FencesNotSaved,
+    /// A witness confirms a fence while its earlier votes are valid.
+    ConfirmedDespiteVotes,
+    /// A restarted node knows no witnesses.
+    WitnessesNotSaved,
+    /// A witness votes only when its session lease has expired.
+    VotesOnlyAfterExpiry,
     /// Entries are reported durable before they are.
     AppendNotSynced,
     /// A vote is given before it is durable.
@@ -195,6 +214,13 @@ impl PlantedBug {
                     SimFault::Accident(SimAccident::RestoredFollower { other_lags: true, .. })
                 )
             }),
+            Self::PurgeWithoutWitnesses
+            | Self::NewNodesOutvote
+            | Self::FencesNotSaved
+            | Self::ConfirmedDespiteVotes => {
+                faults.any(|it| matches!(it, SimFault::CutOffNodes { .. }))
+            }
+            Self::WitnessesNotSaved | Self::VotesOnlyAfterExpiry => plan.has_witness_faults(),
             _ => true,
         }
     }

@@ -6,7 +6,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::super::raft::simulated::{self, now_us, sleep_ms, spawn_outside, take_panics};
-use super::cache::SimNode;
 use super::check::Violation;
 use super::clients::{self, READERS_COUNT, WRITERS_COUNT};
 use super::faults::SimFaultInjector;
@@ -119,9 +118,7 @@ async fn run_history(world: &Arc<SimWorld>, faults: &SimFaultInjector) {
         world.check.report_violation("a tier begins", error);
     }
     for id in FIRST_NODE_ID..FIRST_NODE_ID + world.plan.caches {
-        let cache = SimNode::new(world, id, faults.clock(id));
-        world.add_cache(Arc::clone(&cache));
-        cache.start();
+        faults.add_node(id);
     }
     if !world.plan.loses_index {
         start_index_clients(world);

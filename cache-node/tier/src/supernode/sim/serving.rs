@@ -134,7 +134,7 @@ impl SimSuperNode {
                 // No simulated client waits for this acknowledgement.
                 SimSessionEvent::Up(Up::SitesAck(_)) => {}
                 SimSessionEvent::Up(Up::FenceAck(ack)) => {
-                    self.ledger(|ledger| ledger.record_ack(opened.session_id, ack.position));
+                    self.ledger(|ledger| ledger.receive_ack(opened.session_id, ack));
                 }
                 SimSessionEvent::Up(Up::Heartbeat(beat)) => {
                     if line.answer_heartbeat(beat.sequence).await? {
@@ -413,6 +413,16 @@ impl SuperNodeEnv for SimSuperNode {
         (debts, former_until_ms)
     }
 
+    fn list_witnesses(&self) -> Vec<Vec<v1::NodeInfo>> {
+        let mut lists = self.index.list_witnesses();
+        match self.world.planted {
+            Some(PlantedBug::PurgeWithoutWitnesses) => lists.clear(),
+            Some(PlantedBug::NewNodesOutvote) => lists.truncate(1),
+            _ => {}
+        }
+        lists
+    }
+
     async fn poll_after_acks<T: Send>(&self, mut look: impl FnMut() -> Option<T> + Send) -> T {
         loop {
             match look() {
@@ -436,7 +446,7 @@ impl SuperNodeEnv for SimSuperNode {
         position: u64,
         deadline_ms: u64,
     ) -> Result<v1::FencesAckedReply, RpcError> {
-        if self.world.is_planted(PlantedBug::PurgeWithoutOthers) {
+        if position > 0 && self.world.is_planted(PlantedBug::PurgeWithoutOthers) {
             return Ok(v1::FencesAckedReply::default());
         }
         let ask = move |node: Arc<Self>| async move { purge::confirm(&*node, position).await.ok() };

@@ -235,7 +235,8 @@ impl TestMember {
 
     /// Acknowledges fences up to `position`.
     pub(super) async fn acknowledge(&self, position: u64) {
-        send(&self.up, session_up::Event::FenceAck(v1::FenceAck { position })).await;
+        send(&self.up, session_up::Event::FenceAck(v1::FenceAck { position, confirmed: None }))
+            .await;
     }
 
     /// Simulates a crash of its process, which drops the connection.
@@ -306,7 +307,7 @@ async fn run_member(
                 Some(session_down::Event::Fences(batch)) => {
                     probe.fences.send_replace(batch.position);
                     if !probe.withholds_acks.load(Ordering::Relaxed) {
-                        let ack = v1::FenceAck { position: batch.position };
+                        let ack = v1::FenceAck { position: batch.position, confirmed: None };
                         send(&up, session_up::Event::FenceAck(ack)).await;
                     }
                 }

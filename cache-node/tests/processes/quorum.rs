@@ -1,0 +1,146 @@
+//! Tests a cluster whose super-nodes are gone, and purges while most nodes are gone.
+
+use std::fs;
+use std::time::Duration;
+
+use crate::common::{
+    Cluster, ClusterSetup, Process, VersionedOrigin, free_port, parse_version, turn, until,
+    wide_turn,
+};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
+
+fn read_version(cluster: &Cluster, node: usize, path: &str) -> u64 {
+    parse_version(&cluster.edge(node).get(path).unwrap().body)
+}
+
+fn count_requests(origin: &VersionedOrigin) -> u64 {
+    origin.bodies() + origin.not_modified()
+}
+
+/// Reads a path at every node, and returns how many requests that has cost the origin.
+fn read_everywhere(cluster: &Cluster, origin: &VersionedOrigin, path: &str, version: u64) -> u64 {
+    let before = count_requests(origin);
+    for node in 0..NODES.len() {
+        assert_eq!(read_version(cluster, node, path), version, "{path} at node {node}");
+    }
+    count_requests(origin) - before
+}
+
+/// Returns the command's output if the purge has failed.
+fn purge(cluster: &Cluster, path: &str) -> Result<(), String> {
+    let finished = cluster.control("node-0", &["purge", &format!("{}{path}", cluster.edge_url(0))]);
+    if finished.code == Some(0) { Ok(()) } else { Err(finished.output + &finished.errors) }
+}
+
+fn start_cluster(folder: &tempfile::TempDir, origin: &VersionedOrigin) -> Cluster {
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES.len()).start();
+    cluster.until_witnesses_are_known();
+    cluster
+}
+
+/// Gives a stopped node another cluster address, as a new pod has.
+fn move_node(cluster: &Cluster, name: &str) {
+    let file = cluster.config_file(name);
+    let mut config: toml::Table = fs::read_to_string(&file).unwrap().parse().unwrap();
+    config["cluster"]["listen"] = format!("127.0.0.1:{}", free_port()).into();
+    fs::write(file, config.to_string()).unwrap();
+}
+
+fn revive_all(cluster: &Cluster, names: &[&str]) -> Vec<Process> {
+    let processes = names.iter().map(|name| cluster.launch(name)).collect();
+    names.iter().for_each(|name| cluster.until_ready(name));
+    processes
+}
+
+#[test]
+fn without_the_tier_nodes_stay_one_cache_and_apply_writes() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start_cluster(&folder, &origin);
+    for path in ["/kept", "/early", "/late"] {
+        assert_eq!(read_everywhere(&cluster, &origin, path, 0), 1);
+    }
+    cluster.kill("super-0");
+    origin.change();
+    let write = |path| cluster.edge(0).request("PUT", path, &[("content-length", "0")]).unwrap();
+    write("/early");
+    until("all sessions have expired", DEADLINE, || {
+        assert_eq!(read_everywhere(&cluster, &origin, "/kept", 0), 0);
+        NODES.iter().all(|name| cluster.metric(name, "shoal_session_up") == 0.0).then_some(())
+    });
+    write("/late");
+    for path in ["/early", "/late"] {
+        for node in 0..NODES.len() {
+            until("the new page", DEADLINE, || {
+                (read_version(&cluster, node, path) == 1).then_some(())
+            });
+        }
+        until("hits again", DEADLINE, || {
+            (read_everywhere(&cluster, &origin, path, 1) == 0).then_some(())
+        });
+    }
+    assert_eq!(read_everywhere(&cluster, &origin, "/new", 1), 1);
+    assert_eq!(read_everywhere(&cluster, &origin, "/kept", 0), 0);
+}
+
+#[test]
+fn nodes_that_restart_without_the_tier_keep_their_hits_and_learn_missed_purges() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start_cluster(&folder, &origin);
+    for path in ["/kept", "/purged"] {
+        assert_eq!(read_everywhere(&cluster, &origin, path, 0), 1);
+    }
+    cluster.kill("node-2");
+    origin.change();
+    purge(&cluster, "/purged").unwrap();
+    for name in ["super-0", "node-0", "node-1"] {
+        cluster.kill(name);
+    }
+    move_node(&cluster, "node-2");
+    let _revived = revive_all(&cluster, &NODES);
+    assert!(cluster.metric("node-2", "shoal_fence_position") > 0.0);
+    assert_eq!(read_everywhere(&cluster, &origin, "/kept", 0), 0);
+    assert_eq!(read_version(&cluster, 2, "/purged"), 1);
+    assert_eq!(read_everywhere(&cluster, &origin, "/purged", 1), 0);
+}
+
+#[test]
+fn purges_fail_while_most_nodes_are_silent_until_those_are_declared_lost() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start_cluster(&folder, &origin);
+    read_version(&cluster, 0, "/page");
+    cluster.kill("node-1");
+    cluster.kill("node-2");
+    origin.change();
+    let error = purge(&cluster, "/page").unwrap_err();
+    assert_eq!(read_version(&cluster, 0, "/page"), 1, "the fence stays committed");
+    let remedy = error.split('`').find(|part| part.ends_with(" node-1 node-2")).expect(&error);
+    let remedy: Vec<_> = remedy.split(' ').skip(1).collect();
+    until("both are lost", DEADLINE, || {
+        (cluster.control("node-0", &remedy).code == Some(0)).then_some(())
+    });
+    purge(&cluster, "/page").unwrap();
+}
+
+#[test]
+fn stopped_nodes_block_no_purge_and_do_not_undo_it_when_they_return_alone() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start_cluster(&folder, &origin);
+    read_everywhere(&cluster, &origin, "/page", 0);
+    NODES[1..].iter().for_each(|name| cluster.stop_member(name));
+    origin.change();
+    purge(&cluster, "/page").unwrap();
+    cluster.kill("super-0");
+    cluster.kill("node-0");
+    let _revived = revive_all(&cluster, &NODES[1..]);
+    assert_eq!([1, 2].map(|node| read_version(&cluster, node, "/page")), [1, 1]);
+}

@@ -1,0 +1,194 @@
+//! Queries the witnesses while the session fails, and answers such queries. One call carries a vote,
+//! missed fences, and clients' writes in both directions.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures::future::{join, join_all};
+use shoal_proto::limits::HEARTBEAT_MS;
+use shoal_proto::wire::v1;
+use shoal_proto::wire::v1::home_client::HomeClient;
+use shoal_proto::{NodeId, RpcError};
+
+use super::super::Directory;
+use crate::rpc::{MESSAGE_BYTES_MAX, with_deadline};
+use crate::witnesses::writes::UncommittedWrites;
+use crate::witnesses::{WITNESSES_MAX, has_earlier_release};
+use crate::{as_ms, ms};
+
+/// Deadline of a query, in milliseconds. Several rounds fit into a lease, also if a witness hangs.
+const DEADLINE_MS: u64 = 1_200;
+/// The interval between rounds grows by one millisecond per this many members.
+const MEMBERS_PER_MS: u64 = 10;
+/// How long uncommitted writes are remembered once the session works, in microseconds. Their own nodes
+/// commit them within seconds, unless those are down.
+const WRITES_KEPT_US: u64 = 3_600_000_000;
+
+/// How far writes have been exchanged with one peer.
+#[derive(Clone, Copy, Default)]
+struct WriteCursors {
+    sent: u64,
+    received: u64,
+}
+
+impl Directory {
+    /// Renews the peer lease whenever the session fails.
+    pub(in crate::directory) async fn keep_peer_lease(self: Arc<Self>) {
+        // The sender exists as long as this directory.
+        drop(self.witness.has_tried_tier.subscribe().wait_for(|has_tried| *has_tried).await);
+        loop {
+            if self.is_session_failing() {
+                self.bridge_outage().await;
+            }
+            let recovered_ms = self.witness.now_ms();
+            while !self.is_session_failing() {
+                let recovered_for_us = (self.witness.now_ms() - recovered_ms) * 1_000;
+                self.forget_old_writes(recovered_for_us);
+                tokio::time::sleep(ms(HEARTBEAT_MS.into())).await;
+            }
+        }
+    }
+
+    fn forget_old_writes(&self, recovered_for_us: u64) {
+        self.witness.change_writes(|writes, now_us| {
+            if now_us.saturating_sub(writes.latest_us()).min(recovered_for_us) > WRITES_KEPT_US {
+                *writes = UncommittedWrites::default();
+            }
+        });
+    }
+
+    async fn bridge_outage(&self) {
+        self.record_uncommitted(self.list_pending_invalidations());
+        let mut cursors = HashMap::new();
+        let mut logged = None;
+        while self.is_session_failing() {
+            let members = self.view.borrow().members.len() as u64;
+            let pause = tokio::time::sleep(ms(u64::from(HEARTBEAT_MS) + members / MEMBERS_PER_MS));
+            join(self.consult_all(&mut cursors), pause).await;
+            let has_peer_lease = self.knows_all_purges();
+            let has_joined = self.config.followed.get().is_some();
+            if !has_joined
+                || self.has_session_lease()
+                || logged.replace(has_peer_lease) == Some(has_peer_lease)
+            {
+                continue;
+            }
+            if has_peer_lease {
+                tracing::info!(
+                    "most nodes have no super-node either; this node keeps serving from its cache"
+                );
+            } else {
+                tracing::info!(
+                    "this node may be cut off and miss purges; it revalidates with the origin"
+                );
+            }
+        }
+    }
+
+    /// Renews the lease only after all replies, since a node that is no witness may know a newer list.
+    async fn consult_all(&self, cursors: &mut HashMap<u64, WriteCursors>) {
+        let mut calls = Vec::new();
+        for peer in self.select_consulted() {
+            let before = cursors.get(&peer.node_id).copied().unwrap_or_default();
+            calls.push(async move {
+                // A peer that has failed may have restarted, and lost the writes.
+                let after = self.consult(&peer, before).await;
+                (peer.node_id, after.unwrap_or(WriteCursors { sent: 0, ..before }))
+            });
+        }
+        *cursors = join_all(calls).await.into_iter().collect();
+        // A tier that refuses this node works, and may not know the same witnesses.
+        let is_allowed = self.check_not_refused().is_ok()
+            && !has_earlier_release(&self.view().members, &self.config.me.version);
+        let state = self.witness.state.lock();
+        let until_ms = if is_allowed { state.lease_until_ms(self.witness.now_ms()) } else { 0 };
+        self.witness.lease_until_ms.store(until_ms, Ordering::Release);
+    }
+
+    /// The other witnesses at their latest addresses, and further nodes if the list is short.
+    fn select_consulted(&self) -> Vec<v1::NodeInfo> {
+        let view = self.view();
+        let mut peers = self.witness.state.lock().witnesses().to_vec();
+        for peer in &mut peers {
+            if let Some(member) = view.member(NodeId(peer.node_id)).filter(|it| it.up) {
+                *peer = member.into();
+            }
+        }
+        let down = view.members.iter().filter(|it| it.caches() && !it.up);
+        for member in view.nodes_up().chain(down) {
+            if peers.len() < WITNESSES_MAX && peers.iter().all(|it| it.node_id != member.id.0) {
+                peers.push(member.into());
+            }
+        }
+        peers.retain(|peer| peer.node_id != self.config.me.node_id);
+        peers
+    }
+
+    async fn consult(
+        &self,
+        peer: &v1::NodeInfo,
+        cursors: WriteCursors,
+    ) -> Result<WriteCursors, RpcError> {
+        let channel = self.channels.channel_to(&peer.cluster_address, &peer.name)?;
+        let mut client = HomeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let writes = self.witness.writes.read().batch_after(cursors.sent);
+        let sent = writes.cursor;
+        let request = v1::ConsultRequest {
+            node: Some(self.describe_self()),
+            fence_position: self.fence_position(),
+            writes: Some(writes),
+            writes_cursor: cursors.received,
+            callee_node_id: peer.node_id,
+        };
+        let sent_ms = self.witness.now_ms();
+        let reply = with_deadline(ms(DEADLINE_MS), client.consult(request)).await?;
+        self.apply_reply(sent_ms, peer.node_id, &reply);
+        let writes = reply.writes.unwrap_or_default();
+        self.witness.change_writes(|known, now_us| known.merge(now_us, &writes));
+        self.record_returned(reply.returned, false);
+        self.record_returned(Vec::from_iter(reply.node), true);
+        Ok(WriteCursors { sent, received: writes.cursor })
+    }
+
+    fn apply_reply(&self, sent_ms: u64, peer: u64, reply: &v1::ConsultReply) {
+        let mut state = self.witness.state.lock();
+        // The session may just have moved this node to another tier, with other positions.
+        let followed = self.config.followed.get().map(Into::into);
+        if reply.known.as_ref().is_some_and(|known| known.tier == followed)
+            && let Some(batch) = state.record_reply(sent_ms, peer, reply)
+        {
+            self.apply_fences(&batch);
+            self.witness.limit_lease(&state);
+            self.witness.state_changed.notify_one();
+        }
+    }
+
+    /// Answers a peer whose session fails.
+    pub(in crate::directory) fn handle_consult(
+        &self,
+        request: v1::ConsultRequest,
+    ) -> Result<v1::ConsultReply, RpcError> {
+        if request.callee_node_id != self.config.me.node_id {
+            return Err(RpcError::retry("another node has this address now"));
+        }
+        self.check_not_refused()?;
+        let writes = self.witness.writes.read().batch_after(request.writes_cursor);
+        let received = request.writes.unwrap_or_default();
+        self.witness.change_writes(|known, now_us| known.merge(now_us, &received));
+        self.record_returned(Vec::from_iter(request.node), true);
+        let session_left_ms = as_ms(self.lease_left());
+        let answer = self.witness.state.lock().answer(
+            self.witness.now_ms(),
+            session_left_ms,
+            request.fence_position,
+        );
+        Ok(v1::ConsultReply {
+            node: Some(self.describe_self()),
+            mark: self.find_mark(),
+            writes: Some(writes),
+            returned: self.list_returned(),
+            ..answer
+        })
+    }
+}

@@ -1,0 +1,110 @@
+//! Waits until half of the witnesses have confirmed a fence or a new list. `crate::witnesses` has the
+//! reasons.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use shoal_base::backoff::Backoff;
+use shoal_proto::wire::v1::{Confirmation, NodeInfo};
+use shoal_proto::{ErrorKind, NodeId, RpcError};
+
+use super::super::environment::SuperNodeEnv;
+use super::super::index::Index;
+use crate::as_ms;
+use crate::witnesses::find_silent_majority;
+
+/// The first and the longest pause between two counts, in milliseconds. Usually, witnesses need one
+/// write to their disks.
+const PAUSE_MS: u64 = 4;
+const PAUSE_MS_MAX: u64 = 250;
+/// How long another super-node may take to report its confirmations, in milliseconds.
+const REPORT_DEADLINE_MS: u64 = 1_000;
+
+/// What the witnesses have confirmed on their sessions with this super-node.
+pub(super) fn list_confirmations(env: &impl SuperNodeEnv) -> BTreeMap<u64, Confirmation> {
+    let witnesses = env.index().witnesses();
+    let nodes = witnesses.current.iter().flat_map(|list| &list.nodes).chain(&witnesses.former);
+    env.ledger(|ledger| {
+        nodes
+            .filter_map(|it| Some((it.node_id, ledger.find_confirmation(NodeId(it.node_id))?)))
+            .collect()
+    })
+}
+
+/// Waits until no node can have a peer lease without the fence at `position`.
+pub(super) async fn confirm_fence(
+    env: &impl SuperNodeEnv,
+    position: u64,
+    until_ms: u64,
+) -> Result<(), RpcError> {
+    let has_fence = |confirmed: &Confirmation| confirmed.fence_position >= position;
+    let silent = wait_for_half(env, || env.list_witnesses(), has_fence, until_ms).await;
+    silent.map_err(|silent| {
+        let mut names: Vec<_> = silent.iter().map(|node| node.name.as_str()).collect();
+        names.sort_unstable();
+        let message = format!(
+            "too few nodes confirmed the purge: {} may still serve the old content",
+            names.join(", ")
+        );
+        RpcError::new(ErrorKind::NotFound, message).with_remedy(&format!(
+            "repeat the purge when they are back, or run `shoal node lost {}` first if they are gone \
+             for good",
+            names.join(" ")
+        ))
+    })
+}
+
+/// Waits until half of each of the `lists` has left or has sent a confirmation that `suffices`.
+///
+/// # Errors
+/// The silent witnesses: at `until_ms`, or at once if too many are down.
+pub(in super::super) async fn wait_for_half(
+    env: &impl SuperNodeEnv,
+    lists: impl Fn() -> Vec<Vec<NodeInfo>>,
+    suffices: impl Fn(&Confirmation) -> bool,
+    until_ms: u64,
+) -> Result<(), Vec<NodeInfo>> {
+    let index = env.index();
+    let mut confirmed = BTreeSet::new();
+    let mut backoff = Backoff::from_millis(PAUSE_MS, PAUSE_MS_MAX);
+    loop {
+        let lists = lists();
+        if lists.iter().all(Vec::is_empty) {
+            return Ok(());
+        }
+        let reports = collect_confirmations(env).await;
+        confirmed.extend(reports.iter().filter(|(_, it)| suffices(it)).map(|(id, _)| *id));
+        let is_silent = |it: &NodeInfo| !confirmed.contains(&it.node_id) && !has_left(index, it);
+        let is_down =
+            |it: &NodeInfo| is_silent(it) && index.find_session(NodeId(it.node_id)).is_none();
+        if let Some(down) = lists.iter().find_map(|list| find_silent_majority(list, is_down)) {
+            return Err(down);
+        }
+        match lists.iter().find_map(|list| find_silent_majority(list, is_silent)) {
+            None => return Ok(()),
+            Some(silent) if env.now_ms() >= until_ms => return Err(silent),
+            Some(_) => env.sleep(as_ms(backoff.next_pause())).await,
+        }
+    }
+}
+
+async fn collect_confirmations(env: &impl SuperNodeEnv) -> Vec<(u64, Confirmation)> {
+    let mut others = env.index().super_nodes();
+    others.retain(|member| member.up && member.id != env.me());
+    // Every member has the position 0, so these calls wait for no acknowledgement.
+    let calls = others.iter().map(|other| env.request_confirmation(other, 0, REPORT_DEADLINE_MS));
+    let remote = join_all(calls).await.into_iter().flatten().flat_map(|reply| reply.confirmations);
+    remote.chain(list_confirmations(env)).collect()
+}
+
+/// Whether a witness has drained, was declared lost, or was replaced. A node that the index has only
+/// forgotten to make room may still serve.
+fn has_left(index: &Index, witness: &NodeInfo) -> bool {
+    let id = NodeId(witness.node_id);
+    match index.record(id) {
+        Some(record) => record.member.draining && !record.member.up,
+        None => {
+            index.is_retired(id) || index.members_snapshot().find_named(&witness.name).is_some()
+        }
+    }
+}
