@@ -136,7 +136,11 @@ fn stopped_nodes_block_no_purge_and_do_not_undo_it_when_they_return_alone() {
     let origin = VersionedOrigin::start();
     let cluster = start_cluster(&folder, &origin);
     read_everywhere(&cluster, &origin, "/page", 0);
+    // `shoal up` turns off the drain after a stop signal. Revived nodes have the default.
     NODES[1..].iter().for_each(|name| cluster.stop_member(name));
+    let mut stopping = revive_all(&cluster, &NODES[1..]);
+    stopping.iter_mut().for_each(Process::terminate);
+    assert!(stopping.iter_mut().all(|node| node.wait(DEADLINE).success()));
     origin.change();
     purge(&cluster, "/page").unwrap();
     cluster.kill("super-0");
