@@ -209,6 +209,20 @@ fn owner_is_running(name: &str) -> bool {
     std::path::Path::new("/proc").join(pid).exists()
 }
 
+#[tokio::test]
+async fn lost_quorum_fails_no_request_and_spares_the_origin_at_length() {
+    let output = loadtest("play lost-quorum --json").await;
+    let report = output.json();
+    let killed = ["killed super-0", "killed super-1", "killed super-2"];
+    assert_eq!(marks(&report), killed.map(|what| (what, true, None)));
+    assert_eq!(report["requests"]["failed"], 0, "{}", report["failure_examples"]);
+    let origin = &report["origin"];
+    let misses = report["received"]["objects_touched"].as_f64().unwrap();
+    assert!(origin["requests"].as_f64().unwrap() <= 1.2 * misses, "{misses} misses: {origin}");
+    assert_eq!(origin["shed"], 0, "{origin}");
+    assert_eq!(output.code, 0, "{}", output.err);
+}
+
 const STORM: &str = "
 name = 'Small storm'
 about = 'purges, and what only a cluster of its own would suffer'

@@ -17,7 +17,7 @@ pub const FILE_BYTES_MAX: u64 = 256 * 1024;
 const PLACEHOLDER_FLAGS: [&str; 2] = ["--edge=http://127.0.0.1:1", "--origin=http://127.0.0.1:1"];
 
 /// The built-in scenarios: name and content.
-pub const BUILT_IN_SCENARIOS: [(&str, &str); 13] = [
+pub const BUILT_IN_SCENARIOS: [(&str, &str); 14] = [
     ("quick-look", include_str!("../../../scenarios/quick-look.toml")),
     ("cdn-offload", include_str!("../../../scenarios/cdn-offload.toml")),
     ("flash-crowd", include_str!("../../../scenarios/flash-crowd.toml")),
@@ -28,6 +28,7 @@ pub const BUILT_IN_SCENARIOS: [(&str, &str); 13] = [
     ("origin-budget", include_str!("../../../scenarios/origin-budget.toml")),
     ("rolling-upgrade", include_str!("../../../scenarios/rolling-upgrade.toml")),
     ("partition", include_str!("../../../scenarios/partition.toml")),
+    ("lost-quorum", include_str!("../../../scenarios/lost-quorum.toml")),
     ("full-disk", include_str!("../../../scenarios/full-disk.toml")),
     ("losses", include_str!("../../../scenarios/losses.toml")),
     ("soak", include_str!("../../../scenarios/soak.toml")),
