@@ -35,16 +35,17 @@ impl Directory {
             if let Some(reply) = self.acquire_on_stream(&key, &request).await {
                 break reply;
             }
-            // While this node has a session lease, the tier exists, but may be slow or electing a
+            // While this node has a session lease, the tier may only be slow or electing a
             // leader. Waiting delays this request. Continuing without the tier could fetch the same
             // bytes from the origin twice.
             let total_timeout = self.lease_left() + ms(TIERLESS_AFTER_MS);
             let deadline = Deadline::new(total_timeout, ms(RPC_DEADLINE_MS));
-            let called = self.call(&key, deadline, &request, SuperNodeClient::acquire).await;
+            let call = Box::pin(self.call(&key, deadline, &request, SuperNodeClient::acquire));
+            let called = self.contact.unless_silent(call).await;
             let waited = || clock::since(start) >= ms(WRITE_DEADLINE_MS);
             match called {
                 Err(error) if !homes::should_fail_over(&error) => return Err(error),
-                Err(_) if self.has_session_lease() && !waited() => {}
+                Err(_) if self.has_session_lease() && !self.contact.is_silent() && !waited() => {}
                 answered => break answered?,
             }
         };
@@ -87,7 +88,8 @@ impl Directory {
         let request =
             v1::AcquireRequest { only_look: true, ..self.acquire_request(key, site, &hints) };
         let parse = |reply| parse_acquire_reply(reply, Grantor::Tier, request.fence_position);
-        let result = self.call(&key, RPC_DEADLINE_MS, &request, SuperNodeClient::acquire).await;
+        let call = Box::pin(self.call(&key, RPC_DEADLINE_MS, &request, SuperNodeClient::acquire));
+        let result = self.contact.unless_silent(call).await;
         match result.and_then(parse) {
             Ok(known @ (AcquireOutcome::Have { .. } | AcquireOutcome::Follow { .. })) => {
                 Some(known)

@@ -62,6 +62,10 @@ impl RecentFailures {
         ranked
     }
 
+    fn has_failed(&self, id: NodeId) -> bool {
+        self.0.lock().get(&id).is_some_and(|until| *until > clock::monotonic())
+    }
+
     /// Records the outcome of a call to a member.
     pub(super) fn record(&self, id: NodeId, failed: bool) {
         let mut avoided = self.0.lock();
@@ -137,6 +141,9 @@ impl Directory {
                     return answer;
                 }
                 self.metrics.failures.inc();
+                if self.voters.read().iter().all(|voter| self.avoided.has_failed(voter.id)) {
+                    self.contact.record_all_voters_failed();
+                }
                 last = answer.err().unwrap_or(last);
             }
             if clock::since(start) >= without_lease && !self.has_session_lease() {

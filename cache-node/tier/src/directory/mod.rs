@@ -16,6 +16,7 @@
 //! | `earlier_releases` | limits an object's labels to what all members can read |
 //! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls a key's home, with failover |
+//! | `contact` | notices a lost tier early |
 //! | `local_replica` | finds fresh objects in the index of this process |
 //! | `leases` | renews this node's fill leases at two homes |
 //! | `lease_streams` | sends a busy node's requests for leases together |
@@ -36,6 +37,7 @@ mod backlog;
 mod batches;
 mod budget;
 mod busy;
+mod contact;
 mod earlier_releases;
 mod followed;
 mod holders;
@@ -149,6 +151,7 @@ pub struct Directory {
     held_leases: leases::HeldLeases,
     /// Super-nodes that failed a moment ago.
     avoided: RecentFailures,
+    contact: contact::TierContact,
     home: tierless::HomeNode,
     pins: pins::KnownPins,
     invalidations: PendingInvalidations,
@@ -223,6 +226,7 @@ impl Directory {
             backlog: Mutex::default(),
             held_leases: Default::default(),
             avoided: RecentFailures::default(),
+            contact: contact::TierContact::default(),
             home: tierless::HomeNode::new(),
             invalidations: PendingInvalidations::open(config.followed.sibling(invalidations::FILE)),
             seen_mark: seen_mark::SeenMark::open(config.followed.sibling(seen_mark::FILE)),
@@ -293,10 +297,10 @@ impl Directory {
         self.lease_until.read().saturating_duration_since(clock::monotonic())
     }
 
-    /// Whether this node must work without the tier: its session lease has expired and was not
-    /// renewed within a moment.
+    /// Whether this node must work without the tier: the tier is silent, or the session lease has
+    /// expired and was not renewed within a moment.
     pub async fn is_tierless(&self) -> bool {
-        while !self.has_session_lease() {
+        while !self.has_session_lease() && !self.contact.is_silent() {
             let tierless_at = *self.lease_until.read() + ms(TIERLESS_AFTER_MS);
             let left = tierless_at.saturating_duration_since(clock::monotonic());
             if left.is_zero() {
@@ -304,7 +308,7 @@ impl Directory {
             }
             tokio::time::sleep(left.min(ms(LEASE_POLL_INTERVAL_MS))).await;
         }
-        false
+        self.contact.is_silent()
     }
 
     /// Ends a fill with an object. Returns false if a later fence covers the object. After an error

@@ -52,7 +52,9 @@ impl Directory {
             let (mut is_refused, mut causes) = (false, Vec::new());
             let last_session_id = self.last_session_id.load(Ordering::Relaxed);
             for (address, name) in self.super_nodes() {
-                match self.run_session(&address, &name, &mut backoff).await {
+                let ended = self.run_session(&address, &name, &mut backoff).await;
+                self.contact.record_overdue();
+                match ended {
                     Err(error) if error.kind == ErrorKind::Denied => {
                         is_refused = true;
                         self.log_refusal(&address, &error);
@@ -225,6 +227,9 @@ impl Directory {
             tokio::select! {
                 _ = beat.tick() => {
                     let oldest = unanswered.front().map(|(_, sent_at)| clock::since(*sent_at));
+                    if oldest.is_some() {
+                        self.contact.record_overdue();
+                    }
                     if oldest.is_some_and(|age| age >= ms(UNANSWERED_MS_MAX)) {
                         return Err(RpcError::retry("heartbeats are not answered"));
                     }
@@ -283,6 +288,7 @@ impl Directory {
     }
 
     fn extend_lease(&self, until: Instant) {
+        self.contact.record_answer();
         let mut lease = self.lease_until.write();
         *lease = (*lease).max(until);
     }
