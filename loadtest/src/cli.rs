@@ -8,6 +8,7 @@ use shoal_bench::{
     cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, policy::PolicyScenario,
     runner::BenchArgs, store::StoreScenario, swarm::SwarmScenario, transfer::TransferScenario,
 };
+use shoal_load::scenario::estimate::EstimateArgs;
 use shoal_load::scenario::load::CatalogArgs;
 use shoal_load::scenario::outputs::OutputArgs;
 use shoal_load::scenario::play::PlayArgs;
@@ -23,13 +24,32 @@ const EXIT_CODES: &str =
 /// each command also appears in the top-level help.
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
+/// The commands that measure Shoal's internals, which `--help` lists apart.
+const BENCHMARKS: [&str; 7] = ["index", "cluster", "policy", "store", "swarm", "transfer", "http"];
+
 /// The command line, with its examples.
 pub fn command() -> clap::Command {
     let examples = EXAMPLES.split("\n\n").filter_map(|command| command.split_once('\n'));
     let examples: Vec<_> = examples.collect();
     let first: String = examples.iter().map(|(_, lines)| first_example(lines)).collect();
     let help = format!("Examples:\n{first}\n{EXIT_CODES}");
-    with_examples(LoadtestCli::command().after_help(help), &examples)
+    let command = LoadtestCli::command();
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\nCommands:\n{}\n  Benchmarks of Shoal's \
+         internals:\n{}\nOptions:\n{{options}}{{after-help}}",
+        list_commands(&command, false),
+        list_commands(&command, true)
+    );
+    with_examples(command.help_template(template).after_help(help), &examples)
+}
+
+/// One line per benchmark, or per other command. clap has no headings for groups of commands.
+fn list_commands(command: &clap::Command, benchmarks: bool) -> String {
+    let shown = command.get_subcommands().filter(|it| !it.is_hide_set());
+    let lines = shown.filter(|it| BENCHMARKS.contains(&it.get_name()) == benchmarks).map(|it| {
+        format!("  {:<11} {}\n", it.get_name(), it.get_about().cloned().unwrap_or_default())
+    });
+    lines.collect()
 }
 
 /// The first example, including its continuation lines.
@@ -51,6 +71,8 @@ pub struct LoadtestCli {
 /// What the tool does.
 #[derive(Clone, Debug, Subcommand)]
 pub enum LoadtestCommand {
+    /// Estimate from access logs what Shoal would save; needs no cluster.
+    Estimate(Box<EstimateArgs>),
     /// Serve objects whose bytes are derived from seed, path and offset.
     Origin(ServeOriginArgs),
     /// Write the objects that a run requests as files, for another origin to serve.
@@ -170,6 +192,14 @@ fn parse_seconds(text: &str) -> Result<u64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn help_lists_benchmarks_apart() {
+        let help = command().render_help().to_string();
+        let (commands, benchmarks) = help.split_once("Benchmarks").unwrap();
+        assert!(commands.contains("\n  estimate ") && commands.contains("\n  run "), "{help}");
+        assert!(BENCHMARKS.iter().all(|name| benchmarks.contains(&format!("\n  {name} "))));
+    }
 
     #[test]
     fn every_command_has_examples() {

@@ -9,7 +9,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | output | `output` |
+//! | output, estimate from logs | `output`, `estimate` |
 //! | report | `report` |
 //! | load and faults | `audit`, `driver`, `play` |
 //! | workload, cluster | `workload`, `cluster` |
@@ -24,6 +24,7 @@ pub mod audit;
 pub mod clock;
 pub mod cluster;
 pub mod driver;
+pub mod estimate;
 pub mod output;
 pub mod play;
 pub mod process;

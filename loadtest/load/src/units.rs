@@ -54,6 +54,18 @@ pub fn show_count(count: u64) -> String {
     HumanCount(count).to_string()
 }
 
+/// Formats a count with a regular noun: `1 line`, `1,200 lines`.
+pub fn show_counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", show_count(count), if count == 1 { "" } else { "s" })
+}
+
+/// Formats a period roughly: `40 s`, `3.5 days`.
+pub fn show_period(seconds: f64) -> String {
+    let units = [("days", 86_400.0), ("hours", 3600.0), ("minutes", 60.0)];
+    let (unit, length) = units.into_iter().find(|it| seconds >= 2.0 * it.1).unwrap_or(("s", 1.0));
+    format!("{} {unit}", show_number((10.0 * seconds / length).round() / 10.0))
+}
+
 /// Formats a number with at most two decimals and thousands separators.
 pub fn show_number(value: f64) -> String {
     if value.abs() >= 100.0 {

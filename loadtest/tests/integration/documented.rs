@@ -11,7 +11,7 @@ use shoal_bench::{
     cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, policy::PolicyScenario,
     runner::ReportOf, store::StoreScenario, swarm::SwarmScenario, transfer::TransferScenario,
 };
-use shoal_load::report::RunReport;
+use shoal_load::{estimate::EstimateReport, report::RunReport};
 
 use crate::support::{RunningTestOrigin, SEED, loadtest};
 
@@ -55,6 +55,7 @@ fn schema() -> Value {
     let mut commands = shoal_node::cli::reports::schemas(&mut generator);
     commands.extend([
         ("shoal-loadtest run", schema_for::<RunReport>(&mut generator)),
+        ("shoal-loadtest estimate", schema_for::<EstimateReport>(&mut generator)),
         ("shoal-loadtest cluster", schema_for::<ReportOf<ClusterScenario>>(&mut generator)),
         ("shoal-loadtest http", schema_for::<ReportOf<HttpScenario>>(&mut generator)),
         ("shoal-loadtest index", schema_for::<ReportOf<IndexScenario>>(&mut generator)),

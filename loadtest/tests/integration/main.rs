@@ -2,13 +2,16 @@
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod calibration;
 mod documented;
 mod edges;
+mod estimate;
 mod faults;
 mod http;
 mod index;
 mod kinds;
 mod origin;
+mod own_site;
 #[path = "../../../cache-node/tests/cli/pages.rs"]
 mod pages;
 mod play;

@@ -6,12 +6,10 @@
 pub mod replay;
 mod report;
 
-use std::path::Path;
-
 use anyhow::{Context, Result};
 use schemars::JsonSchema;
 use serde::Serialize;
-use shoal_load::workload::trace;
+use shoal_load::workload::trace::{self, TraceOptions};
 
 use self::replay::{PolicyMisses, TraceShape, replay, summarize};
 pub use self::report::PolicyScenario;
@@ -31,12 +29,14 @@ pub struct PolicyResults {
 
 /// Reads the trace and replays it once per capacity.
 fn run(args: &PolicyScenario) -> Result<PolicyResults> {
-    let path = Some(args.trace.as_path()).filter(|path| *path != Path::new("-"));
     let name = args.trace.display().to_string();
-    let trace = trace::open(path).and_then(trace::read);
-    let trace = trace.with_context(|| format!("--trace {name}"))?;
+    let trace = trace::read_path(
+        &args.trace,
+        TraceOptions { fields: &args.fields, ..TraceOptions::default() },
+    );
+    let trace = trace.with_context(|| format!("--trace {name}"))?.with_ranges_as_objects();
     trace.print_notes(&args.trace);
-    let shape = summarize(&trace.requests);
+    let shape = summarize(&trace.requests).with_sent_bytes(trace.sent_bytes());
     let sizes = args.capacity.iter().map(|capacity| capacity.to_bytes(shape.unique_bytes));
     let capacities = sizes.map(|bytes| replay(&trace.requests, &shape, bytes)).collect();
     Ok(PolicyResults { policy: "s3-fifo", trace: name, shape, capacities })

@@ -28,6 +28,14 @@ pub struct TraceShape {
     pub cold_byte_miss_pct: f64,
 }
 
+impl TraceShape {
+    /// Replaces the total by what a log's clients received: a 304 needs its object, but sends none.
+    #[must_use]
+    pub fn with_sent_bytes(self, bytes: u64) -> Self {
+        Self { bytes, cold_byte_miss_pct: share_pct(self.unique_bytes, bytes), ..self }
+    }
+}
+
 /// The misses at one cache capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct PolicyMisses {

@@ -11,6 +11,7 @@ use shoal_load::report::sheet::{ReportSection, Sheet};
 use shoal_load::scenario::UsageError;
 use shoal_load::tasks::run_blocking;
 use shoal_load::units::{parse_size, show_bytes, show_count, show_number};
+use shoal_load::workload::trace::FieldName;
 use tokio_util::sync::CancellationToken;
 
 use super::{PolicyResults, replay::PolicyMisses};
@@ -26,9 +27,13 @@ A trace is text with one request per line, `id,size`. A first line may name the 
 logs of web servers are traces too. `#` begins a comment, and gzip is unpacked. A miss brings the object in,
 and the nodes' own eviction code makes room for it; an object larger than the cache is not stored.")]
 pub struct PolicyScenario {
-    /// The trace; `-` reads standard input.
+    /// The trace, as a file or a folder; `-` reads standard input.
     #[arg(long, value_name = "FILE")]
     pub trace: PathBuf,
+    /// The name of a field in a JSON or CSV log, such as bytes=response.size; may be repeated.
+    #[arg(long = "field", value_name = "FIELD=NAME")]
+    #[serde(skip)]
+    pub fields: Vec<FieldName>,
     /// The cache's size, or its percentage of the trace's unique bytes such as 1%; may be repeated.
     #[arg(long, value_name = "BYTES", required = true, value_delimiter = ',')]
     #[schemars(with = "Vec<String>")]
@@ -121,6 +126,7 @@ impl Benchmark for PolicyScenario {
             show_number(shape.cold_miss_pct),
             show_number(shape.cold_byte_miss_pct),
         )];
+        sheet.findings.push("Nothing expires here; `estimate` predicts the offload.".to_owned());
         let bars = capacities.iter().flat_map(bars).collect();
         sheet.sections.push(ReportSection::bars("Misses, in percent; less is better", bars));
         let columns = "capacity: capacity_bytes | of unique: capacity_pct | \

@@ -8,6 +8,9 @@
 //! connection just as a client reuses it. The resulting error is not a server failure, and HTTP
 //! clients resend such requests (RFC 9112, section 9.3.1). It can only happen on a reused
 //! connection.
+//!
+//! An HTTP/2 server retires a connection with `GOAWAY`, and states which requests it has not
+//! processed. Those are always sent again (RFC 9113 section 8.7).
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -123,6 +126,16 @@ impl EdgeClients {
         }
         address_pair(&extras).is_some_and(|ends| self.served.lock().contains(&ends))
     }
+}
+
+/// Whether an HTTP/2 request failed only because the server retired its connection in good order.
+pub(super) fn is_unprocessed(error: &Error) -> bool {
+    anyhow::Chain::new(error).any(|cause| {
+        let is_unsent = |it: &hyper::Error| it.is_canceled() || it.is_closed();
+        let is_retired =
+            |it: &h2::Error| it.is_go_away() && it.reason() == Some(h2::Reason::NO_ERROR);
+        cause.downcast_ref().is_some_and(is_unsent) || cause.downcast_ref().is_some_and(is_retired)
+    })
 }
 
 fn address_pair(extras: &Extensions) -> Option<(SocketAddr, SocketAddr)> {

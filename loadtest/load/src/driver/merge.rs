@@ -5,17 +5,13 @@
 //! must be present exactly once.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use shoal_node::input;
 
-use super::{LoadOutcome, OriginSnapshots, read_trace, traffic::TrafficReading};
-use crate::{
-    scenario::{EdgeUrl, RunScenario, load::Share, outputs::OutputArgs, run::EDGES_MAX},
-    workload::Workload,
-};
+use super::{LoadOutcome, OriginSnapshots, inputs::read_inputs, traffic::TrafficReading};
+use crate::scenario::{EdgeUrl, RunScenario, load::Share, outputs::OutputArgs, run::EDGES_MAX};
 
 /// Format version of `--sums` files. Increment it when older files can no longer be read.
 pub const SUMS_VERSION: u32 = 3;
@@ -69,7 +65,7 @@ pub fn merge(files: &[PathBuf]) -> Result<(RunScenario, LoadOutcome)> {
     parts.sort_by_key(|part| part.started_unix_ms);
     let merged = parts.into_iter().reduce(LoadOutcome::merge);
     let ((_, mut scenario), mut merged) = first.zip(merged).context("no sums")?;
-    merged.catalog = Arc::new(Workload::catalog(&scenario, read_trace(&scenario)?.as_ref()));
+    (merged.catalog, merged.trace) = read_inputs(&scenario)?;
     scenario.edges.edge.clone_from(&merged.edges);
     Ok((scenario, merged))
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `dispatch` | schedules requests in an open or a closed loop |
 //! | `request`, `clients` | one request, and its connections |
+//! | `inputs`, `own_site` | traces and lists of URLs; requests to the user's own site |
 //! | `expect`, `verify`, `versions` | PURE except for a lock: what a correct reply is |
 //! | `ledger`, `pending`, `edges` | PURE: the totals, unclassified failures, and the edge list |
 //! | `edges_file`, `origin_control`, `traffic` | polled during the run: the edge list, the origin's counters |
@@ -20,9 +21,11 @@ mod edges;
 mod edges_file;
 mod expect;
 pub mod files;
+mod inputs;
 mod ledger;
 pub mod merge;
 mod origin_control;
+mod own_site;
 mod pending;
 mod progress;
 mod purges;
@@ -33,11 +36,14 @@ mod verify;
 mod versions;
 pub mod workers;
 
+use std::io::{Write, stderr};
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail, ensure};
 use futures::future::join_all;
+use http::HeaderMap;
 use parking_lot::Mutex;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use shoal_node::signals::Signals;
 use tokio::net::TcpStream;
@@ -52,9 +58,10 @@ use crate::content::ContentGenerator;
 use crate::origin::stats::StatsDocument;
 use crate::process::usage::{self, CpuTicks};
 use crate::sample::{FailureKind, SampleRecorder};
+use crate::scenario::headers::{read_headers, redacted_args};
 use crate::scenario::{EdgeUrl, RunScenario};
 use crate::tasks::TaskGroup;
-use crate::workload::{ParsedTrace, Workload, WorkloadCatalog, trace};
+use crate::workload::{ParsedTrace, Workload, WorkloadCatalog};
 
 /// Timeout of the connection check before a run.
 const PREFLIGHT_TIMEOUT_MS: u64 = 3_000;
@@ -85,6 +92,9 @@ pub struct LoadOutcome {
     /// The objects.
     #[serde(skip)]
     pub catalog: Arc<WorkloadCatalog>,
+    /// The trace that was replayed.
+    #[serde(skip)]
+    pub trace: Option<Arc<ParsedTrace>>,
     /// Requests that were sent.
     pub sent: u64,
     /// Wall-clock start time.
@@ -128,6 +138,8 @@ struct LoadRun {
     catalog: Arc<WorkloadCatalog>,
     content: ContentGenerator,
     clients: EdgeClients,
+    headers: HeaderMap,
+    seen: Mutex<own_site::SeenBodies>,
     origin: Option<OriginControl>,
     versions: VersionTracker,
     ledger: Mutex<RunLedger>,
@@ -140,6 +152,7 @@ struct LoadRun {
 /// # Errors
 /// When the run cannot start. Later failures are recorded in the outcome.
 pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutcome> {
+    raise_open_files_limit();
     let uploads_before = uploads::read(&scenario.edges).await;
     let (run, trace) = LoadRun::prepare(scenario, signals).await?;
     let started_unix_ms = clock::wall_unix_ms();
@@ -154,7 +167,7 @@ pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutc
     run.start_watchers(&watchers, &progress);
     let (cpu, machine) = (usage::read_process(std::process::id()).cpu, usage::machine_ticks());
     let requests = TaskGroup::new();
-    let workload = Workload::new(scenario, Arc::clone(&run.catalog), trace);
+    let workload = Workload::new(scenario, Arc::clone(&run.catalog), trace.clone());
     run.send_all(workload, &requests).await?;
     let interrupted = signals.stop.is_cancelled();
     load_finished.cancel();
@@ -183,7 +196,8 @@ pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutc
     let (recorder, sent) = (ledger.recorder.clone(), ledger.sent);
     Ok(LoadOutcome {
         sums_version: merge::SUMS_VERSION,
-        words: workers::run_args(),
+        words: redacted_args().skip(2).collect(),
+        trace,
         recorder,
         edges: ledger.edges.urls(),
         catalog: Arc::clone(&run.catalog),
@@ -200,11 +214,16 @@ pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutc
     })
 }
 
-fn read_trace(scenario: &RunScenario) -> Result<Option<ParsedTrace>> {
-    let Some(path) = &scenario.load.trace else { return Ok(None) };
-    let read =
-        trace::open(Some(path)).and_then(trace::read_timed).and_then(ParsedTrace::check_run_limits);
-    read.map(Some).with_context(|| format!("--trace {}", path.display()))
+/// Raises the soft limit to the hard one. The usual 1,024 files are fewer than the connections that
+/// `--max-in-flight` allows.
+fn raise_open_files_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        drop(writeln!(
+            stderr(),
+            "the limit on open files was not raised: {error}; use `ulimit -n`"
+        ));
+    }
 }
 
 /// Fails if no edge accepts a connection.
@@ -240,9 +259,22 @@ impl LoadRun {
             Some(path) => edges_file::read(path).await?,
             None => scenario.edges.edge.clone(),
         };
-        let trace = read_trace(scenario)?.map(Arc::new);
+        let headers = read_headers(&scenario.load.headers)?;
+        let (catalog, trace) = inputs::read_inputs(scenario)?;
+        // Any client can put a host into a log, and a CDN's edge would forward a token to it.
+        let has_one_host = catalog.urls.windows(2).all(|pair| pair[0].host == pair[1].host);
+        ensure!(
+            headers.is_empty()
+                || has_one_host
+                || !scenario.load.real_paths
+                || scenario.edges.host.is_some(),
+            "--header: the trace has several hosts; name the one that may get the headers with --host"
+        );
         if let (Some(trace), Some(path), None) = (&trace, &scenario.load.trace, scenario.worker) {
             trace.print_notes(path);
+            if let Some(overrun) = trace.describe_overrun(&scenario.load) {
+                drop(writeln!(stderr(), "warning: {overrun}"));
+            }
         }
         preflight(&edges).await?;
         let mut addresses = edges.iter().chain(&scenario.edges.origin);
@@ -252,7 +284,6 @@ impl LoadRun {
             Some(url) => Some(OriginControl::new(url, clients.client(url, false)).await?),
             None => None,
         };
-        let catalog = Arc::new(Workload::catalog(scenario, trace.as_deref()));
         // Any version that the origin has may still be in caches.
         let origin_versions = origin.iter().flat_map(|origin| &origin.before.versions);
         let known =
@@ -264,6 +295,8 @@ impl LoadRun {
             content: ContentGenerator::new(scenario.load.catalog.content_seed),
             catalog,
             clients,
+            headers,
+            seen: Mutex::default(),
             origin,
             versions,
             ledger: Mutex::new(ledger),

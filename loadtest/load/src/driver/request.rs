@@ -1,17 +1,17 @@
-//! Sends one request and verifies its reply. With `--resend`, a request is resent (and the resend
-//! counted) only when a reused connection closes before the first byte of the reply; see `clients`.
+//! Sends one request and verifies its reply. A request is resent, and the resend counted, only in
+//! the two cases that `clients` describes: after a `GOAWAY`, and with `--resend`.
 //!
 //! The HTTP client's own retries are off. Latency is measured from the scheduled time; the timeout
 //! runs from the actual send.
 
 use bytes::Bytes;
 use futures::StreamExt;
-use http::{Request, Response, Version, header};
+use http::{HeaderName, Method, Request, Response, Version, header};
 use http_body_util::{BodyStream, Empty};
 use hyper::body::Incoming;
 
 use super::LoadRun;
-use super::clients::HttpClient;
+use super::clients::{HttpClient, is_unprocessed};
 use super::expect::{Expectation, ReceivedHead};
 use super::verify::Verifier;
 use super::versions::VersionWindow;
@@ -24,6 +24,16 @@ use crate::workload::ScheduledRequest;
 /// Maximum resends of one request. Several pooled connections may have been closed at once.
 const RESENDS_MAX: u32 = 16;
 const USER_AGENT: &str = concat!("shoal-loadtest/", env!("CARGO_PKG_VERSION"));
+
+/// What distinguishes one request of a run from the others.
+pub(super) struct RequestOutline<'a> {
+    pub(super) method: Method,
+    /// The host without `--host`; empty for the edge's own.
+    pub(super) host: &'a str,
+    pub(super) target: &'a str,
+    /// `Range` or `If-None-Match`.
+    pub(super) condition: Option<(HeaderName, String)>,
+}
 
 impl LoadRun {
     /// Sends a request to the next edge and records the result. Returns true if the reply was
@@ -64,6 +74,9 @@ impl LoadRun {
                         let size = self.catalog.size_bytes(due.object);
                         format!("{} of {size} bytes received", sample.received_bytes)
                     }
+                    None if sample.status.is_some() => {
+                        format!("{} bytes received", sample.received_bytes)
+                    }
                     None => "no reply".to_owned(),
                 };
                 let detail = format!("{progress} after {}", show_duration(timeout));
@@ -84,33 +97,19 @@ impl LoadRun {
         sample: &mut RequestSample,
         version: &mut Option<u32>,
     ) -> Result<(), RequestFailure> {
+        if let Some(own) = self.catalog.urls.get(due.object) {
+            return self.exchange_with_site(due, url, own, sample).await;
+        }
         let path = self.catalog.path(due.object);
         let name = ObjectName::parse(&path)
             .map_err(|error| RequestFailure::new(FailureKind::Wrong, error.to_string()))?;
         let expectation =
             Expectation { content: &self.content, name: &name, spec: due.spec, window };
-        let host = self.scenario.edges.host.as_deref().unwrap_or(url.authority());
-        let mut request = Request::get(format!("{}://{host}{path}", url.scheme()))
-            .header(header::USER_AGENT, USER_AGENT);
-        if self.scenario.load.close_every.is_some_and(|every| due.number % every == every - 1) {
-            request = request.header(header::CONNECTION, "close");
-        }
-        if let Some((name, value)) = expectation.header() {
-            request = request.header(name, value);
-        }
-        let request = request
-            .body(Empty::new())
-            .map_err(|error| RequestFailure::new(FailureKind::Connect, error_chain(&error)))?;
-        let client = self.clients.client_for(sample.edge, url, due.number);
-        let response = self.send_with_resends(&client, request, &mut sample.resent).await?;
+        let condition = expectation.header();
+        let outline = RequestOutline { method: Method::GET, host: "", target: &path, condition };
+        let response = self.fetch_head(due, url, outline, sample).await?;
         sample.audited = window.is_some_and(|window| window.purged);
         let text = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
-        let lines = response.headers().get_all("cache-status").iter();
-        sample.cache_status = CacheStatus::parse(lines.filter_map(|line| line.to_str().ok()));
-        if self.scenario.protocol.http2 && response.version() != Version::HTTP_2 {
-            let detail = format!("{:?}, not HTTP/2", response.version());
-            return Err(RequestFailure::new(FailureKind::Status, detail));
-        }
         let now = window.map(|window| self.versions.widened(due.object, window));
         let (etag, content_range) = (text(header::ETAG), text(header::CONTENT_RANGE));
         let head = ReceivedHead { status: response.status(), etag, content_range };
@@ -127,6 +126,42 @@ impl LoadRun {
         }
         sample.first_byte.get_or_insert_with(|| self.clock.now());
         verifier.finish()
+    }
+
+    /// Builds and sends a request, and records the status and `Cache-Status` of its reply.
+    pub(super) async fn fetch_head(
+        &self,
+        due: ScheduledRequest,
+        edge: &EdgeUrl,
+        outline: RequestOutline<'_>,
+        sample: &mut RequestSample,
+    ) -> Result<Response<Incoming>, RequestFailure> {
+        let host = if outline.host.is_empty() { edge.authority() } else { outline.host };
+        let host = self.scenario.edges.host.as_deref().unwrap_or(host);
+        let mut request = Request::builder()
+            .method(outline.method)
+            .uri(format!("{}://{host}{}", edge.scheme(), outline.target))
+            .header(header::USER_AGENT, USER_AGENT);
+        if self.scenario.load.close_every.is_some_and(|every| due.number % every == every - 1) {
+            request = request.header(header::CONNECTION, "close");
+        }
+        if let Some((name, value)) = outline.condition {
+            request = request.header(name, value);
+        }
+        let mut request = request
+            .body(Empty::new())
+            .map_err(|error| RequestFailure::new(FailureKind::Connect, error_chain(&error)))?;
+        request.headers_mut().extend(self.headers.clone());
+        let client = self.clients.client_for(sample.edge, edge, due.number);
+        let response = self.send_with_resends(&client, request, &mut sample.resent).await?;
+        sample.status = Some(response.status().as_u16());
+        let lines = response.headers().get_all("cache-status").iter();
+        sample.cache_status = CacheStatus::parse(lines.filter_map(|line| line.to_str().ok()));
+        if self.scenario.protocol.http2 && response.version() != Version::HTTP_2 {
+            let detail = format!("{:?}, not HTTP/2", response.version());
+            return Err(RequestFailure::new(FailureKind::Status, detail));
+        }
+        Ok(response)
     }
 
     /// Sends a request and awaits the reply's head.
@@ -149,7 +184,8 @@ impl LoadRun {
             if error.is_connect() {
                 return Err(RequestFailure::new(FailureKind::Connect, error_chain(&error)));
             }
-            let may_resend = self.scenario.load.resend && self.clients.had_served(&error);
+            let may_resend = (self.scenario.protocol.http2 && is_unprocessed(&error))
+                || (self.scenario.load.resend && self.clients.had_served(&error));
             if !may_resend || *resent >= RESENDS_MAX {
                 return Err(RequestFailure::new(FailureKind::Closed, error_chain(&error)));
             }

@@ -30,7 +30,7 @@ use crate::tasks::TaskGroup;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The command-line arguments of the current `run` command.
-pub(super) fn run_args() -> Vec<String> {
+fn run_args() -> Vec<String> {
     std::env::args_os().skip(2).map(|word| word.to_string_lossy().into_owned()).collect()
 }
 

@@ -11,6 +11,7 @@ use super::baseline::Comparison;
 use super::environment::{Environment, PlayedScenario};
 use super::generator::GeneratorStats;
 use super::over_time::{IntervalReport, build_intervals};
+use super::replay::ReplayCoverage;
 use super::sources::{SourceReport, source_reports};
 use crate::audit::{OriginTraffic, RunEvaluation, ThresholdCheck};
 use crate::clock;
@@ -55,6 +56,10 @@ pub struct RunReport {
     pub scenario: RunScenario,
     /// How many requests there were.
     pub requests: Requests,
+    /// How much of the trace was replayed; null without `--trace`.
+    pub replay: Option<ReplayCoverage>,
+    /// Replies by their HTTP status, including those of failed requests.
+    pub statuses: Vec<StatusCount>,
     /// What was received.
     pub received: ReceivedTotals,
     /// Scheduled time to last byte, for verified requests.
@@ -122,8 +127,12 @@ pub struct Requests {
     pub abandoned: u64,
     /// Cut off by an interruption.
     pub unfinished: u64,
-    /// Resends after a reused connection closed before any response byte; 0 without `--resend`.
+    /// Resends after a `GOAWAY`, and with `--resend` after a reused connection closed before any
+    /// response byte.
     pub resent: u64,
+    /// With `--urls` or `--real-paths`: bodies that were compared with an earlier one that had the
+    /// same strong `ETag`. Those that differ are failures of the kind `wrong`.
+    pub compared: u64,
     /// Verified requests per second of `elapsed_ms`.
     pub verified_per_s: f64,
 }
@@ -138,7 +147,7 @@ pub struct ReceivedTotals {
     pub bytes_per_s: f64,
     /// Distinct objects with at least one verified request.
     pub objects_touched: u64,
-    /// The total size of these objects, counting each version once.
+    /// The total size of these objects, counting each version once; 0 for your own site.
     pub unique_bytes: u64,
 }
 
@@ -151,6 +160,15 @@ pub struct CurvePoint {
     pub latency_us: u64,
     /// Time to the first byte at this percentile.
     pub first_byte_us: u64,
+}
+
+/// Replies with one HTTP status.
+#[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
+pub struct StatusCount {
+    /// The status code.
+    pub status: u16,
+    /// Number of replies.
+    pub replies: u64,
 }
 
 /// Failures of one kind.
@@ -256,6 +274,8 @@ impl RunReport {
             edge: edge.to_string(),
             requests: recorder.edges.get(number).copied().unwrap_or_default(),
         });
+        let statuses = recorder.status_codes.iter();
+        let cover = |trace| ReplayCoverage::new(trace, &scenario.load, outcome.due());
         let uploads = outcome.uploads.as_ref();
         Self {
             report_version: REPORT_VERSION,
@@ -275,8 +295,11 @@ impl RunReport {
                 abandoned: recorder.abandoned,
                 unfinished: outcome.unfinished(),
                 resent: recorder.resent,
+                compared: recorder.compared,
                 verified_per_s: per_s(verified),
             },
+            replay: outcome.trace.as_deref().map(cover),
+            statuses: statuses.map(|(&status, &replies)| StatusCount { status, replies }).collect(),
             received: ReceivedTotals {
                 bytes,
                 bytes_per_s: per_s(bytes),

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::process::machine::{self, Machine};
+use crate::scenario::headers::redacted_args;
 
 /// Detected from the panic strategy, because only the release profile aborts on a panic. Debug
 /// assertions are off in all profiles.
@@ -43,7 +44,7 @@ pub struct PlayedScenario {
 impl Environment {
     /// This machine and this command.
     pub fn current() -> Self {
-        let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+        let mut words = redacted_args();
         // Replace the program's path with its name, so that the command works on other machines.
         let program = words.next().map(|_| "shoal-loadtest".to_owned());
         let command = machine::shell_quote(program.into_iter().chain(words));

@@ -11,6 +11,7 @@ pub mod environment;
 mod generator;
 mod html;
 mod over_time;
+mod replay;
 mod run;
 pub mod sheet;
 mod sources;

@@ -49,6 +49,13 @@ impl RunReport {
         let comparison = self.comparison.iter().map(comparison);
         sheet.sections = comparison.chain(self.overview()).chain(self.over_time()).collect();
         sheet.sections.extend(self.percentiles());
+        if self.scenario.load.is_own_site() {
+            sheet.sections.push(ReportSection::from_rows(
+                "Statuses",
+                ": status | replies",
+                &self.statuses,
+            ));
+        }
         sheet.sections.extend([self.time_breakdown(), self.cache_statuses(), self.kinds()]);
         sheet.sections.extend(self.origin());
         sheet.sections.extend([self.uploads(), self.purges(), self.edges()]);

@@ -15,24 +15,29 @@ impl RunReport {
     pub(super) fn summarise<'a>(&'a self, sheet: &mut Sheet<'a>) {
         let received = &self.received;
         sheet.setting = format!(
-            "{} requests in {:.1} s: {} of {} objects, {} received ({}/s), {} unique",
+            "{} requests in {:.1} s: {} of {} objects, {} received ({}/s)",
             show_count(self.requests.due),
             self.elapsed_ms as f64 / 1e3,
             received.objects_touched,
             self.scenario.load.catalog.objects,
             show_bytes(received.bytes),
             show_bytes(received.bytes_per_s as u64),
-            show_bytes(received.unique_bytes),
         );
+        if !self.scenario.load.is_own_site() {
+            sheet.setting += &format!(", {} unique", show_bytes(received.unique_bytes));
+        }
+        let is_partial = self.replay.as_ref().is_some_and(|replay| replay.left_out > 0);
         sheet.interrupted = self.interrupted;
         let not_done = self.marks.iter().any(|mark| !mark.done);
         sheet.verdict = Some(match (self.ok, not_done) {
             (_, true) => (false, "Failed: some of the scenario's faults could not be injected"),
+            (true, _) if is_partial => (false, "Incomplete: only a part of the trace was replayed"),
             (true, _) => (true, "Passed: all thresholds are met"),
             (false, _) => (false, "Failed: a threshold is missed"),
         });
         sheet.thresholds = self.thresholds.iter().map(|it| (it.met, it.to_string())).collect();
         sheet.problems = self.generator.warning(&self.send_lag).into_iter().collect();
+        sheet.problems.extend(self.replay.iter().flat_map(|replay| replay.notes.clone()));
         sheet.findings = self.sentences();
         sheet.tiles = self.tiles();
         sheet.facts = self.facts();
@@ -81,6 +86,18 @@ impl RunReport {
     fn counts(&self) -> String {
         let counts = &self.requests;
         let wrong = self.failures.iter().find(|failure| failure.kind == FailureKind::Wrong);
+        if self.scenario.load.is_own_site() {
+            let hits = self.cache_statuses.iter().filter(|it| it.cache_status == "hit");
+            return format!(
+                "{} requests succeeded, {} of them hits by Cache-Status, and {} failed. {} bodies were \
+                 compared under a strong ETag, and {} differed.",
+                show_count(counts.verified),
+                show_count(hits.map(|it| it.requests).sum()),
+                show_count(counts.failed),
+                show_count(counts.compared),
+                wrong.map_or(0, |failure| failure.count)
+            );
+        }
         let mut text = format!(
             "{} requests in {:.1} s over {} objects: {} verified byte for byte, {} failed, {} with a wrong byte",
             show_count(counts.due),
@@ -175,6 +192,11 @@ impl RunReport {
             ("CPU utilization of the machine", busy.unwrap_or_default()),
             ("requests", arrivals),
             ("objects", load.catalog.objects.to_string()),
+        ]);
+        if load.is_own_site() {
+            return facts;
+        }
+        facts.extend([
             ("popularity exponent", show_number(load.zipf_exponent)),
             ("sizes and their weights", load.catalog.sizes.to_string()),
             ("content seed", load.catalog.content_seed.to_string()),

@@ -112,6 +112,10 @@ pub struct RequestSample {
     pub received_bytes: u64,
     /// Resends after a reused connection closed before any response byte.
     pub resent: u32,
+    /// The reply's status, if there was a reply.
+    pub status: Option<u16>,
+    /// True if the body was compared with an earlier one that had the same strong `ETag`.
+    pub compared: bool,
     /// The reply's `Cache-Status`.
     pub cache_status: CacheStatus,
     /// `None` if the reply was verified.

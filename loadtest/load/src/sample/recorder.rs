@@ -54,6 +54,12 @@ pub struct SampleRecorder {
     pub send_lag: LatencyHistogram,
     /// Verified requests by the status of the nearest cache.
     pub statuses: Vec<(CacheStatus, GroupSums)>,
+    /// Replies by their HTTP status.
+    #[serde(default)]
+    pub status_codes: BTreeMap<u16, u64>,
+    /// Bodies that were compared with an earlier one that had the same strong `ETag`.
+    #[serde(default)]
+    pub compared: u64,
     /// Totals by request kind, for the kinds that occurred.
     pub kinds: BTreeMap<RequestKind, GroupSums>,
     /// Replies to requests that were sent after a purge of their object had been acknowledged.
@@ -89,6 +95,10 @@ impl SampleRecorder {
         self.received_bytes += counts.received_bytes;
         self.resent += u64::from(sample.resent);
         self.audited += u64::from(sample.audited);
+        self.compared += u64::from(sample.compared);
+        if let Some(status) = sample.status {
+            *self.status_codes.entry(status).or_default() += 1;
+        }
         self.send_lag.record(sample.sent.saturating_sub(sample.intended));
         *slot(&mut self.edges, sample.edge) += counts;
         self.timeline.second_mut(sample.finished).requests += counts;
@@ -144,6 +154,10 @@ impl SampleRecorder {
         self.resent += other.resent;
         self.received_bytes += other.received_bytes;
         self.audited += other.audited;
+        self.compared += other.compared;
+        for (status, count) in other.status_codes {
+            *self.status_codes.entry(status).or_default() += count;
+        }
         self.latency.absorb(&other.latency);
         self.first_byte.absorb(&other.first_byte);
         self.send_lag.absorb(&other.send_lag);

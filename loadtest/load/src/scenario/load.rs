@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use super::shape::Shape;
 use super::values::{self, real, time, whole};
 use super::{SizeMix, run};
+use crate::workload::trace::FieldName;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -116,12 +117,27 @@ pub struct LoadArgs {
     /// Exponent of the objects' popularity (Zipf); 0 makes all equally popular.
     #[arg(long = "zipf", value_name = "S", default_value = "0.9", value_parser = real(0.0..=10.0))]
     pub zipf_exponent: f64,
-    /// A file of recorded requests, instead of --objects, --sizes and --popularity; see below.
+    /// A file or folder of recorded requests, instead of --objects, --sizes and --popularity; see below.
     #[arg(long, value_name = "FILE", conflicts_with = "popularity")]
     pub trace: Option<PathBuf>,
     /// Speed factor for replaying the trace [default: 1].
     #[arg(long, value_name = "FACTOR", value_parser = real(0.001..=1e6))]
     pub trace_speed: Option<f64>,
+    /// The name of a field in a JSON or CSV log, such as bytes=response.size; may be repeated.
+    #[arg(long = "field", value_name = "FIELD=NAME", requires = "trace")]
+    #[serde(skip)]
+    pub fields: Vec<FieldName>,
+    /// Request the trace's own URLs from your site, instead of objects of the demo origin.
+    #[arg(long, requires = "trace", conflicts_with_all = ["origin", "ranges_pct", "purge_every"])]
+    pub real_paths: bool,
+    /// A file with URLs or paths of your site, one per line, the most popular first.
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["trace", "origin", "ranges_pct", "purge_every"])]
+    pub urls: Option<PathBuf>,
+    /// A request header as 'NAME: VALUE', or @FILE with one per line; may be repeated.
+    #[arg(long = "header", value_name = "HEADER")]
+    #[serde(skip)]
+    pub headers: Vec<String>,
     /// Percentage of requests for a range of an object.
     #[arg(long = "ranges", value_name = "PCT", default_value = "0", value_parser = real(0.0..=100.0))]
     pub ranges_pct: f64,
@@ -147,6 +163,13 @@ pub struct LoadArgs {
     #[arg(long, value_name = "I/N")]
     #[schemars(with = "Option<String>")]
     pub share: Option<Share>,
+}
+
+impl LoadArgs {
+    /// Whether the run requests the user's own URLs, whose bytes it cannot predict.
+    pub fn is_own_site(&self) -> bool {
+        self.real_paths || self.urls.is_some()
+    }
 }
 
 /// The objects of a run.

@@ -3,6 +3,8 @@
 //! Flags are parsed into the types that higher layers use. `check` then fills in derived defaults
 //! and rejects conflicting flags. Reports include the same types as their `scenario`.
 pub mod edge_url;
+pub mod estimate;
+pub(crate) mod headers;
 pub mod load;
 pub mod outputs;
 pub mod play;

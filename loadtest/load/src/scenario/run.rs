@@ -134,7 +134,7 @@ pub struct EdgeArgs {
     #[arg(long, env = "SHOAL_ADMIN_CA", value_name = "FILE")]
     #[serde(skip)]
     pub admin_ca: Option<PathBuf>,
-    /// Host header of every request [default: the edge's address].
+    /// Host header of every request [default: the URL's host, or the edge's address].
     #[arg(long, value_name = "NAME", value_parser = parse_host)]
     pub host: Option<String>,
 }

@@ -1,5 +1,6 @@
 //! The objects of a run (PURE): maps numbers to paths and sizes, and paths back to numbers.
 
+use super::SiteUrl;
 use crate::content::OBJECT_PREFIX;
 
 /// The objects of a run. Number 0 is the most popular one.
@@ -7,13 +8,20 @@ use crate::content::OBJECT_PREFIX;
 pub struct WorkloadCatalog {
     stem: String,
     sizes: Vec<u64>,
+    /// The URLs of the user's own site; empty for the demo origin's objects.
+    pub(crate) urls: Vec<SiteUrl>,
 }
 
 impl WorkloadCatalog {
     /// Creates objects of these sizes. Names contain prefix, seed and number, so runs with a
     /// different prefix or seed share no objects.
     pub fn new(prefix: &str, workload_seed: u64, sizes: Vec<u64>) -> Self {
-        Self { stem: format!("{prefix}-{workload_seed}-"), sizes }
+        Self { stem: format!("{prefix}-{workload_seed}-"), sizes, urls: Vec::new() }
+    }
+
+    /// The objects of a real site. Their sizes are unknown, and count as 0.
+    pub(crate) fn from_urls(urls: Vec<SiteUrl>) -> Self {
+        Self { stem: String::new(), sizes: vec![0; urls.len()], urls }
     }
 
     /// How many objects there are.
@@ -26,8 +34,11 @@ impl WorkloadCatalog {
         self.sizes.get(object).copied().unwrap_or(0)
     }
 
-    /// The object's path.
+    /// The object's path. That of a real site is redacted, and only fit for reports.
     pub fn path(&self, object: usize) -> String {
+        if let Some(url) = self.urls.get(object) {
+            return url.redact();
+        }
         format!("{OBJECT_PREFIX}{}/{}{object}", self.size_bytes(object), self.stem)
     }
 

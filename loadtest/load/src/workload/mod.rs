@@ -10,6 +10,7 @@ mod catalog;
 mod rate;
 mod request_spec;
 pub mod trace;
+mod urls;
 pub mod zipf;
 
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
@@ -17,6 +18,7 @@ use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 use self::arrivals::{ScheduledArrival, arrivals};
 pub(crate) use self::request_spec::RequestSpec;
 use self::request_spec::RequestSpecSampler;
+pub(crate) use self::urls::{SiteUrl, parse_url_list};
 use self::zipf::Zipf;
 pub use self::{catalog::WorkloadCatalog, trace::ParsedTrace};
 use crate::rng::Xoshiro256;
@@ -55,6 +57,7 @@ pub struct Workload {
     objects: ObjectSequence,
     specs: RequestSpecSampler,
     catalog: Arc<WorkloadCatalog>,
+    trace: Option<Arc<ParsedTrace>>,
     share: Option<Share>,
     /// Whether shares are split by object instead of by request.
     by_object: bool,
@@ -88,7 +91,7 @@ impl Workload {
                 Box::new(arrivals(&load.shape, load.rate_per_s, load.duration, load.arrivals, rng))
             }
         };
-        let objects: ObjectSequence = match (trace, load.popularity) {
+        let objects: ObjectSequence = match (trace.clone(), load.popularity) {
             (Some(trace), _) => {
                 let requests = 0..trace.requests.len();
                 Box::new(requests.map(move |number| trace.requests[number].object as usize))
@@ -105,7 +108,16 @@ impl Workload {
         };
         let rng = stream(scenario, RngStream::Specs);
         let sampler = RequestSpecSampler::new(load.ranges_pct, load.conditionals_pct, rng);
-        Self { arrivals, objects, specs: sampler, catalog, share: load.share, by_object, number: 0 }
+        Self {
+            arrivals,
+            objects,
+            specs: sampler,
+            catalog,
+            trace,
+            share: load.share,
+            by_object,
+            number: 0,
+        }
     }
 
     fn draw_objects(
@@ -130,6 +142,9 @@ impl Workload {
     pub fn catalog(scenario: &RunScenario, trace: Option<&ParsedTrace>) -> WorkloadCatalog {
         let args = &scenario.load.catalog;
         let Some(trace) = trace else { return Self::objects(args) };
+        if !trace.urls.is_empty() {
+            return WorkloadCatalog::from_urls(trace.urls.clone());
+        }
         // An object keeps the size of its first request, because its path contains the size.
         let mut sizes = BTreeMap::new();
         for request in &trace.requests {
@@ -169,7 +184,12 @@ impl Workload {
             self.number += 1;
             let turn = if self.by_object { object as u64 } else { number };
             if self.share.is_none_or(|share| share.contains(turn)) {
-                return Some(ScheduledRequest { number, at, object, spec: drawn_spec });
+                let logged_spec = match &self.trace {
+                    Some(trace) if !crowd => trace.find_spec(number as usize),
+                    _ => None,
+                };
+                let spec = logged_spec.unwrap_or(drawn_spec);
+                return Some(ScheduledRequest { number, at, object, spec });
             }
         }
     }

@@ -70,8 +70,9 @@ pub(super) async fn measure(
 /// The requests of `--trace` that `--requests` selects; empty without a trace.
 fn read_trace(flags: &OffloadFlags) -> Result<Vec<TraceRequest>> {
     let Some(file) = &flags.trace else { return Ok(Vec::new()) };
-    let read =
-        trace::open(Some(file)).and_then(trace::read).and_then(ParsedTrace::check_run_limits);
+    let read = trace::read_path(file, trace::TraceOptions::default())
+        .map(ParsedTrace::with_ranges_as_objects)
+        .and_then(ParsedTrace::check_run_limits);
     let mut parsed = read.with_context(|| format!("--trace {}", file.display()))?;
     parsed.print_notes(file);
     if let Some(requests) = flags.requests {

@@ -26,7 +26,7 @@ const NINES: [(f64, &str); 7] = [
 
 /// The unit of an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::report) enum Scale {
+pub(crate) enum Scale {
     /// Plain numbers.
     Number,
     /// Bytes, in units of 1024.
@@ -72,6 +72,13 @@ impl PlotArea {
     pub(super) fn nines_axis(&self) -> String {
         let shown = NINES.into_iter().filter(|(nines, _)| *nines <= self.x.1);
         shown.map(|(nines, text)| self.tick(nines, TOP, text)).collect()
+    }
+
+    /// Labels of an axis whose unit is the binary logarithm of bytes.
+    pub(super) fn size_axis(&self) -> String {
+        let step = ((self.x.1 - self.x.0) / TIME_TICKS).ceil().max(1.0) as usize;
+        let powers = (self.x.0.ceil() as u32..=self.x.1 as u32).step_by(step).map(f64::from);
+        powers.map(|at| self.tick(at, TOP, &format_axis_value(at.exp2(), Scale::Bytes))).collect()
     }
 
     /// Labels of the time axis, whose unit is seconds.

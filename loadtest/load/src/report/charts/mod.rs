@@ -5,7 +5,7 @@
 //! more than colour, and is accompanied by a table of its figures. No external resource is loaded.
 mod frame;
 
-pub(super) use self::frame::Scale;
+pub(crate) use self::frame::Scale;
 use self::frame::{
     LEFT, PlotArea, RIGHT, TOP, WIDTH, format_axis_value, label, line, open_svg, rect, stroke,
 };
@@ -40,34 +40,36 @@ pub struct Bar {
 }
 
 /// `(x, width, value)`: a value that holds from `x` for `width`; `None` if unknown.
-pub(super) type Point = (f64, f64, Option<f64>);
+pub(crate) type Point = (f64, f64, Option<f64>);
 
 /// The horizontal axis of a chart.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Axis<'a> {
+pub(crate) enum Axis<'a> {
     /// Time up to the given number of seconds, with the injected faults.
     Time(f64, &'a [FaultMark]),
     /// Percentiles on a scale of nines, up to the given number of nines.
     Nines(f64),
+    /// Sizes between two binary logarithms of bytes.
+    Sizes(f64, f64),
 }
 
 /// One line or area: CSS class, name and points.
-pub(super) type Series = (&'static str, &'static str, Vec<Point>);
+pub(crate) type Series<Name = &'static str> = (&'static str, Name, Vec<Point>);
 
 /// A line chart, or a stacked area chart for additive values (counts and bytes). Tooltips follow
 /// the points of the last series.
-pub(super) struct SeriesChart<'a> {
-    pub(super) title: &'static str,
-    pub(super) axis: Axis<'a>,
-    pub(super) scale: Scale,
-    pub(super) lines: Vec<Series>,
+pub(crate) struct SeriesChart<'a> {
+    pub(crate) title: &'static str,
+    pub(crate) axis: Axis<'a>,
+    pub(crate) scale: Scale,
+    pub(crate) lines: Vec<Series<&'a str>>,
     /// The text shown when there is nothing to draw.
-    pub(super) empty_text: &'static str,
+    pub(crate) empty_text: &'static str,
 }
 
 impl SeriesChart<'_> {
     /// Renders the chart with its title and legend.
-    pub(super) fn figure(&self) -> String {
+    pub(crate) fn figure(&self) -> String {
         let is_stacked = matches!(self.scale, Scale::Number | Scale::Bytes);
         let values = self.lines.iter().flat_map(|(.., points)| points);
         let values: Vec<f64> = values.filter_map(|point| point.2).collect();
@@ -93,6 +95,10 @@ impl SeriesChart<'_> {
             Axis::Time(end, marks) => {
                 let frame = PlotArea { height: HEIGHTS.0, x: (0.0, end), y };
                 (frame, frame.time_axis(), draw_marks(marks, &frame))
+            }
+            Axis::Sizes(first, last) => {
+                let frame = PlotArea { height: HEIGHTS.0, x: (first, last), y };
+                (frame, frame.size_axis(), Default::default())
             }
             Axis::Nines(end) => {
                 let frame = PlotArea { height: HEIGHTS.1, x: (0.0, end), y };
@@ -125,7 +131,7 @@ impl SeriesChart<'_> {
 
     fn areas(&self, frame: &PlotArea) -> String {
         let mut below = Vec::new();
-        let area = |(class, _, points): &Series| {
+        let area = |(class, _, points): &Series<&str>| {
             below.resize(points.len(), 0.0);
             let (mut top, mut bottom) = (Vec::new(), Vec::new());
             for ((x, width, value), base) in points.iter().zip(&mut below) {
@@ -145,7 +151,8 @@ impl SeriesChart<'_> {
     /// Invisible columns that show the figures as tooltips.
     fn tooltips(&self, frame: &PlotArea) -> String {
         let Some((.., last)) = self.lines.last() else { return String::new() };
-        let same = |(class, _, points): &&Series| *class != "before" && points.len() == last.len();
+        let same =
+            |(class, _, points): &&Series<&str>| *class != "before" && points.len() == last.len();
         let lines: Vec<_> = self.lines.iter().filter(same).collect();
         let column = |(at, (x, width, _)): (usize, &Point)| {
             let values = lines.iter().map(|(_, name, points)| {
@@ -157,6 +164,9 @@ impl SeriesChart<'_> {
             let values = values.collect::<Vec<_>>().join(", ");
             let (position, width) = match self.axis {
                 Axis::Time(..) => (format!("{x:.0} s"), frame.x(x + width) - frame.x(*x)),
+                Axis::Sizes(..) => {
+                    (format_axis_value(x.exp2(), Scale::Bytes), (RIGHT - LEFT) / last.len() as f64)
+                }
                 Axis::Nines(_) => {
                     let percentile = 100.0 * (1.0 - 10_f64.powf(-x));
                     (format!("{percentile:.3} %"), (RIGHT - LEFT) / last.len() as f64)

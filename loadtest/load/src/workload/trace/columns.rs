@@ -4,8 +4,10 @@
 use std::{borrow::Cow, iter};
 
 use anyhow::{Context, Result};
+use memchr::memchr;
 use shoal_node::text::units::parse_size;
 
+use super::fields::{FieldName, FieldValues, LogField};
 use super::time::TimestampUnit;
 
 /// Cell delimiters, in the order in which they are tried.
@@ -53,6 +55,9 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
     let Some(delimiter) = DELIMITERS.into_iter().find(has_cells) else { return Ok(None) };
     let cells: Vec<_> = cells(line, delimiter).collect();
     if parse_size_cell(&cells[1]).is_some() {
+        if !is_plain_row(&cells, delimiter) {
+            return Ok(None);
+        }
         let first = std::str::from_utf8(&cells[0]).ok().and_then(|text| text.parse::<f64>().ok());
         let looks_timed = cells.len() > 2 && first.is_some_and(|first| first >= EPOCH_MIN_S);
         let note = "the first line names no columns, so they are read as id, size and time; if the \
@@ -67,12 +72,17 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
         known.split(' ').find_map(|known| names.iter().position(|name| name == known))
     };
     let (id, size, at) = (find(IDS), find(SIZES), find(TIMESTAMPS));
-    if id.or(size).is_none() {
+    // A message that happens to contain a word such as "file" is no heading.
+    let is_text = cells.iter().any(|cell| cell.starts_with(b"/") || cell.contains(&b'='));
+    if id.or(size).is_none() || is_text || (delimiter == b' ' && line.contains(&b':')) {
         return Ok(None);
     }
     let missing = |what: &str| {
         let names = names.join(", ");
-        format!("the columns are {names}, and none is called {what}; give the right one that name")
+        format!(
+            "the columns are {names}, and none is called {what}; give the right one that name, \
+                 or use --field"
+        )
     };
     let size = size.with_context(|| missing("size or bytes"))?;
     let id = id.or_else(|| (0..names.len()).find(|column| *column != size && Some(*column) != at));
@@ -84,6 +94,64 @@ pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
     let timestamp = at.map(|column| (column, names[column].clone()));
     let columns = Columns { delimiter, id, size, timestamp };
     Ok(Some(FirstLine { columns, note, is_request: false }))
+}
+
+/// Whether a line without a heading can be taken for ID, size and time. Many logs also have a
+/// number in second place, such as syslog's day of the month.
+fn is_plain_row(cells: &[Cow<'_, [u8]>], delimiter: u8) -> bool {
+    let is_time = |cell: &Cow<'_, [u8]>| {
+        cell.is_empty() || TimestampUnit::detect("", &String::from_utf8_lossy(cell)).is_some()
+    };
+    let is_word = |cell: &Cow<'_, [u8]>| delimiter != b' ' && !cell.contains(&b'/');
+    cells[2..].iter().all(|cell| is_time(cell) || is_word(cell))
+}
+
+/// The columns of a log in CSV, or in the W3C format that CloudFront writes.
+#[derive(Clone, Debug)]
+pub(super) struct LogColumns {
+    /// `None` after a W3C heading, whose lines have tabs or spaces.
+    delimiter: Option<u8>,
+    /// The field of each column, with the rank of its name.
+    fields: Vec<Option<(LogField, usize)>>,
+}
+
+impl LogColumns {
+    /// Parses a heading. Without a status or a method it belongs to a table, unless `is_log`.
+    pub(super) fn from_heading(line: &[u8], names: &[FieldName], is_log: bool) -> Option<Self> {
+        let w3c = line.strip_prefix(b"#Fields:");
+        let line = w3c.unwrap_or(line).trim_ascii();
+        let delimiter = DELIMITERS.into_iter().find(|it| cells(line, *it).count() > 1)?;
+        let letters = |name: &'_ [u8]| -> Vec<u8> {
+            let kept = name.iter().filter(|it| !it.is_ascii_punctuation() && **it != b' ');
+            kept.map(u8::to_ascii_lowercase).collect()
+        };
+        let known: Vec<_> = names.iter().map(|it| letters(it.name.as_bytes())).collect();
+        let fields = cells(line, delimiter).map(|cell| {
+            let name = letters(&cell);
+            known.iter().position(|it| *it == name).map(|rank| (names[rank].field, rank))
+        });
+        let fields: Vec<_> = fields.collect();
+        let has = |any: &[LogField]| fields.iter().flatten().any(|(field, _)| any.contains(field));
+        let is_complete = has(&[LogField::Url, LogField::Request])
+            && has(&[LogField::Bytes])
+            && (is_log || w3c.is_some() || has(&[LogField::Status, LogField::Method]));
+        is_complete.then(|| Self { delimiter: w3c.is_none().then_some(delimiter), fields })
+    }
+
+    /// Finds the fields of `line`; `None` if it ends before its status.
+    pub(super) fn read(&self, line: &[u8], values: &mut FieldValues) -> Option<()> {
+        let delimiter =
+            self.delimiter.unwrap_or_else(|| memchr(b'\t', line).map_or(b' ', |_| b'\t'));
+        let mut cells = cells(line, delimiter);
+        for column in &self.fields {
+            match (column, cells.next()) {
+                (Some((field, rank)), Some(cell)) => values.set(*field, *rank, &cell),
+                (Some((LogField::Status, _)), None) => return None,
+                _ => {}
+            }
+        }
+        Some(())
+    }
 }
 
 /// Normalizes a column name for lookup in the lists of known names.
@@ -161,24 +229,24 @@ fn cells(line: &[u8], delimiter: u8) -> impl Iterator<Item = Cow<'_, [u8]>> {
             // Several blanks are one delimiter.
             None => (None, if delimiter == b' ' { start } else { rest }),
         };
-        let end = rest.iter().position(|byte| *byte == delimiter);
+        let end = memchr(delimiter, rest);
         left = end.map(|end| &rest[end + 1..]);
-        Some(cell.map_or_else(
-            || Cow::Borrowed(rest[..end.unwrap_or(rest.len())].trim_ascii()),
-            Cow::Owned,
-        ))
+        Some(cell.unwrap_or_else(|| rest[..end.unwrap_or(rest.len())].trim_ascii().into()))
     })
 }
 
 /// Splits off a cell up to its closing quote, and returns it with the rest. A doubled quote inside
 /// a cell is a literal quote.
-fn unquote(quoted: &[u8]) -> (Option<Vec<u8>>, &[u8]) {
+fn unquote(quoted: &[u8]) -> (Option<Cow<'_, [u8]>>, &[u8]) {
+    if let Some(end) = memchr(b'"', quoted).filter(|end| quoted.get(end + 1) != Some(&b'"')) {
+        return (Some(quoted[..end].into()), &quoted[end + 1..]);
+    }
     let (mut cell, mut rest) = (Vec::new(), quoted);
     loop {
         let end = rest.iter().position(|byte| *byte == b'"').unwrap_or(rest.len());
         cell.extend_from_slice(&rest[..end]);
         rest = rest.get(end + 1..).unwrap_or_default();
-        let Some(more) = rest.strip_prefix(b"\"") else { return (Some(cell), rest) };
+        let Some(more) = rest.strip_prefix(b"\"") else { return (Some(cell.into()), rest) };
         cell.push(b'"');
         rest = more;
     }

@@ -1,6 +1,11 @@
 //! Tests for reading traces in the formats that users have.
 
+use super::lines::LINE_BYTES_MAX;
 use super::*;
+
+fn read(mut input: &[u8]) -> Result<ParsedTrace> {
+    collect(TraceOptions::default(), |scanner| scanner.scan_text(&mut input))
+}
 
 fn request(object: u32, bytes: u64) -> TraceRequest {
     TraceRequest { object, bytes }
@@ -48,7 +53,7 @@ fn errors_name_the_invalid_line() {
         ("1,2\n1,99999999999999999999\n", "line 2"),
         ("", "no request"),
         ("id,size\n", "no request"),
-        ("(\u{b5}/\0", "zstdcat"),
+        ("(\u{b5}/\0", "xzcat"),
     ] {
         let error = read(text.as_bytes()).unwrap_err().to_string();
         assert!(error.contains(wanted), "{text:?}: {error}");
@@ -107,11 +112,15 @@ fn access_logs_are_read_as_traces() {
         line(6, "GET /b HTTP/1.1", "200 2000"),
     ];
     let timed = read_timed(log.concat().as_bytes()).unwrap();
-    let expected = [request(0, 1000), request(1, 2000), request(0, 1000), request(1, 2000)];
+    let expected =
+        [request(0, 1000), request(1, 2000), request(2, 0), request(0, 1000), request(1, 2000)];
     assert_eq!(timed.requests, expected, "in the order of their times, with whole sizes");
     let moments: Vec<_> = timed.timestamps.iter().map(Duration::as_secs).collect();
-    assert_eq!(moments, [0, 1, 4, 5]);
-    assert!(timed.notes[0].starts_with("2 lines"), "{:?}", timed.notes);
+    assert_eq!(moments, [0, 1, 3, 4, 5]);
+    assert_eq!(timed.sent_bytes(), 3010);
+    assert_eq!(timed.find_spec(0), Some(RequestSpec::IfChanged));
+    assert_eq!(timed.find_spec(1), Some(RequestSpec::Range { first: 0, last: 9 }));
+    assert!(timed.notes[1].starts_with("left out 1 request:"), "{:?}", timed.notes);
     let own = r#"{"time_ms":1798084800000,"method":"GET","host":"a","target":"/b","status":200,"bytes":7}"#;
     let timed = read_timed(own.as_bytes()).unwrap();
     assert_eq!((timed.requests, timed.timestamps), (vec![request(0, 7)], vec![Duration::ZERO]));
@@ -121,8 +130,11 @@ fn access_logs_are_read_as_traces() {
         expected,
         "lines may end with CR alone"
     );
-    let broken = format!("{}nonsense\n", log[0]);
-    assert!(read(broken.as_bytes()).unwrap_err().to_string().starts_with("line 2 is"));
+    let stray = format!("worker 7\n{}nonsense\n", log[5]);
+    assert_eq!(
+        read(stray.as_bytes()).unwrap().notes,
+        ["skipped 2 stray lines; the first is line 1"]
+    );
 }
 
 #[test]
@@ -169,7 +181,12 @@ fn an_unfinished_last_line_is_ignored_with_a_note() {
         let trace = read(format!("{whole}{whole}{cut}").as_bytes()).unwrap();
         assert_eq!(trace.requests.len(), 2, "{cut}");
         assert_eq!(trace.notes, ["line 3, the last, is unfinished and was ignored"]);
-        assert!(read(format!("{whole}{cut}\n{whole}").as_bytes()).is_err(), "{cut}");
+        let within = read(format!("{whole}{cut}\n{whole}").as_bytes());
+        if cut == "b," {
+            assert!(within.is_err(), "a table has no stray lines");
+        } else {
+            assert_eq!(within.unwrap().notes, ["skipped 1 stray line; the first is line 2"]);
+        }
     }
 }
 

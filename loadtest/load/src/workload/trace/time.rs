@@ -61,22 +61,60 @@ pub(super) fn parse_date_s(text: &str) -> Option<f64> {
     Some(date.timestamp_micros() as f64 / 1e6).filter(|seconds| *seconds >= 0.0)
 }
 
+/// Parses dates like [`parse_date_s`]. That takes longer than the rest of a line, so this remembers
+/// the last day and zone, and reads only the time of day while they stay the same.
+#[derive(Debug, Default)]
+pub(super) struct DateParser {
+    day: String,
+    zone: String,
+    midnight_s: f64,
+}
+
+impl DateParser {
+    pub(super) fn parse_s(&mut self, text: &str) -> Option<f64> {
+        let Some((day, seconds, zone)) = split_date(text) else { return parse_date_s(text) };
+        if self.day != day || self.zone != zone {
+            self.midnight_s = (parse_date_s(text)? - seconds).round();
+            day.clone_into(&mut self.day);
+            zone.clone_into(&mut self.zone);
+        }
+        Some((self.midnight_s + seconds).max(0.0))
+    }
+}
+
+/// Splits a date into its day, the seconds since midnight, and its zone.
+fn split_date(text: &str) -> Option<(&str, f64, &str)> {
+    let example =
+        if text.as_bytes().get(2) == Some(&b'/') { "24/Dec/2026:" } else { "2026-12-24T" };
+    let (day, time) = text.split_at_checked(example.len())?;
+    let hours: u8 = time.get(..3)?.strip_suffix(':')?.parse().ok()?;
+    let minutes: u8 = time.get(3..6)?.strip_suffix(':')?.parse().ok()?;
+    let digits = time.bytes().skip(6).take_while(|it| it.is_ascii_digit() || *it == b'.').count();
+    let (seconds, zone) = time.get(6..)?.split_at(digits);
+    let seconds: f64 = seconds.parse().ok()?;
+    let since_midnight = f64::from(hours) * 3600.0 + f64::from(minutes) * 60.0 + seconds;
+    (hours < 24 && minutes < 60 && seconds < 60.0).then_some((day, since_midnight, zone))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn dates_of_web_servers_are_read() {
+        let mut parser = DateParser::default();
         for (text, seconds) in [
             ("1970-01-01T00:00:00Z", 0.0),
             ("2000-02-29 12:00:00", 951_825_600.0),
             ("2026-12-24T04:00:00.5Z", 1_798_084_800.5),
+            ("2026-12-24T04:01:02Z", 1_798_084_862.0),
             ("2026-12-24T05:00:00+01:00", 1_798_084_800.0),
             ("24/Dec/2026:04:00:00 +0000", 1_798_084_800.0),
             ("[23/Dec/2026:20:00:00 -0800]", 1_798_084_800.0),
             ("2100-03-01T00:00:00Z", 4_107_542_400.0),
         ] {
             assert_eq!(parse_date_s(text), Some(seconds), "{text}");
+            assert_eq!(parser.parse_s(text), Some(seconds), "{text}");
         }
         for wrong in [
             "",
@@ -90,6 +128,7 @@ mod tests {
             "1900-01-01T00:00:00Z",
         ] {
             assert_eq!(parse_date_s(wrong), None, "{wrong}");
+            assert_eq!(parser.parse_s(wrong), None, "{wrong}");
         }
     }
 

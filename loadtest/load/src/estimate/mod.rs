@@ -1,0 +1,54 @@
+//! Estimates from access logs what a cluster would keep from the origin.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `site_file`, `rules` | the cache key and the lifetime of a request, by the nodes' own rules |
+//! | `survey` | PURE: one pass over the log, with exact totals |
+//! | `key_sample`, `queries`, `volume` | PURE: what that pass keeps, in bounded memory |
+//! | `model` | PURE: a cluster as one cache with the nodes' eviction policy |
+//! | `forecast` | runs the model for each size |
+//! | `document`, `caveats`, `sheet` | PURE: the report |
+//!
+//! Invariant: a report has no URL, host or value of a query parameter.
+//! `loadtest/tests/integration/calibration.rs` compares the estimate with real clusters.
+
+mod caveats;
+mod document;
+mod forecast;
+mod key_sample;
+mod model;
+mod queries;
+mod rules;
+mod sheet;
+mod site_file;
+mod survey;
+mod volume;
+
+use anyhow::{Result, ensure};
+
+pub use self::document::EstimateReport;
+use self::rules::{EstimateRules, OriginCause};
+use self::survey::LogSurvey;
+use crate::scenario::estimate::EstimateArgs;
+use crate::workload::trace::{LogScanner, TableTimes};
+
+/// Reads the logs, and simulates clusters of several sizes.
+///
+/// # Errors
+/// When a log or the site file cannot be read, or they do not belong together.
+pub fn estimate(args: &EstimateArgs) -> Result<EstimateReport> {
+    let mut survey = LogSurvey::new(EstimateRules::new(args)?);
+    let scan = LogScanner::new(&args.fields, TableTimes::Unordered, &mut |it| survey.add(it))
+        .scan_paths(&args.logs)?;
+    ensure!(
+        survey
+            .uncached
+            .get(&OriginCause::NoSite)
+            .is_none_or(|it| it.requests < survey.total.requests),
+        "--site: no site serves a host of the log; add the host to a site, or name one with --host"
+    );
+    forecast::build_report(args, survey, scan)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,84 @@
+//! Tests of the model and of sampling.
+
+use super::forecast::ReplayTotals;
+use super::key_sample::{KeySample, RequestRun};
+use super::rules::{CacheTerms, hash_stably};
+use super::volume::TrafficVolume;
+use crate::rng::Xoshiro256;
+use crate::workload::trace::{LoggedKind, LoggedResponse};
+use crate::workload::zipf::Zipf;
+
+const MIB: u64 = 1 << 20;
+
+/// Samples one request per second.
+fn take_sample(
+    runs_max: usize,
+    requests: impl Iterator<Item = (usize, LoggedResponse)>,
+) -> KeySample {
+    let mut sample = KeySample::new(runs_max);
+    for ((object, response), position) in requests.zip(0_u32..) {
+        let terms = CacheTerms {
+            key: hash_stably(object),
+            lifetimes_s: [0, 10, 600, 1 << 30],
+            allows_parts: true,
+        };
+        let at_ms = u64::from(position) * 1000;
+        sample.add(RequestRun {
+            terms,
+            response,
+            first_ms: at_ms,
+            last_ms: at_ms,
+            count: 1,
+            position,
+        });
+        assert!(sample.runs.len() < runs_max);
+    }
+    sample.finish();
+    sample
+}
+
+fn whole(bytes: u64) -> LoggedResponse {
+    LoggedResponse { bytes, ..LoggedResponse::default() }
+}
+
+#[test]
+fn merged_requests_expire_like_single_ones() {
+    for runs_max in [usize::MAX, 2000] {
+        let sample = take_sample(runs_max, (0..12_000).map(|_| (0, whole(100))));
+        let totals = ReplayTotals::simulate(&sample, MIB, 1);
+        assert_eq!(totals.fills, TrafficVolume::new(1, 100));
+        assert_eq!(totals.validations.map(|it| it.requests), [11_999.0, 1199.0, 19.0, 0.0]);
+    }
+}
+
+#[test]
+fn a_sample_of_the_keys_misses_like_all_keys() {
+    const REQUESTS: u32 = 100_000;
+    let zipf = Zipf::new(50_000, 1.0);
+    let [all, some] = [usize::MAX, 20_000].map(|runs_max| {
+        let mut rng = Xoshiro256::new(1, 0);
+        take_sample(runs_max, (0..REQUESTS).map(|_| (zipf.pick(rng.unit()), whole(4000))))
+    });
+    assert!(some.share() < 0.3, "{}", some.share());
+    let [all, some] = [all, some].map(|it| ReplayTotals::simulate(&it, 16 * MIB, 1).fills.requests);
+    assert!((all - some).abs() < 0.02 * f64::from(REQUESTS), "{all} {some}");
+}
+
+#[test]
+fn ranges_fetch_parts_of_large_objects_and_all_of_small_ones() {
+    let count_fills = |size_bytes| {
+        let ranges = [(0, MIB), (0, MIB), (MIB + 5, MIB), (2 * MIB, 9)].map(|(first, bytes)| {
+            (0, LoggedResponse { kind: LoggedKind::Range { first }, bytes, size_bytes })
+        });
+        ReplayTotals::simulate(&take_sample(9, ranges.into_iter()), 64 * MIB, 1).fills
+    };
+    assert_eq!(count_fills(1000 * MIB), TrafficVolume::new(2, 3 * MIB));
+    assert_eq!(count_fills(4 * MIB), TrafficVolume::new(2, 5 * MIB));
+}
+
+#[test]
+fn an_object_larger_than_a_node_is_never_a_hit() {
+    let sample = take_sample(9, (0..3).map(|_| (0, whole(40 * MIB))));
+    let fills = [1, 3].map(|nodes| ReplayTotals::simulate(&sample, 64 * MIB, nodes).fills.requests);
+    assert_eq!(fills, [1.0, 3.0]);
+}

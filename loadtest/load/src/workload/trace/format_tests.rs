@@ -1,0 +1,230 @@
+//! Tests of the log formats, of unknown ones, and of folders.
+
+use std::fs;
+
+use flate2::{Compression, write::GzEncoder};
+
+use super::*;
+
+/// One request in each format, with the format's name and the host that it states.
+const LOGS: [(&str, &str, &str); 18] = [
+    (
+        "Common Log Format",
+        "",
+        r#"::1 - - [24/Dec/2026:04:00:00 +0000] "GET /a?b=1 HTTP/1.1" 200 1000"#,
+    ),
+    (
+        "Common Log Format",
+        "a.test",
+        r#"A.test:443 ::1 - - [24/Dec/2026:05:00:00 +0100] "GET /a?b=1 HTTP/1.1" 200 1000 "-" "x \"y\"""#,
+    ),
+    (
+        "Common Log Format",
+        "",
+        r#"192.0.2.7, ::1 - - [24/Dec/2026:04:00:00 +0000] "GET /a?b=1" 200 1000"#,
+    ),
+    (
+        "Common Log Format",
+        "",
+        r#"Dec 24 04:00:00 web traefik[7]: ::1 - - [24/Dec/2026:04:00:00 +0000] "GET /a?b=1 HTTP/1.1" 200 1000 "-" "-" 9 "web" "http://b" 2ms"#,
+    ),
+    (
+        "Envoy",
+        "a.test",
+        r#"[2026-12-24T04:00:00.000Z] "GET /a?b=1 HTTP/2" 200 - 7 1000 3 2 "-" "x y" "id" "a.test" "b:80""#,
+    ),
+    (
+        "Envoy (Istio)",
+        "a.test",
+        r#"[2026-12-24T04:00:00.000Z] "GET /a?b=1 HTTP/2" 200 - via_upstream - "-" 7 1000 3 2 "-" "x" "id" "a.test" "b:80" in"#,
+    ),
+    (
+        "HAProxy",
+        "",
+        r#"Dec 24 04:00:00 lb haproxy[7]: 192.0.2.1:5 [24/Dec/2026:04:00:00.000] web~ app/a 0/0/0/1/+1 200 +1000 - - ---- 1/1/0/1/0 0/0 {x y} "GET https://a.test/a?b=1 HTTP/2.0""#,
+    ),
+    (
+        "ALB",
+        "a.test",
+        r#"h2 2026-12-24T04:00:00.000000Z app/lb/1 192.0.2.1:5 192.0.2.2:80 0.0 0.1 0.0 200 200 7 1000 "GET https://a.test:443/a?b=1 HTTP/2.0" "x" - -"#,
+    ),
+    (
+        "S3",
+        "films",
+        r#"0f films [24/Dec/2026:04:00:00 +0000] 192.0.2.1 - ID REST.GET.OBJECT a "GET /a?b=1 HTTP/1.1" 200 - 1000 1000 7 6 "-" "x" -"#,
+    ),
+    (
+        "CloudFront",
+        "a.test",
+        "#Fields: date time sc-bytes cs-method cs(Host) cs-uri-stem sc-status cs-uri-query x-host-header\n2026-12-24\t04:00:00\t1000\tGET\tcdn.test\t/a\t200\tb=1\ta.test",
+    ),
+    (
+        "Cloudflare",
+        "a.test",
+        r#"{"ClientRequestHost":"a.test","ClientRequestMethod":"GET","ClientRequestURI":"/a?b\u003d1","EdgeResponseBytes":1400,"EdgeResponseBodyBytes":1000,"EdgeResponseStatus":200,"EdgeStartTimestamp":1798084800000000000}"#,
+    ),
+    (
+        "Fastly",
+        "a.test",
+        r#"<134>2026-12-24T04:00:01Z cache log[1]: { "timestamp": "2026-12-24T04:00:00+0000", "host": "a.test", "url": "/a?b=1", "response_status": 200, "response_body_size": 1000 }"#,
+    ),
+    (
+        "Caddy",
+        "a.test",
+        r#"{"ts":1798084800.0,"request":{"method":"GET","host":"a.test","uri":"/a?b=1","headers":{"bytes":["7","}"]}},"size":1000,"status":200}"#,
+    ),
+    (
+        "Traefik",
+        "a.test",
+        r#"{"DownstreamContentSize":1000,"DownstreamStatus":200,"RequestHost":"a.test","RequestMethod":"GET","RequestPath":"/a?b=1","StartUTC":"2026-12-24T04:00:00Z","time":"2026-12-24T04:00:09Z"}"#,
+    ),
+    (
+        "Envoy",
+        "a.test",
+        r#"{"start_time":"2026-12-24T04:00:00.000Z","path":"/a?b=1","authority":"a.test","response_code":200,"bytes_sent":1000}"#,
+    ),
+    (
+        "JSON",
+        "a.test",
+        r#"{"time_ms":1798084800000,"client":null,"method":"GET","host":"a.test","target":"/a?b=1","status":200,"bytes":1000}"#,
+    ),
+    (
+        "JSON",
+        "",
+        r#"{"time_iso8601":"2026-12-24T04:00:00+00:00","request":"GET /a?b=1 HTTP/2.0","status":"200","body_bytes_sent":"1000"}"#,
+    ),
+    (
+        "CSV",
+        "a.test",
+        "Time,Status,URL,Bytes Sent\n2026-12-24 04:00:00,200,\"http://a.test/a?b=1\",1000",
+    ),
+];
+
+fn scan(mut text: &[u8], fields: &str) -> Result<(ScanSummary, Vec<LoggedRequest>)> {
+    let fields: Vec<FieldName> = fields.split_whitespace().map(|it| it.parse().unwrap()).collect();
+    let mut requests = Vec::new();
+    let mut keep = |request: &LoggedRequest| {
+        requests.push(request.clone());
+        Ok(())
+    };
+    let summary =
+        LogScanner::new(&fields, TableTimes::Unordered, &mut keep).scan_text(&mut text)?;
+    Ok((summary, requests))
+}
+
+fn format_line(client: u8, second: u8, request: &str, result: &str) -> String {
+    format!("192.0.2.{client} - - [24/Dec/2026:04:00:{second:02} +0000] \"{request}\" {result}\n")
+}
+
+#[test]
+fn every_format_yields_the_same_request() {
+    for (format, host, log) in LOGS {
+        let (summary, requests) = scan(format!("{log}\nreloading\n").as_bytes(), "").expect(log);
+        let expected = LoggedRequest {
+            at_s: Some(1_798_084_800.0),
+            method: "GET".into(),
+            host: host.into(),
+            target: "/a?b=1".into(),
+            status: 200,
+            response: LoggedResponse {
+                kind: LoggedKind::Whole,
+                bytes: 1000,
+                ..requests[0].response
+            },
+            cache_control: String::new(),
+        };
+        assert_eq!(requests, [expected], "{log}");
+        assert_eq!((summary.formats, summary.skipped_lines), ([format].into(), 1), "{log}");
+    }
+}
+
+#[test]
+fn damaged_lines_are_read_or_counted() {
+    for (_, _, log) in LOGS {
+        let line = log.lines().last().unwrap();
+        let damaged =
+            (1..line.len()).map(|at| format!("{0}\n{0}é\"{1}\n", &line[..at], &line[at..]));
+        let text =
+            format!("{log}\n{}{}", format!("{line}\n").repeat(20), damaged.collect::<String>());
+        let (summary, _) = scan(text.as_bytes(), "").unwrap();
+        assert_eq!(summary.requests + summary.skipped_lines, 19 + 2 * line.len() as u64, "{log}");
+    }
+}
+
+#[test]
+fn fields_of_other_logs_can_be_named() {
+    for log in [r#"{"http":{"where":"/a"},"out":7,"bytes":9}"#, "bytes;out;http.where\n9;7;/a"] {
+        let (_, requests) = scan(log.as_bytes(), "url=http.where bytes=out").unwrap();
+        assert_eq!((requests[0].target.as_str(), requests[0].response.bytes), ("/a", 7));
+        let error = scan(log.as_bytes(), "url=http.where time=typo").unwrap_err().to_string();
+        assert!(error.starts_with("--field time=typo"), "{error}");
+    }
+}
+
+#[test]
+fn unknown_formats_are_refused_without_quoting_them() {
+    for (log, cause) in [
+        ("May 17 10:05:00 lb proxy[7]: 200 512 /a?t=SECRET", "format is unknown"),
+        ("1798084800.1 180 192.0.2.1 MISS/200 512 GET /a?t=SECRET", "format is unknown"),
+        ("192.0.2.1,200,GET,/a?t=SECRET,512", "format is unknown"),
+        (r#"{"url":"/a?t=SECRET","out":5}"#, "--field bytes=KEY"),
+        ("a,1\n/a?t=SECRET,x\n", "line 2"),
+    ] {
+        let error = scan(log.as_bytes(), "").unwrap_err().to_string();
+        assert!(error.contains(cause) && !error.contains("SECRET"), "{log}: {error}");
+    }
+}
+
+#[test]
+fn only_requests_for_content_are_replayed() {
+    for (request, result, is_content) in [
+        ("GET /a HTTP/1.1", "200 10", true),
+        ("GET /a HTTP/1.1", "206 10", true),
+        ("GET /a HTTP/1.1", "304 -", true),
+        ("HEAD /a HTTP/1.1", "200 0", false),
+        ("POST /a HTTP/1.1", "200 10", false),
+        ("GET /a HTTP/1.1", "404 10", false),
+        ("GET /a HTTP/1.1", "302 0", false),
+        ("-", "400 0", false),
+        ("\\x16\\x03\\x01", "400 0", false),
+    ] {
+        let line = format_line(1, 0, request, result);
+        assert_eq!(scan(line.as_bytes(), "").unwrap().0.requests, 1, "{line}");
+        assert_eq!(read_timed(line.as_bytes()).is_ok(), is_content, "{line}");
+    }
+}
+
+#[test]
+fn without_offsets_each_client_reads_from_the_start() {
+    let log =
+        [1, 2, 1, 1].map(|client| format_line(client, 0, "GET /a HTTP/1.1", "206 10")).concat();
+    let sized = log.clone() + &format_line(3, 1, "GET /a HTTP/1.1", "200 20");
+    for (log, firsts) in [(log, [0, 0, 10, 20]), (sized, [0, 0, 10, 0])] {
+        let trace = read_timed(log.as_bytes()).unwrap();
+        let expected = firsts.map(|first| Some(RequestSpec::Range { first, last: first + 9 }));
+        assert_eq!([0, 1, 2, 3].map(|number| trace.find_spec(number)), expected);
+        assert!(trace.notes[0].contains("offsets of 4 ranges"), "{:?}", trace.notes);
+    }
+}
+
+#[test]
+fn a_folder_has_compressed_files_in_any_order() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str, bytes: &[u8]| fs::write(folder.path().join(name), bytes).unwrap();
+    let line = |second| format_line(1, second, &format!("GET /{second}"), &format!("200 {second}"));
+    write("access.log", line(3).as_bytes());
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(line(1).as_bytes()).unwrap();
+    write("access.log.1", &gzip.finish().unwrap());
+    let mut zstd = [0; 256];
+    let length = zstd_safe::compress(&mut zstd[..], line(2).as_bytes(), 1).unwrap();
+    write("access.log.2", &zstd[..length].repeat(2));
+    write("error.log", b"2026/12/24 04:00:00 [warn] 7#7: the file is missing\n");
+    std::os::unix::fs::symlink(folder.path(), folder.path().join("loop")).unwrap();
+    let trace = read_path(folder.path(), TraceOptions::default()).unwrap();
+    assert_eq!(trace.requests.iter().map(|it| it.bytes).collect::<Vec<_>>(), [1, 2, 2, 3]);
+    assert!(trace.notes[0].ends_with("error.log: skipped, since the format is unknown"));
+    write("access.log.2", &zstd[..length - 3]);
+    let error = read_path(folder.path(), TraceOptions::default()).unwrap_err();
+    assert!(error.to_string().ends_with("access.log.2"), "{error}");
+}
