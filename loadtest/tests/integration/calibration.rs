@@ -1,5 +1,5 @@
-//! Compares `estimate` with replays of the same logs against real clusters. Each log has two to three
-//! times as much content as the cluster has disk. `--nocapture` shows the figures.
+//! Compares `estimate` with replays of the same logs against real clusters. Each log has more
+//! content than the cluster has disk. `--nocapture` shows the figures.
 
 use std::path::Path;
 
@@ -7,12 +7,16 @@ use shoal_load::cluster::setup::{self, UpOptions};
 use shoal_load::scenario::OriginScenario;
 use shoal_load::workload::zipf::Zipf;
 use shoal_origin::rng::Xoshiro256;
+use tokio::sync::Mutex;
 
 use crate::support::{RunningTestOrigin, SEED, loadtest};
 
 const DIFFERENCE_MAX_POINTS: f64 = 3.0;
 const NODES: u16 = 3;
 const MIB: usize = 1 << 20;
+
+/// One cluster runs at a time.
+static TURN: Mutex<()> = Mutex::const_new(());
 
 /// Pages and images of 2 to 256 KiB, at 60 requests per second. Every tenth response is a 304.
 fn generate_web_log(exponent: f64) -> String {
@@ -49,7 +53,9 @@ fn generate_video_log() -> String {
     lines.collect()
 }
 
-async fn compare(name: &str, lines: &str, node_bytes: usize, max_age_s: u64) {
+#[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
+async fn compare(name: &str, lines: &str, node_bytes: usize, max_age_s: u64, flags: &str) {
+    let _turn = TURN.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log.csv");
     std::fs::write(&log, format!("time,url,status,bytes,object_size,range\n{lines}")).unwrap();
@@ -73,7 +79,7 @@ async fn compare(name: &str, lines: &str, node_bytes: usize, max_age_s: u64) {
     let edges: Vec<_> = cluster.nodes.iter().filter_map(|node| node.edge.clone()).collect();
     let replay = loadtest(&format!(
         "run --edges {} --origin {} --seed {SEED} --trace {log} --duration 10m \
-         --max-origin-ratio 1000 --json",
+         --max-origin-ratio 1000 --json {flags}",
         edges.join(","),
         origin.url()
     ))
@@ -104,15 +110,17 @@ async fn compare(name: &str, lines: &str, node_bytes: usize, max_age_s: u64) {
 
 #[tokio::test]
 async fn estimate_matches_a_full_cluster_at_length() {
-    compare("web", &generate_web_log(0.9), 16 * MIB, 3600).await;
+    compare("web", &generate_web_log(0.9), 16 * MIB, 3600, "").await;
 }
 
 #[tokio::test]
 async fn estimate_matches_a_cluster_with_expiry_at_length() {
-    compare("expiry", &generate_web_log(1.0), 16 * MIB, 10).await;
+    compare("expiry", &generate_web_log(1.0), 16 * MIB, 10, "").await;
 }
 
 #[tokio::test]
 async fn estimate_matches_a_cluster_with_ranges_at_length() {
-    compare("ranges", &generate_video_log(), 64 * MIB, 3600).await;
+    // At the logged rate, unoptimised nodes need more than a core. An overloaded cluster fetches more,
+    // which the estimate does not model. Nothing expires here, so only the order matters.
+    compare("ranges", &generate_video_log(), 64 * MIB, 3600, "--closed 1").await;
 }

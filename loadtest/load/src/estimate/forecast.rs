@@ -73,7 +73,7 @@ pub(super) fn build_report(
         survey.sample.objects > 0 || survey.sample.share() == 1.0,
         "single objects have too many ranges for a sample; give the logs of a shorter period"
     );
-    let unlimited = ReplayTotals::simulate(&survey.sample, UNLIMITED_BYTES, 1);
+    let unlimited = ReplayTotals::simulate(&survey.sample, UNLIMITED_BYTES, args.nodes);
     let forecast = Forecast { args, survey: &survey, unlimited };
     let sizes = forecast.simulate_sizes();
     let compute_gain =

@@ -24,6 +24,8 @@ const WHOLE: u32 = u32::MAX;
 const USES_MAX: u32 = 8;
 /// If requests read more parts than this in all, the parts of objects with long ranges are enlarged.
 const PART_READS_MAX: u64 = 2_000_000;
+/// How long a node remembers that it has forwarded a 304, in milliseconds.
+const FORWARDED_MEMORY_MS: u64 = 120_000;
 
 /// Traffic that a run causes at the origin.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +40,9 @@ struct ModelObject {
     expires_ms: [u64; LIFETIMES_MAX],
     part_bytes: u64,
     is_in_parts: bool,
+    /// The node that last forwarded a 304, and until when it remembers that.
+    forwarder: u32,
+    forwarded_until_ms: u64,
 }
 
 /// A cluster that starts empty.
@@ -46,6 +51,7 @@ pub(super) struct ClusterModel {
     policy: S3Fifo<(u32, u32)>,
     capacity_bytes: u64,
     entry_bytes_max: u64,
+    nodes: u64,
     objects: Vec<ModelObject>,
 }
 
@@ -63,6 +69,7 @@ impl ClusterModel {
             policy: S3Fifo::new(capacity_bytes),
             capacity_bytes,
             entry_bytes_max: capacity_bytes.min(disk_bytes / nodes),
+            nodes,
             objects: create_objects(sample),
         };
         for run in &sample.runs {
@@ -103,6 +110,15 @@ impl ClusterModel {
         let number = run.terms.key as u32;
         let is_range = matches!(kind, LoggedKind::Range { .. });
         let object = &mut self.objects[number as usize];
+        // A node forwards a client's conditions once, and fetches the object for the next such client.
+        // Requests are taken to reach the nodes in turn.
+        let node = (u64::from(run.position) % self.nodes) as u32;
+        let is_remembered = object.forwarder == node && run.first_ms < object.forwarded_until_ms;
+        if kind == LoggedKind::NotModified && run.count == 1 && !is_remembered {
+            object.forwarder = node;
+            object.forwarded_until_ms = run.first_ms + FORWARDED_MEMORY_MS;
+            return TrafficVolume::new(1, bytes);
+        }
         object.expires_ms = [0; LIFETIMES_MAX];
         object.is_in_parts = is_range && run.terms.allows_parts && size_bytes >= PARTS_FROM_BYTES;
         let ModelObject { part_bytes, is_in_parts, .. } = *object;
@@ -129,7 +145,8 @@ impl ClusterModel {
         }
     }
 
-    /// Reads a stored object. Neighbouring parts that are missing share a request to the origin.
+    /// Reads a stored object. The request for a missing part extends to the end of the range, since
+    /// a node does not check whether its peers have the later parts.
     fn read_parts(&mut self, run: &RequestRun) -> TrafficVolume {
         let ModelObject { part_bytes, is_in_parts, .. } = self.objects[run.terms.key as usize];
         let mut fill = TrafficVolume::default();
@@ -139,7 +156,7 @@ impl ClusterModel {
         let mut follows_miss = false;
         for (part, extent) in list_parts(run.response, part_bytes) {
             let entry = (run.terms.key as u32, part);
-            let is_miss = !self.policy.contains(&entry);
+            let is_miss = (follows_miss && self.nodes > 1) || !self.policy.contains(&entry);
             if is_miss {
                 fill += TrafficVolume::new(u64::from(!follows_miss), extent.end - extent.start);
                 self.store(entry, extent.end - extent.start);

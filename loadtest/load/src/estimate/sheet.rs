@@ -49,7 +49,9 @@ impl EstimateReport {
             self.tabulate_limits(),
             self.tabulate_parameters(),
             ReportSection { title: "What the log cannot tell".into(), ..ReportSection::default() }
-                .with_notes([String::new()].into_iter().chain(caveats)),
+                .with_notes(
+                    ["These points may change the result.".to_owned()].into_iter().chain(caveats),
+                ),
         ];
         sheet
     }
@@ -207,8 +209,8 @@ impl EstimateReport {
     fn tabulate_parameters(&self) -> ReportSection {
         let columns =
             ": name | URLs: urls | without it: urls_without | extra first requests: requests_pct";
-        let note = "If a parameter does not change the response, list it in a site's \
-             key.ignore, and add --site.";
+        let note = "If a parameter does not change the response, drop it with a site's \
+             key.ignore or key.query, and add --site.";
         ReportSection::from_rows("Query parameters", columns, &self.parameters)
             .with_notes(self.parameters.first().map(|_| note.to_owned()))
     }

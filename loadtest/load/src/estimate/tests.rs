@@ -77,6 +77,15 @@ fn ranges_fetch_parts_of_large_objects_and_all_of_small_ones() {
 }
 
 #[test]
+fn only_a_repeated_304_fetches_its_object() {
+    let unchanged = LoggedResponse { kind: LoggedKind::NotModified, bytes: 0, size_bytes: 100 };
+    let fills = [1, 5].map(|count| {
+        ReplayTotals::simulate(&take_sample(9, (0..count).map(|_| (0, unchanged))), MIB, 1).fills
+    });
+    assert_eq!(fills, [TrafficVolume::new(1, 0), TrafficVolume::new(2, 100)]);
+}
+
+#[test]
 fn an_object_larger_than_a_node_is_never_a_hit() {
     let sample = take_sample(9, (0..3).map(|_| (0, whole(40 * MIB))));
     let fills = [1, 3].map(|nodes| ReplayTotals::simulate(&sample, 64 * MIB, nodes).fills.requests);

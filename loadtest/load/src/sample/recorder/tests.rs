@@ -20,6 +20,8 @@ fn sample(object: usize, failure: Option<FailureKind>) -> RequestSample {
         received_bytes: 10,
         cache_status: CacheStatus::default(),
         resent: 1,
+        status: Some(200),
+        compared: false,
         failure: failure.map(|kind| RequestFailure::new(kind, "seen")),
     }
 }
@@ -101,6 +103,8 @@ fn numbered_sample(number: u64, latency_us: u64) -> RequestSample {
         finished: at + MS(2) + Duration::from_micros(latency_us),
         received_bytes: number,
         resent: 0,
+        status: Some(if failed { 503 } else { 200 }),
+        compared: !failed,
         cache_status: CacheStatus::parse(["a; hit; detail=memory"].into_iter()),
         failure: failed.then(|| RequestFailure::new(FailureKind::Status, number.to_string())),
     }

@@ -7,7 +7,12 @@ use flate2::{Compression, write::GzEncoder};
 use super::*;
 
 /// One request in each format, with the format's name and the host that it states.
-const LOGS: [(&str, &str, &str); 18] = [
+const LOGS: [(&str, &str, &str); 19] = [
+    (
+        "Envoy",
+        "a.test",
+        r#"2026-12-24T04:00:01Z stdout F {":authority":"a.test","bytes_sent":1000,"response_code":200,"start_time":"2026-12-24T04:00:00Z","x-envoy-origin-path":"/a?b=1"}"#,
+    ),
     (
         "Common Log Format",
         "",

@@ -59,7 +59,8 @@ pub(super) const NAMES: [(&str, &str); 7] = [
     ("Fastly", "time=time_start bytes=response_body_size,resp_body_size"),
     (
         "Envoy",
-        "time=start_time host=authority status=response_code client=downstream_remote_address",
+        "time=start_time host=authority,:authority url=x-envoy-origin-path \
+         status=response_code client=downstream_remote_address",
     ),
     (
         "",
