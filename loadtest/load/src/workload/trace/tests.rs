@@ -176,7 +176,7 @@ fn virtual_hosts_have_their_own_objects() {
 
 #[test]
 fn an_unfinished_last_line_is_ignored_with_a_note() {
-    let json = "{\"url\":\"/a\",\"bytes\":5}\n";
+    let json = "{\"url\":\"/a\",\"status\":200,\"bytes\":5}\n";
     for (whole, cut) in [(LOGGED, &LOGGED[..30]), (json, &json[..9]), ("a,5\n", "b,")] {
         let trace = read(format!("{whole}{whole}{cut}").as_bytes()).unwrap();
         assert_eq!(trace.requests.len(), 2, "{cut}");
