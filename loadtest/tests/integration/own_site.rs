@@ -131,10 +131,10 @@ async fn a_log_is_replayed_without_writes_and_states_what_it_left_out() {
 async fn a_routine_goaway_is_no_failure() {
     let Some(site) = OwnSite::start("http2").await else { return };
     let report = site
-        .run("--http2 --shape flash:at=100ms,requests=100 --rate 100 --urls", "/same")
+        .run("--http2 --shape flash:at=100ms,requests=400 --rate 100 --urls", "/same")
         .await
         .json();
-    assert_eq!(report["requests"]["verified"], 200, "{}", report["failure_examples"]);
+    assert_eq!(report["requests"]["verified"], 500, "{}", report["failure_examples"]);
     assert!(report["requests"]["resent"].as_u64() > Some(0));
 }
 

@@ -13,6 +13,7 @@
 //! processed. Those are always sent again (RFC 9113 section 8.7).
 
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use shoal_node::secrets::{self, SecretFile};
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::error::Elapsed};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, service_fn};
 
@@ -130,7 +131,14 @@ impl EdgeClients {
 
 /// Whether an HTTP/2 request failed only because the server retired its connection in good order.
 pub(super) fn is_unprocessed(error: &Error) -> bool {
-    anyhow::Chain::new(error).any(|cause| {
+    let mut causes = anyhow::Chain::new(error);
+    if error.is_connect() {
+        // The pool reports a connection that was retired while a request waited for it with a
+        // private type. Real failures to connect have one of these types.
+        return !causes
+            .any(|it| it.is::<io::Error>() || it.is::<Elapsed>() || it.is::<hyper::Error>());
+    }
+    causes.any(|cause| {
         let is_unsent = |it: &hyper::Error| it.is_canceled() || it.is_closed();
         let is_retired =
             |it: &h2::Error| it.is_go_away() && it.reason() == Some(h2::Reason::NO_ERROR);

@@ -23,6 +23,8 @@ use crate::workload::ScheduledRequest;
 
 /// Maximum resends of one request. Several pooled connections may have been closed at once.
 const RESENDS_MAX: u32 = 16;
+/// Maximum resends after `GOAWAY`. A burst can use up many connections before a request has its turn.
+const UNPROCESSED_RESENDS_MAX: u32 = 1024;
 const USER_AGENT: &str = concat!("shoal-loadtest/", env!("CARGO_PKG_VERSION"));
 
 /// What distinguishes one request of a run from the others.
@@ -181,11 +183,17 @@ impl LoadRun {
                 }
                 Err(error) => error,
             };
+            if self.scenario.protocol.http2
+                && is_unprocessed(&error)
+                && *resent < UNPROCESSED_RESENDS_MAX
+            {
+                *resent += 1;
+                continue;
+            }
             if error.is_connect() {
                 return Err(RequestFailure::new(FailureKind::Connect, error_chain(&error)));
             }
-            let may_resend = (self.scenario.protocol.http2 && is_unprocessed(&error))
-                || (self.scenario.load.resend && self.clients.had_served(&error));
+            let may_resend = self.scenario.load.resend && self.clients.had_served(&error);
             if !may_resend || *resent >= RESENDS_MAX {
                 return Err(RequestFailure::new(FailureKind::Closed, error_chain(&error)));
             }
