@@ -8,8 +8,12 @@
 //! connection just as a client reuses it. The resulting error is not a server failure, and HTTP
 //! clients resend such requests (RFC 9112, section 9.3.1). It can only happen on a reused
 //! connection.
+//!
+//! An HTTP/2 server retires a connection with `GOAWAY`, and states which requests it has not
+//! processed. Those are always sent again (RFC 9113 section 8.7).
 
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +33,7 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use shoal_node::secrets::{self, SecretFile};
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::error::Elapsed};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, service_fn};
 
@@ -123,6 +127,23 @@ impl EdgeClients {
         }
         address_pair(&extras).is_some_and(|ends| self.served.lock().contains(&ends))
     }
+}
+
+/// Whether an HTTP/2 request failed only because the server retired its connection in good order.
+pub(super) fn is_unprocessed(error: &Error) -> bool {
+    let mut causes = anyhow::Chain::new(error);
+    if error.is_connect() {
+        // The pool reports a connection that was retired while a request waited for it with a
+        // private type. Real failures to connect have one of these types.
+        return !causes
+            .any(|it| it.is::<io::Error>() || it.is::<Elapsed>() || it.is::<hyper::Error>());
+    }
+    causes.any(|cause| {
+        let is_unsent = |it: &hyper::Error| it.is_canceled() || it.is_closed();
+        let is_retired =
+            |it: &h2::Error| it.is_go_away() && it.reason() == Some(h2::Reason::NO_ERROR);
+        cause.downcast_ref().is_some_and(is_unsent) || cause.downcast_ref().is_some_and(is_retired)
+    })
 }
 
 fn address_pair(extras: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
