@@ -222,6 +222,7 @@ check "network policy: no other pod" connects not team-a/other/web $member 9400
 check "network policy: helm test" connects team-a/shoal/test $member 9400
 check "network policy: the load test" connects team-a/shoal/load-test $member 8080
 check "network policy: its origin" connects $member team-a/shoal/load-test-origin 9000
+check "network policy: the demo origin" connects $member team-a/shoal/demo-origin 9000
 check "monitoring: by itself" watched_by_itself
 wiki=https://wiki.example.com
 check "monitoring: another label for clusters" leaves_label_cluster

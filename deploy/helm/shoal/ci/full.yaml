@@ -66,3 +66,5 @@ loadTest:
   enabled: true
   reportClaim: reports
   args: [--min-offload=50]
+demoOrigin:
+  enabled: true

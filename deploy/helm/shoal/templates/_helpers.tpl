@@ -113,6 +113,12 @@ them, the field's manager decides. */}}
 {{- if dig "tls" "adminHttps" false .Values.cluster.spec -}}on{{- end -}}
 {{- end -}}
 
+{{/* The host of the demo origin's site; empty if there is none. An upgrade with --reuse-values may lack the
+value. */}}
+{{- define "shoal.demoOrigin" -}}
+{{- if (.Values.demoOrigin | default dict).enabled -}}demo.shoal.invalid{{- end -}}
+{{- end -}}
+
 {{/* Where the load test sends its requests. */}}
 {{- define "shoal.edge" -}}
 - --edge=http://{{ include "shoal.cluster" . }}.{{ .Release.Namespace }}.svc
@@ -173,6 +179,9 @@ imagePullSecrets:
 {{- end -}}
 {{- if and .Values.loadTest.enabled (not .Values.pools) -}}
 {{- fail "loadTest needs nodes: add a pool under pools" -}}
+{{- end -}}
+{{- if and (include "shoal.demoOrigin" .) (not .Values.pools) -}}
+{{- fail "demoOrigin needs nodes: set cluster.enabled=true, and add a pool under pools" -}}
 {{- end -}}
 {{- if .Values.nodeLocal.enabled -}}
 {{- if not (hasKey .Values.pools .Values.nodeLocal.pool) -}}

@@ -91,6 +91,14 @@ spec:
       ports:
         - {port: 9000, protocol: TCP}
     {{- end }}
+    {{- if include "shoal.demoOrigin" . }}
+    - to:
+        - podSelector:
+            matchLabels:
+              {{- include "shoal.selector" (list . "demo-origin") | nindent 14 }}
+      ports:
+        - {port: 9000, protocol: TCP}
+    {{- end }}
     {{- with ($.Values.cluster.spec.telemetry | default dict).otlp }}
     # The trace collector.
     {{- if $policy.traces }}

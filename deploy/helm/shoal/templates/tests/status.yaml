@@ -28,6 +28,9 @@ spec:
     {{- range .Values.sites }}
     {{- $hosts = concat $hosts (.hosts | default list) }}
     {{- end }}
+    {{- with include "shoal.demoOrigin" . }}
+    {{- $hosts = append $hosts . }}
+    {{- end }}
     - name: request
       image: {{ include "shoal.image" (list . .Values.image) }}
       {{- with .Values.image.pullPolicy }}

@@ -1,0 +1,3 @@
+# refused: demoOrigin needs nodes
+cluster: {enabled: true}
+demoOrigin: {enabled: true}
