@@ -2,9 +2,8 @@
 # packages. TARGET is the Rust target, as in `ci/env.sh`; without it, this machine's.
 
 machine=$(uname -m)
-tools='' folder_of_target=''
+tools=''
 if [ -n "${TARGET:-}" ]; then
-    folder_of_target=$TARGET/
     if [ "${TARGET%%-*}" != "$machine" ]; then
         machine=${TARGET%%-*}
         tools=$machine-linux-gnu-

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Builds the images: build.sh OUT_FOLDER [PROGRAM...]. With docker, podman or buildah they land in its
 # store, and as archives in OUT_FOLDER; with none, as archives alone, packed without a container
-# tool. PROFILE=dev takes the binaries of `make build` in place of a release build; REGISTRY goes
+# tool. PROFILE and BINARIES select the programs, as in ../profile.sh; REGISTRY goes
 # before the names; BUILDER is docker, podman, buildah or archive. TARGET=aarch64-unknown-linux-gnu builds for arm64,
 # as in ci/env.sh. VERSION is what the images and the programs
-# say of themselves in the place of the crates' version; CARGO_FLAGS are further flags of cargo build.
+# say of themselves in the place of the crates' version; IMAGE_TAG changes only the tag.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -12,14 +12,14 @@ out=$1
 shift
 programs=("$@")
 [ "$#" -gt 0 ] || programs=(shoal shoal-operator shoal-loadtest)
-profile=${PROFILE:-release}
 registry=${REGISTRY:+${REGISTRY%/}/}
 cd "$here/../.."
 . deploy/target.sh
+. deploy/profile.sh
 version=${VERSION:-}
 export SHOAL_VERSION=$version
 [ -n "$version" ] || unset SHOAL_VERSION
-[ -n "$version" ] || version=$(sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p' Cargo.toml)
+[ -n "$version" ] || version=$(print_workspace_version)
 
 builder=${BUILDER:-}
 if [ -z "$builder" ]; then
@@ -33,15 +33,11 @@ if [ -z "$builder" ]; then
     fi
 fi
 
-folder=$profile
-[ "$profile" != dev ] || folder=debug
-# shellcheck disable=SC2086 # flags are words
-cargo build --workspace "${programs[@]/#/--bin=}" --locked --profile "$profile" ${CARGO_FLAGS:-}
-binaries=$(cargo metadata --format-version 1 --no-deps --locked | jq -r .target_directory)/$folder_of_target$folder
+provide_binaries "${programs[@]}"
 
 mkdir -p "$out"
 for program in "${programs[@]}"; do
-    name=$registry$program:$version
+    name=$registry$program:${IMAGE_TAG:-$version}
     context=$out/$program
     "$here/rootfs.sh" "$binaries/$program" "$context/rootfs"
     cp "$context/rootfs/usr/share/$program/sbom.cdx.json" "$out/$program.cdx.json"

@@ -12,7 +12,7 @@ cd "$here/../.."
 triple=${TARGET:-$(rustc -vV | sed -n 's/^host: //p')}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cargo metadata --format-version 1 --locked --offline --filter-platform "$triple" >"$work/crates"
+cargo metadata --format-version 1 --locked --filter-platform "$triple" >"$work/crates"
 
 # A library may be known to dpkg by the path without /usr, or with it.
 for file in "$@"; do

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds a Debian package and an archive for other distributions: build.sh OUT_FOLDER. PROFILE=dev takes
-# the programs of `make build` instead of a release build; VERSION is the package's version [default: the
+# Builds a Debian package and an archive for other distributions: build.sh OUT_FOLDER. PROFILE and
+# BINARIES select the programs, as in ../profile.sh; VERSION is the package's version [default: the
 # one in Cargo.toml]. TARGET=aarch64-unknown-linux-gnu builds for arm64, as in ci/env.sh. If RocksDB was linked
 # as a library, the packages contain it.
 set -euo pipefail
@@ -8,21 +8,14 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 mkdir -p "$1"
 out=$(cd "$1" && pwd)
-profile=${PROFILE:-release}
 cd "$here/../.."
 . deploy/target.sh
+. deploy/profile.sh
 version=${VERSION:-}
 [ -z "$version" ] || export SHOAL_VERSION=$version
-[ -n "$version" ] || version=$(sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p' Cargo.toml)
+[ -n "$version" ] || version=$(print_workspace_version)
 
-if [ "$profile" = dev ]; then
-    cargo build --workspace --all-targets --locked
-    folder=debug
-else
-    SHOAL_PACKAGE=1 cargo build --locked --profile "$profile" -p shoal-node -p shoal-loadtest --bins
-    folder=$profile
-fi
-binaries=$(cargo metadata --format-version 1 --no-deps --locked | jq -r .target_directory)/$folder_of_target$folder
+provide_binaries shoal shoal-loadtest
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -88,6 +81,6 @@ printf '#!/bin/sh\nset -e\n[ "$1" != configure ] || /usr/lib/shoal/setup\n' >"$r
 install -m 755 "$here/prerm" "$here/postrm" "$root/DEBIAN"
 chmod 755 "$root/DEBIAN/postinst"
 # Packages built only for tests need not be small.
-level=$([ "$profile" = dev ] && echo 1 || echo 6)
+level=$([[ $profile =~ ^(dev|quick)$ ]] && echo 1 || echo 6)
 dpkg-deb --root-owner-group -Zxz "-z$level" --build "$root" "$out/shoal_${version}_$architecture.deb" >/dev/null
 printf '%s\n' "$out/shoal_${version}_$architecture.deb"
