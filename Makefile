@@ -37,7 +37,7 @@ run: ## Build one program, and run a local cluster under gentle load until Ctrl-
 demo: build ## Kill the leader and a node under load, and judge the result
 	@. ci/env.sh && deploy/demo/demo.sh
 
-.PHONY: test-system test-all upgrade soak operator-bench advisories
+.PHONY: test-system test-all upgrade soak calibration operator-bench advisories
 
 test: ## Run the cache's unit tests and its main job on real clusters
 	@ci/deps.sh run
@@ -62,6 +62,9 @@ soak: build ## Load a cluster for an hour, and check that memory and descriptors
 # FLAGS="--machines 100 --json" passes flags; `operator/tests/benchmark/main.py --help` lists them.
 operator-bench: build ## Measure the operator with a real API server and 1,000 and 5,000 simulated machines
 	@. ci/env.sh && operator/tests/benchmark/main.py $(FLAGS)
+
+calibration: build ## Compare the estimate with replays of three logs on real clusters
+	$(CARGO) test --workspace --locked --test integration -- --ignored --nocapture calibration::
 
 advisories: ## Look up the dependencies in the RustSec database; needs the network
 	@ci/deny.sh advisories

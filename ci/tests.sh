@@ -88,7 +88,7 @@ simulate() {
 check_deployment() {
     renice -n 19 -p "$BASHPID" >/dev/null
     step images deploy/images/check.sh
-    step packages env PROFILE=dev deploy/packages/build.sh "$work/packages"
+    step packages env PROFILE=dev BINARIES="$(realpath "${CARGO_TARGET_DIR:-target}/debug")" deploy/packages/build.sh "$work/packages"
     step charts deploy/check.sh
     step "faults in charts" deploy/check-test.sh
     step dependencies ci/deny.sh licenses bans sources

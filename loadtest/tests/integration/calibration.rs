@@ -109,17 +109,20 @@ async fn compare(name: &str, lines: &str, node_bytes: usize, max_age_s: u64, fla
 }
 
 #[tokio::test]
-async fn estimate_matches_a_full_cluster_at_length() {
+#[ignore = "replays in real time, so it needs an idle machine: make calibration"]
+async fn estimate_matches_a_full_cluster() {
     compare("web", &generate_web_log(0.9), 16 * MIB, 3600, "").await;
 }
 
 #[tokio::test]
-async fn estimate_matches_a_cluster_with_expiry_at_length() {
+#[ignore = "replays in real time, so it needs an idle machine: make calibration"]
+async fn estimate_matches_a_cluster_with_expiry() {
     compare("expiry", &generate_web_log(1.0), 16 * MIB, 10, "").await;
 }
 
 #[tokio::test]
-async fn estimate_matches_a_cluster_with_ranges_at_length() {
+#[ignore = "replays in real time, so it needs an idle machine: make calibration"]
+async fn estimate_matches_a_cluster_with_ranges() {
     // At the logged rate, unoptimised nodes need more than a core. An overloaded cluster fetches more,
     // which the estimate does not model. Nothing expires here, so only the order matters.
     compare("ranges", &generate_video_log(), 64 * MIB, 3600, "--closed 1").await;
