@@ -53,6 +53,7 @@ impl ContentCalls {
             "here": here,
             "holders": holders,
             "quorum": self.directory.has_session_lease(),
+            "knows_all_purges": self.directory.knows_all_purges(),
         }))
     }
 
@@ -64,6 +65,7 @@ impl ContentCalls {
         let headers = hop::from_stored(&head.headers);
         let (made_by, value) = explain::find_lifetime_source(&named.site, status, &headers, fresh);
         let purged = match self.directory.verdict(head) {
+            FenceVerdict::Clear if self.directory.is_overwritten(head) => "softly",
             FenceVerdict::Clear => "no",
             FenceVerdict::Stale => "softly",
             FenceVerdict::Gone => "yes",
@@ -94,6 +96,10 @@ impl ContentCalls {
 
     /// The other nodes that hold the object, with the number of chunks that each has.
     async fn holders(&self, key: &ObjectKey, stored: &StoredObject) -> Value {
+        // Home nodes also name holders that are down.
+        if !self.directory.has_session_lease() {
+            return json!([]);
+        }
         let count = stored.manifest().chunk_count();
         let others = self.directory.find_chunk_holders(key, &stored.object_id()).await;
         let others = others.into_iter().map(|holder| {

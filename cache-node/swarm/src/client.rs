@@ -190,20 +190,7 @@ impl Peers {
             (_, None) => INLINE_BODY_BYTES_MAX,
             (_, Some(_)) => CHUNK_BYTES_MIN,
         };
-        let request = v1::GetManifestRequest {
-            key: key.to_wire(),
-            object_id: object.to_wire(),
-            inline_body_max,
-        };
-        let mut client = self.client(peer)?;
-        let call = Skew::measure(client.get_manifest(request));
-        let (mut skew, reply) = with_deadline(MANIFEST_DEADLINE, call).await?;
-        let mut wire = reply.manifest.ok_or_else(|| corrupt(peer, "sent no manifest"))?;
-        skew.convert(wire.head.as_mut());
-        let manifest = Manifest::try_from(wire)?;
-        if manifest.object_id() != object || manifest.head().key != key {
-            return Err(corrupt(peer, "sent the manifest of another object"));
-        }
+        let (manifest, reply) = self.request_manifest(peer, key, object, inline_body_max).await?;
         if !reply.has_body {
             return Ok((manifest, None));
         }
@@ -216,6 +203,46 @@ impl Peers {
         }
         self.received(peer, manifest.length());
         Ok((manifest, Some(reply.body)))
+    }
+
+    /// Returns an object's manifest, and the position up to which its holder knows that no fence
+    /// covers it.
+    ///
+    /// # Errors
+    /// When the peer does not answer, has another version, or sends wrong data.
+    pub async fn fetch_checked_manifest(
+        &self,
+        peer: &Member,
+        key: ObjectKey,
+        object: ObjectId,
+    ) -> Result<(Manifest, u64), RpcError> {
+        let (manifest, reply) = self.request_manifest(peer, key, object, 0).await?;
+        Ok((manifest, reply.checked_position))
+    }
+
+    /// Returns the verified manifest, and the rest of the reply.
+    async fn request_manifest(
+        &self,
+        peer: &Member,
+        key: ObjectKey,
+        object: ObjectId,
+        inline_body_max: u32,
+    ) -> Result<(Manifest, v1::GetManifestReply), RpcError> {
+        let request = v1::GetManifestRequest {
+            key: key.to_wire(),
+            object_id: object.to_wire(),
+            inline_body_max,
+        };
+        let mut client = self.client(peer)?;
+        let call = Skew::measure(client.get_manifest(request));
+        let (mut skew, mut reply) = with_deadline(MANIFEST_DEADLINE, call).await?;
+        let mut wire = reply.manifest.take().ok_or_else(|| corrupt(peer, "sent no manifest"))?;
+        skew.convert(wire.head.as_mut());
+        let manifest = Manifest::try_from(wire)?;
+        if manifest.object_id() != object || manifest.head().key != key {
+            return Err(corrupt(peer, "sent the manifest of another object"));
+        }
+        Ok((manifest, reply))
     }
 
     /// Requests chunks as `(index, data)`. The caller must verify them.

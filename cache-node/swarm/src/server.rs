@@ -10,7 +10,7 @@ use shoal_proto::limits::{CHUNK_BYTES_MIN, CHUNK_RANGES_MAX, CHUNKS_MAX};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::peer_server::{Peer, PeerServer};
 use shoal_proto::wire::{WireError, id_from};
-use shoal_proto::{ErrorKind, LeaseId, NodeId, ObjectId, ObjectKey, RpcError};
+use shoal_proto::{ErrorKind, LeaseId, NodeId, ObjectHead, ObjectId, ObjectKey, RpcError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
@@ -85,6 +85,9 @@ pub struct CopyQueues {
     pub sealer: Sealer,
 }
 
+/// Returns the position up to which no fence covers a stored object.
+type FenceCheck = Box<dyn Fn(&ObjectHead) -> Option<u64> + Send + Sync>;
+
 /// The peer service for this node's store and fills.
 pub struct PeerService {
     me: NodeId,
@@ -97,6 +100,7 @@ pub struct PeerService {
     swarms: Arc<Swarms>,
     lent: Arc<LentObjects>,
     promised_bytes: Arc<AtomicU64>,
+    check_fences: FenceCheck,
     pub(super) metrics: TransferMetrics,
 }
 
@@ -136,6 +140,16 @@ impl PeerService {
         PromisedRoom::claim(promised, bytes, fits).filter(|_| !store.should_decline_copy(bytes))
     }
 
+    /// Sends the result of `check` with each manifest: the position up to which no fence covers the
+    /// object. Without the index, a peer that has forgotten old fences has no other evidence.
+    #[must_use]
+    pub fn with_fence_check(
+        self,
+        check: impl Fn(&ObjectHead) -> Option<u64> + Send + Sync + 'static,
+    ) -> Self {
+        Self { check_fences: Box::new(check), ..self }
+    }
+
     /// Creates the service. Requests for copies are added to the queues of `copies`.
     pub fn new(
         me: NodeId,
@@ -156,6 +170,7 @@ impl PeerService {
             swarms,
             lent: Arc::default(),
             promised_bytes: Arc::default(),
+            check_fences: Box::new(|_| None),
             metrics,
         }
     }
@@ -264,6 +279,7 @@ impl Peer for PeerService {
         // A transfer counts as one use, however many chunks it requests.
         self.store.add_uses(&key, 1);
         let manifest = stored.manifest();
+        let checked_position = (self.check_fences)(manifest.head()).unwrap_or(0);
         let inline_max = u64::from(request.inline_body_max.min(CHUNK_BYTES_MIN));
         let has_body = manifest.length() <= inline_max;
         let body = if has_body && manifest.length() > 0 {
@@ -273,7 +289,7 @@ impl Peer for PeerService {
         };
         self.metrics.bytes_out.inc_by(body.len() as u64);
         let manifest = Some(manifest.as_ref().into());
-        Ok(timestamped(v1::GetManifestReply { manifest, has_body, body }))
+        Ok(timestamped(v1::GetManifestReply { manifest, has_body, body, checked_position }))
     }
 
     async fn get_chunks(

@@ -160,7 +160,7 @@ fn the_deciding_setting_or_failure_is_named() {
 fn a_stored_response_is_explained_by_the_current_site_and_quorum() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), start_origin());
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let url = format!("{}/plain", cluster.edge_url(0));
     let wait_for = |parts: &[&str]| {
         until(parts[0], Duration::from_secs(60), || {
@@ -174,7 +174,13 @@ fn a_stored_response_is_explained_by_the_current_site_and_quorum() {
         assert_eq!(set.code, Some(0), "{}", set.errors);
         wait_for(&[&format!("old of {seconds} s"), &format!("lifetime of {seconds} s"), "hit ("]);
     }
+    cluster.until_witnesses_are_known();
     cluster.kill("super-0");
+    until("pure mode", Duration::from_secs(60), || {
+        (cluster.metric("node-0", r#"shoal_mode{mode="pure"}"#) == 1.0).then_some(())
+    });
+    wait_for(&["hit (", "fresh: "]);
+    cluster.kill("node-1");
     wait_for(&["no_quorum", "unconfirmed", "others are unknown"]);
     let series = r#"shoal_uncached_responses_total{reason="no_quorum",site="default"}"#;
     assert!(cluster.metric("node-0", series) >= 1.0);

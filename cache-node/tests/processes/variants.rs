@@ -146,17 +146,23 @@ fn a_stale_response_is_served_during_revalidation() {
 #[test]
 fn without_the_tier_variants_stay_apart() {
     let origin = LanguageOrigin::start();
-    let cluster = reserve_cluster(NODES);
+    let cluster = reserve_cluster(2 * NODES);
     let site = cluster.add_site(&origin.url);
     for language in ["en", "de"] {
         assert_eq!(read(&site, 0, "/page", language).0, format!("{language} 0"));
     }
+    cluster.until_witnesses_are_known();
     cluster.kill("super-0");
+    assert_all_serve(&site, 0);
+    assert_eq!(origin.requests.load(Ordering::Relaxed), 3, "one request per language");
+    // Half of the nodes are no majority, so they validate everything at the origin.
+    cluster.kill("node-2");
+    cluster.kill("node-3");
     let version = origin.change();
-    // Once their sessions have expired, nodes serve nothing without validating it at the origin.
     for node in 0..NODES {
         until("the origin's new version", Duration::from_secs(45), || {
-            (read(&site, node, "/page", "en").0 == format!("en {version}")).then_some(())
+            let (body, status) = read(&site, node, "/page", "en");
+            (body == format!("en {version}") && !status.contains("hit")).then_some(())
         });
     }
     for _ in 0..2 {

@@ -297,16 +297,17 @@ async fn look_up(
     let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
     let authority = request.authority.to_string();
     let mut fetch = FetchRequest {
-        method: method.clone(),
-        headers: request.build_fill_headers(),
         conditions: hop::conditions(client_headers),
         client: cached.client,
         range: range.cloned(),
         interims: request.interims.clone(),
         sender: request.connection.client.id,
-        client_target: is_signed.then(|| request.target.to_string()),
         ..FetchRequest::new(Arc::clone(site), Arc::clone(policy), cached.key, target, authority)
     };
+    let base = fetch.edit_base();
+    base.method = method.clone();
+    base.headers = request.build_fill_headers();
+    base.client_target = is_signed.then(|| request.target.to_string());
     fetch.set_own_url(&request.target);
     let forwarded = if serve::wants_origin(&fetch.client) { "request" } else { "uri-miss" };
     if let Some(key) = earlier_releases::find_legacy_key(edge, request, &fetch).await {

@@ -46,7 +46,7 @@ impl Fetcher {
                 (inner.store.written_bytes() + step_bytes, clock::monotonic());
             let is_due =
                 || inner.store.written_bytes() > due_bytes || clock::since(paused_at) >= pause;
-            while !is_due() || !inner.directory.has_session_lease() {
+            while !is_due() || !inner.directory.knows_all_purges() {
                 tokio::time::sleep(TICK).await;
             }
             let (view, mut by_owner) = (inner.directory.view(), HashMap::<_, Vec<_>>::new());

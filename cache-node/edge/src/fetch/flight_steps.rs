@@ -28,7 +28,7 @@ use super::request::types::{FetchError, FetchRequest, OriginResponse};
 use super::sources::follow_fill::{FillFollower, UnsharedFills};
 use super::sources::from_origin::OriginFill;
 use super::sources::from_peers::{PeerPull, PullState};
-use crate::directory::{AcquireOutcome, GrantedLease};
+use crate::directory::{AcquireOutcome, GrantedLease, Grantor};
 use crate::trace;
 
 /// Maximum sources that a flight tries before this node fetches from the origin without a lease.
@@ -168,61 +168,25 @@ impl<'a> FlightDriver<'a> {
     }
 
     /// Asks the key's home which node holds or is filling the object. The home is a super-node or,
-    /// while none is reliable, the key's home node; in that case the local object is first
-    /// validated with the origin.
+    /// while none answers, the key's home node. A node that is cut off first validates its own copy.
     async fn locate(&mut self) -> FlightStep {
-        let directory = self.job.inner.directory.clone();
-        let site = self.job.request.site.name().to_owned();
         self.job.flight.wait_for_release().await;
         // Followers may learn of a lease before this node does. They must wait for its fill, even
         // if this flight has tried another source before.
         self.job.entry.begin(None);
-        self.job.tierless = directory.is_tierless().await;
-        if !self.job.tierless {
-            let acquired = directory.acquire(self.job.key(), &site, &self.job.known).await;
-            self.job.flight.mark_decided();
-            // The super-node may itself be partitioned, so its reply is trusted only under a
-            // session lease.
-            let trusted = directory.has_session_lease() || self.job.live.is_some();
-            if let Ok(AcquireOutcome::Fill(lease)) = acquired
-                && PeerPull::new(self.job, &mut self.pulls).was_pulled_object_replaced().await
-            {
-                self.job.entry.ended(Reason::Gone, "other nodes hold a newer object");
-                directory.release(self.job.key(), Some(lease), 0).await;
-                self.job.known.failed.clear();
-                return FlightStep::NextSource;
-            }
-            // As the key's owner, this node may have received the object meanwhile. A home never refers a
-            // node to itself.
-            if let Ok(AcquireOutcome::Fill(lease)) = acquired
-                && self.job.live.is_none()
-                && self.job.inner.store.locate(&self.job.key()).is_some()
-                && let Some(found) = on_heap(|| self.job.find_arrived_object()).await
-            {
-                directory.release(self.job.key(), Some(lease), 0).await;
-                return FlightEnd::found(found).into_step();
-            }
-            if let Ok(AcquireOutcome::Fill(GrantedLease { stale_bytes, .. })) = acquired {
-                if stale_bytes >= PARTS_FROM_BYTES {
-                    on_heap(|| self.job.adopt_peer_manifest()).await;
-                } else if (1..=SMALL_OBJECT_BYTES_MAX).contains(&stale_bytes) {
-                    on_heap(|| self.job.adopt_small_copy()).await;
-                }
-            }
-            match acquired {
-                Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {
-                    return self.next_step(acquired);
-                }
-                Ok(_) => {}
-                Err(error) => tracing::debug!(%error, "no super-node answers"),
-            }
-            self.job.tierless = true;
+        // A flight that has the origin's response compares every later copy with it.
+        self.job.must_confirm = self.job.must_confirm && self.job.pending_response().is_some();
+        if let Some(acquired) = self.acquire_at_tier().await {
+            return self.act_on(acquired).await;
         }
-        if let Some(step) = on_heap(|| self.job.validate_local()).await {
+        self.job.must_confirm |= !self.job.inner.trusts_copies_for(&self.job.request);
+        if !self.job.must_confirm {
+            self.job.flight.mark_decided();
+        } else if let Some(step) = on_heap(|| self.job.validate_local()).await {
             return step;
         }
-        match directory.acquire_tierless(self.job.key(), &site, &self.job.known).await {
-            Ok(acquired) => self.next_step(acquired),
+        match on_heap(|| self.job.acquire_at_home_nodes()).await {
+            Ok(acquired) => self.act_on(acquired).await,
             Err(error) => {
                 tracing::debug!(%error, "no home node responds; filling without a lease");
                 FlightStep::Fill(None)
@@ -230,12 +194,54 @@ impl<'a> FlightDriver<'a> {
         }
     }
 
+    async fn acquire_at_tier(&self) -> Option<AcquireOutcome> {
+        let FlightJob { inner, request, known, flight, live, .. } = &*self.job;
+        if inner.directory.is_tierless().await {
+            return None;
+        }
+        let acquired = inner.directory.acquire(request.key, request.site.name(), known).await;
+        flight.mark_decided();
+        let acquired =
+            acquired.inspect_err(|error| tracing::debug!(%error, "no super-node answers")).ok()?;
+        // The super-node may be cut off together with this node.
+        let is_trusted = inner.trusts_copies_for(request) || live.is_some();
+        (is_trusted || matches!(acquired, AcquireOutcome::Fill(_))).then_some(acquired)
+    }
+
+    /// Follows the home's reply. Before a fill, looks for a copy that makes it needless or cheaper.
+    async fn act_on(&mut self, acquired: AcquireOutcome) -> FlightStep {
+        let AcquireOutcome::Fill(lease) = acquired else { return self.next_step(acquired) };
+        let directory = Arc::clone(&self.job.inner.directory);
+        if lease.grantor == Grantor::Tier
+            && PeerPull::new(self.job, &mut self.pulls).was_pulled_object_replaced().await
+        {
+            self.job.entry.ended(Reason::Gone, "other nodes hold a newer object");
+            directory.release(self.job.key(), Some(lease), 0).await;
+            self.job.known.failed.clear();
+            return FlightStep::NextSource;
+        }
+        // As the key's owner, this node may have received the object meanwhile. A home never refers a
+        // node to itself.
+        if !self.job.must_confirm
+            && self.job.live.is_none()
+            && self.job.inner.store.locate(&self.job.key()).is_some()
+            && let Some(found) = on_heap(|| self.job.find_arrived_object()).await
+        {
+            directory.release(self.job.key(), Some(lease), 0).await;
+            return FlightEnd::found(found).into_step();
+        }
+        if lease.stale_bytes >= PARTS_FROM_BYTES {
+            on_heap(|| self.job.adopt_peer_manifest()).await;
+        } else if (1..=SMALL_OBJECT_BYTES_MAX).contains(&lease.stale_bytes) {
+            on_heap(|| self.job.adopt_small_copy()).await;
+        }
+        self.next_step(acquired)
+    }
+
     fn next_step(&mut self, acquired: AcquireOutcome) -> FlightStep {
         match acquired {
             AcquireOutcome::Have { head, holders, fence_position } => {
-                if !self.job.tierless {
-                    self.job.checked_position = fence_position;
-                }
+                self.job.checked_position = fence_position;
                 self.job.entry.ended(Reason::Gone, "this node pulls the object from its holders");
                 ObjectHolders::new(&head, holders).map_or(FlightStep::NextSource, FlightStep::Pull)
             }

@@ -8,7 +8,6 @@ use std::ops::Range;
 
 use futures::future::OptionFuture;
 use http::{Method, StatusCode};
-use shoal_http::caching::audience::is_error_for_guests;
 use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::serve;
 use shoal_http::rights::PermissionBasis;
@@ -17,6 +16,7 @@ use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use super::Fetcher;
 use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::job::FlightJob;
+use super::gate::audience::AccessEvidence;
 use super::heap::on_heap;
 use super::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
 use super::response::found::{FoundObject, LookupResult};
@@ -47,11 +47,13 @@ enum ReadState {
 /// Decides whether an object that the request selects may answer it. A flight may have begun under
 /// other settings of the site.
 fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
-    let Some(freshness) = request.judge(found.head()).freshness() else { return ReadState::Pass };
+    let Some(freshness) = request.apply_site(found.head()).freshness() else {
+        return ReadState::Pass;
+    };
     let found = found.with_freshness(freshness);
     if request.fallback.is_none()
         && !found.is_stale()
-        && is_error_for_guests(&request.site, found.head(), &request.headers)
+        && !AccessEvidence::Lifetime(&request.headers).allows(&request.site, found.head())
     {
         return ReadState::Pass;
     }
@@ -72,13 +74,13 @@ fn pass_own_response(response: OriginResponse, request: &FetchRequest) -> ReadSt
 }
 
 /// Decides how a request uses the object that another request's flight has found.
-fn share_flight_result(mut found: FoundObject, waited: bool) -> ReadState {
+fn share_flight_result(mut found: FoundObject, waited: bool, is_overwritten: bool) -> ReadState {
     if found.lookup == Lookup::Miss {
         found.lookup = Lookup::Collapsed;
     }
     if found.is_lent() {
         ReadState::JoinWithoutLoan
-    } else if found.may_serve_other_requests(waited) {
+    } else if found.may_serve_other_requests(waited) && (!is_overwritten || found.is_stale()) {
         ReadState::Check(found)
     } else {
         ReadState::Validate(Some(found))
@@ -173,7 +175,6 @@ impl Fetcher {
     async fn find_stored_or_lent(&self, request: &FetchRequest) -> LocalLookup {
         if request.client.only_if_cached
             && request.fallback_reason().is_none()
-            && self.inner.directory.has_session_lease()
             && self.inner.store.locate(&request.key).is_none()
         {
             on_heap(|| self.inner.relay(request.key)).await;
@@ -190,17 +191,16 @@ impl Fetcher {
     /// Joins or starts the key's flight, and waits for its outcome. With `seeks_stale`, stale
     /// copies on other nodes are also used.
     async fn join(&self, request: &FetchRequest, seeks_stale: bool) -> Result<ReadState> {
-        let (flights, trusts_tier_reply) =
-            (&self.inner.flights, self.inner.directory.has_session_lease());
+        let flights = &self.inner.flights;
         if request.method == Method::HEAD
             && !flights.has(&request.key)
             && self.inner.store.get(&request.key).await.is_none()
-            && !(trusts_tier_reply
-                && on_heap(|| self.peers_answer_head(request, seeks_stale)).await)
+            && !on_heap(|| self.peers_answer_head(request, seeks_stale)).await
         {
             return Ok(ReadState::Pass);
         }
-        let (mut outcome, flight) = flights.join(request.key, trusts_tier_reply);
+        let (mut outcome, flight) =
+            flights.join(request.key, self.inner.trusts_copies_for(request));
         let waited = matches!(*outcome.borrow(), FlightOutcome::Pending);
         let mut own_response = flight.map(|flight| {
             let mut job = FlightJob::new(&self.inner, request.clone(), flight);
@@ -247,7 +247,10 @@ impl Fetcher {
             }
             // The request that started the flight always gets its response.
             FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
-            FlightOutcome::Found(found) => share_flight_result(found, waited),
+            FlightOutcome::Found(found) => {
+                let facts = self.inner.collect_facts_for(request, found.head());
+                share_flight_result(found, waited, facts.is_overwritten)
+            }
             FlightOutcome::Failed(error) => return Err(error),
             FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
             FlightOutcome::Error | FlightOutcome::Personal => ReadState::Unshared,

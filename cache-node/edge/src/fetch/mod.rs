@@ -22,8 +22,9 @@
 //! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
-//! | `purges` | decides what may be served, what may enter the store, and what must leave it |
+//! | `purges` | requests purges, and removes purged objects from the store |
 //! | `flights` | one flight per key and node, and its state |
+//! | `gate` | decides whether and to whom a copy is served, and commits objects to the store |
 //! | `response` | the result of a read, and its body |
 //! | `request` | a request to the read path, and its exchange with the origin |
 //! | `heap` | keeps large futures off the stack |
@@ -36,6 +37,7 @@ mod by_key;
 mod compressed;
 mod flight_steps;
 mod flights;
+mod gate;
 mod heap;
 mod lookup;
 mod named;
@@ -58,9 +60,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use shoal_http::rights::PermissionKey;
-use shoal_http::site::Sites;
+use shoal_http::site::{Site, Sites};
 use shoal_proto::ObjectId;
 use shoal_swarm::{ExchangeClient, Fills, Gatherer, Peers};
+use tokio::sync::RwLock;
 
 pub use crate::store::Hit;
 pub use named::NamedDocument;
@@ -69,9 +72,9 @@ pub use prefetch::{NamedObject, PREFETCH_QUEUE_MAX};
 pub use purges::PurgeResult;
 pub(crate) use request::miss_gate::{MissCharge, MissGate};
 pub use request::types::{
-    BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest, HitQuery, Interim,
-    Interims, Lookup, OriginRequest, OriginResponse, ReadProgress, RequestBody, Result,
-    StaleReason, Trailers, UpgradeOutcome,
+    BaseRequest, BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest,
+    HitQuery, Interim, Interims, Lookup, OriginRequest, OriginResponse, ReadProgress, RequestBody,
+    Result, StaleReason, Trailers, UpgradeOutcome,
 };
 pub use response::fetched::{Fetched, FetchedObject};
 pub use sources::copies::HandoffResult;
@@ -86,11 +89,11 @@ use crate::tasks::Tasks;
 use crate::usage::NameRecords;
 use compressed::obtain::PendingCopies;
 use flights::flight::Flights;
+use gate::pauses::ValidationPauses;
 use outage::challenges::Challenges;
 use private::authorization::SharedProbe;
 use private::permissions::Permissions;
 use public::check::PublicChecks;
-use purges::AdmissionLock;
 use request::sharing_history::SharingHistory;
 
 /// Maximum number of queued copy requests.
@@ -147,7 +150,9 @@ pub(crate) struct FetcherState {
     pending_copies: PendingCopies,
     names: Arc<NameRecords>,
     tasks: Tasks,
-    admission_lock: AdmissionLock,
+    /// Locked for reading while an object enters the store.
+    admission_lock: RwLock<()>,
+    validation_pauses: Mutex<ValidationPauses>,
 }
 
 impl Deref for FetcherState {
@@ -180,7 +185,8 @@ impl Fetcher {
             pending_copies: PendingCopies::default(),
             names: Arc::default(),
             tasks,
-            admission_lock: AdmissionLock::default(),
+            admission_lock: RwLock::default(),
+            validation_pauses: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -190,8 +196,9 @@ impl Fetcher {
         &self.inner.names
     }
 
-    pub(crate) fn has_session_lease(&self) -> bool {
-        self.inner.directory.has_session_lease()
+    /// Whether this node serves the site's fresh copies without a validation.
+    pub(crate) fn trusts_copies(&self, site: &Site) -> bool {
+        self.inner.trusts_copies(site)
     }
 
     /// Sends requests straight to origins.

@@ -125,7 +125,10 @@ impl Fetcher {
         let key = url.request_key(&self.inner.secret, &headers);
         let policy = Arc::new(upstream::classify(site, &target, &headers));
         let plain = FetchRequest::new(Arc::clone(site), policy, key, target, authority.clone());
-        FetchRequest { headers, is_from_node: true, ..plain }.in_background()
+        plain.in_background().with_base(|base| {
+            base.headers = headers;
+            base.is_from_node = true;
+        })
     }
 
     pub(super) async fn build_named_request(
@@ -135,19 +138,22 @@ impl Fetcher {
         method: Method,
     ) -> Result<FetchRequest, CallerError> {
         let ResolvedUrl { site, authority, secure, .. } = url;
-        let mut request = FetchRequest { method, ..self.describe_named(url) };
-        let mut headers = std::mem::take(&mut request.headers);
+        let mut request = self.describe_named(url).with_method(method);
+        let mut headers = std::mem::take(&mut request.edit_base().headers);
         if let Some(login) = login {
             let sent = OriginRequest { headers: headers.clone(), ..origin_request(&request) };
             let own = on_heap(|| self.inner.origin.authorize_caller(site, sent, login)).await?;
             headers.extend(own);
-            request.policy = Arc::new(upstream::classify(site, &request.target, &headers));
-            request.client_target = request.policy.is_signed.then(|| request.target.clone());
+            request.edit_base().policy =
+                Arc::new(upstream::classify(site, &request.target, &headers));
+            request.edit_base().client_target =
+                request.policy.is_signed.then(|| request.target.clone());
         } else if !request.fills_as_site() {
-            request.site = names::with_anonymous_tokens(site, &request.target);
+            request.edit_base().site = names::with_anonymous_tokens(site, &request.target);
         }
         let front = ClientEndpoint { address: None, secure: *secure, authority };
-        request.headers = site.forwarded.headers(headers, &HeaderMap::new(), front, true);
+        request.edit_base().headers =
+            site.forwarded.headers(headers, &HeaderMap::new(), front, true);
         Ok(request)
     }
 

@@ -1,6 +1,6 @@
 //! This node as the owner of keys: it serves and stores small objects for other nodes.
 //!
-//! Invariants: an owner vouches for an object as the index does, and only while it has a session lease.
+//! Invariants: an owner vouches for an object as the index does, and only while it knows all purges.
 //! It never contacts the origin for a caller, so it needs neither URLs nor credentials.
 
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use shoal_proto::wire::v1::ExchangeKind;
 use shoal_swarm::{ObjectOwner, SmallObject};
 use tokio::sync::oneshot;
 
+use super::gate::commit::NewObject;
 use super::heap::on_heap;
 use super::sources::failure::is_failure;
 use super::{Fetcher, FetcherState};
@@ -62,20 +63,22 @@ impl Fetcher {
 impl FetcherState {
     /// Returns this node's fresh copy, or else the owner's, which it keeps for the rest of its zone.
     pub(super) async fn relay(&self, key: ObjectKey) -> Option<Arc<StoredObject>> {
+        if !self.directory.knows_all_purges() {
+            return None;
+        }
         let lock = self.relay_locks.lock_for(key);
         let _turn = lock.lock().await;
         let (own, view) = (self.store.get(&key).await, self.directory.view());
         let owner = find_owner(&view, &key).filter(|owner| owner.id != self.directory.node_id());
-        let Some(owner) = owner.filter(|_| !own.as_ref().is_some_and(|it| self.may_serve(it)))
-        else {
+        let Some(owner) = owner else { return own };
+        if own.as_ref().is_some_and(|it| self.is_current(it.manifest().head())) {
             return own;
-        };
+        }
         let object = self.exchange.read(owner, key, ExchangeKind::Read).await.ok()??;
         if self.has_successor(&object.manifest).await {
             return None;
         }
-        let _admission = self.admit_small(&object).await?;
-        Some(self.store.borrow_whole(&object.manifest, &object.chunks))
+        self.commit_sent(&object, NewObject::InMemory).await
     }
 
     /// Finds the objects that the index may not know, as when a node was lost before it had published one.
@@ -112,17 +115,34 @@ impl FetcherState {
             return None;
         }
         if is_same {
-            let _admission = self.admit_small(&object).await?;
-            return self.store.refresh((*object.manifest).clone()).await.ok().map(drop);
+            self.commit_sent(&object, |manifest, _| NewObject::RenewedOnDisk(manifest)).await?;
+            self.publish_without_tier(&object);
+            return Some(());
         }
-        self.write_small(&object).await?;
+        self.commit_sent(&object, NewObject::OnDisk).await?;
         self.peers.metrics().copies_taken.inc();
-        if kind == ExchangeKind::FirstCopy {
+        if kind != ExchangeKind::FirstCopy {
+            self.announce(head.key, id).await;
+        } else if !self.publish_without_tier(&object) {
             // The caller publishes the object for this node.
             self.directory.wait_for_removal(id).await;
-        } else {
-            self.announce(head.key, id).await;
         }
         Some(())
+    }
+
+    /// Publishes a received object if no super-node answers, and returns whether it does. The sender
+    /// reports only what is on its own disk when the tier returns.
+    fn publish_without_tier(&self, object: &SmallObject) -> bool {
+        if self.directory.has_session_lease() {
+            return false;
+        }
+        let directory = Arc::clone(&self.directory);
+        let manifest = Arc::clone(&object.manifest);
+        self.tasks.spawn_until_stopped("publish-received", async move {
+            if let Err(error) = directory.publish(None, None, &manifest).await {
+                tracing::warn!(%error, "an object was not published");
+            }
+        });
+        true
     }
 }

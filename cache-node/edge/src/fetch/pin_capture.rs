@@ -31,7 +31,7 @@ use crate::fetch::flights::flight::wait_for_outcome;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::guest::collect_body;
-use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::Fetched;
 use crate::fetch::sources::verify;
 use crate::fetch::{Fetcher, FetcherState};
@@ -212,7 +212,8 @@ impl Fetcher {
                 return Ok(None);
             }
             // The site of `sent` may have the caller's credentials.
-            let request = FetchRequest { site: Arc::clone(&url.site), authorization: None, ..sent };
+            let request = FetchRequest { authorization: None, ..sent }
+                .with_base(|base| base.site = Arc::clone(&url.site));
             let mut response = self.inner.accept_response(&request, fetched)?;
             response.check_version(named, resolved).await?;
             match self.store_by_digest(&request, &mut response).await {
@@ -230,7 +231,7 @@ impl Fetcher {
         request: &FetchRequest,
         response: &mut CapturedResponse,
     ) -> Result<Option<Arc<StoredObject>>, String> {
-        let FetchRequest { site, policy, .. } = request;
+        let BaseRequest { site, policy, .. } = &*request.base;
         let locator = ContentSource::Linked.locator(policy, &response.head);
         let has_digest = policy.digest.is_some() || locator.is_some();
         let key = request.with_locator(&self.inner.secret, locator).key;
@@ -270,7 +271,7 @@ impl FetcherState {
         request: &FetchRequest,
         fetched: Fetched,
     ) -> Result<CapturedResponse, String> {
-        let FetchRequest { site, policy, .. } = request;
+        let BaseRequest { site, policy, .. } = &*request.base;
         let response = match fetched {
             Fetched::Object(object) => {
                 let head = ObjectHead::clone(&object.head);
@@ -312,7 +313,7 @@ impl FetcherState {
 
     /// The labels by which purges of another target of the request's site match an object.
     fn label_target(&self, request: &FetchRequest, target: &str) -> Labels {
-        let FetchRequest { site, client_authority, .. } = request;
+        let BaseRequest { site, client_authority, .. } = &*request.base;
         let labels = label::labels(&self.secret, site.name(), target, (&HeaderMap::new(), &[]));
         let urls = keys_of_all_versions(&self.secret, site, client_authority, target);
         label::add_aliases(labels, &self.secret, site.name(), target, &urls)
@@ -358,7 +359,9 @@ impl FetcherState {
         }
         for _ in 0..STORE_ATTEMPTS_MAX {
             let stored = self.store.get(&key).await;
-            if let Some(stored) = stored.filter(|it| it.is_whole() && self.may_serve(it)) {
+            if let Some(stored) =
+                stored.filter(|it| it.is_whole() && self.is_current(it.manifest().head()))
+            {
                 return Ok(stored);
             }
             let (mut outcome, flight) = self.flights.join(key, true);

@@ -162,9 +162,10 @@ impl Fetcher {
         headers: HeaderMap,
     ) -> Result<PrefetchedResponse, CallerError> {
         let mut request = self.build_named_request(url, login, Method::GET).await?;
-        request.headers.extend(headers);
+        request.edit_base().headers.extend(headers);
         // Unlike a client, a cancelled prefetch does not come back to resume a layer.
-        Arc::make_mut(&mut request.policy).reader_wait = RequestPolicy::default().reader_wait;
+        Arc::make_mut(&mut request.edit_base().policy).reader_wait =
+            RequestPolicy::default().reader_wait;
         let before = self.missing_bytes(&request.key).await;
         let object = match self.open_object(&request, login.is_some()).await? {
             Fetched::Object(object) => object,

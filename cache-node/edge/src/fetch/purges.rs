@@ -1,11 +1,8 @@
-//! Applies purges on the read path: decides which objects may be served, admitted to the store, or
-//! must be removed. Also handles clients' purges of a single URL. The directory knows the fences;
-//! the store does not.
+//! Removes purged objects from the store, and handles clients' purges of a single URL. The directory
+//! knows the fences; the store does not.
 //!
-//! Invariants: no pass over the store begins between an object's admission check and its becoming
-//! visible in the store, so a fence is dropped only after every object it covers has been checked.
-//! Before a fenced object is admitted, the store's mark is lowered to before that fence. The mark
-//! never advances beyond the purges that the saved mirror of the pins reflects.
+//! Invariant: the store's mark never advances beyond the purges that the saved mirror of the pins
+//! reflects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,11 +18,10 @@ use shoal_http::site::Site;
 use shoal_http::upstream::RequestPolicy;
 use shoal_proto::wire::v1::PurgeReply;
 use shoal_proto::{ObjectHead, ObjectKey, RpcError};
-use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::flights::flight::FlightOutcome;
 use super::heap::on_heap;
-use super::request::types::FetchRequest;
+use super::request::types::{BaseRequest, FetchRequest};
 use super::{Fetcher, FetcherState};
 use crate::directory::{
     FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, ReportedFill, UrlPurge,
@@ -36,12 +32,6 @@ use crate::tasks::Tasks;
 const PASS_BATCH_KEYS: usize = 256;
 /// How long fences are collected before a pass over the whole store.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
-
-/// Locked for reading while an object enters the store.
-pub(crate) type AdmissionLock = Arc<RwLock<()>>;
-
-/// Held while one object enters the store.
-pub(crate) type Admission = OwnedRwLockReadGuard<()>;
 
 impl FetcherState {
     /// Builds the purge target for a URL and all its variants.
@@ -56,44 +46,10 @@ impl FetcherState {
         match self.directory.verdict(found.head()) {
             FenceVerdict::Clear => false,
             // Usable if the policy allows serving it stale, or if the origin confirmed it, which is
-            // always required while the tier is unreachable.
-            FenceVerdict::Stale => !found.is_stale() && self.directory.has_session_lease(),
+            // required on a node that is cut off.
+            FenceVerdict::Stale => !found.is_stale() && self.directory.knows_all_purges(),
             FenceVerdict::Gone => true,
         }
-    }
-
-    /// Admits an object to the store. Returns `None` if fences that cover it may already have been
-    /// dropped. `checked_position` is the position up to which the index has checked it. A fenced
-    /// object is admitted too: it is not served, and [`FetcherState::remove_if_purged`] removes it.
-    pub(crate) async fn admit(
-        &self,
-        head: &ObjectHead,
-        checked_position: u64,
-    ) -> Option<Admission> {
-        let admission = self.admission_lock.clone().read_owned().await;
-        if self.directory.verdict(head) != FenceVerdict::Gone {
-            return self.directory.admits(head, checked_position).then_some(admission);
-        }
-        // The object may still be stored when the process exits, so the next process must learn of
-        // the fence.
-        let mark = self.directory.fences_mut(|fences| fences.record_admitted(&head.into()));
-        match self.store.lower_mark(mark).await {
-            Ok(()) => Some(admission),
-            Err(error) => {
-                tracing::warn!(%error, "could not save the purge position");
-                None
-            }
-        }
-    }
-
-    /// Removes a stored object if a fence covers it; returns true if it was removed.
-    pub(crate) async fn remove_if_purged(&self, head: &ObjectHead) -> bool {
-        let gone = self.directory.verdict(head) == FenceVerdict::Gone;
-        if gone {
-            let directory = Arc::clone(&self.directory);
-            self.remove(head.key, move |head| directory.verdict(head) == FenceVerdict::Gone).await;
-        }
-        gone
     }
 
     /// Removes the key's stored object if `should_remove` accepts its head. A pinned object is left
@@ -121,7 +77,7 @@ impl FetcherState {
         let key = request.key;
         let may_be_stored = is_storable || status == StatusCode::PARTIAL_CONTENT;
         let is_leased = || {
-            let FetchRequest { site, client_authority: authority, target, .. } = request;
+            let BaseRequest { site, client_authority: authority, target, .. } = &*request.base;
             grantor == Some(Grantor::Tier)
                 // A writer does not know the key of a reader's signed link.
                 && find_linked_object(site, target).is_none()
@@ -361,6 +317,6 @@ impl Fetcher {
         // A purged object may still wait for its removal.
         let stored = self.inner.store.get(&key).await;
         stored.is_some_and(|it| !self.inner.directory.is_purged(it.manifest().head()))
-            || self.inner.directory.is_known(key, site.name()).await
+            || on_heap(|| self.inner.is_on_peers(site, key)).await
     }
 }

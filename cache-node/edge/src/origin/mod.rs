@@ -63,7 +63,7 @@ pub(crate) use message::body::IncomingBody;
 pub use message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
 pub(crate) use message::head::append_member;
 pub use message::interim::{Interim, Interims};
-pub(crate) use slow::{SlowOrigins, Slowness};
+pub(crate) use slow::{SlowOrigins, Slowness, name_origin};
 pub(crate) use transport::bound_login::ClientConnectionId;
 pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};

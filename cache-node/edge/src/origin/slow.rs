@@ -42,7 +42,7 @@ impl Slowness {
 }
 
 /// Each registry of a site has its own name, however the client selected it.
-fn name_origin(site: &Site) -> String {
+pub(crate) fn name_origin(site: &Site) -> String {
     format!("{} {}", site.label(), site.origin())
 }
 

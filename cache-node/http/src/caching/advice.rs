@@ -194,7 +194,8 @@ fn describe_cause(
                 .to_owned()
         }
         UncachedReason::NoQuorum => {
-            "The node reaches no super-node with a quorum, so it may have missed a purge."
+            "The node reaches no super-node with a quorum, and too few other nodes report the same, \
+             so it may have missed a purge."
                 .to_owned()
         }
         UncachedReason::Bypass => "The site has bypass = true for this path.".to_owned(),

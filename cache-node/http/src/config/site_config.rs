@@ -239,6 +239,11 @@ pub struct SiteConfig {
     #[serde(default, skip_serializing_if = "origins::is_default")]
     #[schemars(extend("default" = false, "x-manual" = "content.md#seeing-what-is-cached"))]
     pub record_names: bool,
+    /// Serve fresh responses without validation even on a node that is cut off, and may have missed
+    /// a purge.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("default" = false, "x-manual" = "caching.md#nodes-that-are-cut-off"))]
+    pub serve_when_cut_off: bool,
     /// How the site authenticates to its origin.
     #[serde(default)]
     #[schemars(extend("x-manual" = "private-content.md#credentials-for-the-origin", "x-uses-secrets" = true))]
@@ -330,6 +335,7 @@ define_path_config! {
     more_origins: Vec<String>,
     parts: InParts,
     rewrite_redirects: bool,
+    serve_when_cut_off: bool,
     set_cookie: SetCookie,
     targeted: Vec<String>,
     unclear_age: UnclearAge,

@@ -98,7 +98,7 @@ impl Peer for Liar {
         let other = ObjectHead { key: ObjectKey::new([6; 32]), ..head(Some(0)) };
         let manifest = Manifest::new(other, 0, Vec::new()).unwrap();
         let manifest = Some(v1::Manifest::from(&manifest));
-        Ok(Response::new(v1::GetManifestReply { manifest, has_body: true, body: Bytes::new() }))
+        Ok(Response::new(v1::GetManifestReply { manifest, has_body: true, ..Default::default() }))
     }
 
     async fn get_chunks(

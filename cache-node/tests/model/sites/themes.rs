@@ -149,6 +149,7 @@ const TIGHTENED: &[SiteTheme] = &[
 const LOOSENED: &[SiteTheme] = &[
     changing(&[], "ttl", &["ttl.default_s = 600"]),
     changing(&[], "ttl", &["ttl.forced_s = 600"]),
+    changing(&[API_RULE, "path[0].strip_prefix = true"], "ttl", &["ttl.default_s = 600"]),
     changing(&[], "ttl", &[]),
 ];
 

@@ -8,6 +8,8 @@
 //! - Purged bytes are not served until the upstream has sent them again.
 //! - Private content reaches no guest and no stranger.
 //! - Content that the upstream has refused to a guest through one node is closed on all nodes.
+//! - Without the super-node, fresh content costs the upstream nothing while most nodes run. The last
+//!   node serves it however the upstream fails.
 //!
 //! Expected responses come from the upstream's content (`content.rs`). Of Shoal's reports, the oracle
 //! reads only `ready`, and only to make its checks stricter.

@@ -163,6 +163,10 @@ pub(super) enum PlanStep {
     },
     /// Waits for the pins that can be repaired. All members run.
     Repair,
+    /// Reads one object with a long lifetime at all running nodes.
+    ReadFresh {
+        origin_requests_max: usize,
+    },
 }
 
 pub(super) struct Plan {
@@ -201,6 +205,7 @@ pub(super) fn generate_plan(seed: u64) -> Plan {
     for round in 1..=ROUNDS {
         writer.add_round(round == ROUNDS);
     }
+    writer.add_loss_of_tier();
     writer.plan
 }
 
@@ -271,6 +276,26 @@ impl PlanWriter {
         }
     }
 
+    /// Whatever has happened before, the nodes outlive the super-node, and one outlives the others.
+    fn add_loss_of_tier(&mut self) {
+        use HostFailure::{ClosedPort, Hang, Status};
+        let kinds = [StopKind::Kill, StopKind::Freeze];
+        self.recover();
+        self.start(TIER);
+        (0..NODES).for_each(|node| self.start(node));
+        self.add(PlanStep::Wait);
+        self.add(PlanStep::ReadFresh { origin_requests_max: 1 });
+        self.stop(TIER, &kinds);
+        self.add(PlanStep::Wait);
+        self.add(PlanStep::ReadFresh { origin_requests_max: 0 });
+        let last = self.pick_running_node();
+        (0..NODES).filter(|node| *node != last).for_each(|node| self.stop(node, &kinds));
+        let failure = self.rng.pick(&[Status(429), Status(503), Hang, ClosedPort]);
+        self.add(PlanStep::Fail(Outage { failure, scope: OutageScope::All }));
+        self.add(PlanStep::Wait);
+        self.add(PlanStep::ReadFresh { origin_requests_max: 2 });
+    }
+
     fn add_outage(&mut self) {
         use HostFailure::{ClosedPort, Hang, Status};
         use OutageScope::{All, AllButTokenServer, TokenServer};
@@ -296,6 +321,10 @@ impl PlanWriter {
             }
             13 => {
                 self.start(TIER);
+                // A purge succeeds only if half of the nodes confirm it.
+                if self.list_running_nodes().len() * 2 < NODES {
+                    self.start((node + 1) % NODES);
+                }
                 self.add(PlanStep::PurgeOther { node });
             }
             14 => {

@@ -20,7 +20,7 @@ use super::plan::{
     ChunkDamage, NODES, Outage, PinOrder, Plan, PlanStep, Pull, Reader, RefusedRequest,
     RegistryLogin, StopKind, TIER,
 };
-use super::upstream::{FILLER_BYTES, Publication, UpstreamHost, Upstreams};
+use super::upstream::{FILLER_BYTES, FRESH_PATH, Publication, UpstreamHost, Upstreams};
 use crate::client::send_request;
 use crate::oracle::RuleViolation;
 use crate::read_variable;
@@ -29,6 +29,8 @@ use crate::wire::WireRequest;
 
 const CALL_FAILS: &str = "a control call does not succeed";
 const NOT_READY: &str = "a pin that can be completed does not become ready";
+const FRESH_FAILS: &str = "a request for fresh content fails";
+const NOT_SPARED: &str = "requests for fresh content reach the upstream";
 const FORBIDDEN_LOG: &str = "a log has a secret or reports a panic";
 /// The deadline for a member to start, and for a pin to be ready. Copies are counted once a minute.
 const CONTROL_DEADLINE: Duration = Duration::from_secs(100);
@@ -42,6 +44,7 @@ const PROPAGATION_TIME: Duration = Duration::from_secs(2);
 /// Outlasts `rights.remember_s = 1`, and the lifetime of files.
 const EXPIRY: Duration = Duration::from_millis(2300);
 const ABSENCE: Duration = Duration::from_secs(6);
+const FRESH_READS_PER_NODE: usize = 8;
 const CONCURRENT_WRITES: usize = 100;
 const CONCURRENT_FILLERS: usize = 4;
 
@@ -230,6 +233,30 @@ impl PlanRunner<'_> {
             }
             PlanStep::Damage(damage) => self.damage(damage),
             PlanStep::Repair => self.repair().await?,
+            PlanStep::ReadFresh { origin_requests_max } => {
+                self.read_fresh(origin_requests_max).await?
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_fresh(&self, origin_requests_max: usize) -> StepResult {
+        let request = WireRequest::new("GET", FRESH_PATH);
+        let nodes = (0..NODES).cycle().take(NODES * FRESH_READS_PER_NODE);
+        for node in nodes.filter(|node| self.ledger.is_running(*node)) {
+            let dial = self.members.dial_edge(node, name_site_host(ContentKind::Page));
+            let response = send_request(&dial, &request, String::new()).await;
+            if response.body != FRESH_PATH.as_bytes() {
+                let detail = format!("node-{node} answers {}", response.status);
+                return Err(RuleViolation::certain(FRESH_FAILS, detail));
+            }
+            sleep(CONTROL_PAUSE).await;
+        }
+        let sent =
+            self.upstreams.state.lock().log.iter().filter(|it| it.contains(FRESH_PATH)).count();
+        if sent > origin_requests_max {
+            let detail = format!("{sent} requests instead of at most {origin_requests_max}");
+            return Err(RuleViolation::unless_overloaded(NOT_SPARED, detail));
         }
         Ok(())
     }

@@ -72,5 +72,5 @@ fn the_first_seeds_have_every_kind_of_step() {
     let steps = (1..=4).flat_map(|seed| generate_plan(seed).steps);
     let name = |step| format!("{step:?}").split([' ', '(']).next().unwrap().to_owned();
     let names: BTreeSet<_> = steps.map(name).collect();
-    assert_eq!(names.len(), 18, "{names:?}");
+    assert_eq!(names.len(), 19, "{names:?}");
 }

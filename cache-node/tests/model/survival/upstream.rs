@@ -27,6 +27,8 @@ const FIRST_NETWORK: u8 = 141;
 /// Below the ports of outgoing connections, so that it is free again after an outage.
 const PORT: u16 = 17_110;
 pub(super) const FILLER_BYTES: usize = 1024 * 1024;
+/// The path, and the body, of a page that stays fresh for the whole run.
+pub(super) const FRESH_PATH: &str = "/long-lived";
 const HANG_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +139,9 @@ impl Upstreams {
         };
         if request.method == "POST" {
             return WireResponse::new(200, "");
+        }
+        if path == FRESH_PATH {
+            return WireResponse::new(200, FRESH_PATH).with("cache-control", "max-age=600");
         }
         if path.starts_with("/filler/") {
             return WireResponse::new(200, self.filler.clone())

@@ -275,3 +275,35 @@ fn a_node_starts_on_a_full_disk() {
     let oldest = download(cluster.edge(0), &origin, &format!("/o/{LARGE}/before-0"), &begun);
     assert!(oldest.contains("miss") && oldest.contains("stored"), "{oldest}");
 }
+
+#[test]
+fn a_node_that_restarts_cut_off_on_a_full_disk_validates_once_per_request() {
+    if !is_root() {
+        return;
+    }
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    let target = "/o/5000/page";
+    let body = cluster.edge(0).get(target).unwrap().body;
+    let data = cluster.member_data("node-0");
+    until("the sites are saved", SETTLE_DEADLINE, || {
+        data.join("sites.json").exists().then_some(())
+    });
+    cluster.until_witnesses_are_known();
+    cluster.kill("super-0");
+    cluster.kill("node-1");
+    cluster.stop_member("node-0");
+    let disk = TmpfsDisk::mount(&data, NODE_DISK_SIZE, &folder.path().join("disk.log"));
+    let filler = disk.fill();
+    let node = shoal(&["node", "--config", cluster.config_file("node-0").to_str().unwrap()]);
+    let _node = Process::start(&mut disk.wrap_command(&node), &folder.path().join("node.log"));
+    cluster.until_ready("node-0");
+    filler.top_up();
+    for validations in 1..=3 {
+        assert_eq!(cluster.edge(0).get(target).unwrap().body, body);
+        assert_eq!(origin.requests_for(target), 1 + validations);
+    }
+    assert_eq!(origin.bytes_for(target), 5_000);
+}

@@ -107,8 +107,8 @@ pub(crate) fn explain_error(
 
 fn record_object(edge: &Edge, request: &ClientRequest, object: &FetchedObject) -> ResponseNotes {
     let head = &object.head;
-    let has_lease = edge.fetcher.has_session_lease();
-    if has_lease && gives_hits(&head.freshness) && !wants_explanation(request) {
+    let is_trusted = edge.fetcher.trusts_copies(&request.site);
+    if is_trusted && gives_hits(&head.freshness) && !wants_explanation(request) {
         return ResponseNotes::default();
     }
     let headers = hop::from_stored(&head.headers);
@@ -116,7 +116,7 @@ fn record_object(edge: &Edge, request: &ClientRequest, object: &FetchedObject) -
         build_facts(StatusCode::from_u16(head.status).unwrap_or_default(), &headers, head.length);
     let is_stored = object.lookup != Lookup::NotStored;
     let reason = UncachedReason::from_freshness(&request.site, facts, &head.freshness);
-    if let Some(reason) = reason.or((!has_lease).then_some(UncachedReason::NoQuorum)) {
+    if let Some(reason) = reason.or((!is_trusted).then_some(UncachedReason::NoQuorum)) {
         let summary = if is_stored {
             "Stored, but the origin validates every request."
         } else {
@@ -153,8 +153,7 @@ fn record_passed(
     }
     // Built again, because a copy of the original would slow down every hit from disk.
     let target = site.key.target(&request.target).into_owned();
-    let fetch = FetchRequest {
-        headers: request.build_fill_headers(),
+    let mut fetch = FetchRequest {
         conditions: hop::conditions(&request.headers),
         ..FetchRequest::new(
             Arc::clone(site),
@@ -164,6 +163,7 @@ fn record_passed(
             request.authority.to_string(),
         )
     };
+    fetch.edit_base().headers = request.build_fill_headers();
     if let Err(refusal) = fetch.may_store(facts) {
         let summary = match refusal {
             NotStorable::GuestsOnly => {

@@ -4,7 +4,7 @@
 //! Decided: a copy gets no second holder in advance, since losing it costs the origin nothing. Only a
 //! full node sends a small copy to the owner of its key, from which other full nodes borrow it. A
 //! copy is kept even if it is no smaller than its original, so that no body is compressed twice.
-//! Without a session lease a node makes no copies.
+//! A node that is cut off makes no copies.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,6 +30,7 @@ use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::gate::commit::CommitError;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::fetch::sources::from_peers::{PeerPull, PullState};
@@ -91,7 +92,7 @@ impl FetcherState {
 
     fn borrows_copies_of(&self, original: &StoredObject) -> bool {
         !self.store.has_spare_room(original.manifest().length())
-            && self.directory.has_session_lease()
+            && self.directory.knows_all_purges()
     }
 
     /// Begins to obtain a copy, unless that is under way already or too many others are.
@@ -137,7 +138,7 @@ impl FetcherState {
 
     /// Whether the original is still stored, whole, fresh and not purged.
     fn may_compress(&self, original: &StoredObject) -> bool {
-        self.may_serve(original)
+        self.is_current(original.manifest().head())
             && original.is_whole()
             && (original.is_borrowed()
                 || self.store.locate(&original.manifest().head().key) == Some(original.object_id()))
@@ -195,7 +196,11 @@ impl FlightJob {
         coding: Coding,
     ) -> Result<CopyRound, String> {
         let (directory, key) = (Arc::clone(&self.inner.directory), self.key());
-        let acquired = directory.acquire(key, self.request.site.name(), &self.known).await;
+        let acquired = if directory.is_tierless().await {
+            on_heap(|| self.acquire_at_home_nodes()).await
+        } else {
+            directory.acquire(key, self.request.site.name(), &self.known).await
+        };
         match acquired.map_err(|error| error.to_string())? {
             AcquireOutcome::Have { head, holders, fence_position } => {
                 self.checked_position = fence_position;
@@ -232,9 +237,10 @@ impl FlightJob {
         self.live = Some(Arc::clone(&live));
         self.write_body(&live, Box::pin(stream::iter([Ok(packed)])), 0..length).await?;
         drop(encoder);
-        if let Some(stored) = self.store_whole(&live, length, 0).await {
-            let stored = stored.map_err(|error| error.to_string())?;
-            ObjectPublisher::new(self).publish(stored.manifest()).await;
+        match self.commit_grown(&live, length, 0).await {
+            Ok(stored) => ObjectPublisher::new(self).publish(stored.manifest()).await,
+            Err(CommitError::NotAdmitted) => {}
+            Err(CommitError::Store(error)) => return Err(error.to_string()),
         }
         Ok(())
     }

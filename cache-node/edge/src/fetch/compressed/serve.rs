@@ -18,7 +18,7 @@ use shoal_proto::{Manifest, ObjectHead};
 use shoal_swarm::Live;
 
 use crate::fetch::heap::on_heap;
-use crate::fetch::request::types::{ATTEMPTS_MAX, FetchRequest};
+use crate::fetch::request::types::{ATTEMPTS_MAX, BaseRequest, FetchRequest};
 use crate::fetch::response::fetched::Fetched;
 use crate::fetch::response::found::{FoundObject, LookupResult};
 use crate::fetch::{Fetcher, Hit};
@@ -61,7 +61,8 @@ impl Fetcher {
         found: &FoundObject,
         request: &FetchRequest,
     ) -> Option<FoundObject> {
-        let FetchRequest { site, headers, conditions, .. } = request;
+        let BaseRequest { site, headers, .. } = &*request.base;
+        let conditions = &request.conditions;
         let choose =
             |head: &ObjectHead| compression::choose_coding(site, headers, conditions, head);
         let mut found = found.clone();
@@ -81,7 +82,8 @@ impl Fetcher {
     }
 
     async fn serve_copy(&self, found: &FoundObject, request: &FetchRequest) -> Option<Fetched> {
-        let FetchRequest { site, headers, conditions, .. } = request;
+        let BaseRequest { site, headers, .. } = &*request.base;
+        let conditions = &request.conditions;
         let coding = compression::choose_coding(site, headers, conditions, found.head())?;
         // An object that is still growing may never be requested again.
         let original = found.clone().into_stored()?;

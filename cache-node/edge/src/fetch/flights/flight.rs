@@ -61,8 +61,8 @@ pub(crate) struct Flights {
 
 struct FlightEntry {
     outcome: watch::Sender<FlightOutcome>,
-    /// The flight acts on a reply from the tier, so only requests that may trust that reply can
-    /// join.
+    /// The flight may end with a copy that the origin has not confirmed, so only requests that trust
+    /// such copies can join.
     decided: bool,
     /// The flight does not ask the origin.
     is_lookup_only: bool,
@@ -80,17 +80,16 @@ pub(crate) struct Flight {
 }
 
 impl Flights {
-    /// Joins the key's flight; the first caller receives the flight to run. If `trusts_tier_reply`
-    /// is false, the caller does not join a flight that acts on a reply from the tier, and starts a
-    /// new one.
+    /// Joins the key's flight; the first caller receives the flight to run. If `trusts_copies`
+    /// is false, the caller does not join a flight that may end with an unconfirmed copy, and
+    /// starts a new one.
     pub(crate) fn join(
         self: &Arc<Self>,
         key: ObjectKey,
-        trusts_tier_reply: bool,
+        trusts_copies: bool,
     ) -> (watch::Receiver<FlightOutcome>, Option<Flight>) {
         let mut by_key = self.by_key.lock();
-        if let Some(flight) = by_key.get(&key).filter(|flight| trusts_tier_reply || !flight.decided)
-        {
+        if let Some(flight) = by_key.get(&key).filter(|flight| trusts_copies || !flight.decided) {
             return (flight.outcome.subscribe(), None);
         }
         let (outcome, receiver) = watch::channel(FlightOutcome::Pending);
@@ -194,7 +193,7 @@ impl Flight {
         }
     }
 
-    /// Marks the flight as acting on a reply from the tier.
+    /// Marks the flight as one that may end with an unconfirmed copy.
     pub(crate) fn mark_decided(&self) {
         self.update_entry(|known| known.decided = true);
     }

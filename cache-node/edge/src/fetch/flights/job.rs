@@ -17,12 +17,14 @@ use super::holders::{ObjectHolders, RemoteFill};
 use crate::clock;
 use crate::directory::{AcquireHints, FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
+use crate::fetch::gate::commit::{CommitError, NewObject};
+use crate::fetch::gate::verdict::{CopyFacts, CopyVerdict};
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse};
 use crate::fetch::response::found::FoundObject;
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
-use crate::store::{StoreError, StoredObject};
+use crate::store::StoredObject;
 
 /// The next step of a flight.
 #[must_use]
@@ -79,8 +81,8 @@ pub(crate) struct FlightJob {
     pub(crate) known: AcquireHints,
     /// The position up to which the index has checked the holders' object.
     pub(crate) checked_position: u64,
-    /// No super-node answers: nothing is served before the origin has confirmed it.
-    pub(crate) tierless: bool,
+    /// This node is cut off, so the flight asks the origin to confirm any copy that it finds.
+    pub(crate) must_confirm: bool,
     /// The flight looks for a stale copy on other nodes before it queries the key's home.
     pub(crate) seeks_stale_copy: bool,
     /// The flight followed a fill without a client, and a client has since begun to read the
@@ -110,7 +112,7 @@ impl FlightJob {
             stale: None,
             live: None,
             checked_position: 0,
-            tierless: false,
+            must_confirm: false,
             seeks_stale_copy: false,
             gained_reader: false,
             started_ms: clock::unix_ms(),
@@ -152,11 +154,21 @@ impl FlightJob {
 
     /// Evaluates an object against the site's current settings. A copy is accepted unchecked,
     /// because its request may lack the URL that selects the settings.
-    pub(crate) fn judge(&self, head: &ObjectHead) -> SiteVerdict {
+    pub(crate) fn apply_site(&self, head: &ObjectHead) -> SiteVerdict {
         if self.reads_response && !matches!(self.purpose, FlightPurpose::Copy(_)) {
-            return self.request.judge(head);
+            return self.request.apply_site(head);
         }
         SiteVerdict::Usable(head.freshness)
+    }
+
+    /// Judges a copy for all requests of the flight. Another variant only leads them to their own key,
+    /// so the site's lifetimes do not apply to it.
+    pub(crate) fn judge(&self, head: &ObjectHead) -> CopyVerdict {
+        let mut site = self.apply_site(head);
+        if site != SiteVerdict::Unusable && !self.selects(head) {
+            site = SiteVerdict::Usable(head.freshness);
+        }
+        CopyFacts { site, ..self.inner.collect_facts_for(&self.request, head) }.judge_now()
     }
 
     /// The object, if another flight has stored it since the request looked in the store.
@@ -166,13 +178,11 @@ impl FlightJob {
             return None;
         }
         let head = found.manifest().head();
-        let by_site = self.judge(head);
-        if by_site == SiteVerdict::Unusable {
+        if self.apply_site(head) == SiteVerdict::Unusable {
             self.known.stale = Some(found.manifest_id());
             return None;
         }
-        let is_current = by_site.is_fresh(clock::unix_ms()) || !self.selects(head);
-        if is_current && self.inner.may_serve(&found) {
+        if self.judge(head) == CopyVerdict::Serve {
             return Some(FoundObject::stored(found, Lookup::Hit));
         }
         self.adopt_as_stale(found);
@@ -208,28 +218,25 @@ impl FlightJob {
         self.validation_lock = None;
     }
 
-    /// Completes a growing object of `length` bytes; `None` when purges keep it out of the store.
-    /// `checked_position` is the position up to which the index has checked it.
-    pub(crate) async fn store_whole(
+    /// Commits a growing object of `length` bytes, and tells its readers and followers the result.
+    pub(crate) async fn commit_grown(
         &self,
         live: &Live,
         length: u64,
         checked_position: u64,
-    ) -> Option<Result<Arc<StoredObject>, StoreError>> {
-        let admission = self.inner.admit(live.head(), checked_position).await;
-        if live.is_storing() && admission.is_none() {
-            live.fail("it is older than the purges that this node remembers");
-            return None;
-        }
+    ) -> Result<Arc<StoredObject>, CommitError> {
         if self.may_store_late(live) {
             live.allow_late_finish();
         }
-        let finished = live.finish(length).await;
-        drop(admission);
-        if let Ok(stored) = &finished {
-            self.inner.fills.record_grown(self.key(), live.growth(), stored.object_id());
+        let committed = self.inner.commit(NewObject::Grown(live, length), checked_position).await;
+        match &committed {
+            Ok(stored) => {
+                self.inner.fills.record_grown(self.key(), live.growth(), stored.object_id())
+            }
+            Err(error @ CommitError::NotAdmitted) => live.fail(error.to_string()),
+            Err(CommitError::Store(_)) => {}
         }
-        Some(finished)
+        committed
     }
 
     /// Whether a complete object may wait for a batch of the store. That saves CPU time on a busy
@@ -259,6 +266,6 @@ impl FlightJob {
     /// site has changed.
     pub(crate) fn is_outdated(&self, head: &ObjectHead) -> bool {
         let is_replaced = self.selects(head) && self.request.origin_confirmed_other_version(head);
-        self.live.is_none() && (is_replaced || self.judge(head) == SiteVerdict::Unusable)
+        self.live.is_none() && (is_replaced || self.apply_site(head) == SiteVerdict::Unusable)
     }
 }

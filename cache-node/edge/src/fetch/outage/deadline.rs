@@ -2,8 +2,9 @@
 //! the attempt continues. A mirror's client eventually gets an error: containerd then contacts the
 //! registry directly, whereas it keeps waiting for a mirror that does not respond.
 //!
-//! Invariant: a node without a session may have missed a purge, and the tier delays its attempts. It
-//! therefore falls back only once the origin is clearly unreachable too.
+//! Invariant: without a session, a node does not learn which members are down, and those delay its
+//! attempts. It therefore falls back only once the origin is clearly unreachable too. The shorter wait
+//! for the validation of a fresh copy is in `sources/validate.rs`, where only the origin's time counts.
 
 use std::time::Duration;
 
@@ -93,10 +94,11 @@ impl Fetcher {
             let Some(next) = limits.next_try(tried) else { break attempt.await };
             let fallback = async {
                 tokio::time::sleep(next.saturating_sub(clock::since(began))).await;
-                let is_trusted = self.inner.directory.has_session_lease()
+                let blames_origin = self.inner.directory.has_session_lease()
+                    || has_failed
                     || next >= UNREACHABLE_AFTER
                     || slow.has(&Slowness::late(site));
-                let list = if is_trusted { &FALLBACKS[..] } else { &[] };
+                let list = if blames_origin { &FALLBACKS[..] } else { &[] };
                 on_heap(|| self.fall_back(request, OriginLapse::Slow, list)).await
             };
             let fallback = tokio::select! {

@@ -182,7 +182,7 @@ impl Fetcher {
             self.read_by_permission(request, permission, clock::unix_ms()).await
         };
         let (mut plain, mut candidates) = (request.clone(), vec![request.clone()]);
-        if plain.headers.remove(ACCEPT_ENCODING).is_some() {
+        if plain.edit_base().headers.remove(ACCEPT_ENCODING).is_some() {
             candidates.push(plain);
         }
         // containerd names the registry in its query, and podman may not.

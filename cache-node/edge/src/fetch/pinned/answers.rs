@@ -1,6 +1,6 @@
 //! Finds and reads the answer that pins have for a request.
 //!
-//! Invariant: a node without a session lease may have missed a purge, so it uses answers only while
+//! Invariant: a node that is cut off may have missed a purge, so it uses answers only while
 //! the origin fails.
 
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use shoal_http::site::Site;
 use shoal_http::upstream::pinned::{BranchTarget, is_missing_entry, split_branch};
 use shoal_proto::{ObjectHead, ObjectKey};
 
-use super::readers::AnswerReaders;
 use crate::directory::{GuestAccess, PinnedMatch};
+use crate::fetch::gate::audience::{AccessEvidence, PinEvidence};
 use crate::fetch::heap::on_heap;
-use crate::fetch::request::types::{BodyStream, FetchRequest};
+use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 use crate::fetch::{Fetcher, FetcherState};
 
@@ -49,7 +49,8 @@ impl PinnedRoute {
 impl FetcherState {
     /// The key by which pins list the answer to a request.
     pub(crate) fn lookup_key(&self, request: &FetchRequest) -> ObjectKey {
-        let FetchRequest { site, policy, key, client_authority, target, .. } = request;
+        let BaseRequest { site, policy, client_authority, target, .. } = &*request.base;
+        let key = &request.key;
         pinned::lookup_key(&self.secret, site, policy, key, client_authority, target)
     }
 
@@ -137,7 +138,7 @@ impl Fetcher {
         &self,
         request: &FetchRequest,
     ) -> Option<FetchedObject> {
-        self.read_answer(request, self.inner.find_answer(request)?, AnswerReaders::Everybody).await
+        self.read_answer(request, self.inner.find_answer(request)?, None).await
     }
 
     /// Like [`Fetcher::read_pinned_unchecked`], after [`FetcherState::follow_route`].
@@ -165,31 +166,44 @@ impl Fetcher {
         lapse: OriginLapse,
     ) -> Option<Fetched> {
         let inner = &self.inner;
-        if !lapse.is_undecided() && !inner.directory.has_session_lease() {
+        if !lapse.is_undecided() && !inner.directory.knows_all_purges() {
             return None;
         }
         let is_in_doubt = inner.is_in_doubt(request, lapse);
         let request = inner.resolve_branch(request, route).await?;
         let notes = inner.find_notes(&request);
         let pinned = notes.as_ref().map_or(&request, |notes| &notes.subject);
-        let mut answer = inner.find_answer(pinned)?;
-        if is_in_doubt {
-            answer.guests = GuestAccess::Withdrawn;
+        let answer = inner.find_answer(pinned)?;
+        let is_public = if pinned.site.origin_authorizes() {
+            answer.guests == GuestAccess::Allowed
+        } else {
+            !answer.is_refused
+        };
+        let evidence = PinEvidence {
+            lapse,
+            is_open: answer.is_open,
+            is_public,
+            is_in_doubt,
+            was_reader_of_scope: inner.was_reader_of_scope(pinned),
+            earlier: inner.find_earlier_permission(pinned),
+        };
+        if !evidence.may_suffice(&pinned.site) {
+            return None;
         }
-        let readers = inner.find_readers(pinned, answer, lapse)?;
-        let mut object = self.read_answer(pinned, answer, readers).await?;
+        let evidence = AccessEvidence::Pin(&pinned.policy, &evidence);
+        let mut object = self.read_answer(pinned, answer, Some(evidence)).await?;
         if let Some(notes) = notes {
             object = on_heap(|| inner.answer_from_notes(&request, notes, &object.head)).await?;
         }
         Some(Fetched::Object(object))
     }
 
-    /// Reads an answer, if the client is one of its readers.
+    /// Reads an answer, unless there is `evidence` that does not entitle the client to it.
     async fn read_answer(
         &self,
         request: &FetchRequest,
         answer: PinnedMatch,
-        readers: AnswerReaders,
+        evidence: Option<AccessEvidence<'_>>,
     ) -> Option<FetchedObject> {
         let inner = &self.inner;
         // Without the tier, the holders of single chunks are unknown.
@@ -197,7 +211,7 @@ impl Fetcher {
         let mut read = FetchRequest { key: answer.pinned.key, range, ..request.clone() };
         let mut found = inner.find_pinned_object(&read, answer.pinned.object).await?;
         let (mark, mut head) = AnswerMark::split(found.head())?;
-        if !readers.include(request, &head)
+        if evidence.is_some_and(|it| !it.allows(&request.site, &head))
             || is_pin_closed(&request.site, &head)
             || !pinned::selects(&inner.secret, &request.policy, &head, &request.headers)
         {

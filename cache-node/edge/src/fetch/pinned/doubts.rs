@@ -14,7 +14,7 @@ use shoal_proto::ObjectKey;
 
 use crate::clock;
 use crate::fetch::FetcherState;
-use crate::fetch::request::types::FetchRequest;
+use crate::fetch::request::types::{BaseRequest, FetchRequest};
 use crate::generations::Generations;
 
 /// Longest effect of a doubt, and of its refutation.
@@ -69,7 +69,7 @@ impl Doubts {
 impl FetcherState {
     /// Identifies the request's repository at a registry or a hub, or else its URL.
     fn doubt_key(&self, request: &FetchRequest) -> ObjectKey {
-        let FetchRequest { site, policy, client_authority, .. } = request;
+        let BaseRequest { site, policy, client_authority, .. } = &*request.base;
         match &policy.digest_group {
             Some(group) => object_key(&self.secret, site, client_authority, &group.prefix),
             None => self.repository_key(request).unwrap_or(request.key),

@@ -17,7 +17,7 @@ use shoal_proto::{ObjectHead, ObjectKey};
 use crate::directory::GuestAccess;
 use crate::fetch::FetcherState;
 use crate::fetch::request::guest::{GuestResult, collect_body};
-use crate::fetch::request::types::FetchRequest;
+use crate::fetch::request::types::{BaseRequest, FetchRequest};
 
 /// What a guest must get from the origin for a captured response to be public.
 pub(crate) enum GuestProof {
@@ -32,7 +32,8 @@ pub(crate) enum GuestProof {
 impl FetcherState {
     /// The key by which pins list the registry's repository of a request, if it has one.
     pub(crate) fn repository_key(&self, request: &FetchRequest) -> Option<ObjectKey> {
-        let FetchRequest { site, policy, key, client_authority, target, .. } = request;
+        let BaseRequest { site, policy, client_authority, target, .. } = &*request.base;
+        let key = &request.key;
         let tags = pinned::tags_target(policy, target).filter(|_| site.origin_authorizes())?;
         Some(pinned::lookup_key(&self.secret, site, policy, key, client_authority, &tags))
     }
@@ -63,7 +64,7 @@ impl FetcherState {
         head: &ObjectHead,
         proof: GuestProof,
     ) -> Result<bool, String> {
-        let FetchRequest { site, policy, .. } = request;
+        let BaseRequest { site, policy, .. } = &*request.base;
         // An origin that sees client addresses may trust the node's address more than a client's.
         if !site.origin_authorizes() || site.forwarded.is_enabled() {
             return Ok(false);

@@ -6,7 +6,6 @@
 //! | `completion` | completes an ordinary copy from its pin |
 //! | `answers` | finds and reads the answer to a request |
 //! | `notes` | derives answers that no pin can list, such as the 404 of a missing file |
-//! | `readers` | decides who may read an answer |
 //! | `doubts` | suspends public fallbacks while a slow origin's refusal is checked |
 //! | `guests` | what pins know about clients without credentials |
 //! | `transfer` | gets pinned objects from other nodes |
@@ -16,5 +15,4 @@ mod completion;
 pub(super) mod doubts;
 pub(super) mod guests;
 mod notes;
-mod readers;
 mod transfer;

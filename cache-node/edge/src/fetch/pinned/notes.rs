@@ -32,10 +32,9 @@ impl FetcherState {
             return None;
         }
         let subject = FetchRequest {
-            method: Method::GET,
             range: None,
             conditions: HeaderMap::new(),
-            ..self.retarget(request, target)
+            ..self.retarget(request, target).with_method(Method::GET)
         };
         let lookup = notes_lookup_key(&self.secret, &self.lookup_key(&subject));
         Some(FoundNotes { subject, pinned: self.directory.find_pinned(&lookup)?.pinned })

@@ -32,7 +32,7 @@ use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
 use crate::fetch::request::sharing_history::Sharing;
-use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
+use crate::fetch::request::types::{BaseRequest, FetchError, FetchRequest, OriginResponse, Result};
 
 const OUTAGE_PERIOD: Duration = Duration::from_secs(EARLIER_PERMISSION_S);
 
@@ -53,7 +53,8 @@ pub(crate) enum ProbeOutcome {
 impl Authorization {
     /// Starts with the client's remembered permission, if there is one.
     pub(crate) fn new(inner: &FetcherState, request: &FetchRequest) -> Self {
-        let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
+        let BaseRequest { site, policy, client_authority, method, headers, .. } = &*request.base;
+        let key = &request.key;
         let sent = ClaimedRequest {
             method,
             authority: client_authority,
@@ -163,7 +164,7 @@ impl FetcherState {
             status if ProbeResult::from_status(status) == ProbeResult::Refused => {
                 self.permissions.revoke(&authorization.claim, status);
                 // A guest's refusal concerns every guest, whatever its method or `Referer`.
-                let FetchRequest { site, policy, method, headers, .. } = request;
+                let BaseRequest { site, policy, method, headers, .. } = &*request.base;
                 if policy.scope.is_none()
                     && is_anonymous_read(site, method, request.own_target(), headers)
                 {

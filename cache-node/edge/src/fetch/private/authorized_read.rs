@@ -19,6 +19,7 @@ use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionB
 use shoal_proto::{ManifestId, ObjectHead};
 
 use crate::fetch::Fetcher;
+use crate::fetch::gate::audience::{AccessEvidence, decide_access};
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::grant::{Authorization, HeldPermission};
 use crate::fetch::request::types::{FetchError, FetchRequest, Result};
@@ -46,7 +47,13 @@ impl FetchRequest {
     fn release(&self, mut object: FetchedObject) -> Result<FetchedObject, AccessDecision> {
         let HeldPermission { permission, basis, mut once, .. } =
             self.grant().ok_or(AccessDecision::Probe)?;
-        match may_serve(&self.policy, &permission, basis, &object.head, self.locator) {
+        let evidence = AccessEvidence::Permission {
+            policy: &self.policy,
+            permission: &permission,
+            basis,
+            locator: self.locator,
+        };
+        match decide_access(&self.site, &object.head, evidence) {
             AccessDecision::Serve => {}
             refused => return Err(refused),
         }
@@ -184,7 +191,12 @@ impl Fetcher {
         &self,
         request: &FetchRequest,
     ) -> Option<Fetched> {
-        self.read_permitted(request, &request.grant()?, None).await.ok()?.ok()
+        let mut request = request.clone();
+        // On a node that is cut off, a `HEAD` has given up its remembered permission for a probe.
+        if request.grant().is_none() && !self.inner.directory.knows_all_purges() {
+            request.authorization = Some(Arc::new(Authorization::new(&self.inner, &request)));
+        }
+        self.read_permitted(&request, &request.grant()?, None).await.ok()?.ok()
     }
 
     /// Reads once under a permission.

@@ -23,7 +23,10 @@ impl FetcherState {
     pub(crate) fn retarget(&self, request: &FetchRequest, target: String) -> FetchRequest {
         let key = object_key(&self.secret, &request.site, &request.client_authority, &target);
         let policy = upstream::classify(&request.site, &target, &request.headers).into();
-        FetchRequest { key, policy, target, ..request.clone() }
+        FetchRequest { key, ..request.clone() }.with_base(|base| {
+            base.policy = policy;
+            base.target = target;
+        })
     }
 
     /// For the request of a tag: the request that names the permitted content by its digest.

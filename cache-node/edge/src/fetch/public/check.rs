@@ -26,7 +26,7 @@ use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
 use crate::fetch::pinned::doubts::HeldDoubt;
 use crate::fetch::request::guest::GuestResult;
-use crate::fetch::request::types::FetchRequest;
+use crate::fetch::request::types::{BaseRequest, FetchRequest};
 use crate::generations::Generations;
 use crate::locks::Locks;
 
@@ -290,7 +290,8 @@ impl PublicCheck {
         let began = clock::monotonic();
         let plain = self.request.for_guest(&self.request.target);
         let headers = guest_headers(&self.request.site, &self.request.headers);
-        let result = self.probe_with(&FetchRequest { headers, ..plain.clone() }, known).await;
+        let result =
+            self.probe_with(&plain.clone().with_base(|base| base.headers = headers), known).await;
         // A registry's 401 is about the token.
         let is_certain = plain.policy.scope.is_some()
             && result == GuestResult::Refused(StatusCode::UNAUTHORIZED);
@@ -443,7 +444,7 @@ impl PublicCheck {
     /// Whether the client was itself a guest, and this status refused it. A registry also refuses a
     /// client that has no token yet.
     fn is_refusal_of_guest(&self, status: StatusCode) -> bool {
-        let FetchRequest { site, policy, method, headers, .. } = &self.request;
+        let BaseRequest { site, policy, method, headers, .. } = &*self.request.base;
         (refuses_scope(status) || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE))
             && policy.scope.is_none()
             && is_anonymous_read(site, method, self.request.own_target(), headers)

@@ -26,7 +26,7 @@ use crate::fetch::Fetcher;
 use crate::fetch::heap::on_heap;
 use crate::fetch::pinned::answers::PinnedRoute;
 use crate::fetch::pinned::doubts::DOUBT_MAX;
-use crate::fetch::request::types::{BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::response::fetched::{Fetched, FetchedObject};
 
 /// How long a response waits for its check, if the result or later requests depend on that.
@@ -229,7 +229,7 @@ impl Fetcher {
 
 /// Whether the client's next request must see the effect of a finding.
 fn affects_next_request(request: &FetchRequest, finding: &Finding) -> bool {
-    let FetchRequest { site, policy, method, headers, .. } = request;
+    let BaseRequest { site, policy, method, headers, .. } = &*request.base;
     match finding {
         Finding::Content(_) => answers_from_record(request) && request.user().is_none(),
         Finding::Refusal(_) => {
@@ -241,7 +241,7 @@ fn affects_next_request(request: &FetchRequest, finding: &Finding) -> bool {
 
 /// Whether a response is a small document for an anonymous client, which a record may contain.
 fn is_public_document(request: &FetchRequest, response: &OriginResponse) -> bool {
-    let FetchRequest { site, policy, method, headers, .. } = request;
+    let BaseRequest { site, policy, method, headers, .. } = &*request.base;
     (policy.resource, &policy.scope) == (ResourceKind::Content, &None)
         && site.identity.is_anonymous(request.own_target(), headers)
         && is_recordable_document(site, method, response.head())

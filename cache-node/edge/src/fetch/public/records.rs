@@ -25,11 +25,10 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, ObjectHead, ObjectKey};
 
 use crate::clock;
-use crate::directory::FenceVerdict;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::heap::on_heap;
-use crate::fetch::request::types::FetchRequest;
+use crate::fetch::request::types::{BaseRequest, FetchRequest};
 use crate::fetch::{Fetched, Fetcher, FetcherState};
 
 /// Most holders from which one record is requested.
@@ -55,7 +54,7 @@ pub(super) struct RecordKeys {
 impl RecordKeys {
     /// Returns `None` if the site keeps no records.
     pub(super) fn new(inner: &FetcherState, request: &FetchRequest) -> Option<Self> {
-        let FetchRequest { site, policy, method, headers, .. } = request;
+        let BaseRequest { site, policy, method, headers, .. } = &*request.base;
         outage_period_ms(site)?;
         let is_anonymous = site.identity.is_anonymous(request.own_target(), headers);
         // An origin that sees client addresses may trust the node's address more than the client's.
@@ -75,16 +74,16 @@ impl FetcherState {
     /// The other requests for the same content, which have records of their own: `HEAD` for a `GET`
     /// and the reverse, or in a registry, the other ways to name that registry.
     pub(crate) fn list_equivalents(&self, request: &FetchRequest) -> Vec<FetchRequest> {
-        let FetchRequest { site, policy, method, target, .. } = request;
+        let BaseRequest { site, policy, method, target, .. } = &*request.base;
         if policy.scope.is_none() {
             let method = if method == Method::HEAD { Method::GET } else { Method::HEAD };
-            return vec![FetchRequest { method, ..request.clone() }];
+            return vec![request.clone().with_method(method)];
         }
         let Some(base) = self.sites.with(|sites| sites.get(site.name())) else { return Vec::new() };
         let path = target.split_once('?').map_or(&**target, |(path, _)| path);
         let respell = |other: String| {
             let site = Arc::clone(&base).for_target(&other);
-            self.retarget(&FetchRequest { site, ..request.clone() }, other)
+            self.retarget(&request.clone().with_base(|base| base.site = site), other)
         };
         let others = base.spell_for_registry(&site.origin(), path).into_iter();
         let is_same = |other: &FetchRequest| self.lookup_key(other) == self.lookup_key(request);
@@ -112,7 +111,7 @@ impl FetcherState {
 
     /// The newest record under a key, here or on another node.
     pub(super) async fn find_record(&self, site: &Site, key: ObjectKey) -> Option<PublicRecord> {
-        let is_clear = |head: &ObjectHead| self.directory.verdict(head) == FenceVerdict::Clear;
+        let is_clear = |head: &ObjectHead| self.collect_facts(head).is_clear();
         let stored = self.store.get(&key).await.filter(|it| is_clear(it.manifest().head()));
         let own = match &stored {
             Some(stored) => stored.read_chunk(0).await.ok(),
@@ -154,7 +153,7 @@ impl FetcherState {
         key: ObjectKey,
         record: &PublicRecord,
     ) {
-        let FetchRequest { site, target, client_authority, .. } = request;
+        let BaseRequest { site, target, client_authority, .. } = &*request.base;
         let Some(body) = record.encode().map(Bytes::from) else { return };
         let (_, Some(flight)) = self.flights.join(key, true) else { return };
         let request = FetchRequest::new(
@@ -198,7 +197,7 @@ impl Fetcher {
         if period_ms == 0
             || request.policy.digest.is_some()
             || serve::wants_origin(&request.client)
-            || !self.inner.directory.has_session_lease()
+            || !self.inner.trusts_copies(&request.site)
         {
             return None;
         }

@@ -13,9 +13,9 @@ use shoal_http::caching::parts::{self, ObjectPart, PARTS_FROM_BYTES};
 use shoal_http::config::options::{InParts, SetCookie};
 use shoal_http::message::resume;
 use shoal_http::upstream::AllowedConditions;
+use shoal_proto::ObjectHead;
 use shoal_proto::limits::CHUNK_BYTES_MIN;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_proto::{ChunkHash, ObjectHead};
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::partial_parts::store_cuts;
@@ -24,6 +24,7 @@ use super::range_fill::{PartSource, RESERVED_PARTS, RangeFill};
 use crate::fetch::Fetcher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::FlightStep;
+use crate::fetch::gate::commit::NewObject;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::remaining_range::RemainingRange;
@@ -68,7 +69,8 @@ impl OriginFill<'_> {
             *self.chosen_range = ChosenRange { range: Some(range), later_parts };
             return headers;
         }
-        let FetchRequest { site, extent, range, conditions, .. } = &self.job.request;
+        let site = &self.job.request.site;
+        let FetchRequest { extent, range, conditions, .. } = &self.job.request;
         let range = range.as_ref();
         self.chosen_range.range = match site.parts {
             _ if matches!(extent, Extent::Whole) => None,
@@ -279,21 +281,13 @@ impl OriginFill<'_> {
         let part = ObjectPart::from_head(&head, parts::covering(range).start)
             .ok_or("it has no strong validator for storing parts")?;
         let body = parts::outline(part.total, &part.tag);
-        let (length, hash) = (body.len() as u64, ChunkHash::from_chunk(&body));
         let outline = ObjectHead {
             headers: parts::marked(head.headers, Some(part.total)),
-            length: Some(length),
+            length: Some(body.len() as u64),
             chunk_size: CHUNK_BYTES_MIN,
             ..head
         };
-        let Some(_admission) = self.job.inner.admit(&outline, 0).await else {
-            return Err("it is older than the purges that this node remembers".to_owned());
-        };
-        let stored = async {
-            let partial = self.job.inner.store.begin(outline).await?;
-            partial.put_chunk(0, body, hash).await?;
-            partial.finish(length).await
-        };
+        let stored = self.job.inner.commit(NewObject::Outline(&outline, &body), 0);
         stored.await.map(|stored| (stored, part)).map_err(|error| error.to_string())
     }
 
@@ -378,10 +372,9 @@ impl OriginFill<'_> {
         self.job
             .land(FlightEnd::default().notify_followers(Reason::Gone, "the whole is fetched anew"));
         let request = FetchRequest {
-            method: Method::GET,
             range: None,
             extent: Extent::Whole,
-            ..self.job.request.clone().without_client()
+            ..self.job.request.clone().without_client().with_method(Method::GET)
         };
         self.job.inner.start_flight("whole", request);
         FlightEnd::default().into_step()

@@ -64,13 +64,12 @@ impl FetchRequest {
         let only_if_cached = self.client.only_if_cached;
         Self {
             key: part.key(&inner.secret, &self.key),
-            method: Method::GET,
             range: None,
             extent: Extent::Part { part: Arc::new(part), reads },
             avoid: None,
             // The client's other directives were applied to the outline.
             client: RequestDirectives { only_if_cached, ..RequestDirectives::default() },
-            ..self.clone().without_client()
+            ..self.clone().without_client().with_method(Method::GET)
         }
     }
 }

@@ -147,11 +147,10 @@ impl Fetcher {
         let is_kept = |found: &FoundObject| !self.inner.directory.is_purged(found.head());
         let stored = self.inner.store.get(&request.key).await;
         let stored = stored.map(|stored| FoundObject::stored(stored, Lookup::Hit)).filter(is_kept);
-        if stored.is_some() || self.inner.directory.is_tierless().await {
+        if stored.is_some() || !self.inner.trusts_copies_for(request) {
             return stored;
         }
-        let session = self.inner.directory.has_session_lease();
-        let (mut outcome, flight) = self.inner.flights.join(request.key, session);
+        let (mut outcome, flight) = self.inner.flights.join(request.key, true);
         if let Some(flight) = flight {
             FlightJob::new(&self.inner, request.clone().without_client(), flight)
                 .spawn("signed-range");

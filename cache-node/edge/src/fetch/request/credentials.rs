@@ -65,10 +65,10 @@ impl FetchRequest {
 
     /// The same request without these credentials.
     pub(crate) fn without(&self, credentials: &ClientCredentials) -> Self {
-        let mut request = self.clone();
-        request.is_as_guest |= !credentials.is_empty();
-        credentials.remove(&self.site, &mut request.headers);
-        request
+        self.clone().with_base(|base| {
+            base.is_as_guest |= !credentials.is_empty();
+            credentials.remove(&self.site, &mut base.headers);
+        })
     }
 
     /// The request for the missing bytes of a shared response.

@@ -13,7 +13,7 @@ use shoal_http::rights::{AccessClaim, AuthProbe, ClaimedRequest, ProbeResult};
 use shoal_http::site::Site;
 use shoal_http::{names, upstream};
 
-use super::types::{BodyStream, FetchRequest, OriginResponse};
+use super::types::{BaseRequest, BodyStream, FetchRequest, OriginResponse};
 use crate::fetch::FetcherState;
 
 /// What a guest gets for a URL.
@@ -65,7 +65,8 @@ impl FetchRequest {
     /// A guest's request for `target`, which is this request's own or in its scope. It has none of
     /// the client's headers, which could provoke a refusal.
     pub(crate) fn for_guest(&self, target: &str) -> Self {
-        let Self { site, policy, key, client_authority, .. } = self;
+        let BaseRequest { site, policy, client_authority, .. } = &*self.base;
+        let key = &self.key;
         let mut guest = Site::clone(site);
         if policy.scope.is_some() {
             guest.credentials = Credentials::for_guest(site);
@@ -76,14 +77,15 @@ impl FetchRequest {
         let policy = Arc::new(upstream::classify(site, target, &headers));
         let plain =
             Self::new(Arc::new(guest), policy, *key, target.to_owned(), client_authority.clone());
-        Self { headers, is_probe: true, ..plain }.in_background()
+        Self { is_probe: true, ..plain }.with_base(|base| base.headers = headers).in_background()
     }
 }
 
 impl FetcherState {
     /// The claim of an anonymous client for the request's URL.
     pub(crate) fn claim_for_guest(&self, request: &FetchRequest, method: &Method) -> AccessClaim {
-        let FetchRequest { site, policy, key, client_authority, target, .. } = request;
+        let BaseRequest { site, policy, client_authority, target, .. } = &*request.base;
+        let key = &request.key;
         let sent = ClaimedRequest {
             method,
             authority: client_authority,

@@ -21,7 +21,7 @@ use shoal_proto::ObjectHead;
 
 use super::classified::{ClassifiedResponse, Storable};
 use super::sharing_history::Sharing;
-use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
+use super::types::{BaseRequest, FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
 use crate::fetch::FetcherState;
 use crate::fetch::heap::on_heap;
@@ -233,7 +233,7 @@ impl FetcherState {
         request: &FetchRequest,
         mut extra: HeaderMap,
     ) -> Result<OriginResponse> {
-        let FetchRequest { site, policy, .. } = request;
+        let BaseRequest { site, policy, .. } = &*request.base;
         let other_version = || FetchError::OtherVersion { origin: site.origin() };
         let permission =
             request.grant().map(|grant| grant.permission).filter(|shown| shown.covers_any(policy));

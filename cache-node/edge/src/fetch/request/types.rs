@@ -1,5 +1,6 @@
 //! Requests to [`crate::fetch::Fetcher`] and their errors.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue, Method};
@@ -26,17 +27,14 @@ use crate::origin::{OriginError, PrioritySource};
 /// is passed to the origin.
 pub(crate) const ATTEMPTS_MAX: u32 = 12;
 
-/// A request for a cacheable response (always answered from a `GET`; `HEAD` differs at the edge).
+/// What a client requests, and with which credentials. All attempts, flights and parts on its behalf
+/// share this value.
 #[derive(Clone, Debug)]
-pub struct FetchRequest {
+pub struct BaseRequest {
     /// The site that the host selected.
     pub site: Arc<Site>,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
-    /// The key.
-    pub key: ObjectKey,
-    /// The key of the URL, if `key` is that of one of its variants.
-    pub(crate) variant_of: Option<ObjectKey>,
     /// `GET` or `HEAD`.
     pub method: Method,
     /// Path and query as the client spelled them, without the parameters that the key ignores.
@@ -45,6 +43,23 @@ pub struct FetchRequest {
     pub client_authority: String,
     /// End-to-end request headers for the origin, without conditionals and `Range`.
     pub headers: HeaderMap,
+    /// Path and query as the client sent them, if the origin must get them instead of `target`:
+    /// they are signed, or the response is not shared.
+    pub client_target: Option<String>,
+    /// This node sends the request for a prefetch or a pin, not for a client.
+    pub(crate) is_from_node: bool,
+    /// This node has removed the client's credentials, to get what a guest gets.
+    pub(crate) is_as_guest: bool,
+}
+
+/// One attempt to get a cacheable response (always answered from a `GET`; `HEAD` differs at the edge).
+#[derive(Clone, Debug)]
+pub struct FetchRequest {
+    pub(crate) base: Arc<BaseRequest>,
+    /// The key.
+    pub key: ObjectKey,
+    /// The key of the URL, if `key` is that of one of its variants.
+    pub(crate) variant_of: Option<ObjectKey>,
     /// The client's conditional headers and `Range`, unchanged: they go to the origin with a request
     /// whose response may be for this client alone.
     pub conditions: HeaderMap,
@@ -60,9 +75,6 @@ pub struct FetchRequest {
     pub interims: Option<Interims>,
     /// The client's connection, which links the steps of a login.
     pub(crate) sender: Option<crate::origin::ClientConnectionId>,
-    /// Path and query as the client sent them, if the origin must get them instead of `target`:
-    /// they are signed, or the response is not shared.
-    pub client_target: Option<String>,
     /// The client's URL for responses that are not shared, if the site's `key` changes it.
     pub(crate) own_url: Option<Arc<OwnUrl>>,
     /// The client's authorisation state, if the origin authorises each client.
@@ -70,14 +82,10 @@ pub struct FetchRequest {
     /// The content locator that the key was derived from. Only content with this locator is stored
     /// under the key.
     pub(crate) locator: Option<ContentLocator>,
-    /// This node sends the request for a prefetch or a pin, not for a client.
-    pub(crate) is_from_node: bool,
     /// Another node's object must be stored here, even if it is bulky.
     pub(crate) refuses_loan: bool,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
-    /// This node has removed the client's credentials, to get what a guest gets.
-    pub(crate) is_as_guest: bool,
     /// Why this request reads a fallback instead of contacting the origin. Such a request accepts a
     /// copy within `stale-if-error` immediately, and is never forwarded.
     pub(crate) fallback: Option<StaleReason>,
@@ -107,6 +115,14 @@ pub enum Extent {
     },
 }
 
+impl Deref for FetchRequest {
+    type Target = BaseRequest;
+
+    fn deref(&self) -> &BaseRequest {
+        &self.base
+    }
+}
+
 impl FetchRequest {
     /// Creates an internal `GET` without headers.
     pub fn new(
@@ -116,15 +132,21 @@ impl FetchRequest {
         target: String,
         client_authority: String,
     ) -> Self {
-        Self {
+        let base = BaseRequest {
             site,
             policy,
-            key,
-            variant_of: None,
             method: Method::GET,
             target,
             client_authority,
             headers: HeaderMap::new(),
+            client_target: None,
+            is_from_node: false,
+            is_as_guest: false,
+        };
+        Self {
+            base: Arc::new(base),
+            key,
+            variant_of: None,
             conditions: HeaderMap::new(),
             client: RequestDirectives::default(),
             range: None,
@@ -132,19 +154,32 @@ impl FetchRequest {
             avoid: None,
             interims: None,
             sender: None,
-            client_target: None,
             own_url: None,
             authorization: None,
             locator: None,
-            is_from_node: false,
             refuses_loan: false,
             is_probe: false,
-            is_as_guest: false,
             fallback: None,
             signed_range: None,
             priority: PrioritySource::default(),
             miss_gate: None,
         }
+    }
+
+    /// Turns this attempt into one for a different request. Other attempts keep the original.
+    pub(crate) fn edit_base(&mut self) -> &mut BaseRequest {
+        Arc::make_mut(&mut self.base)
+    }
+
+    /// The same attempt for a request that `edit` has changed.
+    pub(crate) fn with_base(mut self, edit: impl FnOnce(&mut BaseRequest)) -> Self {
+        edit(self.edit_base());
+        self
+    }
+
+    /// The same attempt with this method.
+    pub(crate) fn with_method(self, method: Method) -> Self {
+        if self.method == method { self } else { self.with_base(|base| base.method = method) }
     }
 
     /// The same request without the client's conditions, connection, own URL and informational responses.

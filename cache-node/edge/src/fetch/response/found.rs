@@ -7,7 +7,7 @@ use http::Method;
 use shoal_http::caching::conditional::{Preconditions, preconditions, range_applies};
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::{parts, serve};
-use shoal_proto::{Freshness, ObjectHead};
+use shoal_proto::{Freshness, Manifest, ObjectHead};
 use shoal_swarm::{Live, LiveEnd, Loan};
 
 use super::body::{self, StoredBody};
@@ -81,6 +81,14 @@ impl FoundObject {
     /// Marks the object as revalidated. `head`, if given, applies to this request only.
     pub(crate) fn confirmed(self, head: Option<ObjectHead>) -> Self {
         Self { lookup: Lookup::Revalidated, confirmed: head.map(Arc::new), ..self }
+    }
+
+    /// A stored body with a newer manifest, which the store could not write.
+    pub(crate) fn renewed(object: Arc<StoredObject>, manifest: &Manifest) -> Self {
+        Self {
+            confirmed: Some(manifest.shared_head()),
+            ..Self::stored(object, Lookup::Revalidated)
+        }
     }
 
     /// The same object with the freshness that the site's current settings give it.

@@ -13,12 +13,12 @@ use shoal_proto::ObjectHead;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::from_origin::pass_response;
-use crate::clock;
 use crate::directory::FenceVerdict;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, StaleReason};
 use crate::fetch::response::found::FoundObject;
@@ -33,8 +33,7 @@ impl FetcherState {
     pub(crate) async fn find_error(&self, request: &FetchRequest) -> Option<FoundObject> {
         let stored = self.store.get(&error_key(&self.secret, &request.key)).await?;
         let head = stored.manifest().head();
-        let answers = self.may_serve(&stored)
-            && request.judge(head).is_fresh(clock::unix_ms())
+        let answers = self.collect_facts_for(request, head).judge_now() == CopyVerdict::Serve
             && self.selects(head, request);
         answers.then(|| FoundObject::stored(stored, Lookup::Hit))
     }

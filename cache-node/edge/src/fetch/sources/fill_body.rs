@@ -23,6 +23,7 @@ use super::from_owner::is_sent_inline;
 use super::to_owner::ObjectPublisher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use crate::fetch::gate::commit::CommitError;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::BodyStream;
 use crate::metrics::ResponseSource;
@@ -88,19 +89,19 @@ impl FlightJob {
                 return FlightEnd::aborted(&reason).into_step();
             }
         };
-        match self.store_whole(live, length, 0).await {
-            Some(Ok(stored)) => {
+        match self.commit_grown(live, length, 0).await {
+            Ok(stored) => {
                 // New requests find the object in the store from here on.
                 self.land(FlightEnd::default());
                 let publisher = ObjectPublisher::new(self);
                 on_heap(|| publisher.place_filled(&stored, live.head())).await;
                 self.request_late_copies(live, stored.object_id());
             }
-            Some(Err(error)) if live.is_storing() => {
+            Err(CommitError::Store(error)) if live.is_storing() => {
                 tracing::warn!(%error, "a filled object could not be stored");
             }
             // The store itself reports a disk that rejects writes.
-            Some(Err(_)) | None => {}
+            Err(_) => {}
         }
         FlightEnd::default().into_step()
     }

@@ -162,8 +162,9 @@ impl<'a> FillFollower<'a> {
         // A response that is not fresh may serve only the filler's client, unless the origin
         // confirms it for this one.
         let waited = head.freshness.response_time_ms >= self.job.started_ms;
-        let fresh = serve::may_answer_other_request(&head, waited, clock::unix_ms());
-        if self.job.tierless || (self.job.serves_client() && !fresh) {
+        let fresh = serve::may_answer_other_request(&head, waited, clock::unix_ms())
+            && !self.job.inner.collect_facts_for(&self.job.request, &head).is_overwritten;
+        if self.job.must_confirm || (self.job.serves_client() && !fresh) {
             if self.job.inner.directory.is_purged(&head) {
                 return Some(self.job.pass_through());
             }
@@ -189,7 +190,7 @@ impl<'a> FillFollower<'a> {
         *count += 1;
         *first == lease
             && *count <= UNSHARED_RETRIES_MAX
-            && !self.job.tierless
+            && !self.job.must_confirm
             && self.job.live.is_none()
     }
 

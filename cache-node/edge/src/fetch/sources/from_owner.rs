@@ -14,12 +14,11 @@ use shoal_proto::wire::v1::ExchangeKind;
 use shoal_swarm::SmallObject;
 
 use super::from_peers::PullState;
-use crate::clock;
-use crate::directory::FenceVerdict;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose};
+use crate::fetch::gate::commit::NewObject;
+use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::heap::on_heap;
-use crate::fetch::purges::Admission;
 use crate::fetch::request::types::Lookup;
 use crate::fetch::response::found::FoundObject;
 use crate::membership::owners::{find_owner, find_source};
@@ -46,32 +45,11 @@ impl FetcherState {
         let (manifest, directory) = (Arc::clone(stored.manifest()), &self.directory);
         let checked_position =
             directory.fences(|fences| fences.vouch_for(&manifest.head().into()))?;
-        (is_sent_inline(manifest.head()) && directory.has_session_lease()).then_some(SmallObject {
+        (is_sent_inline(manifest.head()) && directory.knows_all_purges()).then_some(SmallObject {
             manifest,
             chunks: Vec::new(),
             checked_position,
         })
-    }
-
-    /// Admits another node's object, unless a purge covers it or may have been missed.
-    pub(crate) async fn admit_small(&self, object: &SmallObject) -> Option<Admission> {
-        let head = object.manifest.head();
-        if !self.directory.has_session_lease()
-            || self.directory.verdict(head) != FenceVerdict::Clear
-        {
-            return None;
-        }
-        self.admit(head, object.checked_position).await
-    }
-
-    /// Writes another node's object to disk, without announcing it.
-    pub(crate) async fn write_small(&self, object: &SmallObject) -> Option<Arc<StoredObject>> {
-        let admission = self.admit_small(object).await.filter(|_| object.has_body())?;
-        let stored = self.store.put_whole(&object.manifest, &object.chunks).await;
-        drop(admission);
-        let stored =
-            stored.inspect_err(|error| tracing::debug!(%error, "an object was not stored")).ok()?;
-        (!self.remove_if_purged(stored.manifest().head()).await).then_some(stored)
     }
 }
 
@@ -82,8 +60,8 @@ impl FlightJob {
             && !matches!(self.purpose, FlightPurpose::Copy(_))
             && !self.request.is_from_node
             && self.request.part().is_none()
-            && !self.tierless
-            && self.inner.directory.has_session_lease()
+            && !self.must_confirm
+            && self.inner.directory.knows_all_purges()
     }
 
     /// Whether an object that this flight receives stays off the disk.
@@ -110,9 +88,7 @@ impl FlightJob {
         pulls.note_missing_at_owner();
         let object = object?;
         let (head, stored) = (object.manifest.head(), self.keep_small(&object).await?);
-        if inner.may_serve(&stored)
-            && (self.judge(head).is_fresh(clock::unix_ms()) || !self.selects(head))
-        {
+        if self.judge(head) == CopyVerdict::Serve {
             return Some(FoundObject::fetched_from(ResponseSource::Peer, stored, Lookup::Miss));
         }
         self.adopt_as_stale(stored);
@@ -126,10 +102,9 @@ impl FlightJob {
             return None;
         }
         if inner.store.should_borrow(head) {
-            let _admission = inner.admit_small(object).await?;
-            return Some(inner.store.borrow_whole(&object.manifest, &object.chunks));
+            return inner.commit_sent(object, NewObject::InMemory).await;
         }
-        let stored = on_heap(|| inner.write_small(object)).await?;
+        let stored = inner.commit_sent(object, NewObject::OnDisk).await?;
         on_heap(|| inner.announce(head.key, stored.object_id())).await;
         Some(stored)
     }

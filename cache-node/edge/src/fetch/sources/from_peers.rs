@@ -12,12 +12,14 @@ use super::from_owner::is_sent_inline;
 use super::receive::{continue_or_begin, handle_gather_error};
 use super::stale_copies::OPTIONAL_MANIFEST_WAIT;
 use crate::clock;
-use crate::directory::{AcquireOutcome, FenceVerdict};
+use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use crate::fetch::gate::commit::{CommitError, NewObject};
+use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::{FetchRequest, Lookup};
 use crate::fetch::response::found::FoundObject;
@@ -51,11 +53,9 @@ impl FetcherState {
             tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
         let loan = self.request_loan(&Arc::new(manifest), &holders).await?;
         let head = loan.manifest.head();
-        let may_serve = request.judge(head).is_fresh(clock::unix_ms())
+        let may_serve = self.collect_facts_for(request, head).judge_now() == CopyVerdict::Serve
             && clock::unix_ms() < indexed.fresh_until_ms
             && parts::total(head).is_none()
-            && self.directory.has_session_lease()
-            && self.directory.verdict(head) == FenceVerdict::Clear
             && self.directory.admits(head, checked_position);
         may_serve.then(|| FoundObject::lent(loan))
     }
@@ -138,7 +138,12 @@ impl<'a> PeerPull<'a> {
         if self.job.would_replace_content(manifest.head().status).await {
             return self.job.decline_error(manifest.head().status);
         }
-        if self.job.tierless && self.job.live.is_none() {
+        let must_confirm = self.job.must_confirm && self.job.live.is_none();
+        // Another variant is stored without a validation, since it only leads to the request's own key.
+        let is_other_variant = must_confirm
+            && !self.job.selects(manifest.head())
+            && self.job.pending_response().is_none();
+        if must_confirm && !is_other_variant {
             manifest = match on_heap(|| self.job.confirm_manifest(manifest)).await {
                 Ok(Some(manifest)) => manifest,
                 Ok(None) => return self.exclude_holders(holders.ids()),
@@ -147,7 +152,8 @@ impl<'a> PeerPull<'a> {
         }
         let is_stale = !manifest.head().freshness.is_fresh(clock::unix_ms());
         let takes_stale = self.is_handoff() || self.state.stale_copy == StaleCopy::Wanted;
-        let is_hidden = (takes_stale && is_stale) || self.is_stale_by_site(manifest.head());
+        let is_hidden =
+            is_other_variant || (takes_stale && is_stale) || self.is_stale_by_site(manifest.head());
         self.state.stale_copy = if is_hidden { StaleCopy::Arriving } else { StaleCopy::Unwanted };
         if let Some(stale) = self.job.stale.clone().filter(|it| it.object_id() == holders.object) {
             return self.renew_stale(&stale, manifest).await;
@@ -157,7 +163,7 @@ impl<'a> PeerPull<'a> {
             && !self.state.is_hidden()
             && self.wants_range_of_large_object(&manifest)
         {
-            match self.store_without_chunks(manifest.clone()).await {
+            match self.store_without_chunks(&manifest).await {
                 Ok(step) => return step,
                 Err(error) => {
                     tracing::debug!(%error, "pulling the whole object instead of single chunks")
@@ -247,14 +253,15 @@ impl<'a> PeerPull<'a> {
     }
 
     /// Gives the stale object a holder's newer manifest.
-    async fn renew_stale(&mut self, stale: &StoredObject, manifest: Manifest) -> FlightStep {
-        let Some(_admission) =
-            self.job.inner.admit(manifest.head(), self.job.checked_position).await
-        else {
-            return FlightStep::NextSource;
-        };
-        let Ok(stored) = self.job.inner.store.refresh_object(stale, manifest).await else {
-            return FlightStep::NextSource;
+    async fn renew_stale(&mut self, stale: &Arc<StoredObject>, manifest: Manifest) -> FlightStep {
+        let renewed = NewObject::Renewed(&manifest, stale);
+        let stored = match self.job.inner.commit(renewed, self.job.checked_position).await {
+            Ok(stored) => stored,
+            Err(error) if error.leaves_body_readable() && !self.state.is_hidden() => {
+                return FlightEnd::found(FoundObject::renewed(Arc::clone(stale), &manifest))
+                    .into_step();
+            }
+            Err(_) => return FlightStep::NextSource,
         };
         self.place_pulled(&stored);
         self.end_with_stored(stored, stale.tier(), Lookup::Revalidated).into_step()
@@ -295,23 +302,20 @@ impl<'a> PeerPull<'a> {
     }
 
     /// Stores an object whose chunks are fetched as they are read.
-    async fn store_without_chunks(&mut self, manifest: Manifest) -> Result<FlightStep, StoreError> {
-        let stored = match self.job.inner.admit(manifest.head(), self.job.checked_position).await {
-            Some(_admission) => self.job.inner.store.outline(manifest).await?,
-            None => return Ok(FlightStep::NextSource),
-        };
-        self.job.land(FlightEnd::found(FoundObject::fetched_from(
-            ResponseSource::Peer,
-            stored.clone(),
-            self.job.lookup(),
-        )));
-        self.job.inner.remove_if_purged(stored.manifest().head()).await;
-        Ok(FlightEnd::default().into_step())
+    async fn store_without_chunks(&self, manifest: &Manifest) -> Result<FlightStep, StoreError> {
+        let object = NewObject::WithoutChunks(manifest);
+        match self.job.inner.commit(object, self.job.checked_position).await {
+            Ok(stored) => Ok(self
+                .end_with_stored(stored, ResponseSource::Peer, self.job.lookup())
+                .into_step()),
+            Err(CommitError::NotAdmitted) => Ok(FlightStep::NextSource),
+            Err(CommitError::Store(error)) => Err(error),
+        }
     }
 
     pub(super) fn is_acceptable(&self, head: &ObjectHead, now_ms: u64) -> bool {
         let directory = &self.job.inner.directory;
-        if self.job.tierless {
+        if self.job.must_confirm {
             // The origin confirms later whether the object is current.
             return !directory.is_purged(head);
         }
@@ -320,7 +324,8 @@ impl<'a> PeerPull<'a> {
             _ => self.is_handoff() || head.freshness.is_fresh(now_ms),
         };
         has_wanted_age
-            && (directory.verdict(head) == FenceVerdict::Clear || self.copies_pinned())
+            && (self.job.inner.collect_facts_for(&self.job.request, head).is_clear()
+                || self.copies_pinned())
             && directory.admits(head, self.job.checked_position)
     }
 
@@ -338,23 +343,23 @@ impl<'a> PeerPull<'a> {
     }
 
     pub(super) async fn finish_pull(&mut self, live: &Arc<Live>, length: u64) -> FlightStep {
-        match self.job.store_whole(live, length, self.job.checked_position).await {
-            None => FlightEnd::default().into_step(),
-            Some(Ok(stored)) => {
+        match self.job.commit_grown(live, length, self.job.checked_position).await {
+            Err(CommitError::NotAdmitted) => FlightEnd::default().into_step(),
+            Ok(stored) => {
                 self.job.land(self.end_with_stored(
                     stored.clone(),
                     ResponseSource::Peer,
                     self.job.lookup(),
                 ));
                 self.place_pulled(&stored);
-                if !self.job.inner.remove_if_purged(stored.manifest().head()).await
+                if !self.job.inner.directory.is_purged(stored.manifest().head())
                     && !stored.is_borrowed()
                 {
                     self.job.inner.announce(self.job.key(), stored.object_id()).await;
                 }
                 FlightEnd::default().into_step()
             }
-            Some(Err(error)) => {
+            Err(CommitError::Store(error)) => {
                 let passed = matches!(live.end(), Some(LiveEnd::Passed(_)));
                 if passed && !self.job.flight.has_growing_outcome() && !self.state.is_hidden() {
                     self.job.expose_to_readers(live.clone(), ResponseSource::Peer);

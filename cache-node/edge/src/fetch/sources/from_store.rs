@@ -1,5 +1,4 @@
-//! The store as a source: finds a response of the right variant, and decides whether it may be served:
-//! fresh or, where the origin or the client allows it, stale.
+//! The store as a source: finds a response of the right variant, and acts on the gate's verdict.
 //!
 //! Invariants: a request is answered only by a response that it selects (RFC 9111 section 4.1); a purge
 //! overrides every permission to serve a stale response.
@@ -7,11 +6,10 @@
 use std::cell::Cell;
 
 use http::{HeaderMap, StatusCode};
-use shoal_http::caching::audience::is_error_for_guests;
-use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
+use shoal_http::caching::changed_site::SiteVerdict;
 use shoal_http::caching::serve::{
-    OnHit, OriginFailure, is_accepted, is_ever_fresh, is_for_outages, is_within_error_window,
-    may_serve_stale_on_error, on_hit, wants_origin,
+    OriginFailure, is_accepted, is_ever_fresh, is_within_error_window, may_serve_stale_on_error,
+    wants_origin,
 };
 use shoal_http::caching::{parts, vary};
 use shoal_http::config::options::SetCookie;
@@ -23,11 +21,11 @@ use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
 use super::from_owner::is_sent_inline;
 use crate::clock;
-use crate::directory::FenceVerdict;
-use crate::fetch::request::types::{FetchRequest, HitQuery, Lookup, StaleReason};
+use crate::fetch::gate::audience::AccessEvidence;
+use crate::fetch::gate::verdict::CopyVerdict;
+use crate::fetch::request::types::{BaseRequest, FetchRequest, HitQuery, Lookup, StaleReason};
 use crate::fetch::response::found::FoundObject;
 use crate::fetch::{FetchParts, Fetcher, FetcherState, Hit};
-use crate::store::StoredObject;
 
 /// Maximum keys tried for one memory lookup: the URL's key, its variant's key, and further ones if
 /// the response's `Vary` has changed.
@@ -59,7 +57,7 @@ impl Fetcher {
         for _ in 0..VARIANTS_MAX {
             let variant = Cell::new(None);
             let mut is_wanted = |head: &ObjectHead| {
-                let answers = self.inner.can_serve_now(head, query);
+                let answers = self.inner.is_plain_hit(head, query);
                 if !answers || head.header("vary").is_none() {
                     return answers;
                 }
@@ -94,96 +92,73 @@ impl Fetcher {
         if !is_sent_inline(head) {
             self.inner.store.mark_needs_disk(&request.key);
         }
-        let (verdict, by_site) = (self.inner.directory.verdict(head), request.judge(head));
-        let Some(freshness) = by_site.freshness().filter(|_| verdict != FenceVerdict::Gone) else {
+        let facts = self.inner.collect_facts_for(request, head);
+        let verdict = facts.judge(&request.client, clock::unix_ms());
+        if verdict == CopyVerdict::Gone {
             return LocalLookup::Nothing;
-        };
+        }
         if !self.inner.selects(head, request) {
             return LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit));
         }
         if let Some(reason) = request.fallback_reason()
-            && request.may_fall_back_to(head, &freshness)
+            && (verdict == CopyVerdict::Confirm || facts.site.freshness().is_some_and(|it| request.may_fall_back_to(head, &it)))
             // A slow origin would otherwise hide a user's own page for good.
             && !(reason == StaleReason::OriginSlow && self.inner.is_unshared(request))
         {
             return LocalLookup::Found(FoundObject::stored(stored, Lookup::Stale(reason)));
         }
-        if matches!(by_site, SiteVerdict::Unconfirmed(_)) {
-            return LocalLookup::Nothing;
+        if matches!(verdict, CopyVerdict::Expired | CopyVerdict::NeverFresh)
+            && let Some(error) = self.inner.find_error(request).await
+        {
+            return LocalLookup::Found(error);
         }
-        if !is_ever_fresh(&freshness) {
-            let error = self.inner.find_error(request).await;
-            return error.map_or_else(
-                || LocalLookup::Unconfirmed(FoundObject::stored(stored, Lookup::Hit)),
-                LocalLookup::Found,
-            );
-        }
-        if verdict != FenceVerdict::Clear || !self.inner.directory.has_session_lease() {
-            return LocalLookup::Nothing;
-        }
-        match on_hit(&freshness, &request.client, clock::unix_ms()) {
-            OnHit::Serve => LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit)),
-            OnHit::ServeStale => {
-                LocalLookup::Found(FoundObject::stored(stored, Lookup::Stale(StaleReason::Client)))
+        let found = |lookup| FoundObject::stored(stored, lookup);
+        match verdict {
+            CopyVerdict::Serve => LocalLookup::Found(found(Lookup::Hit)),
+            CopyVerdict::ServeStale => {
+                LocalLookup::Found(found(Lookup::Stale(StaleReason::Client)))
             }
-            OnHit::ServeAndRefresh => LocalLookup::Stale(FoundObject::stored(
-                stored,
-                Lookup::Stale(StaleReason::Revalidating),
-            )),
-            OnHit::Validate => self
-                .inner
-                .find_error(request)
-                .await
-                .map_or(LocalLookup::Nothing, LocalLookup::Found),
+            CopyVerdict::ServeAndRefresh => {
+                LocalLookup::Stale(found(Lookup::Stale(StaleReason::Revalidating)))
+            }
+            CopyVerdict::NeverFresh => LocalLookup::Unconfirmed(found(Lookup::Hit)),
+            CopyVerdict::Confirm
+            | CopyVerdict::Expired
+            | CopyVerdict::Outdated
+            | CopyVerdict::Gone => LocalLookup::Nothing,
         }
     }
 }
 
 impl FetchRequest {
-    /// Evaluates a stored response against the site's current settings. A part is reached only
-    /// through its outline, which is evaluated instead.
-    pub(crate) fn judge(&self, head: &ObjectHead) -> SiteVerdict {
-        match self.part() {
-            Some(_) => SiteVerdict::Usable(head.freshness),
-            None => judge_stored(&self.site, head),
-        }
-    }
-
     /// Whether a stored response with this `freshness` may replace the origin's.
     pub(crate) fn may_fall_back_to(&self, head: &ObjectHead, freshness: &Freshness) -> bool {
-        let is_public = || is_for_outages(&hop::from_stored(&head.headers), &self.rules_of(head));
         is_within_error_window(freshness, clock::unix_ms())
-            && (is_ever_fresh(freshness) || (!self.site.origin_authorizes() && is_public()))
+            && (is_ever_fresh(freshness)
+                || AccessEvidence::Outage(&self.rules_of(head)).allows(&self.site, head))
     }
 
     /// Whether the stored response may be served although its validation failed.
     pub(crate) fn may_serve_on_error(&self, head: &ObjectHead, failure: OriginFailure) -> bool {
-        let freshness = self.judge(head).freshness();
+        let freshness = self.apply_site(head).freshness();
         freshness.is_some_and(|it| may_serve_stale_on_error(&it, failure, clock::unix_ms()))
     }
 }
 
 impl FetcherState {
-    /// Whether a stored object may be served without a request to another node or the origin.
-    pub(crate) fn may_serve(&self, object: &StoredObject) -> bool {
-        let head = object.manifest().head();
-        head.freshness.is_fresh(clock::unix_ms())
-            && self.directory.has_session_lease()
-            && self.directory.verdict(head) == FenceVerdict::Clear
-    }
-
-    /// Whether a stored response may be served at once, provided that the request selects it.
-    fn can_serve_now(&self, head: &ObjectHead, query: &HitQuery<'_>) -> bool {
-        let HitQuery { client, headers, now_ms, .. } = *query;
-        on_hit(&head.freshness, client, now_ms) == OnHit::Serve
+    /// Whether a stored response can be sent as it is, provided that the request selects it.
+    fn is_plain_hit(&self, head: &ObjectHead, query: &HitQuery<'_>) -> bool {
+        let HitQuery { site, client, headers, now_ms, .. } = *query;
+        let facts = self.collect_site_facts(site, head);
+        // A pin may replace a cached error.
+        let may_be_replaced =
+            head.status >= StatusCode::BAD_REQUEST.as_u16() && self.directory.has_pins();
+        facts.judge(client, now_ms) == CopyVerdict::Serve
+            && facts.site == SiteVerdict::Usable(head.freshness)
             && is_accepted(head, client, headers, now_ms)
-            && judge_stored(query.site, head) == SiteVerdict::Usable(head.freshness)
             && parts::total(head).is_none()
-&& !is_error_for_guests(query.site, head, headers)
-            // A pin may replace a cached error.
-            && (head.status < StatusCode::BAD_REQUEST.as_u16() || !self.directory.has_pins())
-            && self.directory.verdict(head) == FenceVerdict::Clear
-            && self.directory.has_session_lease()
+            && AccessEvidence::Lifetime(headers).allows(site, head)
+            && !may_be_replaced
     }
 
     /// Whether the request selects a response, by `Vary`.
@@ -195,8 +170,7 @@ impl FetcherState {
     /// and neither a purge nor a change of the site rules it out.
     pub(crate) fn is_usable(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
         self.selects(head, request)
-            && !self.directory.is_purged(head)
-            && request.judge(head) != SiteVerdict::Unusable
+            && self.collect_facts_for(request, head).judge_now() != CopyVerdict::Gone
     }
 
     /// Computes the key of the request's own variant, given that the stored variant `other` does
@@ -222,7 +196,7 @@ impl FetcherState {
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
         }
-        let FetchRequest { site, policy, .. } = request;
+        let BaseRequest { site, policy, .. } = &*request.base;
         if site.origin_authorizes() {
             // Content addressed by a digest has no variants.
             let is_variant = |name: &str| name == "vary" && policy.digest.is_some();

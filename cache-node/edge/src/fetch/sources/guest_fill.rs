@@ -158,7 +158,7 @@ impl OriginFill<'_> {
         let range = self.job.request.range.clone().map(|range| (RANGE, range));
         self.job.request = self.job.request.clone().without_client();
         self.job.request.conditions.extend(range);
-        self.job.request.method = Method::GET;
+        self.job.request.edit_base().method = Method::GET;
     }
 
     /// Continues the flight as a guest. Ends it if the guest's response cannot answer the client,

@@ -8,6 +8,7 @@
 //! | `from_store` | objects on this node, including variants and stale ones |
 //! | `from_owner` | small objects on the node that their key names |
 //! | `from_peers` | whole objects on other nodes |
+//! | `home_nodes` | finds copies on other nodes while no super-node answers |
 //! | `follow_fill` | fills that run on other nodes |
 //! | `followed_bytes` | the chunks and pieces of a small object that another node fills |
 //! | `receive` | the growing object of a pull or a followed fill |
@@ -37,6 +38,7 @@ mod from_owner;
 pub(super) mod from_peers;
 pub(super) mod from_store;
 pub(super) mod guest_fill;
+mod home_nodes;
 pub(super) mod individual;
 pub(super) mod own_url;
 mod receive;

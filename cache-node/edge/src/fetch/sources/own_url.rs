@@ -63,7 +63,7 @@ impl FetchRequest {
     }
 
     fn with_own_url(&self, own: &OwnUrl) -> Self {
-        Self { client_target: Some(own.target.clone()), ..self.clone() }
+        self.clone().with_base(|base| base.client_target = Some(own.target.clone()))
     }
 }
 

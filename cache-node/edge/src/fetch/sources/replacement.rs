@@ -18,9 +18,6 @@ const INDEX_WAIT: Duration = Duration::from_millis(500);
 impl FetcherState {
     /// Whether other nodes hold another object for the key, which stays fresh longer than `own`.
     pub(crate) async fn has_newer_on_peers(&self, own: &StoredObject) -> bool {
-        if !self.directory.has_session_lease() {
-            return false;
-        }
         let other = tokio::time::timeout(INDEX_WAIT, self.find_other_version(own.manifest())).await;
         let Ok(Some((head, _))) = other else { return false };
         head.fresh_until_ms > own.manifest().head().freshness.fresh_until_ms().max(clock::unix_ms())

@@ -51,10 +51,10 @@ impl PeerPull<'_> {
     /// validation. The flight stores the object, and its requests then look in the store again.
     pub(super) fn is_stale_by_site(&self, head: &ObjectHead) -> bool {
         let now_ms = clock::unix_ms();
-        !self.job.tierless
+        !self.job.must_confirm
             && self.job.live.is_none()
             && head.freshness.is_fresh(now_ms)
-            && !self.job.judge(head).is_fresh(now_ms)
+            && !self.job.apply_site(head).is_fresh(now_ms)
             && self.job.selects(head)
     }
 
@@ -109,6 +109,11 @@ impl PeerPull<'_> {
                 Ok((manifest, _))
                     if self.is_stale_by_site(manifest.head())
                         && holders.manifest != Some(manifest.id()) => {}
+                // The first holder's copy may be fresh, and could then be served if the origin fails.
+                Ok((manifest, _))
+                    if self.job.must_confirm
+                        && holders.ids().next() != Some(holder.id)
+                        && !self.job.judge(manifest.head()).is_fresh() => {}
                 Ok((manifest, body)) if self.is_acceptable(manifest.head(), clock::unix_ms()) => {
                     return Some((manifest, body));
                 }

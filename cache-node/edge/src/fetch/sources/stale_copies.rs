@@ -28,6 +28,7 @@ use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::gate::commit::NewObject;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::store::Store;
@@ -67,12 +68,18 @@ impl FetcherState {
             && self.find_other_version(manifest).await.is_some()
     }
 
-    /// The object that the index names for the key of `own`, if that is another one.
+    /// The current object for the key of `own`, if that is another one.
     pub(super) async fn find_other_version(
         &self,
         own: &Manifest,
     ) -> Option<(IndexHead, ObjectHolders)> {
-        let indexed = on_heap(|| self.directory.lookup(own.head().key, &own.head().site)).await;
+        let indexed = if self.directory.has_session_lease() {
+            on_heap(|| self.directory.lookup(own.head().key, &own.head().site)).await
+        } else {
+            let copy = on_heap(|| self.find_newest_copy(own.head().key)).await?;
+            let received_ms = copy.manifest.head().freshness.response_time_ms;
+            (received_ms > own.head().freshness.response_time_ms).then(|| copy.into_outcome())
+        };
         let AcquireOutcome::Have { head, holders, .. } = indexed? else { return None };
         let holders = ObjectHolders::new(&head, holders)?;
         (holders.object != own.object_id()).then_some((head, holders))
@@ -114,20 +121,18 @@ impl FetcherState {
     }
 
     /// The other nodes that hold a key's object, fresh or not, and the position up to which the index
-    /// has checked it.
+    /// or a holder has checked it.
     async fn find_any_holders(
         &self,
         site: &Site,
         key: ObjectKey,
     ) -> Option<(IndexHead, ObjectHolders, u64)> {
-        if !self.directory.has_session_lease() {
-            return None;
-        }
-        let AcquireOutcome::Have { head, holders, fence_position } =
+        let found = if self.directory.has_session_lease() {
             self.directory.lookup(key, site.name()).await?
-        else {
-            return None;
+        } else {
+            on_heap(|| self.find_newest_copy(key)).await?.into_outcome()
         };
+        let AcquireOutcome::Have { head, holders, fence_position } = found else { return None };
         let holders = ObjectHolders::new(&head, holders)?;
         Some((head, holders, fence_position))
     }
@@ -188,10 +193,8 @@ impl FlightJob {
         let ObjectHead { headers, mut freshness, fence_position, labels, .. } = head.clone();
         freshness.lifetime_ms = freshness.lifetime_ms.min(freshness.age_ms(clock::unix_ms()));
         let expired = manifest.refreshed(Refresh { headers, freshness, fence_position, labels });
-        let admission = inner.admit(head, checked_position).await?;
-        let stored = inner.store.outline(expired).await.ok()?;
-        drop(admission);
-        inner.remove_if_purged(head).await;
+        let stored =
+            inner.commit(NewObject::WithoutChunks(&expired), checked_position).await.ok()?;
         self.adopt_as_stale(stored);
         Some(())
     }
@@ -200,6 +203,10 @@ impl FlightJob {
 impl PeerPull<'_> {
     /// Takes the cluster's stale copy or its manifest, unless this node's copy is at least as recent.
     pub(crate) async fn take_stale_copy(&mut self) -> FlightStep {
+        // A node that is cut off must not wait for its peers before it validates its own copy.
+        if !self.job.inner.trusts_copies_for(&self.job.request) {
+            return FlightStep::NextSource;
+        }
         let Some((head, holders, checked_position)) =
             self.job.inner.find_holders(&self.job.request.site, self.job.key()).await
         else {

@@ -15,6 +15,7 @@ use super::from_owner::is_sent_inline;
 use crate::directory::{FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::FlightJob;
+use crate::fetch::gate::commit::NewObject;
 use crate::fetch::heap::on_heap;
 use crate::membership::Member;
 use crate::membership::owners::{CopyTarget, find_owner};
@@ -41,17 +42,19 @@ impl FetcherState {
         }
         let (head, chunks) = (object.manifest().head(), object.read_all_chunks().await.ok()?);
         let checked = self.directory.fences(|fences| fences.vouch_for(&head.into()))?;
-        let admission = self.admit(head, checked).await?;
-        let stored = self.store.put_whole(object.manifest(), &chunks).await.ok()?;
-        drop(admission);
+        let stored =
+            self.commit(NewObject::OnDisk(object.manifest(), &chunks), checked).await.ok()?;
         self.announce(head.key, stored.object_id()).await;
         Some(stored)
     }
 
     /// Stores a fresh borrowed object at its new owner, and publishes it. `None` if that fails.
     pub(crate) async fn return_to_owner(&self, key: ObjectKey) -> Option<()> {
-        let stored =
-            self.store.get(&key).await.filter(|it| it.is_borrowed() && self.may_serve(it))?;
+        let stored = self
+            .store
+            .get(&key)
+            .await
+            .filter(|it| it.is_borrowed() && self.is_current(it.manifest().head()))?;
         let owner = self.find_other_owner(&key);
         match &owner {
             Some(owner) => {

@@ -1,13 +1,15 @@
 //! Revalidation: asks the origin whether a local object, or one that a peer offers, is still
 //! current.
 //!
-//! While no super-node responds, no object counts as fresh, because this node may have missed a
-//! purge. A request is then served only if a validation that was sent after its arrival confirms
-//! the object. For that reason no request joins a flight that has already contacted the origin. The
-//! bytes come from the local store, a local growing object, peers or running fills, in that order.
-//! Validations of one key are serialised, so that waiting requests share the next one.
+//! A node that is cut off may have missed a purge, so it validates fresh objects too, with a request
+//! that it sends after the client's arrival. For that reason no request joins a flight that has
+//! already contacted the origin. The bytes come from the local store, a local growing object, peers or
+//! running fills, in that order. Validations of one key are serialised, so that waiting requests share
+//! the next one. If the origin fails or is late, a fresh object is served anyway, and the site's
+//! validations [pause](crate::fetch::gate::pauses).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::header::{IF_RANGE, RANGE};
 use http::{HeaderMap, StatusCode};
@@ -24,11 +26,15 @@ use super::to_owner::ObjectPublisher;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::gate::commit::NewObject;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, Result, StaleReason};
 use crate::fetch::response::found::FoundObject;
 use crate::store::StoredObject;
+
+/// How long a node that is cut off waits for the origin to confirm a fresh object.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(1);
 
 /// Whether an object is current.
 enum Validity {
@@ -38,6 +44,18 @@ enum Validity {
     Changed(ClassifiedResponse),
     /// The request to the origin failed.
     Unknown(FetchError),
+    /// The object is fresh, and is served without the origin's confirmation.
+    Assumed,
+}
+
+impl Validity {
+    fn is_origin_failure(&self) -> bool {
+        match self {
+            Self::Changed(answer) => resume::is_transient(answer.response.status),
+            Self::Unknown(error) => matches!(error, FetchError::Origin(_)) && !error.is_abandoned(),
+            Self::Current(_) | Self::Assumed => false,
+        }
+    }
 }
 
 impl FetchRequest {
@@ -104,10 +122,16 @@ impl FlightJob {
             self.stale = None;
             return None;
         }
-        let head = parts::whole(head);
         self.known.stale = Some(stored.manifest_id());
-        self.stale = Some(stored);
-        match self.check_validity(&head).await {
+        self.stale = Some(Arc::clone(&stored));
+        // Unlike this copy, a fresh one can be served if the origin fails.
+        if !self.judge(head).is_fresh() && on_heap(|| self.has_fresh_peer_copy()).await {
+            return None;
+        }
+        match self.check_validity(&parts::whole(head)).await {
+            Validity::Assumed => {
+                Some(FlightEnd::found(FoundObject::stored(stored, Lookup::Hit)).into_step())
+            }
             Validity::Current(answer) => Some(self.refresh_stale(answer).await),
             Validity::Changed(answer) => {
                 let end = self.end_with_stale_for(answer.response.status);
@@ -120,10 +144,10 @@ impl FlightJob {
         }
     }
 
-    /// Requests the object from the origin. While the tier is unreachable, no further request joins
+    /// Requests the object from the origin. On a node that is cut off, no further request joins
     /// the flight.
     pub(crate) async fn fetch_for_fill(&mut self, extra: HeaderMap) -> Result<ClassifiedResponse> {
-        if self.tierless {
+        if self.must_confirm {
             self.flight.unregister();
         }
         let request = self.prioritised_request();
@@ -151,8 +175,27 @@ impl FlightJob {
         self.fetch_for_fill(range).await
     }
 
-    /// Checks whether an object is current, using the pending origin response or a new one.
+    /// Checks whether an object is current. For a fresh one, the origin has only a short time.
     async fn check_validity(&mut self, head: &ObjectHead) -> Validity {
+        if !self.must_confirm || !self.judge(head).is_fresh() {
+            return self.ask_origin(head).await;
+        }
+        // A pause may have begun while this flight waited for its turn.
+        if self.pending_response().is_none() && self.inner.trusts_copies_for(&self.request) {
+            self.flight.mark_decided();
+            return Validity::Assumed;
+        }
+        match tokio::time::timeout(CONFIRMATION_WAIT, self.ask_origin(head)).await {
+            Ok(validity) if !validity.is_origin_failure() => validity,
+            _ => {
+                self.inner.pause_validations(&self.request.site);
+                Validity::Assumed
+            }
+        }
+    }
+
+    /// Compares an object with the pending origin response, or with a new one.
+    async fn ask_origin(&mut self, head: &ObjectHead) -> Validity {
         let answer = match self.pending_response().take() {
             Some(answer) => Ok(answer),
             None => on_heap(|| self.send_validation(head)).await,
@@ -178,12 +221,12 @@ impl FlightJob {
         }
     }
 
-    /// Checks whether a growing object, here or on another node, may be served. Returns true if the
-    /// origin confirms it, and false if the origin cannot confirm it but the policy allows serving
+    /// Checks whether a growing object, here or on another node, may be served. Returns true if it
+    /// counts as current, and false if the origin cannot confirm it but the policy allows serving
     /// it stale. Otherwise returns the step that ends this attempt.
     pub(crate) async fn confirm(&mut self, head: &ObjectHead) -> Result<bool, FlightStep> {
         match self.check_validity(head).await {
-            Validity::Current(_) => Ok(true),
+            Validity::Current(_) | Validity::Assumed => Ok(true),
             Validity::Changed(answer) => {
                 let failure = OriginFailure::Status(answer.response.status.as_u16());
                 if self.request.may_serve_on_error(head, failure) {
@@ -217,6 +260,7 @@ impl FlightJob {
         }
         let answer = match self.check_validity(&head).await {
             Validity::Current(answer) => answer,
+            Validity::Assumed => return Ok(Some(manifest)),
             Validity::Changed(answer) => {
                 *self.pending_response() = Some(answer);
                 return Ok(None);
@@ -294,11 +338,7 @@ impl FlightJob {
             return on_heap(|| self.confirm_once(stale, reason)).await;
         }
         let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
-        let refreshed = match self.inner.admit(manifest.head(), 0).await {
-            Some(_admission) => self.inner.store.refresh_object(&stale, manifest).await,
-            None => return self.continue_without_stale("a purge arrived in the meantime"),
-        };
-        match refreshed {
+        match self.inner.commit(NewObject::Renewed(&manifest, &stale), 0).await {
             Ok(stored) => {
                 if let Some(lease) = self.lease {
                     self.inner.fills.record_grown(self.key(), lease.id.0, stored.object_id());
@@ -314,6 +354,10 @@ impl FlightJob {
                     self.inner.announce(self.key(), stored.object_id()).await;
                 }
                 FlightEnd::default().into_step()
+            }
+            // On a full disk, another attempt would end here too.
+            Err(error) if error.leaves_body_readable() => {
+                FlightEnd::found(FoundObject::renewed(stale, &manifest)).into_step()
             }
             Err(error) => self.continue_without_stale(&error.to_string()),
         }

@@ -90,8 +90,8 @@ impl FetcherState {
     async fn check_refusal(self: Arc<Self>, request: FetchRequest) {
         let Some(copy) = self.find_servable_copy(&request).await else { return };
         let mut guest = FetchRequest { is_probe: true, ..request.for_refresh(&copy) };
-        guest.client_target = None;
-        remove_client_traits(&request.site, &copy, &mut guest.headers);
+        guest.edit_base().client_target = None;
+        remove_client_traits(&request.site, &copy, &mut guest.edit_base().headers);
         if guest.headers != request.headers || request.own_target() != request.target {
             let probed = tokio::time::timeout(PROBE_WAIT, self.probe_as_guest(&guest)).await;
             if matches!(probed, Ok(GuestResult::Public(it)) if it.is_html() == copy.is_html()) {
@@ -104,7 +104,7 @@ impl FetcherState {
     /// The head of content that some node would serve stale for the request's URL.
     async fn find_servable_copy(&self, request: &FetchRequest) -> Option<Arc<ObjectHead>> {
         let is_servable = |head: &Arc<ObjectHead>| {
-            let freshness = request.judge(head).freshness();
+            let freshness = request.apply_site(head).freshness();
             head.status < StatusCode::MULTIPLE_CHOICES.as_u16()
                 && freshness.is_some_and(|it| {
                     request.may_fall_back_to(head, &it) || is_within_refresh_window(&it)

@@ -1,0 +1,153 @@
+//! The one way into the store: admit the object, write it, and check the purges again. The caller
+//! announces or publishes it afterwards, so that its clients need not wait for that.
+//!
+//! Invariants: no pass over the store begins between an object's admission and its becoming visible,
+//! so a fence is dropped only after every object that it covers has been checked. Before a fenced
+//! object is admitted, the store's mark is lowered to before that fence.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use shoal_proto::{ChunkHash, Manifest, ObjectHead};
+use shoal_swarm::{Live, SmallObject};
+use tokio::sync::RwLockReadGuard;
+
+use crate::directory::FenceVerdict;
+use crate::fetch::FetcherState;
+use crate::fetch::heap::on_heap;
+use crate::store::{Store, StoreError, StoredObject};
+
+/// An object, and the form in which it enters the store.
+#[derive(Clone, Copy)]
+pub(crate) enum NewObject<'a> {
+    /// Verified chunks, which stay off the disk.
+    InMemory(&'a Manifest, &'a [Bytes]),
+    /// Verified chunks, which are written to the disk.
+    OnDisk(&'a Manifest, &'a [Bytes]),
+    /// A growing object that has reached this length.
+    Grown(&'a Live, u64),
+    /// A newer manifest for a stored body.
+    Renewed(&'a Manifest, &'a StoredObject),
+    /// A newer manifest for a body that must be on the disk.
+    RenewedOnDisk(&'a Manifest),
+    /// An object whose chunks are fetched as they are read.
+    WithoutChunks(&'a Manifest),
+    /// The outline of an object that is stored in parts.
+    Outline(&'a ObjectHead, &'a Bytes),
+}
+
+/// Why an object was not stored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CommitError {
+    #[error("it is older than the purges that this node remembers")]
+    NotAdmitted,
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl CommitError {
+    /// Whether only the write of a renewal has failed, so that the stored body can still be read.
+    pub(crate) fn leaves_body_readable(&self) -> bool {
+        matches!(self, Self::Store(error) if !matches!(error, StoreError::NotFound { .. }))
+    }
+}
+
+impl<'a> NewObject<'a> {
+    fn head(self) -> &'a ObjectHead {
+        match self {
+            Self::InMemory(manifest, _)
+            | Self::OnDisk(manifest, _)
+            | Self::Renewed(manifest, _)
+            | Self::RenewedOnDisk(manifest)
+            | Self::WithoutChunks(manifest) => manifest.head(),
+            Self::Grown(live, _) => live.head(),
+            Self::Outline(head, _) => head,
+        }
+    }
+
+    async fn write(self, store: &Store) -> Result<Arc<StoredObject>, StoreError> {
+        match self {
+            Self::InMemory(manifest, chunks) => Ok(store.borrow_whole(manifest, chunks)),
+            Self::OnDisk(manifest, chunks) => on_heap(|| store.put_whole(manifest, chunks)).await,
+            Self::Grown(live, length) => on_heap(|| live.finish(length)).await,
+            Self::Renewed(manifest, old) => {
+                on_heap(|| store.refresh_object(old, manifest.clone())).await
+            }
+            Self::RenewedOnDisk(manifest) => on_heap(|| store.refresh(manifest.clone())).await,
+            Self::WithoutChunks(manifest) => on_heap(|| store.outline(manifest.clone())).await,
+            Self::Outline(head, body) => {
+                let partial = on_heap(|| store.begin(head.clone())).await?;
+                on_heap(|| partial.put_chunk(0, body.clone(), ChunkHash::from_chunk(body))).await?;
+                on_heap(|| partial.finish(body.len() as u64)).await
+            }
+        }
+    }
+}
+
+impl FetcherState {
+    /// Stores an object. `checked_position` is the position up to which the index or its holder has
+    /// checked it. A purged object is completed for its current readers, and removed at once.
+    ///
+    /// # Errors
+    /// When fences that cover the object may have been dropped, or the store refuses it.
+    pub(crate) async fn commit(
+        &self,
+        object: NewObject<'_>,
+        checked_position: u64,
+    ) -> Result<Arc<StoredObject>, CommitError> {
+        let head = object.head();
+        let admission = self.admit(head, checked_position).await;
+        let only_streams = matches!(object, NewObject::Grown(live, _) if !live.is_storing());
+        if admission.is_none() && !only_streams {
+            return Err(CommitError::NotAdmitted);
+        }
+        let stored = object.write(&self.store).await?;
+        drop(admission);
+        if self.directory.is_purged(head) {
+            let directory = Arc::clone(&self.directory);
+            on_heap(|| self.remove(head.key, move |head| directory.is_purged(head))).await;
+        }
+        Ok(stored)
+    }
+
+    /// Commits an object that another node has sent. It has no readers yet, so it is refused if a
+    /// purge covers it or may have been missed.
+    pub(crate) async fn commit_sent<'a>(
+        &self,
+        sent: &'a SmallObject,
+        form: fn(&'a Manifest, &'a [Bytes]) -> NewObject<'a>,
+    ) -> Option<Arc<StoredObject>> {
+        let object = form(&sent.manifest, &sent.chunks);
+        let facts = self.collect_facts(object.head());
+        let is_complete = sent.has_body() || matches!(object, NewObject::RenewedOnDisk(_));
+        if !facts.is_trusted || !facts.is_clear() || !is_complete {
+            return None;
+        }
+        let stored = self.commit(object, sent.checked_position).await;
+        let stored =
+            stored.inspect_err(|error| tracing::debug!(%error, "an object was not stored")).ok()?;
+        (!self.directory.is_purged(object.head())).then_some(stored)
+    }
+
+    /// Returns the guard that keeps passes over the store from beginning.
+    async fn admit(
+        &self,
+        head: &ObjectHead,
+        checked_position: u64,
+    ) -> Option<RwLockReadGuard<'_, ()>> {
+        let admission = self.admission_lock.read().await;
+        if self.directory.verdict(head) != FenceVerdict::Gone {
+            return self.directory.admits(head, checked_position).then_some(admission);
+        }
+        // The object may still be stored when the process exits, so the next process must learn of
+        // the fence.
+        let mark = self.directory.fences_mut(|fences| fences.record_admitted(&head.into()));
+        match self.store.lower_mark(mark).await {
+            Ok(()) => Some(admission),
+            Err(error) => {
+                tracing::warn!(%error, "could not save the purge position");
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Collects the facts about a copy from the directory, the site and the clock.
+
+use shoal_http::caching::changed_site::{SiteVerdict, judge_stored};
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::site::Site;
+use shoal_proto::ObjectHead;
+
+use super::verdict::{CopyFacts, CopyVerdict};
+use crate::clock;
+use crate::fetch::FetcherState;
+use crate::fetch::request::types::FetchRequest;
+use crate::origin::name_origin;
+
+impl CopyFacts {
+    /// The verdict for a client without directives.
+    pub(crate) fn judge_now(&self) -> CopyVerdict {
+        self.judge(&RequestDirectives::default(), clock::unix_ms())
+    }
+}
+
+impl FetchRequest {
+    /// Evaluates a stored response against the site's current settings. A part is reached only
+    /// through its outline, which is evaluated instead.
+    pub(crate) fn apply_site(&self, head: &ObjectHead) -> SiteVerdict {
+        match self.part() {
+            Some(_) => SiteVerdict::Usable(head.freshness),
+            None => judge_stored(&self.site, head),
+        }
+    }
+}
+
+impl FetcherState {
+    /// Whether this node serves the site's fresh copies without a validation.
+    pub(crate) fn trusts_copies(&self, site: &Site) -> bool {
+        self.directory.knows_all_purges()
+            || site.serve_when_cut_off
+            || self.validation_pauses.lock().is_paused(&name_origin(site), clock::monotonic())
+    }
+
+    /// Like [`FetcherState::trusts_copies`]. A part needs no validation, since its key contains the
+    /// version of the outline that the request has accepted.
+    pub(crate) fn trusts_copies_for(&self, request: &FetchRequest) -> bool {
+        request.part().is_some() || self.trusts_copies(&request.site)
+    }
+
+    /// Spares an origin that has not validated a fresh copy in time.
+    pub(crate) fn pause_validations(&self, site: &Site) {
+        let begun =
+            self.validation_pauses.lock().record_failure(name_origin(site), clock::monotonic());
+        if let Some(pause) = begun {
+            tracing::warn!(
+                site = site.name(),
+                seconds = pause.as_secs(),
+                "this node is cut off, and the origin fails or is late; serving fresh copies without validation"
+            );
+        }
+    }
+
+    /// The facts about a copy that no client has requested, so that no site's settings apply.
+    pub(crate) fn collect_facts(&self, head: &ObjectHead) -> CopyFacts {
+        CopyFacts {
+            // Read first: a node learns its missed fences before it gets a lease.
+            is_trusted: self.directory.knows_all_purges(),
+            site: SiteVerdict::Usable(head.freshness),
+            fence: self.directory.verdict(head),
+            is_overwritten: self.directory.is_overwritten(head),
+        }
+    }
+
+    /// The facts about a whole response of a site.
+    pub(crate) fn collect_site_facts(&self, site: &Site, head: &ObjectHead) -> CopyFacts {
+        CopyFacts {
+            is_trusted: self.trusts_copies(site),
+            site: judge_stored(site, head),
+            fence: self.directory.verdict(head),
+            is_overwritten: self.directory.is_overwritten(head),
+        }
+    }
+
+    /// The facts about the response or the part that a request has found.
+    pub(crate) fn collect_facts_for(&self, request: &FetchRequest, head: &ObjectHead) -> CopyFacts {
+        match request.part() {
+            Some(_) => {
+                CopyFacts { is_trusted: true, is_overwritten: false, ..self.collect_facts(head) }
+            }
+            None => self.collect_site_facts(&request.site, head),
+        }
+    }
+
+    /// Whether a copy may be compressed, pinned or passed to other nodes as the current one.
+    pub(crate) fn is_current(&self, head: &ObjectHead) -> bool {
+        self.collect_facts(head).judge_now() == CopyVerdict::Serve
+    }
+}
