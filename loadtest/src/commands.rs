@@ -56,6 +56,7 @@ pub async fn execute(command: LoadtestCommand) -> ExitCode {
 
 fn write_estimate(args: &EstimateArgs) -> Result<()> {
     args.check()?;
+    output::check_replaces_only_estimates(&args.outputs)?;
     output::check_writable(&args.outputs)?;
     let report = estimate::estimate(args)?;
     output::write(&args.outputs, &report, &report.sheet(), || report.csv())

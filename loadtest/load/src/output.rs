@@ -1,13 +1,14 @@
 //! Writes reports to the destinations given by the output flags, and checks before a run that they
 //! are writable.
 
-use std::fs::OpenOptions;
-use std::io::{self, Write, stdout};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write, stdout};
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
+use crate::scenario::estimate::is_estimate;
 use crate::{report::sheet::Sheet, scenario::outputs::OutputArgs};
 
 /// The exit code when a command could not run.
@@ -16,6 +17,26 @@ pub const EXIT_FAILED: u8 = 1;
 pub const EXIT_MISSED: u8 = 2;
 /// The exit code for an invalid command line (EX_USAGE of sysexits.h).
 pub const EXIT_USAGE: u8 = 64;
+/// The bytes that are read to recognise an estimate.
+const START_BYTES: u64 = 64;
+
+/// Checks that the report replaces only earlier estimates. In `estimate --html *.log`, the first log
+/// becomes the value of the flag.
+pub fn check_replaces_only_estimates(outputs: &OutputArgs) -> Result<()> {
+    for (flag, path) in outputs.files().filter(|(_, it)| *it != Path::new("-") && it.is_file()) {
+        let mut start = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(START_BYTES).read_to_end(&mut start))
+            .with_context(|| cannot_write(flag, path))?;
+        ensure!(
+            start.is_empty() || is_estimate(&start),
+            "--{flag} {}: the file exists and is not a report; name a new file, as in \
+             --{flag}=estimate.{flag}",
+            path.display()
+        );
+    }
+    Ok(())
+}
 
 /// Checks that all report files are writable, so that a bad path fails before the run instead of
 /// after it.

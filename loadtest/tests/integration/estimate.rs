@@ -85,3 +85,20 @@ async fn bad_input_is_named_with_a_remedy() {
         assert!(output.code == code && output.err.contains(wanted), "{flags}: {output:?}");
     }
 }
+
+#[tokio::test]
+async fn a_report_neither_replaces_a_log_nor_counts_as_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path().display();
+    let log = format!("{folder}/log");
+    std::fs::write(&log, generate_log()).unwrap();
+    for flag in ["html", "csv", "json"] {
+        let output = estimate(&format!("--{flag}={log}"), "").await;
+        assert!(output.code == 1 && output.err.contains("is not a report"), "{output:?}");
+        assert_eq!(std::fs::read_to_string(&log).unwrap(), generate_log());
+        for _ in 0..2 {
+            let output = loadtest(&format!("estimate {folder} --{flag}={folder}/{flag}")).await;
+            assert!(output.code == 0 && output.out.contains(": 100 requests"), "{output:?}");
+        }
+    }
+}

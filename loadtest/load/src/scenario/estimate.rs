@@ -20,6 +20,14 @@ const DISK_BYTES_MAX: u64 = 1 << 60;
 const NODES_MAX: u64 = 10_000;
 const LIFETIME_MAX: Duration = Duration::from_secs(3650 * 86_400);
 const PRICE_MAX: f64 = 1e9;
+/// How an estimate begins as HTML, JSON and CSV.
+const ESTIMATE_STARTS: [&str; 3] =
+    ["<!doctype html>", "{\n  \"report_version\"", "disk_bytes,nodes,"];
+
+/// Whether a file with this start is an estimate's report.
+pub(crate) fn is_estimate(start: &[u8]) -> bool {
+    ESTIMATE_STARTS.iter().any(|it| start.starts_with(it.as_bytes()))
+}
 
 /// Flags of `estimate`.
 #[derive(Clone, Debug, Args)]

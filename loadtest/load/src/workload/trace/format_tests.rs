@@ -233,3 +233,29 @@ fn a_folder_has_compressed_files_in_any_order() {
     let error = read_path(folder.path(), TraceOptions::default()).unwrap_err();
     assert!(error.to_string().ends_with("access.log.2"), "{error}");
 }
+
+#[test]
+fn copies_of_a_log_count_once() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, client, count) in [("a", 1, 1100), ("b", 1, 1100), ("c", 1, 1200), ("d", 2, 1100)] {
+        let log = format_line(client, 0, "GET /a", "200 1").repeat(count);
+        fs::write(folder.path().join(name), log).unwrap();
+    }
+    let trace = read_path(folder.path(), TraceOptions::default()).unwrap();
+    assert_eq!(trace.requests.len(), 1200 + 1100);
+    assert!(trace.notes[0].contains("b: skipped up to line 1100"), "{:?}", trace.notes);
+}
+
+#[test]
+fn exported_numbers_and_blank_rows_keep_the_totals() {
+    let log = b"Traffic,,\nurl,status,bytes\n/a,200.0,1500.0\n,,\n";
+    let (summary, requests) = scan(log, "").unwrap();
+    assert_eq!((summary.requests, summary.skipped_lines), (1, 2));
+    assert_eq!((requests[0].status, requests[0].response.bytes), (200, 1500));
+}
+
+#[test]
+fn an_unreadable_time_is_named() {
+    let (summary, _) = scan(b"url,status,bytes,time\n/a,200,5,01/02/2026 04:00\n", "").unwrap();
+    assert!(summary.notes[0].starts_with("the time in line 2 cannot be read"), "{summary:?}");
+}

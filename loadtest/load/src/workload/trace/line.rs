@@ -46,7 +46,7 @@ impl LoggedRequest {
         self.status = match values.text(LogField::Status) {
             _ if !values.has(LogField::Status) => 200,
             "" | "-1" => 0,
-            status => status.parse().ok().filter(|status| *status < 1000)?,
+            status => strip_zero_fraction(status).parse().ok().filter(|status| *status < 1000)?,
         };
         self.fill_url(values);
         values.text(LogField::CacheControl).clone_into(&mut self.cache_control);
@@ -98,8 +98,13 @@ fn first_present(texts: [&str; 3]) -> &str {
     texts.into_iter().find(|text| !text.is_empty()).unwrap_or_default()
 }
 
+/// Data frames export whole numbers as `200.0` if their column has a gap.
+fn strip_zero_fraction(text: &str) -> &str {
+    text.strip_suffix(".0").unwrap_or(text)
+}
+
 fn parse_bytes(text: &str) -> Option<u64> {
-    text.parse().ok().filter(|bytes| *bytes <= BYTES_MAX)
+    strip_zero_fraction(text).parse().ok().filter(|bytes| *bytes <= BYTES_MAX)
 }
 
 /// Splits a URL into its authority, without a login, and the rest. A path has an empty authority.

@@ -2,10 +2,13 @@
 //! format has been detected.
 
 use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufRead, Read};
 
 use anyhow::{Result, anyhow};
 use shoal_node::input;
+
+use crate::scenario::estimate::is_estimate;
 
 /// Longest line, in bytes. The rest of a longer line is dropped.
 pub(super) const LINE_BYTES_MAX: u64 = 64 * 1024;
@@ -39,7 +42,7 @@ pub(super) struct LineSource<'a> {
 }
 
 impl<'a> LineSource<'a> {
-    /// Reads the first lines. The inner error is the reason why the file is no text.
+    /// Reads the first lines. The inner error is the reason why the file cannot be a trace.
     pub(super) fn start(input: &'a mut dyn BufRead) -> Result<Result<Self, &'static str>> {
         let start = input.fill_buf().map_err(|error| describe_damage(1, &error))?;
         if input::utf16_order(start).is_some() {
@@ -52,6 +55,9 @@ impl<'a> LineSource<'a> {
                 "the trace is not text, gzip or Zstandard; unpack it first, as with `xzcat`",
             ));
         }
+        if is_estimate(start) {
+            return Ok(Err("the file is a report; give an access log"));
+        }
         // Classic Mac files have no LF.
         let is_cr_only = !start.contains(&b'\n') && start.trim_ascii_end().contains(&b'\r');
         let terminator = if is_cr_only { b'\r' } else { b'\n' };
@@ -61,6 +67,15 @@ impl<'a> LineSource<'a> {
             source.ahead.push_back(std::mem::take(&mut line));
         }
         Ok(Ok(source))
+    }
+
+    /// A hash of the first lines, which copies of a file have in common.
+    pub(super) fn hash_start(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for line in &self.ahead {
+            line.content().hash(&mut hasher);
+        }
+        hasher.finish()
     }
 
     /// Reads the next line into `line`; false at the end.

@@ -92,7 +92,12 @@ impl LineParser {
                 self.request.host.clear();
             }
         }
-        Some(())
+        // A spreadsheet fills titles and blank rows with empty cells.
+        let is_blank = self.request.at_s.is_none()
+            && [LogField::Bytes, LogField::Status]
+                .iter()
+                .all(|it| self.values.text(*it).is_empty());
+        (!is_blank).then_some(())
     }
 
     fn parse_time_s(&mut self) -> Option<f64> {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: every line is a comment, a heading or a request, or [`ScanSummary`] accounts for it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::io::{BufRead, Write, stderr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -56,6 +56,8 @@ pub(crate) struct LogScanner<'a> {
     file_count: usize,
     first_skipped: Option<String>,
     first_refusal: Option<String>,
+    /// The line of each log's last request with a time, by the hash of the log's first lines.
+    last_lines: HashMap<u64, u64>,
     unplaced_ranges: u64,
     since_progress: Clock,
 }
@@ -76,6 +78,7 @@ impl<'a> LogScanner<'a> {
             file_count: 1,
             first_skipped: None,
             first_refusal: None,
+            last_lines: HashMap::new(),
             unplaced_ranges: 0,
             since_progress: Clock::start(),
         }
@@ -129,15 +132,25 @@ impl<'a> LogScanner<'a> {
     fn read_log(&mut self, mut source: LineSource<'_>, mut layout: LineLayout) -> Result<()> {
         let mut line = NumberedLine::default();
         let requests_before = self.summary.requests;
+        let start_hash = source.hash_start();
+        // In a copy, every request would look like a hit. A later copy may have further lines.
+        let mut last_line = self.last_lines.get(&start_hash).copied().unwrap_or(0);
+        if last_line > 0 {
+            self.note(&format!(
+                "skipped up to line {last_line}, since it is a copy of another file"
+            ));
+        }
         while source.read(&mut line)? {
+            if line.number <= last_line {
+                continue;
+            }
             if self.parser.parse(&layout, line.content()).is_some() {
                 if self.summary.requests == requests_before {
                     self.summary.formats.insert(self.parser.name_format(&layout));
-                    if !self.parser.values.has(LogField::Status) {
-                        self.note(
-                            "no status was found, so 200 is assumed; add --field status=NAME",
-                        );
-                    }
+                    self.note_missing_fields(&line);
+                }
+                if self.parser.request.at_s.is_some() {
+                    last_line = line.number;
                 }
                 self.unused.retain(|name| !self.parser.values.has(name.field));
                 let kind = self.parser.request.response.kind;
@@ -156,7 +169,23 @@ impl<'a> LogScanner<'a> {
                     .get_or_insert_with(|| format!("{}line {}", self.file, line.number));
             }
         }
+        self.last_lines.insert(start_hash, last_line);
         Ok(())
+    }
+
+    fn note_missing_fields(&mut self, line: &NumberedLine) {
+        if !self.parser.values.has(LogField::Status) {
+            self.note("no status was found, so 200 is assumed; add --field status=NAME");
+        }
+        let values = &self.parser.values;
+        let has_time = values.has(LogField::Time) || values.has(LogField::Date);
+        if has_time && self.parser.request.at_s.is_none() {
+            self.note(&format!(
+                "the time in line {} cannot be read; write times as 2026-12-24 04:00:00, or as \
+                 Unix time",
+                line.number
+            ));
+        }
     }
 
     /// Finds a table's columns, and takes its titles and its heading from `source`.
