@@ -212,7 +212,11 @@ impl DrainWorker {
         }
         // The other nodes must first stop counting on this node's copies.
         tokio::time::sleep(POLL_INTERVAL).await;
-        let _ = tokio::time::timeout(WITNESS_WAIT, self.parts.handoff.directory.wait_until_no_witness()).await;
+        let _ = tokio::time::timeout(
+            WITNESS_WAIT,
+            self.parts.handoff.directory.wait_until_no_witness(),
+        )
+        .await;
         loop {
             let (stored, before) = (store.stored(), view.borrow().clone());
             self.hand_off_all().await;

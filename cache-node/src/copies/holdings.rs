@@ -185,7 +185,7 @@ impl HoldingsReporter {
     async fn announce_to_home_nodes(self) {
         loop {
             self.directory.wait_until_accepted().await;
-            while !self.directory.is_tierless().await {
+            while self.directory.has_session_lease() {
                 tokio::time::sleep(TIER_CHECK_INTERVAL).await;
             }
             for page in pages(&self.store, INVENTORY_PAGE) {

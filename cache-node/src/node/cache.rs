@@ -30,7 +30,6 @@ use crate::fetch::{COPY_QUEUE_MAX, FetchParts, Fetcher, PREFETCH_QUEUE_MAX};
 use crate::identity::IdentityError;
 use crate::listing::ListingService;
 use crate::membership::Role;
-use crate::membership::mode::TierObservation;
 use crate::metrics::{
     DirectoryMetrics, DrainMetrics, EdgeMetrics, OriginMetrics, PinMetrics, RepairMetrics,
     SiteMetrics, StoreMetrics, TransferMetrics,
@@ -233,12 +232,7 @@ impl CacheNode {
         prefetches: Arc<PrefetchJobs>,
         groups: &TaskGroups,
     ) {
-        let directory = self.directory.clone();
-        let observe = move || TierObservation {
-            tier_reachable: directory.has_session_lease(),
-            voters: directory.view().voters().count(),
-        };
-        let mode = mode::follow(running, observe, &groups.session);
+        let mode = mode::follow_node(running, self.directory.clone(), &groups.session);
         let (directory, counters) = (self.directory.clone(), self.counters.clone());
         let (drain, auto, pins) = (self.drain.status(), self.auto.clone(), self.pins.clone());
         running.set_status(move |base| {
@@ -248,6 +242,7 @@ impl CacheNode {
             document.figures = Some(counters.figures());
             document.sites = counters.sites.list_figures();
             document.drain = Some(drain.borrow().clone());
+            document.knows_all_purges = Some(directory.knows_all_purges());
             document.pins = pins.counts();
             let refusal = directory.refusals().borrow().clone();
             document.mode = mode.borrow().clone().map(|mode| mode.with_refusal(&refusal));
@@ -299,6 +294,9 @@ impl CacheNode {
         listener: TcpListener,
         groups: &TaskGroups,
     ) {
+        let directory = Arc::clone(&self.directory);
+        let service =
+            service.with_fence_check(move |head| directory.fences(|it| it.vouch_for(&head.into())));
         let (peers, lanes) = service.into_servers();
         let view = self.directory.watch_view();
         let lanes = ExchangeService::new(self.fetcher.clone(), lanes, self.peers.clone(), view);

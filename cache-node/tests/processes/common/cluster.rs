@@ -232,7 +232,10 @@ impl Cluster {
         for node in &names {
             until(&format!("{node} knows all witnesses"), READY_DEADLINE, || {
                 let saved = fs::read(self.member_data(node).join("fences")).ok()?;
-                names.iter().all(|name| super::contains_bytes(&saved, name.as_bytes())).then_some(())
+                names
+                    .iter()
+                    .all(|name| super::contains_bytes(&saved, name.as_bytes()))
+                    .then_some(())
             });
         }
     }

@@ -425,7 +425,10 @@ impl FleetNode {
                 }
                 Down::Fences(v1::FenceBatch { position, .. }) => {
                     // A simulated node gives no votes, so it can confirm every list at once.
-                    let confirmed = Some(v1::Confirmation { fence_position: position, list_position: u64::MAX });
+                    let confirmed = Some(v1::Confirmation {
+                        fence_position: position,
+                        list_position: u64::MAX,
+                    });
                     send(&up, Up::FenceAck(v1::FenceAck { position, confirmed })).await?;
                 }
                 Down::Sites(v1::SiteTable { revision, .. }) => {
