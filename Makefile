@@ -11,7 +11,7 @@ WORKSPACE = --workspace --all-targets --locked
 .PHONY: help deps build man run demo test charts live clients packages images e2e conformance sim model survival fmt lint docs pictures
 
 help: ## Show this list
-	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
+	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
 
 deps: ## Install what is missing on Debian or Ubuntu
 	@ci/deps.sh
@@ -80,13 +80,32 @@ clients: build ## Run real clients through a cluster, and count what they cost t
 	@ci/deps.sh clients more-clients
 	@. ci/env.sh && deploy/checks/clients.sh $(ROWS)
 
-# VERSION=1.2.3 is the packages' version; PROFILE=dev takes what is built.
+# VERSION=1.2.3 is the packages' version; PROFILE=release, dev or quick builds faster than dist.
 packages: deps ## Build a Debian package and an archive, into target/packages
 	@. ci/env.sh && deploy/packages/build.sh target/packages
 
-# REGISTRY=registry.example.com/team goes before the names; PROFILE=dev takes what is built.
+# REGISTRY=registry.example.com/team goes before the names; PROFILE is as for packages.
 images: deps ## Build the container images, into target/images
 	@. ci/env.sh && deploy/images/build.sh target/images
+
+.PHONY: try-kubernetes publish github-release
+
+# REGISTRY=registry.example.com/team for other clusters than kind, k3s and minikube; FLAGS=--help lists the rest.
+try-kubernetes: ## Build the images, install a demo in the current Kubernetes context, and show a hit
+	@ci/deps.sh run $${REGISTRY:+push} >&2
+	@. ci/env.sh && deploy/try/run.sh $(FLAGS)
+
+# docs/publishing.md describes both.
+PUBLISH_DIR ?= target/publish
+publish: ## Push the images and the chart to REGISTRY, and write packages and checksums into target/publish
+	@ci/deps.sh run push >&2
+	@. ci/env.sh && deploy/publish.sh "$(PUBLISH_DIR)" $(FLAGS)
+
+github-release: ## Attach the files of publish to a new GitHub release of RELEASE_TAG
+	@: "$${RELEASE_TAG:?set it to the tag, such as v1.2.3}"
+	@cd "$(PUBLISH_DIR)" && sha256sum --check SHA256SUMS \
+		&& gh release create "$$RELEASE_TAG" --verify-tag --notes 'CHANGELOG.md lists the changes.' \
+			$$([[ $$RELEASE_TAG != *-* ]] || echo --prerelease) SHA256SUMS $$(awk '{ print $$2 }' SHA256SUMS)
 
 # STEPS=upgrade,pool for some steps, KUBECONFIG=file for another cluster; run.sh says the rest.
 e2e: deps ## Grow, shrink, upgrade and damage a Kubernetes cluster under load; nothing may fail

@@ -5,7 +5,7 @@
 # cluster of real pods needs, `ci/deps.sh swarm` what `shoal-loadtest swarm --against aria2` runs,
 # `ci/deps.sh http` what the edge is measured beside and with, `ci/deps.sh clients` clients and servers of
 # registries, packages and git-lfs, `ci/deps.sh scripts` what lints scripts; `ci/deps.sh http charts` adds both.
-# `ci/deps.sh more-clients` adds the clients that only `make clients` runs.
+# `ci/deps.sh more-clients` adds the clients that only `make clients` runs, `ci/deps.sh push` what pushes images.
 # nginx and HAProxy are needed as programs for the tests: their services are never started.
 set -euo pipefail
 
@@ -61,6 +61,9 @@ if ! wants run; then
     need zstd zstd
     # The status page is tested in a real browser. Ubuntu has it as a snap only.
     ! grep -qs '^ID=debian' /etc/os-release || need chromedriver chromium-driver
+fi
+if wants push; then
+    need skopeo skopeo
 fi
 if wants charts; then
     need promtool prometheus

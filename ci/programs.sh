@@ -41,3 +41,11 @@ require_go() {
     printf '%s: %s, or install Go 1.26 or newer to build it\n' "$0" "$1" >&2
     exit 69
 }
+
+# find_helm: prints the path of Helm 3 or 4, or fails with the remedy.
+find_helm() {
+    from_path helm '^v[34]\.' version --short || from_conda helm kubernetes-helm=4.2.0 || {
+        printf '%s: Helm is missing: put Helm 3 or 4 on PATH, or install micromamba\n' "$0" >&2
+        return 69
+    }
+}

@@ -108,6 +108,7 @@ test_others() {
     programs '(?!(apiserver|processes|tidy|shoal_(node|store|tier))$)[\w-]+' --test-threads 2 --skip "$long"
     step "earlier releases" ci/compat.sh
     programs shoal_store "$long"
+    step "decisions of scripts" deploy/checks/decisions.sh
     step clients deploy/checks/clients.sh --quick
 }
 

@@ -42,7 +42,7 @@ spec:
             periodSeconds: 2
           resources:
             requests:
-              cpu: 10m
+              cpu: 50m
               memory: 32Mi
             limits:
               memory: 256Mi

@@ -1,0 +1,34 @@
+# shellcheck shell=bash
+# What the scripts that push to a registry share. Sourced in the repository's root.
+#
+#   REGISTRY       a host and an optional path, such as registry.example.com/team
+#   PLAIN_HTTP=1   the registry has no TLS
+
+# Image names are in lower case, but the name of a Git repository need not be.
+registry=${REGISTRY:-}
+registry=${registry,,}
+registry=${registry%/}
+registry_tls=true
+[ "${PLAIN_HTTP:-}" != 1 ] || registry_tls=false
+
+# fail STATUS MESSAGE...
+fail() {
+    printf '%s: %s\n' "$0" "${*:2}" >&2
+    exit "$1"
+}
+
+# Container tools read a first part without a dot or port as an account at their default registry, so
+# `team/shoal` would be sent to a host that nobody named.
+check_registry() {
+    local pattern='^(localhost|[a-z0-9.-]+(\.[a-z0-9-]+|:[0-9]+))(/[a-z0-9][a-z0-9._-]*)*$'
+    [[ $registry != *@* ]] || fail 64 "REGISTRY contains a login: remove it, and use skopeo login"
+    [[ $registry =~ $pattern ]] || fail 64 "REGISTRY is \"$registry\":" \
+        "give a host and an optional path, without a scheme, such as registry.example.com/team"
+    command -v skopeo >/dev/null || fail 69 "skopeo is missing: install it to push images"
+}
+
+# push_image ARCHIVE NAME:TAG [SKOPEO_FLAG...]
+push_image() {
+    skopeo copy --retry-times 3 --dest-tls-verify="$registry_tls" "${@:3}" \
+        "docker-archive:$1" "docker://$registry/$2"
+}
