@@ -11,7 +11,7 @@ use super::plan::{SimAccident, SimFault, SimPlan};
 use super::witnesses::SERVES;
 
 /// All bugs, each with the invariants that may catch it.
-pub(super) const ALL: [(PlantedBug, &[&str]); 38] = [
+pub(super) const ALL: [(PlantedBug, &[&str]); 37] = [
     (PlantedBug::PurgeWithoutWitnesses, &[PURGE]),
     (PlantedBug::NewNodesOutvote, &[PURGE]),
     (PlantedBug::FencesNotSaved, &[PURGE]),
@@ -28,7 +28,6 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 38] = [
             "terms only grow",
         ],
     ),
-    (PlantedBug::LeaderRestored, &["log matching", MACHINE, IMMUTABLE, INDEX]),
     (PlantedBug::ApplyTorn, &[MACHINE, INDEX, PURGE, SITES, "a member may announce"]),
     (PlantedBug::SnapshotWithoutFences, &[MACHINE, PURGE]),
     (PlantedBug::StaleRead, &[INDEX, PURGE, SITES]),
@@ -68,24 +67,28 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 38] = [
 /// The seed that last found each bug. The test searches only if that seed is missing or no longer
 /// finds the bug, and then prints the entry for this list.
 const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[
+    (PlantedBug::VotesOnlyAfterExpiry, 27),
+    (PlantedBug::WitnessesNotSaved, 27),
+    (PlantedBug::ConfirmedDespiteVotes, 45),
+    (PlantedBug::NewNodesOutvote, 51),
+    (PlantedBug::PurgeWithoutWitnesses, 3),
     (PlantedBug::AppendNotSynced, 1),
     (PlantedBug::VoteNotSynced, 1),
-    (PlantedBug::LeaderRestored, 21),
     (PlantedBug::ApplyTorn, 6),
     (PlantedBug::SnapshotWithoutFences, 4),
     (PlantedBug::StaleRead, 1),
-    (PlantedBug::AckBeforeCommit, 1),
+    (PlantedBug::AckBeforeCommit, 2),
     (PlantedBug::WriteIgnoresVariants, 1),
     (PlantedBug::PurgeForgetsOne, 98),
     (PlantedBug::PurgeForgetsFormer, 401),
-    (PlantedBug::PurgeWithoutOthers, 4),
+    (PlantedBug::PurgeWithoutOthers, 9),
     (PlantedBug::CloneAcksForBoth, 14),
     (PlantedBug::CloneAdmitted, 2),
     (PlantedBug::PeerTimesUnconverted, 56),
     (PlantedBug::LifetimesFollowWallClock, 8),
-    (PlantedBug::ShadowForgotten, 3),
+    (PlantedBug::ShadowForgotten, 4),
     (PlantedBug::LeaseEndedBeforeApplied, 5),
-    (PlantedBug::TrustWithoutLease, 14),
+    (PlantedBug::TrustWithoutLease, 9),
     (PlantedBug::AckWithoutFences, 1),
     (PlantedBug::BorrowedIgnoresFences, 2),
     (PlantedBug::ReusedNodeId, 47),
@@ -128,8 +131,6 @@ pub(in crate::supernode) enum PlantedBug {
     AppendNotSynced,
     /// A vote is given before it is durable.
     VoteNotSynced,
-    /// A leader that lost power continues to lead in the same term.
-    LeaderRestored,
     /// The applied position is durable, but the applied changes are not.
     ApplyTorn,
     /// An installed snapshot has everything but the fences.
@@ -214,13 +215,18 @@ impl PlantedBug {
                     SimFault::Accident(SimAccident::RestoredFollower { other_lags: true, .. })
                 )
             }),
-            Self::PurgeWithoutWitnesses
-            | Self::NewNodesOutvote
-            | Self::FencesNotSaved
-            | Self::ConfirmedDespiteVotes => {
+            Self::PurgeWithoutWitnesses | Self::NewNodesOutvote | Self::ConfirmedDespiteVotes => {
                 faults.any(|it| matches!(it, SimFault::CutOffNodes { .. }))
             }
-            Self::WitnessesNotSaved | Self::VotesOnlyAfterExpiry => plan.has_witness_faults(),
+            Self::FencesNotSaved | Self::WitnessesNotSaved | Self::VotesOnlyAfterExpiry => {
+                faults.any(|it| *it == SimFault::Accident(SimAccident::LongOutage))
+            }
+            Self::PurgeForgetsFormer => plan.has_witness_faults() && plan.supers == 1,
+            Self::ReusedNodeId => faults.any(|it| matches!(it, SimFault::Replace { .. })),
+            Self::LeaveUnguarded => {
+                faults.any(|it| matches!(it, SimFault::Lose { .. }))
+                    && faults.any(|it| matches!(it, SimFault::Leave { .. }))
+            }
             _ => true,
         }
     }

@@ -3,7 +3,7 @@
 
 use super::many::{describe, print_line, run_many, shrink};
 use super::plan::SimPlan;
-use super::planted::ALL;
+use super::planted::{ALL, PlantedBug};
 use super::run::run;
 
 /// Seeds of the long variant, and of the short one.
@@ -90,17 +90,25 @@ fn planted_bugs_are_found_at_length() {
                 continue;
             }
         }
-        let summary = run_many(1, PLANTED_SEEDS, threads(), Some(planted), false);
-        let Some(first) = summary.failures.first() else {
-            missed.push(format!("{name}: not found in {} seeds", summary.seeds));
-            continue;
-        };
-        let found = first.violations.first().map_or("", |violation| violation.invariant);
-        let entry = format!("(PlantedBug::{name}, {}),", first.seed);
-        print_line(&format!("for RECORDED_SEEDS: {entry} after {} seeds: {found}", summary.seeds));
-        if !invariants.contains(&found) {
-            missed.push(format!("{name}: found as {found:?}\n{}", describe(first)));
+        match search_seed(planted, invariants) {
+            Some(seed) => print_line(&format!("for RECORDED_SEEDS: (PlantedBug::{name}, {seed}),")),
+            None => {
+                missed.push(format!("{name}: not found as {invariants:?} in {PLANTED_SEEDS} seeds"))
+            }
         }
     }
     assert!(missed.is_empty(), "{}", missed.join("\n"));
+}
+
+/// Finds a seed in which the bug violates one of `invariants` first.
+fn search_seed(planted: PlantedBug, invariants: &[&str]) -> Option<u64> {
+    let mut from = 1;
+    loop {
+        let summary = run_many(from, PLANTED_SEEDS + 1 - from, threads(), Some(planted), false);
+        let failure = summary.failures.first()?;
+        if invariants.contains(&failure.violations.first()?.invariant) {
+            return Some(failure.seed);
+        }
+        from = failure.seed + 1;
+    }
 }

@@ -69,6 +69,10 @@ impl SimPlan {
                 from.extend(nodes.iter().filter(|id| !group.contains(id)));
             }
             self.faults.push((at_ms, SimFault::CutOffNodes { group, from, for_ms }));
+            if self.supers == 1 && at_ms.is_multiple_of(2) {
+                // The group keeps its leases from a process that no longer knows them.
+                self.faults.push((at_ms, SimFault::Kill { host: 1, for_ms: 50 }));
+            }
             at_ms += rng.between((for_ms / 2, for_ms + 4_000));
         }
         self.faults.retain(|(at_ms, _)| *at_ms < FAULTS_UNTIL_MS);

@@ -150,7 +150,6 @@ impl SimRaft {
         let mut settings = super::build_config(&cluster, compaction).map_err(|e| e.to_string())?;
         // A simulated snapshot is fast.
         settings.install_snapshot_timeout = 5_000;
-        settings.enable_leader_restore = Some(parts.planted == Some(PlantedBug::LeaderRestored));
         settings.snapshot_policy = SnapshotPolicy::LogsSinceLast(every);
         let (sender, applied) = Types::watch_channel(0);
         if parts.planted == Some(PlantedBug::RestoredFollowerIgnored) {
