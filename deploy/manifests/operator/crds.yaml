@@ -5400,6 +5400,10 @@ spec:
                       description: Replaces the site's `rewrite_redirects`.
                       nullable: true
                       type: boolean
+                    serve_when_cut_off:
+                      description: Replaces the site's `serve_when_cut_off`.
+                      nullable: true
+                      type: boolean
                     set_cookie:
                       allOf:
                       - enum:
@@ -5640,6 +5644,12 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              serveWhenCutOff:
+                description: >-
+                  Serve fresh responses without validation even on a node that is cut off, and
+                  may have missed a purge.
+                nullable: true
+                type: boolean
               setCookie:
                 description: "Responses with `Set-Cookie` are not shared (`pass`), shared without the cookies (`strip`), or shared with them (`store`). Default: \"pass\"."
                 enum:
