@@ -61,7 +61,11 @@ fn judge_nodes(report: &ClusterReport) -> Vec<HealthFinding> {
     let caching = find(Info, "caching_without_quorum", state, |it| {
         it.knows_all_purges == Some(true) && it.mode.as_deref() == Some("pure")
     });
-    let cut_off = cut_off.map(|it| it.with_remedy("check the cluster port and the certificates"));
+    let cut_off = cut_off.map(|it| {
+        it.with_remedy(
+            "start the members that are down, or check the cluster port and the certificates",
+        )
+    });
     [cut_off, stalled, caching].into_iter().flatten().collect()
 }
 

@@ -110,6 +110,35 @@ fn nodes_that_restart_without_the_tier_keep_their_hits_and_learn_missed_purges()
 }
 
 #[test]
+fn a_write_in_an_outage_outlasts_its_node_which_the_others_stop_calling() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = start_cluster(&folder, &origin);
+    read_everywhere(&cluster, &origin, "/page", 0);
+    until("the page is published", DEADLINE, || {
+        (cluster.metric("super-0", "shoal_index_heads") > 0.0).then_some(())
+    });
+    cluster.kill("super-0");
+    origin.change();
+    cluster.edge(0).request("PUT", "/page", &[("content-length", "0")]).unwrap();
+    until("a peer has saved the write", DEADLINE, || {
+        cluster.member_data("node-1").join("invalidations").metadata().ok()
+    });
+    cluster.kill("node-0");
+    until("node-1 takes node-0 for down", DEADLINE, || {
+        let status = cluster.fetch_own_status("node-1")?;
+        let mut members = status["members"].as_array()?.iter();
+        members.any(|it| it["name"] == "node-0" && it["state"] == "down").then_some(())
+    });
+    let _tier = cluster.revive("super-0");
+    until("a fence", DEADLINE, || (cluster.metric("node-2", "shoal_fences") == 2.0).then_some(()));
+    cluster.kill("node-2");
+    let _node = cluster.revive("node-2");
+    assert_eq!(read_version(&cluster, 2, "/page"), 1);
+}
+
+#[test]
 fn purges_fail_while_most_nodes_are_silent_until_those_are_declared_lost() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();

@@ -66,10 +66,7 @@ impl Directory {
                     Ok(()) => {}
                 }
             }
-            if !is_refused && !*self.witness.has_tried_tier.borrow() {
-                self.restore_view().await;
-                self.witness.has_tried_tier.send_replace(true);
-            }
+            self.witness.has_tried_tier.send_replace(true);
             if is_refused || last_session_id != self.last_session_id.load(Ordering::Relaxed) {
                 reminder.reset();
             } else if reminder.note_failure(clock::monotonic()) {
@@ -149,7 +146,7 @@ impl Directory {
         let (up, queue) = mpsc::channel(UP_QUEUE_MAX);
         let mut role = self.config.role.clone();
         role.mark_unchanged();
-        let needs_whole_view = self.is_view_edited();
+        let needs_whole_view = self.is_view_edited() || self.changes_known.lock().position() == 0;
         if needs_whole_view {
             self.changes_known.lock().reset();
         }

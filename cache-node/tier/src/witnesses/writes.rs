@@ -7,11 +7,11 @@ use std::collections::HashMap;
 
 use shoal_proto::wire::v1;
 
-use crate::fences::{FenceRule, FenceSubject, Fences};
+use crate::fences::{FenceRule, FenceSubject, Fences, Matcher};
 
 /// Most entries; a URL takes two. Beyond that, every stored object is validated once.
 pub(super) const ENTRIES_MAX: usize = 65_536;
-/// Most entries in one message.
+/// Most entries in one message. One more may follow, so that the entries of a URL stay together.
 const BATCH_MAX: usize = 4_096;
 
 /// The writes that this node has heard of. Times are Unix microseconds.
@@ -35,9 +35,10 @@ impl UncommittedWrites {
         self.insert(now_us, rule, now_us.max(next));
     }
 
-    fn insert(&mut self, now_us: u64, rule: FenceRule, serial: u64) {
+    /// Returns whether the write is new.
+    fn insert(&mut self, now_us: u64, rule: FenceRule, serial: u64) -> bool {
         if self.serials.get(&rule).is_some_and(|known| *known >= serial) {
-            return;
+            return false;
         }
         if self.serials.len() >= ENTRIES_MAX {
             let latest_us = self.latest_us;
@@ -46,26 +47,41 @@ impl UncommittedWrites {
         self.latest_us = now_us.max(self.latest_us + 1);
         self.serials.insert(rule.clone(), serial);
         self.arrivals.add(self.latest_us, rule);
+        true
     }
 
-    /// Adds a peer's writes.
-    pub(crate) fn merge(&mut self, now_us: u64, batch: &v1::WriteBatch) {
+    /// Adds a peer's writes. Returns the URLs of the new ones: each is a key, followed by its variants.
+    pub(crate) fn merge(&mut self, now_us: u64, batch: &v1::WriteBatch) -> Vec<v1::WrittenUrl> {
         if batch.has_gap {
             self.latest_us = now_us.max(self.latest_us);
             self.gap_us = self.latest_us;
         }
-        for write in batch.writes.iter().take(BATCH_MAX) {
-            if let Some(Ok(rule)) = write.matcher.as_ref().map(FenceRule::try_from) {
-                self.insert(now_us, rule, write.position);
+        let mut new = Vec::new();
+        for write in batch.writes.iter().take(BATCH_MAX + 1) {
+            if let Some(Ok(rule)) = write.matcher.as_ref().map(FenceRule::try_from)
+                && self.insert(now_us, rule.clone(), write.position)
+                && !rule.soft
+            {
+                new.push(rule.matcher);
             }
         }
+        let read_url = |pair: &[Matcher]| match pair {
+            [Matcher::Key(key), Matcher::Prefix(site, variants)] => {
+                Some(v1::WrittenUrl { key: key.to_wire(), variants: *variants, site: site.clone() })
+            }
+            _ => None,
+        };
+        new.windows(2).filter_map(read_url).collect()
     }
 
     /// The next writes for a peer that has received those up to `cursor`.
     pub(crate) fn batch_after(&self, cursor: u64) -> v1::WriteBatch {
         let mut batch =
             v1::WriteBatch { writes: Vec::new(), cursor, has_gap: cursor < self.dropped_us };
-        for (arrived_us, rule) in self.arrivals.after(cursor).take(BATCH_MAX) {
+        for (arrived_us, rule) in self.arrivals.after(cursor).take(BATCH_MAX + 1) {
+            if batch.writes.len() == BATCH_MAX && matches!(rule.matcher, Matcher::Key(_)) {
+                break;
+            }
             let position = self.serials.get(rule).copied().unwrap_or_default();
             batch.writes.push(v1::Fence { position, matcher: Some(rule.into()) });
             batch.cursor = *arrived_us;

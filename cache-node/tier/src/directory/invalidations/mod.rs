@@ -22,7 +22,8 @@ use parking_lot::Mutex;
 use prost::Message;
 use shoal_proto::RpcError;
 use shoal_proto::limits::WRITTEN_URLS_MAX;
-use shoal_proto::wire::v1::SavedInvalidations;
+use shoal_proto::wire::id_from;
+use shoal_proto::wire::v1::{SavedInvalidations, WrittenUrl};
 use tokio::sync::{Notify, oneshot, watch};
 
 use self::queue::InvalidationQueue;
@@ -100,6 +101,17 @@ impl Directory {
     /// The invalidations that the tier has not committed, as of the last write of their file.
     pub fn count_pending_invalidations(&self) -> i64 {
         self.metrics.invalidations.get()
+    }
+
+    /// Queues the writes of other nodes, which may not return to commit them.
+    pub(super) fn adopt_writes(&self, urls: Vec<WrittenUrl>) {
+        for WrittenUrl { key, variants, site } in urls {
+            if let Ok(key) = id_from("key", &key) {
+                let url = UrlPurge { key, site, variants };
+                self.invalidations.queue.lock().push(url, Invalidation::IfCached, Vec::new());
+                self.invalidations.added.notify_one();
+            }
+        }
     }
 
     /// The fences that the queued invalidations may need.

@@ -19,24 +19,33 @@ use crate::{as_ms, ms};
 
 /// Deadline of a query, in milliseconds. Several rounds fit into a lease, also if a witness hangs.
 const DEADLINE_MS: u64 = 1_200;
+/// How long a new process waits for super-nodes that hang, in milliseconds. Its first round then ends
+/// before it becomes ready without them.
+const START_WAIT_MS: u64 = 2_500;
+/// A peer counts as down after this many failed queries in a row.
+const FAILURES_MAX: u32 = 4;
 /// The interval between rounds grows by one millisecond per this many members.
 const MEMBERS_PER_MS: u64 = 10;
 /// How long uncommitted writes are remembered once the session works, in microseconds. Their own nodes
-/// commit them within seconds, unless those are down.
+/// and the witnesses commit them long before.
 const WRITES_KEPT_US: u64 = 3_600_000_000;
 
-/// How far writes have been exchanged with one peer.
+/// How far writes have been exchanged with one peer, and how many queries have failed in a row.
 #[derive(Clone, Copy, Default)]
-struct WriteCursors {
+struct PeerExchange {
     sent: u64,
     received: u64,
+    failures: u32,
 }
 
 impl Directory {
     /// Renews the peer lease whenever the session fails.
     pub(in crate::directory) async fn keep_peer_lease(self: Arc<Self>) {
-        // The sender exists as long as this directory.
-        drop(self.witness.has_tried_tier.subscribe().wait_for(|has_tried| *has_tried).await);
+        let mut has_tried = self.witness.has_tried_tier.subscribe();
+        drop(tokio::time::timeout(ms(START_WAIT_MS), has_tried.wait_for(|it| *it)).await);
+        if self.check_not_refused().is_ok() {
+            self.restore_view().await;
+        }
         loop {
             if self.is_session_failing() {
                 self.bridge_outage().await;
@@ -87,20 +96,26 @@ impl Directory {
     }
 
     /// Renews the lease only after all replies, since a node that is no witness may know a newer list.
-    async fn consult_all(&self, cursors: &mut HashMap<u64, WriteCursors>) {
+    async fn consult_all(&self, cursors: &mut HashMap<u64, PeerExchange>) {
         let mut calls = Vec::new();
         for peer in self.select_consulted() {
             let before = cursors.get(&peer.node_id).copied().unwrap_or_default();
             calls.push(async move {
                 // A peer that has failed may have restarted, and lost the writes.
                 let after = self.consult(&peer, before).await;
-                (peer.node_id, after.unwrap_or(WriteCursors { sent: 0, ..before }))
+                let failures = before.failures.saturating_add(1);
+                (peer.node_id, after.unwrap_or(PeerExchange { sent: 0, failures, ..before }))
             });
         }
         *cursors = join_all(calls).await.into_iter().collect();
         // A tier that refuses this node works, and may not know the same witnesses.
         let is_allowed = self.check_not_refused().is_ok()
             && !has_earlier_release(&self.view().members, &self.config.me.version);
+        for (peer, exchange) in cursors.iter() {
+            if is_allowed && exchange.failures >= FAILURES_MAX {
+                self.record_silent(NodeId(*peer));
+            }
+        }
         let state = self.witness.state.lock();
         let until_ms = if is_allowed { state.lease_until_ms(self.witness.now_ms()) } else { 0 };
         self.witness.lease_until_ms.store(until_ms, Ordering::Release);
@@ -128,8 +143,8 @@ impl Directory {
     async fn consult(
         &self,
         peer: &v1::NodeInfo,
-        cursors: WriteCursors,
-    ) -> Result<WriteCursors, RpcError> {
+        cursors: PeerExchange,
+    ) -> Result<PeerExchange, RpcError> {
         let channel = self.channels.channel_to(&peer.cluster_address, &peer.name)?;
         let mut client = HomeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let writes = self.witness.writes.read().batch_after(cursors.sent);
@@ -145,10 +160,18 @@ impl Directory {
         let reply = with_deadline(ms(DEADLINE_MS), client.consult(request)).await?;
         self.apply_reply(sent_ms, peer.node_id, &reply);
         let writes = reply.writes.unwrap_or_default();
-        self.witness.change_writes(|known, now_us| known.merge(now_us, &writes));
+        self.receive_writes(&writes);
         self.record_returned(reply.returned, false);
         self.record_returned(Vec::from_iter(reply.node), true);
-        Ok(WriteCursors { sent, received: writes.cursor })
+        Ok(PeerExchange { sent, received: writes.cursor, failures: 0 })
+    }
+
+    fn receive_writes(&self, batch: &v1::WriteBatch) {
+        let mut urls = Vec::new();
+        self.witness.change_writes(|known, now_us| urls = known.merge(now_us, batch));
+        if self.witness.state.lock().is_witness(self.config.me.node_id) {
+            self.adopt_writes(urls);
+        }
     }
 
     fn apply_reply(&self, sent_ms: u64, peer: u64, reply: &v1::ConsultReply) {
@@ -175,7 +198,7 @@ impl Directory {
         self.check_not_refused()?;
         let writes = self.witness.writes.read().batch_after(request.writes_cursor);
         let received = request.writes.unwrap_or_default();
-        self.witness.change_writes(|known, now_us| known.merge(now_us, &received));
+        self.receive_writes(&received);
         self.record_returned(Vec::from_iter(request.node), true);
         let session_left_ms = as_ms(self.lease_left());
         let answer = self.witness.state.lock().answer(

@@ -44,8 +44,8 @@ pub(super) struct LocalWitness {
     writes: RwLock<UncommittedWrites>,
     /// A copy of [`UncommittedWrites::latest_us`], so that most hits take no lock.
     latest_write_us: AtomicU64,
-    /// The nodes for which the view differs from the tier's, by id.
-    returned: Mutex<BTreeMap<u64, v1::NodeInfo>>,
+    /// The nodes for which the view differs from the tier's, by id. `None` is a node that is down.
+    returned: Mutex<BTreeMap<u64, Option<v1::NodeInfo>>>,
 }
 
 impl LocalWitness {

@@ -1,8 +1,9 @@
 //! Keeps the members known without the tier: on disk across a restart, and up to date when nodes
-//! return or change their addresses. Nodes then still agree on each key's home and owner.
+//! fail, return or change their addresses. Nodes then still agree on each key's home and owner.
 
 use std::sync::Arc;
 
+use shoal_proto::NodeId;
 use shoal_proto::limits::MEMBERS_MAX;
 use shoal_proto::wire::v1;
 
@@ -46,7 +47,9 @@ impl Directory {
         if self.view().members.is_empty()
             && let Ok(Some(saved)) = tasks::blocking(FILE, read).await
             && let Ok(view) = ClusterView::try_from(saved)
+            && self.view().members.is_empty()
         {
+            self.witness.returned.lock().insert(self.config.me.node_id, None);
             self.publish_view(view);
             self.record_returned(vec![self.describe_self()], true);
         }
@@ -65,14 +68,28 @@ impl Directory {
             let is_new = !info.draining && (is_first_hand || !returned.contains_key(&info.node_id));
             if is_new && let Some(members) = add_running_node(&view, info.clone()) {
                 view.members = members;
-                returned.insert(info.node_id, info);
+                returned.insert(info.node_id, Some(info));
                 self.publish_view(view.clone());
             }
         }
     }
 
+    /// Takes a peer for down while there is no session, so that it is no key's home or owner.
+    pub(super) fn record_silent(&self, id: NodeId) {
+        let mut returned = self.witness.returned.lock();
+        let view = self.view();
+        if !self.has_session_lease() && view.member(id).is_some_and(|member| member.up) {
+            let mark = |it: &Member| Member { up: it.up && it.id != id, ..it.clone() };
+            returned.insert(id.0, None);
+            self.publish_view(ClusterView {
+                members: view.members.iter().map(mark).collect(),
+                ..view
+            });
+        }
+    }
+
     pub(super) fn list_returned(&self) -> Vec<v1::NodeInfo> {
-        self.witness.returned.lock().values().take(RETURNED_MAX).cloned().collect()
+        self.witness.returned.lock().values().flatten().take(RETURNED_MAX).cloned().collect()
     }
 
     /// Whether the view may differ from the one that the tier has sent.

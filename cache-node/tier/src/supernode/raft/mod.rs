@@ -486,8 +486,8 @@ fn build_config(cluster_id: &ClusterId, compaction: Compaction) -> Result<Config
         purge_batch_size: PURGE_ENTRIES.min(compaction.every),
         api_channel_size: Some(CALLS_WAITING_MAX),
         enable_pre_vote: Some(true),
-        // A leader that lost unsynced entries in a power failure must not continue in the same
-        // term: others may have these entries, and it would write different ones under their ids.
+        // A former leader must not campaign as soon as it restarts: its disk may have been restored,
+        // so `pace` lets it listen first.
         enable_leader_restore: Some(false),
         ..Config::default()
     };
