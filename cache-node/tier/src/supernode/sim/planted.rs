@@ -67,6 +67,7 @@ pub(super) const ALL: [(PlantedBug, &[&str]); 37] = [
 /// The seed that last found each bug. The test searches only if that seed is missing or no longer
 /// finds the bug, and then prints the entry for this list.
 const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[
+    (PlantedBug::FencesNotSaved, 381),
     (PlantedBug::VotesOnlyAfterExpiry, 27),
     (PlantedBug::WitnessesNotSaved, 27),
     (PlantedBug::ConfirmedDespiteVotes, 45),
@@ -80,7 +81,7 @@ const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::AckBeforeCommit, 2),
     (PlantedBug::WriteIgnoresVariants, 1),
     (PlantedBug::PurgeForgetsOne, 98),
-    (PlantedBug::PurgeForgetsFormer, 401),
+    (PlantedBug::PurgeForgetsFormer, 15),
     (PlantedBug::PurgeWithoutOthers, 9),
     (PlantedBug::CloneAcksForBoth, 14),
     (PlantedBug::CloneAdmitted, 2),
@@ -91,8 +92,8 @@ const RECORDED_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::TrustWithoutLease, 9),
     (PlantedBug::AckWithoutFences, 1),
     (PlantedBug::BorrowedIgnoresFences, 2),
-    (PlantedBug::ReusedNodeId, 47),
-    (PlantedBug::LeaveUnguarded, 75),
+    (PlantedBug::ReusedNodeId, 6),
+    (PlantedBug::LeaveUnguarded, 688),
     (PlantedBug::NewLogFromZero, 5),
     (PlantedBug::RestoreJudgedByPosition, 79),
     (PlantedBug::VoteDeadlineFixed, 1),
