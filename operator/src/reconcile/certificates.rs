@@ -126,11 +126,11 @@ async fn request<K: Writable>(
         "privateKey": { "algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always" },
         "issuerRef": issuer,
     });
-    let existing = match api.get_opt(&certificate_name).await {
-        // A 404 here means that the kind is not installed; `get_opt` returns `None` for a missing
-        // Certificate.
+    let existing = match api.get(&certificate_name).await {
+        Err(kube::Error::Api(status)) if status.reason == "NotFound" => None,
+        // A 404 without that reason means that the kind is not installed.
         Err(kube::Error::Api(status)) if status.code == 404 => return Err(Error::NoCertManager),
-        read => read.during("read a cert-manager Certificate")?,
+        read => Some(read.during("read a cert-manager Certificate")?),
     };
     if let Some(existing) = existing.filter(|existing| covers(&spec, &existing.data["spec"])) {
         // By default, cert-manager leaves secrets behind, and with them the members' keys.
