@@ -448,7 +448,8 @@ tests:
           - exp_labels: {cluster: a, severity: critical}
             exp_annotations:
               summary: 'The super-nodes of a have no quorum'
-              description: 'Purges, site changes, pins and joins wait. Nodes that reach most other nodes keep caching.'
+              description:
+                'Purges, site changes, pins and joins wait. Nodes that reach most other nodes keep caching.'
   - name: one lost quorum raises one critical alert
     interval: 1m
     input_series:
@@ -488,7 +489,8 @@ tests:
           - exp_labels: {cluster: a, pod: n, severity: critical}
             exp_annotations:
               summary: 'n reaches no super-node'
-              description: 'Unless most nodes reach none either, it revalidates what it serves with the origins.'
+              description:
+                'Unless most nodes reach none either, it revalidates what it serves with the origins.'
   - name: ShoalLeaderChanges
     interval: 1m
     input_series:

@@ -136,7 +136,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The super-nodes of {{ $labels.cluster }} have no quorum
-          description: Purges, site changes, pins and joins wait. Nodes that reach most other nodes keep caching.
+          description:
+            Purges, site changes, pins and joins wait. Nodes that reach most other nodes keep caching.
       - alert: ShoalWithoutTier
         expr: |
           max by (namespace, cluster, pod) (shoal_mode{mode="pure"}) == 1
