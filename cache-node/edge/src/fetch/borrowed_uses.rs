@@ -3,7 +3,7 @@
 //!
 //! An object that its owner has evicted is dropped here too: the index no longer lists it, so a
 //! client's write might not invalidate it. After a membership change, the object is sent to its new
-//! owner instead.
+//! owner instead. Without the tier it stays: writes then reach all copies, and it may be the last.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -73,6 +73,9 @@ impl Fetcher {
             if checks_all {
                 check_all_at =
                     begun + (clock::since(begun) * CHECK_PAUSE_FACTOR).min(CHECK_PAUSE_MAX);
+            }
+            if !inner.directory.has_session_lease() {
+                continue;
             }
             let settle = |key| async move {
                 if !is_new_view || on_heap(|| inner.return_to_owner(key)).await.is_none() {
