@@ -77,6 +77,8 @@ impl StoreState {
         let mend = |shared: &Arc<Self>| {
             shared.disk.bodies.probe()?;
             shared.disk.catalog.reopen()?;
+            // Otherwise the store counts as full until the next measurement.
+            shared.measure_capacity();
             shared.reconcile()
         };
         self.run("store-mend", mend).await?;
