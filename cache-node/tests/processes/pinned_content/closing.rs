@@ -83,7 +83,8 @@ fn a_refused_robot_leaves_the_copies_of_other_nodes() {
     store(&web, "/page", &[]);
     web.set(WORKS);
     let before = web.origin.requests();
-    assert_eq!(web.send(1, "GET", "/page", &[("user-agent", "robot")]).head.status, 403);
+    // Until node 0 has released its lease, node 1 shares the failure of that fill.
+    web.wait_for(1, "GET", "/page", &[("user-agent", "robot")], 403);
     until("a guest has probed", DEADLINE, || (web.origin.requests() > before + 1).then_some(()));
     thread::sleep(EXPIRY);
     web.set(503);
