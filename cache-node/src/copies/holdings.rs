@@ -25,8 +25,7 @@ const BACKLOG_RETRY_PAUSE: Duration = Duration::from_secs(1);
 const HOMES_PAGE_PAUSE: Duration = Duration::from_millis(100);
 /// Interval between two inventories for home nodes, which forget what is not repeated.
 const HOMES_INVENTORY_INTERVAL: Duration = Duration::from_secs(300);
-/// Interval between two checks whether the tier is unreachable. It is shorter than the time that
-/// misses wait after the session lease has expired, so the inventory starts no later than they do.
+/// Interval between two checks whether the tier is unreachable.
 const TIER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Reports the store's contents to the directory.

@@ -120,10 +120,14 @@ fn a_write_in_an_outage_outlasts_its_node_which_the_others_stop_calling() {
         (cluster.metric("super-0", "shoal_index_heads") > 0.0).then_some(())
     });
     cluster.kill("super-0");
+    // The index never learns of this page.
+    read_everywhere(&cluster, &origin, "/new", 0);
     origin.change();
-    cluster.edge(0).request("PUT", "/page", &[("content-length", "0")]).unwrap();
-    until("a peer has saved the write", DEADLINE, || {
-        cluster.member_data("node-1").join("invalidations").metadata().ok()
+    for path in ["/page", "/new"] {
+        cluster.edge(0).request("PUT", path, &[("content-length", "0")]).unwrap();
+    }
+    until("a peer has saved the writes", DEADLINE, || {
+        (cluster.metric("node-1", "shoal_invalidations_pending") >= 4.0).then_some(())
     });
     cluster.kill("node-0");
     until("node-1 takes node-0 for down", DEADLINE, || {
@@ -132,10 +136,12 @@ fn a_write_in_an_outage_outlasts_its_node_which_the_others_stop_calling() {
         members.any(|it| it["name"] == "node-0" && it["state"] == "down").then_some(())
     });
     let _tier = cluster.revive("super-0");
-    until("a fence", DEADLINE, || (cluster.metric("node-2", "shoal_fences") == 2.0).then_some(()));
+    until("the fences", DEADLINE, || {
+        (cluster.metric("node-2", "shoal_fences") == 4.0).then_some(())
+    });
     cluster.kill("node-2");
     let _node = cluster.revive("node-2");
-    assert_eq!(read_version(&cluster, 2, "/page"), 1);
+    assert_eq!(["/page", "/new"].map(|path| read_version(&cluster, 2, path)), [1, 1]);
 }
 
 #[test]

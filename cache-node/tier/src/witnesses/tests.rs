@@ -140,3 +140,16 @@ fn dropped_writes_cover_everything_older_also_at_peers() {
     assert!(covers(&writer, 0, 99) && covers(&peer, 0, 499) && !covers(&peer, 0, 500));
     assert!(!writer.batch_after(batch.cursor).has_gap && !peer.batch_after(0).has_gap);
 }
+
+#[test]
+fn a_restart_does_not_repeat_a_write() {
+    let rules = vec![FenceRule { matcher: Matcher::Site("docs".to_owned()), soft: false }];
+    let mut writer = UncommittedWrites::default();
+    let mut peer = UncommittedWrites::default();
+    writer.record_pending(100, rules.clone(), &[]);
+    assert_eq!(peer.merge(110, &writer.batch_after(0)), rules);
+    let mut restarted = UncommittedWrites::default();
+    restarted.record_pending(200, rules.clone(), &writer.list_serials(&rules));
+    assert_eq!(peer.merge(210, &restarted.batch_after(0)), []);
+    assert_eq!(UncommittedWrites::default().merge(210, &restarted.batch_after(0)), rules);
+}

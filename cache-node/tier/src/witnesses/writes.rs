@@ -7,11 +7,11 @@ use std::collections::HashMap;
 
 use shoal_proto::wire::v1;
 
-use crate::fences::{FenceRule, FenceSubject, Fences, Matcher};
+use crate::fences::{FenceRule, FenceSubject, Fences};
 
 /// Most entries; a URL takes two. Beyond that, every stored object is validated once.
 pub(super) const ENTRIES_MAX: usize = 65_536;
-/// Most entries in one message. One more may follow, so that the entries of a URL stay together.
+/// Most entries in one message.
 const BATCH_MAX: usize = 4_096;
 
 /// The writes that this node has heard of. Times are Unix microseconds.
@@ -50,38 +50,56 @@ impl UncommittedWrites {
         true
     }
 
-    /// Adds a peer's writes. Returns the URLs of the new ones: each is a key, followed by its variants.
-    pub(crate) fn merge(&mut self, now_us: u64, batch: &v1::WriteBatch) -> Vec<v1::WrittenUrl> {
+    /// Adds a peer's writes. Returns the new ones.
+    pub(crate) fn merge(&mut self, now_us: u64, batch: &v1::WriteBatch) -> Vec<FenceRule> {
         if batch.has_gap {
             self.latest_us = now_us.max(self.latest_us);
             self.gap_us = self.latest_us;
         }
         let mut new = Vec::new();
-        for write in batch.writes.iter().take(BATCH_MAX + 1) {
+        for write in batch.writes.iter().take(BATCH_MAX) {
             if let Some(Ok(rule)) = write.matcher.as_ref().map(FenceRule::try_from)
                 && self.insert(now_us, rule.clone(), write.position)
-                && !rule.soft
             {
-                new.push(rule.matcher);
+                new.push(rule);
             }
         }
-        let read_url = |pair: &[Matcher]| match pair {
-            [Matcher::Key(key), Matcher::Prefix(site, variants)] => {
-                Some(v1::WrittenUrl { key: key.to_wire(), variants: *variants, site: site.clone() })
-            }
-            _ => None,
+        new
+    }
+
+    /// The serial numbers of those `rules` that are known here, for [`Self::record_pending`].
+    pub(crate) fn list_serials(&self, rules: &[FenceRule]) -> Vec<v1::Fence> {
+        let describe = |rule: &FenceRule| {
+            Some(v1::Fence { position: *self.serials.get(rule)?, matcher: Some(rule.into()) })
         };
-        new.windows(2).filter_map(read_url).collect()
+        rules.iter().filter_map(describe).collect()
+    }
+
+    /// Records the writes that are pending when an outage begins. Those that an earlier process has
+    /// `passed` to peers keep their serial numbers, so that the peers do not take them for new writes.
+    pub(crate) fn record_pending(
+        &mut self,
+        now_us: u64,
+        rules: Vec<FenceRule>,
+        passed: &[v1::Fence],
+    ) {
+        let read =
+            |it: &v1::Fence| Some((FenceRule::try_from(it.matcher.as_ref()?).ok()?, it.position));
+        let serials: HashMap<_, _> = passed.iter().filter_map(read).collect();
+        for rule in rules {
+            if let Some(serial) = serials.get(&rule).copied() {
+                self.insert(now_us, rule, serial);
+            } else {
+                self.record(now_us, rule);
+            }
+        }
     }
 
     /// The next writes for a peer that has received those up to `cursor`.
     pub(crate) fn batch_after(&self, cursor: u64) -> v1::WriteBatch {
         let mut batch =
             v1::WriteBatch { writes: Vec::new(), cursor, has_gap: cursor < self.dropped_us };
-        for (arrived_us, rule) in self.arrivals.after(cursor).take(BATCH_MAX + 1) {
-            if batch.writes.len() == BATCH_MAX && matches!(rule.matcher, Matcher::Key(_)) {
-                break;
-            }
+        for (arrived_us, rule) in self.arrivals.after(cursor).take(BATCH_MAX) {
             let position = self.serials.get(rule).copied().unwrap_or_default();
             batch.writes.push(v1::Fence { position, matcher: Some(rule.into()) });
             batch.cursor = *arrived_us;

@@ -4,26 +4,25 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | queues invalidations, sends them, and keeps them on disk |
+//! | `mod` | queues, sends and saves invalidations |
+//! | `file` | their form on disk |
 //! | `queue` | PURE: the pending invalidations |
 //! | `voters` | asks the voters whether a URL is cached, and reports fills to them |
 
+mod file;
 mod queue;
 mod voters;
 
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use prost::Message;
 use shoal_proto::RpcError;
 use shoal_proto::limits::WRITTEN_URLS_MAX;
-use shoal_proto::wire::id_from;
-use shoal_proto::wire::v1::{SavedInvalidations, WrittenUrl};
+use shoal_proto::wire::v1::Fence;
 use tokio::sync::{Notify, oneshot, watch};
 
 use self::queue::InvalidationQueue;
@@ -31,7 +30,6 @@ pub use self::queue::{Invalidation, UrlPurge};
 pub(super) use self::voters::ORIGIN_DELAY_MS;
 pub use self::voters::ReportedFill;
 use super::{Directory, FenceRule};
-use crate::files::{self, FileError};
 use crate::tasks::{self, Tasks};
 use crate::{gauge, ms};
 
@@ -57,23 +55,20 @@ pub(super) struct PendingInvalidations {
     added: Notify,
     /// The version of the queue that is on disk.
     saved: watch::Sender<u64>,
+    /// The entries that an earlier process has passed to peers.
+    passed: Mutex<Vec<Fence>>,
 }
 
 impl PendingInvalidations {
     /// Loads the invalidations that an earlier process saved.
     pub(super) fn open(path: Option<PathBuf>) -> Self {
-        let queue = path.and_then(|path| {
-            let file = std::fs::read(&path);
-            let is_missing = file.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
-            let saved = file.ok().and_then(|file| SavedInvalidations::decode(&file[..]).ok());
-            let queue = saved.and_then(InvalidationQueue::from_saved);
-            if queue.is_none() && !is_missing {
-                let path = path.display();
-                tracing::error!(%path, "cannot read the pending invalidations; purge the sites softly");
-            }
-            queue
-        });
-        Self { queue: queue.unwrap_or_default().into(), ..Self::default() }
+        let (queue, passed) = path.as_deref().map(file::load).unwrap_or_default();
+        Self { queue: queue.into(), passed: passed.into(), ..Self::default() }
+    }
+
+    /// Returns the entries that an earlier process has passed to peers, once.
+    pub(super) fn take_passed(&self) -> Vec<Fence> {
+        std::mem::take(&mut self.passed.lock())
     }
 }
 
@@ -81,16 +76,20 @@ impl Directory {
     /// Invalidates a URL. Returns when no node serves it any more, or after less than a second.
     pub async fn invalidate(&self, url: UrlPurge, kind: Invalidation) {
         let (pending, (done, finished)) = (&self.invalidations, oneshot::channel());
+        // The voters cannot know what nodes have cached in an outage.
+        let is_unknown = kind == Invalidation::IfCached && !self.has_session_lease();
+        let kind = if is_unknown { Invalidation::Hard } else { kind };
         let rules = url.list_rules(kind);
         let version = {
             let mut queue = pending.queue.lock();
             queue.push(url, kind, vec![Arc::new(done)]);
+            // Under the lock, so that the entry is not saved with the serial number of an earlier write.
+            if self.is_session_failing() {
+                self.record_uncommitted(rules);
+            }
             queue.version()
         };
         pending.added.notify_one();
-        if self.is_session_failing() {
-            self.record_uncommitted(rules);
-        }
         let mut saved = pending.saved.subscribe();
         tokio::select! {
             _ = tokio::time::timeout(ms(WAIT_MS.into()), finished) => {}
@@ -104,13 +103,10 @@ impl Directory {
     }
 
     /// Queues the writes of other nodes, which may not return to commit them.
-    pub(super) fn adopt_writes(&self, urls: Vec<WrittenUrl>) {
-        for WrittenUrl { key, variants, site } in urls {
-            if let Ok(key) = id_from("key", &key) {
-                let url = UrlPurge { key, site, variants };
-                self.invalidations.queue.lock().push(url, Invalidation::IfCached, Vec::new());
-                self.invalidations.added.notify_one();
-            }
+    pub(super) fn adopt_writes(&self, rules: Vec<FenceRule>) {
+        for rule in rules {
+            self.invalidations.queue.lock().adopt(rule);
+            self.invalidations.added.notify_one();
         }
     }
 
@@ -175,22 +171,17 @@ impl Directory {
             if version == *pending.saved.borrow() {
                 continue;
             }
-            let saved = pending.queue.lock().to_saved();
+            let mut saved = pending.queue.lock().to_saved();
+            saved.passed = self.list_passed_writes();
+            let sites = pending.queue.lock().list_sites();
             self.metrics.invalidations.set(gauge(saved.urls.len() + saved.fences.len()));
             // The store reports a disk that refuses writes.
-            if let Ok(Ok(())) = tasks::blocking(FILE, move || write_file(&path, &saved)).await {
+            if let Ok(Ok(())) =
+                tasks::blocking(FILE, move || file::save(&path, &saved, &sites)).await
+            {
                 pending.saved.send_replace(version);
             }
         }
-    }
-}
-
-fn write_file(path: &Path, saved: &SavedInvalidations) -> Result<(), FileError> {
-    let content = saved.encode_to_vec();
-    if content.is_empty() {
-        files::remove(path)
-    } else {
-        files::write_atomically(path, &content, files::PLAIN_MODE)
     }
 }
 

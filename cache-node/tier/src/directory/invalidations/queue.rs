@@ -4,7 +4,7 @@
 //! already taken, since that batch's fence may be older than the write. The queue is bounded: on
 //! overflow, the whole site gets a soft purge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::ObjectKey;
@@ -125,10 +125,8 @@ pub(super) struct InvalidationQueue {
 
 impl InvalidationQueue {
     pub(super) fn push(&mut self, url: UrlPurge, kind: Invalidation, waiters: Waiters) {
-        if self.urls.waiting.len() + self.fences.waiting.len() >= WAITING_MAX {
-            return self
-                .fences
-                .push(FenceRule { matcher: Matcher::Site(url.site), soft: true }, waiters);
+        if self.is_full() {
+            return self.push_site(url.site, waiters);
         }
         if kind == Invalidation::IfCached {
             return self.urls.push(url, waiters);
@@ -136,6 +134,29 @@ impl InvalidationQueue {
         for rule in url.list_rules(kind) {
             self.fences.push(rule, waiters.clone());
         }
+    }
+
+    /// Queues a peer's entry. A key names no site, but the entry for its variants does.
+    pub(super) fn adopt(&mut self, rule: FenceRule) {
+        if !self.is_full() {
+            self.fences.push(rule, Vec::new());
+        } else if let Some(site) = find_site(rule) {
+            self.push_site(site, Vec::new());
+        }
+    }
+
+    /// Queues a soft purge of a site, in place of its entries.
+    pub(super) fn push_site(&mut self, site: String, waiters: Waiters) {
+        self.fences.push(FenceRule { matcher: Matcher::Site(site), soft: true }, waiters);
+    }
+
+    fn is_full(&self) -> bool {
+        self.urls.waiting.len() + self.fences.waiting.len() >= WAITING_MAX
+    }
+
+    /// The sites that have entries.
+    pub(super) fn list_sites(&self) -> BTreeSet<String> {
+        self.list_rules().into_iter().filter_map(find_site).collect()
     }
 
     /// The fences that the entries may need.
@@ -153,6 +174,7 @@ impl InvalidationQueue {
         v1::SavedInvalidations {
             urls: self.urls.iter().map(UrlPurge::to_wire).collect(),
             fences: self.fences.iter().map(Into::into).collect(),
+            passed: Vec::new(),
         }
     }
 
@@ -168,6 +190,13 @@ impl InvalidationQueue {
             queue.fences.push(fence.try_into().ok()?, Vec::new());
         }
         Some(queue)
+    }
+}
+
+fn find_site(rule: FenceRule) -> Option<String> {
+    match rule.matcher {
+        Matcher::Site(site) | Matcher::Prefix(site, _) | Matcher::Tag(site, _) => Some(site),
+        Matcher::Key(_) => None,
     }
 }
 

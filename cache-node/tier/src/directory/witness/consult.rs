@@ -47,7 +47,12 @@ impl Directory {
             self.restore_view().await;
         }
         loop {
+            let passed = self.invalidations.take_passed();
             if self.is_session_failing() {
+                let pending = self.list_pending_invalidations();
+                self.witness.change_writes(|writes, now_us| {
+                    writes.record_pending(now_us, pending, &passed)
+                });
                 self.bridge_outage().await;
             }
             let recovered_ms = self.witness.now_ms();
@@ -68,7 +73,6 @@ impl Directory {
     }
 
     async fn bridge_outage(&self) {
-        self.record_uncommitted(self.list_pending_invalidations());
         let mut cursors = HashMap::new();
         let mut logged = None;
         while self.is_session_failing() {
@@ -167,10 +171,10 @@ impl Directory {
     }
 
     fn receive_writes(&self, batch: &v1::WriteBatch) {
-        let mut urls = Vec::new();
-        self.witness.change_writes(|known, now_us| urls = known.merge(now_us, batch));
+        let mut rules = Vec::new();
+        self.witness.change_writes(|known, now_us| rules = known.merge(now_us, batch));
         if self.witness.state.lock().is_witness(self.config.me.node_id) {
-            self.adopt_writes(urls);
+            self.adopt_writes(rules);
         }
     }
 

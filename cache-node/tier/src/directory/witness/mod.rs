@@ -134,6 +134,12 @@ impl Directory {
         });
     }
 
+    /// The pending invalidations that peers may know, with their serial numbers.
+    pub(super) fn list_passed_writes(&self) -> Vec<v1::Fence> {
+        let pending = self.list_pending_invalidations();
+        self.witness.writes.read().list_serials(&pending)
+    }
+
     /// Applies what the session has delivered. Returns the position that it may acknowledge.
     pub(super) fn receive_fences(&self, batch: &v1::FenceBatch) -> u64 {
         let mut state = self.witness.state.lock();
