@@ -121,11 +121,12 @@ conformance: build ## Run the public HTTP suites against an edge, and judge the 
 	@. ci/env.sh && ci/conformance/h2spec.sh
 
 # SEEDS=10000 runs more seeds, FROM=1 begins elsewhere, SEED=123 replays one, event by event.
+# PROFILE=release simulates several times as fast, but without openraft's own checks.
 SEEDS ?= 300
 FROM ?= 1
 sim: deps ## Simulate a cluster through faults: SEEDS=10000, or SEED=123 to replay one
 	@. ci/env.sh && export SHOAL_SIM_SEEDS=$(SEEDS) SHOAL_SIM_FROM=$(FROM) SHOAL_SIM_SEED=$(SEED) \
-		&& cargo test --workspace --locked --lib -- --nocapture --exact \
+		&& cargo test $(if $(PROFILE),--profile $(PROFILE) -p shoal-tier,--workspace) --locked --lib -- --nocapture --exact \
 		supernode::sim::tests::seeds_hold
 
 model: deps ## Test the edge against generated origins and sites: SEEDS=5000, or SEED=123 to replay one

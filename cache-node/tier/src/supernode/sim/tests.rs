@@ -7,7 +7,7 @@ use super::planted::{ALL, PlantedBug};
 use super::run::run;
 
 /// Seeds of the long variant, and of the short one.
-const SEEDS_LONG: u64 = 300;
+const SEEDS_LONG: u64 = 360;
 const SEEDS_QUICK: u64 = 12;
 /// A planted bug must be found within this many seeds.
 const PLANTED_SEEDS: u64 = 1_000;
