@@ -5,6 +5,10 @@
 //! Invariants: only TLS 1.2 and 1.3. Inconsistent files, for example while both are being replaced,
 //! are ignored and the previous ones stay in use. An unusable certificate in the directory affects
 //! no other, not even at the start. Open connections keep their certificate.
+//!
+//! Decided: sessions resume by stateless tickets, whose keys are random, stay in this process and
+//! rotate every six hours. Keys derived from the cluster's secret would work on every node, but that
+//! secret would then decrypt recorded TLS 1.2 traffic.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,6 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::ServerConfig;
+use rustls::crypto::ring::Ticketer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio_rustls::TlsAcceptor;
@@ -109,6 +114,8 @@ impl ServedTls {
             .map_err(|error| ServedError(format!("TLS is not available: {error}")))?;
         let mut config = builder.with_no_client_auth().with_cert_resolver(resolver.clone());
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
+        config.ticketer = Ticketer::new()
+            .map_err(|error| ServedError(format!("TLS tickets are not available: {error}")))?;
         Ok(Self {
             directory: directory.map(Path::to_owned),
             scanned: Mutex::new((files, paired)),

@@ -232,3 +232,40 @@ async fn tls_handshake_times_out() {
     let closed = tokio::time::timeout(std::time::Duration::from_secs(5), closed).await;
     assert!(closed.is_ok(), "it held its connection");
 }
+
+#[tokio::test]
+async fn a_session_resumes_after_many_other_clients() {
+    /// More than the 256 sessions that rustls stores without tickets.
+    const OTHER_CLIENTS: usize = 300;
+    let folder = tempfile::tempdir().unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(write_certificate(folder.path())).unwrap();
+    let tls = load(folder.path());
+    for version in [&rustls::version::TLS13, &rustls::version::TLS12] {
+        let create_client = || {
+            let builder = rustls::ClientConfig::builder_with_provider(shoal_base::tls::provider());
+            let builder = builder.with_protocol_versions(&[version]).unwrap();
+            let config = builder.with_root_certificates(roots.clone()).with_no_client_auth();
+            TlsConnector::from(Arc::new(config))
+        };
+        let first = create_client();
+        assert!(!is_resumed(&first, &tls).await);
+        for _ in 0..OTHER_CLIENTS {
+            assert!(!is_resumed(&create_client(), &tls).await);
+        }
+        assert!(is_resumed(&first, &tls).await, "{version:?}");
+        assert!(!is_resumed(&first, &load(folder.path())).await, "another node has other keys");
+    }
+}
+
+/// Completes a handshake, and reads one byte, before which the client receives its tickets.
+async fn is_resumed(client: &TlsConnector, tls: &EdgeTls) -> bool {
+    let (near, far) = tokio::io::duplex(64 * 1024);
+    let connecting = client.connect(ServerName::try_from("a.test").unwrap(), near);
+    let both = futures::future::try_join(connecting, tls.acceptor().accept(far));
+    let (mut near, mut far) = both.await.unwrap();
+    far.write_all(b"a").await.unwrap();
+    far.flush().await.unwrap();
+    near.read_u8().await.unwrap();
+    near.get_ref().1.handshake_kind() == Some(rustls::HandshakeKind::Resumed)
+}
