@@ -5,6 +5,7 @@
 //! | [`clock`] | the only reader of time and randomness |
 //! | [`tasks`] | the only place that spawns |
 //! | [`backoff`] | PURE: pauses between retries |
+//! | [`generations`] | PURE: a bounded map |
 //! | [`files`], [`text`] | small files; sizes, durations and tables as text |
 //! | [`input`] | text files that people write, however they were saved |
 //! | [`secrets`], [`tls`], [`rpc`] | files with secrets, mutual TLS, gRPC between members |
@@ -46,6 +47,7 @@ pub mod current;
 pub mod events;
 pub mod exchange;
 pub mod files;
+pub mod generations;
 pub mod health;
 pub mod input;
 pub mod listeners;

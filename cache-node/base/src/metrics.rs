@@ -45,6 +45,7 @@ macro_rules! metrics {
     (@field $metric:ident $value:literal) => { $metric.with_label_values(&[$value]) };
 }
 
+mod frequent_names;
 mod index;
 mod labels;
 mod machine;
@@ -59,6 +60,7 @@ use std::time::Duration;
 
 use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
+pub use frequent_names::FrequentNames;
 pub use index::IndexMetrics;
 pub use labels::{
     AdminRefusal, ClientLimit, PerRefusal, PerSource, ResponseSource, StaleReason, StatusClass,

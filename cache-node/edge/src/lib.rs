@@ -9,7 +9,7 @@
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
 //! | [`usage`] | records the names that sites serve, if they opt in |
 //! | `splice` | zero-copy sending of bodies |
-//! | `generations`, `locks` | a bounded map; per-key locks |
+//! | `locks` | per-key locks |
 //! | `idle_timer`, `socket` | an idle timeout; TCP connections with or without TLS |
 
 pub mod edge;
@@ -19,12 +19,13 @@ pub mod origin;
 pub mod signed_url;
 pub mod usage;
 
-mod generations;
 mod idle_timer;
 mod locks;
 mod socket;
 mod splice;
 
-use shoal_base::{clock, current, membership, metrics, refusals, secrets, tasks, text, tls, trace};
+use shoal_base::{
+    clock, current, generations, membership, metrics, refusals, secrets, tasks, text, tls, trace,
+};
 use shoal_store as store;
 use shoal_tier::directory;

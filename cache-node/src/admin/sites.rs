@@ -150,6 +150,9 @@ pub struct SiteFigures {
     pub last_minute: TrafficCounts,
     /// Responses that were not cached since the node started, by reason.
     pub uncached: BTreeMap<String, u64>,
+    /// The headers, cookies and parameters that most often cost a hit, by reason and then by a
+    /// name such as `cookie _ga`. The counts are lower bounds.
+    pub costly_names: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
 impl SiteFigures {
@@ -158,6 +161,12 @@ impl SiteFigures {
         self.origin_state = self.origin_state.max(other.origin_state);
         self.total = self.total.plus(other.total);
         self.last_minute = self.last_minute.plus(other.last_minute);
+        for (reason, names) in &other.costly_names {
+            let sums = self.costly_names.entry(reason.clone()).or_default();
+            for (name, count) in names {
+                *sums.entry(name.clone()).or_default() += count;
+            }
+        }
         for (reason, count) in &other.uncached {
             *self.uncached.entry(reason.clone()).or_default() += count;
         }
@@ -204,6 +213,9 @@ pub struct SiteSummary {
     pub last_minute: TrafficSummary,
     /// Responses that were not cached since each node started, by reason.
     pub uncached: BTreeMap<String, u64>,
+    /// The headers, cookies and parameters that most often cost a hit, by reason and then by a
+    /// name such as `cookie _ga`. The counts are lower bounds.
+    pub costly_names: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
 /// Sums the figures of all nodes by site. Order: with a problem, waiting, most requested.
@@ -221,6 +233,7 @@ pub(super) fn summarize_sites<'a>(
         total: figures.total.into(),
         last_minute: figures.last_minute.into(),
         uncached: figures.uncached,
+        costly_names: figures.costly_names,
     });
     let mut sites: Vec<_> = sites.collect();
     sites.sort_by_key(|it| {
@@ -288,13 +301,18 @@ mod tests {
         let reported = reported.map(|(name, origin_state, requests, server_errors)| {
             let total = TrafficCounts { requests, server_errors, ..TrafficCounts::default() };
             let uncached = BTreeMap::from([("no_store".to_owned(), 2)]);
-            (name.to_owned(), SiteFigures { origin_state, total, last_minute: total, uncached })
+            let names = BTreeMap::from([("cookie a".to_owned(), 3)]);
+            let costly_names = BTreeMap::from([("variant".to_owned(), names)]);
+            let figures =
+                SiteFigures { origin_state, total, last_minute: total, uncached, costly_names };
+            (name.to_owned(), figures)
         });
         let sites = summarize_sites(reported.iter().map(|site| (&site.0, &site.1)));
         let order: Vec<_> =
             sites.iter().map(|it| (it.name.as_str(), it.problem.is_some())).collect();
         assert_eq!(order, [("shop", true), ("limited", true), ("hung", false), ("busy", false)]);
         assert_eq!((sites[0].total.counts.requests, sites[0].uncached["no_store"]), (20, 4));
+        assert_eq!(sites[0].costly_names["variant"]["cookie a"], 6);
     }
 
     #[test]

@@ -25,7 +25,8 @@ const QUORUM_DEADLINE: Duration = Duration::from_secs(1);
 const POLL_RETRY_WAIT: Duration = Duration::from_secs(5);
 const POLL_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The calls that change nothing, although their method is `POST`.
-const READ_ONLY_POSTS: [&str; 4] = ["/v1/content", "/v1/explain", "/v1/pins/compare", "/v1/swarm"];
+const READ_ONLY_POSTS: [&str; 5] =
+    ["/v1/content", "/v1/explain", "/v1/pins/compare", "/v1/sites/check", "/v1/swarm"];
 
 /// The member to call.
 #[derive(Clone, Debug, Default, Args)]
@@ -144,7 +145,9 @@ impl ControlArgs {
     ) -> Result<Result<T, ControlError>, CliError> {
         let (address, trust) = self.target.listener()?;
         let shown = url(&address);
-        let is_read = method == Method::GET || READ_ONLY_POSTS.contains(&path);
+        let route = path.split('?').next().unwrap_or(path);
+        let is_read =
+            method == Method::GET || (method == Method::POST && READ_ONLY_POSTS.contains(&route));
         let request = ControlRequest { method, path: path.to_owned(), body, token: self.token()? };
         let answer = client::call((&address, &trust), request, self.timeout).await;
         let (code, body) = answer.map_err(|error| {

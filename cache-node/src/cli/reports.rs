@@ -11,6 +11,7 @@ use crate::admin::pins::{PinList, PinStatus};
 use crate::admin::prefetches::{PrefetchList, PrefetchStatus};
 use crate::admin::report::ClusterReport;
 use crate::admin::{DrainStatus, MembersDocument};
+use crate::sites::preview::SitePreviews;
 
 /// Each command with its document's schema.
 pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
@@ -31,6 +32,7 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal prefetch --list", schema::<PrefetchList>(generator)),
         ("shoal prefetch --cancel", schema::<PrefetchStatus>(generator)),
         ("shoal site set", schema::<site::SiteReport>(generator)),
+        ("shoal site set --dry-run", schema::<SitePreviews>(generator)),
         ("shoal members", schema::<MembersDocument>(generator)),
         ("shoal members promote", schema::<members::TierChangeReport>(generator)),
         ("shoal node lost", schema::<members::lost::LostNodesReport>(generator)),

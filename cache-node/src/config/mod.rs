@@ -33,7 +33,7 @@ use http::StatusCode;
 use shoal_http::config::client_features::IpRange;
 use shoal_http::config::egress::Egress;
 use shoal_http::config::void_patterns::find_void_patterns;
-use shoal_http::site::SiteConfig;
+use shoal_http::site::{SiteConfig, warn_of_missing_address};
 use shoal_proto::ClusterId;
 
 pub(crate) use file::{TOKENS, display_key};
@@ -282,13 +282,14 @@ impl Config {
         let folder = file.and_then(Path::parent).unwrap_or(Path::new(""));
         let sites = sites::read(&mut document);
         let void_patterns: Vec<_> = sites.iter().flat_map(find_void_patterns).collect();
+        let addresses: Vec<_> = sites.iter().filter_map(warn_of_missing_address).collect();
         let tokens = tokens::read(&mut document, folder);
         let mut problems = document.problems;
         let reader = SettingsReader { settings: &settings, folder, problems: &mut problems };
         let config = reader.config(sites, tokens).filter(|_| problems.is_empty());
         let mut config = config.ok_or(ConfigErrors(problems))?;
         config.warnings = machine::warnings(&config);
-        config.warnings.extend(void_patterns.iter().map(ToString::to_string));
+        config.warnings.extend(void_patterns.iter().map(ToString::to_string).chain(addresses));
         if config.cache.is_some() {
             config.warnings.extend(egress::unused_proxy_warning(&settings, &secrets::variable));
         }

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::{Value, json};
 use shoal_http::caching::changed_site::judge_stored;
+use shoal_http::caching::costly_names::SplittingNames;
 use shoal_http::caching::{advice, explain};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop;
@@ -35,6 +36,7 @@ impl ContentCalls {
         let headers = settle_headers(&named, headers);
         let StoreLookup { base_key, key, stored } = self.find(&named, &headers).await;
         let here = stored.as_ref().map(|stored| self.describe_stored(stored, &named));
+        let decision = decision.or_else(|| advise_on_hit(stored.as_ref()?, &named, &headers));
         let holders = match &stored {
             Some(stored) => self.holders(&key, stored).await,
             None => Value::Null,
@@ -108,6 +110,15 @@ impl ContentCalls {
         });
         others.collect()
     }
+}
+
+/// The cause and remedy if few other visitors would get this copy. A hit carries no explanation.
+fn advise_on_hit(stored: &StoredObject, url: &ResolvedUrl, request: &HeaderMap) -> Option<Value> {
+    let response = hop::from_stored(&stored.manifest().head().headers);
+    let names = SplittingNames::find(&url.site, &url.target, request, &response);
+    let decision = advice::CacheDecision::for_cacheable(String::new(), &names);
+    let (cause, remedy) = decision.cause.zip(decision.remedy)?;
+    Some(json!({ "cause": cause, "remedy": remedy }))
 }
 
 /// The headers of a `GET` as the edge passes them to the cache.

@@ -72,6 +72,7 @@ pub(super) fn build_router(
     control
         .route(tier, "GET /v1/sites", Verb::Read, TierCalls::list)
         .route(tier, "PUT /v1/sites", Verb::Sites, TierCalls::set_several)
+        .route(tier, "POST /v1/sites/check", Verb::Sites, TierCalls::preview_sites)
         .route(tier, "GET /v1/sites/{name}", Verb::Read, TierCalls::get)
         .route(tier, "PUT /v1/sites/{name}", Verb::Sites, TierCalls::set)
         .route(tier, "DELETE /v1/sites/{name}", Verb::Sites, TierCalls::remove)

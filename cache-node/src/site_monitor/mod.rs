@@ -67,7 +67,9 @@ impl SiteMonitor {
         for (name, counters) in self.metrics.list() {
             let Some(total) = read_counts(&counters) else { continue };
             let figures = windows.get(&name).unwrap_or(&unsampled).build_figures(total);
-            sites.insert(name, SiteFigures { uncached: counters.list_uncached(), ..figures });
+            let uncached = counters.list_uncached();
+            let costly_names = counters.costly_names.list();
+            sites.insert(name, SiteFigures { uncached, costly_names, ..figures });
         }
         sites
     }

@@ -14,6 +14,7 @@ use shoal_proto::limits::{SITE_BYTES_MAX, SITES_BYTES_MAX, SITES_MAX};
 use shoal_proto::wire::v1::{self, SiteSource};
 
 use super::lost::is_provisional;
+use super::preview::{SitePreview, SitePreviews};
 use super::read_hosts;
 use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
@@ -74,28 +75,25 @@ impl TierCalls {
     }
 
     pub(crate) async fn set_several(self, call: ControlCall) -> CallResult {
-        let SiteListBody { sites, .. } = call.parse_body()?;
-        check_count(sites.len(), SITES_MAX, "sites")?;
-        let (mut wanted, mut faults) = (Vec::with_capacity(sites.len()), Vec::new());
-        for mut site in sites {
-            let name = site.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-            call.authorize(Target::Site(&name))?;
-            for answered in ["revision", "source"] {
-                site.remove(answered);
-            }
-            match SiteWrite::read(&name, &Value::Object(site), None) {
-                Ok(site) => wanted.push(site),
-                Err(fault) => faults.push(fault),
-            }
-        }
-        if !faults.is_empty() {
-            let (messages, remedies): (Vec<_>, Vec<_>) =
-                faults.into_iter().map(|fault| (fault.message, fault.remedy)).unzip();
-            return Err(ControlError::invalid(messages.join("\n"), remedies.join("\n")));
-        }
+        let wanted = SiteWrite::read_list(&call, None)?;
         let (mut answer, written) = self.write(&wanted, &call).await?;
         answer["sites"] = written.into();
         Ok(answer)
+    }
+
+    /// Checks a change without making it. This is a call of its own, because an earlier release
+    /// would ignore a parameter of `PUT /v1/sites`, and make the change.
+    pub(crate) async fn preview_sites(self, call: ControlCall) -> CallResult {
+        let wanted = SiteWrite::read_list(&call, expected_revision(&call)?)?;
+        let table = self.read_sites().await?;
+        check_writes(&table, &wanted, &call)?;
+        let sites = wanted.iter().map(|SiteWrite { config, .. }| {
+            let current = find(&table, &config.name).map(site_to_json);
+            let keys = Value::Object(definition::all_keys(config));
+            SitePreview::new(&config.name, current.as_ref(), &keys)
+        });
+        let previews = SitePreviews { sites: sites.collect() };
+        Ok(json!(previews))
     }
 
     pub(crate) async fn remove(self, call: ControlCall) -> CallResult {
@@ -124,18 +122,7 @@ impl TierCalls {
         call: &ControlCall,
     ) -> Result<(Value, Vec<Value>), ControlError> {
         let put = |table: &v1::SiteTable| {
-            let mut changed = Vec::new();
-            for site in wanted {
-                let known = find(table, &site.config.name);
-                check_revision(&site.config.name, known, site.expected)?;
-                if known.is_none_or(|known| known.definition != site.encoded) {
-                    changed.push(site);
-                }
-            }
-            if !changed.is_empty() {
-                check_together(table, &changed)?;
-                check_takeover(table, &changed, call)?;
-            }
+            check_writes(table, wanted, call)?;
             let written = wanted.iter().filter(|site| site.find_settled(table).is_none());
             let put = written.map(|site| v1::SiteDefinition {
                 name: site.config.name.clone(),
@@ -211,6 +198,30 @@ impl TierCalls {
 }
 
 impl SiteWrite {
+    /// Reads and authorises the sites in a call's body. Each must have the `expected` revision.
+    fn read_list(call: &ControlCall, expected: Option<u64>) -> Result<Vec<Self>, ControlError> {
+        let SiteListBody { sites, .. } = call.parse_body()?;
+        check_count(sites.len(), SITES_MAX, "sites")?;
+        let (mut wanted, mut faults) = (Vec::with_capacity(sites.len()), Vec::new());
+        for mut site in sites {
+            let name = site.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
+            call.authorize(Target::Site(&name))?;
+            for answered in ["revision", "source"] {
+                site.remove(answered);
+            }
+            match Self::read(&name, &Value::Object(site), expected) {
+                Ok(site) => wanted.push(site),
+                Err(fault) => faults.push(fault),
+            }
+        }
+        if !faults.is_empty() {
+            let (messages, remedies): (Vec<_>, Vec<_>) =
+                faults.into_iter().map(|fault| (fault.message, fault.remedy)).unzip();
+            return Err(ControlError::invalid(messages.join("\n"), remedies.join("\n")));
+        }
+        Ok(wanted)
+    }
+
     fn read(name: &str, definition: &Value, expected: Option<u64>) -> Result<Self, ControlError> {
         let config = definition::read(name, definition)
             .map_err(|faults| invalid_site_error(name, &faults))?;
@@ -279,6 +290,27 @@ fn expected_revision(call: &ControlCall) -> Result<Option<u64>, ControlError> {
         let remedy = "write the revision that GET /v1/sites/NAME shows, or 0 to create a site";
         ControlError::invalid(format!("expect is {text:?}"), remedy)
     })
+}
+
+/// Checks a change against the current table.
+fn check_writes(
+    table: &v1::SiteTable,
+    wanted: &[SiteWrite],
+    call: &ControlCall,
+) -> Result<(), ControlError> {
+    let mut changed = Vec::new();
+    for site in wanted {
+        let known = find(table, &site.config.name);
+        check_revision(&site.config.name, known, site.expected)?;
+        if known.is_none_or(|known| known.definition != site.encoded) {
+            changed.push(site);
+        }
+    }
+    if !changed.is_empty() {
+        check_together(table, &changed)?;
+        check_takeover(table, &changed, call)?;
+    }
+    Ok(())
 }
 
 /// Checks that the site has the revision that the caller expects.

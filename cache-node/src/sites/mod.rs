@@ -9,6 +9,7 @@
 //! | `lost` | PURE: the changes that a recovered index lacks |
 //! | `disk` | the file with the last known table |
 //! | `calls` | the control calls |
+//! | `preview` | PURE: what a change would do |
 //!
 //! Invariants: a request sees one table and never a mixture, and keeps its site while it runs. If
 //! file and index differ, the index applies. A file does not bring back a deleted site. A node keeps
@@ -17,6 +18,7 @@
 mod calls;
 mod disk;
 mod lost;
+pub(crate) mod preview;
 mod served;
 #[cfg(test)]
 mod tests;

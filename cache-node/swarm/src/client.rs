@@ -298,7 +298,8 @@ impl Peers {
         with_deadline(DEADLINE, self.client(peer)?.availability(request)).await
     }
 
-    /// Follows a running fill. `copy` means that this node has no reader and only takes a copy.
+    /// Follows a running fill. `copy` means that this node has no reader and only takes a copy. `user`
+    /// limits the wait for another user's response, unless it is 0.
     ///
     /// # Errors
     /// When the peer does not answer. Later failures are reported on the stream.
@@ -309,9 +310,15 @@ impl Peers {
         lease: LeaseId,
         me: Follower,
         copy: bool,
+        user: u64,
     ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
-        let request =
-            v1::FollowRequest { lease_id: lease.0, copy, pieces: true, ..follow_request(key, me) };
+        let request = v1::FollowRequest {
+            lease_id: lease.0,
+            copy,
+            pieces: true,
+            user,
+            ..follow_request(key, me)
+        };
         self.follow_as(peer, request).await
     }
 

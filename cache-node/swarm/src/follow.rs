@@ -48,6 +48,8 @@ pub(super) struct FollowerNeeds {
     pub(super) copy: bool,
     /// The follower accepts pieces, unlike members of earlier versions.
     pub(super) pieces: bool,
+    /// The user for whom the follower waits; 0 if it waits for any user's fill.
+    pub(super) user: u64,
 }
 
 enum FollowSource {
@@ -97,7 +99,14 @@ pub(super) fn stream(
                 follower.report_members(Some(stored)).await
             }
             FollowTarget::Fill { key, lease, needs } => {
-                match find_fill(&store, &fills, key, lease).await {
+                let found = tokio::select! {
+                    biased;
+                    found = find_fill(&store, &fills, key, lease) => found,
+                    () = fills.wait_for_other_user(&key, || needs.user) => {
+                        Err((Reason::OtherUser, "the response may be private".to_owned()))
+                    }
+                };
+                match found {
                     Ok(source) => follower.follow(source, lease, needs).await,
                     Err((reason, message)) => Err(FollowError::Failed(reason, message)),
                 }

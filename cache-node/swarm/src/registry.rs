@@ -8,6 +8,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use shoal_proto::wire::v1::follow_failed::Reason;
@@ -20,6 +21,8 @@ use super::survey::RecentSources;
 /// Most completed objects whose growth numbers are remembered, since other nodes may still use
 /// them.
 const GROWN_MAX: usize = 1_024;
+/// How long a request waits for another user's response, which may be a private long poll.
+const OTHER_USER_WAIT: Duration = Duration::from_secs(3);
 
 /// The state of a fill.
 #[derive(Clone)]
@@ -41,8 +44,16 @@ pub struct Fills {
     pub(super) remembered: RecentSources,
 }
 
-/// The lease of a fill, once this node has received it, and its state.
-type FillStateSender = watch::Sender<(Option<LeaseId>, FillState)>;
+/// What other requests can learn about a fill.
+struct FillProgress {
+    /// Its lease, once this node has received it.
+    lease: Option<LeaseId>,
+    state: FillState,
+    /// A hash of the user to whom the awaited response may be private; 0 if it is expected to be shared.
+    user: u64,
+}
+
+type FillStateSender = watch::Sender<FillProgress>;
 
 /// Updates the state of a key's fill; dropping this removes the entry.
 pub struct FillEntry {
@@ -54,7 +65,8 @@ pub struct FillEntry {
 impl Fills {
     /// Registers a key whose fill may begin soon.
     pub fn expect(self: &Arc<Self>, key: ObjectKey) -> FillEntry {
-        let state = FillStateSender::new((None, FillState::Pending));
+        let state =
+            FillStateSender::new(FillProgress { lease: None, state: FillState::Pending, user: 0 });
         self.by_key.lock().entry(key).or_default().push(state.clone());
         FillEntry { fills: self.clone(), key, state }
     }
@@ -62,7 +74,7 @@ impl Fills {
     /// Whether this node fills the key under this lease.
     pub fn holds(&self, key: &ObjectKey, lease: LeaseId) -> bool {
         let by_key = self.by_key.lock();
-        by_key.get(key).is_some_and(|all| all.iter().any(|fill| fill.borrow().0 == Some(lease)))
+        by_key.get(key).is_some_and(|all| all.iter().any(|fill| fill.borrow().lease == Some(lease)))
     }
 
     /// Registers a growing object, whose chunks other nodes may request.
@@ -103,6 +115,20 @@ impl Fills {
         found.map(|known| known.2)
     }
 
+    /// Returns when a request has waited long enough for a response that may be private to another user.
+    /// `hash_user` is the request's own user, or 0 if it expects a shared response.
+    pub async fn wait_for_other_user(&self, key: &ObjectKey, hash_user: impl Fn() -> u64) {
+        loop {
+            tokio::time::sleep(OTHER_USER_WAIT).await;
+            let user = hash_user();
+            let newest =
+                self.by_key.lock().get(key).and_then(|all| Some(all.last()?.borrow().user));
+            if user != 0 && newest.is_some_and(|other| other != 0 && other != user) {
+                return;
+            }
+        }
+    }
+
     /// Returns the growing object that is filled under a lease, after its head has arrived.
     ///
     /// # Errors
@@ -117,15 +143,15 @@ impl Fills {
             let by_key = self.by_key.lock();
             let all = by_key.get(key).map(Vec::as_slice).unwrap_or_default();
             // This node may not have received the lease yet.
-            let under = all.iter().find(|fill| fill.borrow().0 == Some(lease));
-            let expected = || all.iter().rev().find(|fill| fill.borrow().0.is_none());
+            let under = all.iter().find(|fill| fill.borrow().lease == Some(lease));
+            let expected = || all.iter().rev().find(|fill| fill.borrow().lease.is_none());
             under.or_else(expected).map(watch::Sender::subscribe)
         };
         let mut watched = watched.ok_or_else(gone)?;
         let entry = watched
-            .wait_for(|(_, entry)| !matches!(entry, FillState::Pending))
+            .wait_for(|fill| !matches!(fill.state, FillState::Pending))
             .await
-            .map(|state| state.1.clone())
+            .map(|fill| fill.state.clone())
             .map_err(|_| gone())?;
         match entry {
             FillState::Live(live) if live.lease() == Some(lease) => Ok(live),
@@ -138,17 +164,22 @@ impl Fills {
 impl FillEntry {
     /// Begins a fill under this lease. Followers wait for its head.
     pub fn begin(&self, lease: Option<LeaseId>) {
-        self.state.send_replace((lease, FillState::Pending));
+        self.state.send_replace(FillProgress { lease, state: FillState::Pending, user: 0 });
+    }
+
+    /// Records that the awaited response may be private to this user; 0 if it is expected to be shared.
+    pub fn set_user(&self, user: u64) {
+        self.state.send_modify(|fill| fill.user = user);
     }
 
     /// Publishes the growing object to followers.
     pub fn live(&self, live: Arc<Live>) {
-        self.state.send_modify(|(_, entry)| *entry = FillState::Live(live));
+        self.state.send_modify(|fill| fill.state = FillState::Live(live));
     }
 
     /// Reports that there is nothing to follow.
     pub fn ended(&self, reason: Reason, message: impl Into<String>) {
-        self.state.send_modify(|(_, entry)| *entry = FillState::Ended(reason, message.into()));
+        self.state.send_modify(|fill| fill.state = FillState::Ended(reason, message.into()));
     }
 }
 

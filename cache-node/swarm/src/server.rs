@@ -338,7 +338,8 @@ impl Peer for PeerService {
         let membership =
             self.swarms.join(key, Follower { id: NodeId(request.node_id), zone: request.zone });
         let find = if request.object_id.is_empty() {
-            let needs = FollowerNeeds { copy: request.copy, pieces: request.pieces };
+            let needs =
+                FollowerNeeds { copy: request.copy, pieces: request.pieces, user: request.user };
             FollowTarget::Fill { key, lease: LeaseId(request.lease_id), needs }
         } else {
             FollowTarget::Stored(self.stored(key, id_from("object_id", &request.object_id)?).await?)

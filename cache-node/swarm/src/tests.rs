@@ -282,7 +282,7 @@ fn follower(node: &TestPeer) -> Follower {
 
 async fn follows(taker: TestPeer, filler: Member, others: Vec<Member>) -> TestPeer {
     let (me, others) = (follower(&taker), others.iter().collect::<Vec<_>>());
-    let events = taker.peers.follow(&filler, KEY, LeaseId(77), me, false).await.unwrap();
+    let events = taker.peers.follow(&filler, KEY, LeaseId(77), me, false, 0).await.unwrap();
     let mut events = events.boxed();
     let head_sent = events.next().await.unwrap().unwrap();
     assert!(matches!(head_sent, FillEvent::Head(got) if *got == head(Some(LENGTH))));
@@ -412,7 +412,7 @@ async fn failed_follow_reports_its_reason() {
     let reason = async |lease: u64| {
         let events = taker
             .peers
-            .follow(&filler.me, KEY, LeaseId(lease), follower(&taker), false)
+            .follow(&filler.me, KEY, LeaseId(lease), follower(&taker), false, 0)
             .await
             .unwrap();
         let mut events = std::pin::pin!(events);
@@ -432,7 +432,7 @@ async fn failed_follow_reports_its_reason() {
     let manifest = filler.hold(&body(900)).await;
     assert_eq!(reason(1).await, Reason::Gone, "the fill was to replace what is stored");
     filler.fills.record_grown(KEY, 1, manifest.object_id());
-    let late = taker.peers.follow(&filler.me, KEY, LeaseId(1), follower(&taker), false).await;
+    let late = taker.peers.follow(&filler.me, KEY, LeaseId(1), follower(&taker), false, 0).await;
     let first = late.unwrap().next().await.unwrap().unwrap();
     assert!(matches!(first, FillEvent::Head(_)), "the fill led to it: {first:?}");
 }
@@ -446,7 +446,7 @@ async fn failed_fill_is_reported_to_its_followers() {
     entry.live(live.clone());
     put(&live, &body(LENGTH), 0..2).await;
     let events =
-        taker.peers.follow(&filler.me, KEY, LeaseId(5), follower(&taker), false).await.unwrap();
+        taker.peers.follow(&filler.me, KEY, LeaseId(5), follower(&taker), false, 0).await.unwrap();
     live.fail("the origin closed early");
     let seen: Vec<_> = events.collect().await;
     assert_eq!(seen.len(), 5, "head, members, two chunks, failure");
@@ -459,7 +459,8 @@ async fn failed_fill_is_reported_to_its_followers() {
 async fn chunk_that_does_not_match_its_hash_is_refused() {
     let node = node(1).await;
     let liar = liar(TestTransport::Grpc, Bytes::new(), PeerLie::Flipped, &node.tasks).await;
-    let events = node.peers.follow(&liar, KEY, LeaseId(1), follower(&node), false).await.unwrap();
+    let events =
+        node.peers.follow(&liar, KEY, LeaseId(1), follower(&node), false, 0).await.unwrap();
     let seen: Vec<_> = events.collect().await;
     assert!(matches!(&seen[0], Err(error) if error.kind == shoal_proto::ErrorKind::Corrupt));
     assert_eq!(node.metrics.bad_chunks.get(), 1);

@@ -88,13 +88,11 @@ fn a_sites_lifetime_shares_what_guests_get() {
     let site =
         cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 }, "path": path }));
 
-    assert_eq!(get(&site, 0, "/static/a", ANN).1, "guest");
-    assert_eq!(until_hit(&site, 1, "/static/a", &[("cookie", "_ga=2")]), "guest");
-    assert_eq!(origin.requests_for("/static/a").len(), 1, "a forced lifetime needs one request");
-
-    assert_eq!(get(&site, 0, "/page", ANN).1, "session=ann");
-    assert_eq!(until_hit(&site, 1, "/page", &[("cookie", "_ga=2")]), "guest");
-    assert_eq!(origin.requests_for("/page").len(), 2, "the client's request, and a guest's");
+    for target in ["/static/a", "/page"] {
+        assert_eq!(get(&site, 0, target, ANN).1, "session=ann");
+        assert_eq!(until_hit(&site, 1, target, &[("cookie", "theme=2")]), "guest");
+        assert_eq!(origin.requests_for(target).len(), 2, "the client's request, and a guest's");
+    }
 
     for _ in 0..3 {
         assert_eq!(get(&site, 0, "/account", ANN).1, "session=ann", "no guest's page replaces it");
@@ -115,10 +113,10 @@ fn a_guests_page_does_not_replace_the_download_of_a_client_with_a_login() {
     for name in ["authorization", "private-token"] {
         let target = format!("/{name}");
         assert_eq!(get(&site, 0, &target, &[(name, "ann")]).1, "ann");
-        until("a guest has asked", DEADLINE, || origin.requests_for(&target).get(1).map(drop));
         for node in [0, 1] {
             assert_eq!(get(&site, node, &target, &[(name, "ann")]).1, "ann", "{name}");
         }
+        assert_eq!(find_user(&origin.requests_for(&target)[1]), "guest");
     }
 }
 
@@ -132,7 +130,9 @@ fn a_guests_file_of_the_same_length_does_not_replace_a_members() {
         Ok(AfterReply::Keep)
     });
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
-    assert_eq!(get(&site, 0, "/a.jar", &[("authorization", "ann")]).1[..3], *"aaa");
+    for _ in 0..3 {
+        assert_eq!(get(&site, 0, "/a.jar", &[("authorization", "ann")]).1[..3], *"aaa");
+    }
 }
 
 #[test]
@@ -181,43 +181,24 @@ fn a_guests_request_uses_up_no_link() {
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "forced_s": 600 } }));
     assert_eq!(get(&site, 0, "/login?key=1", &[ANN[0], ("accept", "text/html")]).0, 302);
     assert_eq!(get(&site, 0, "/login?key=2", ANN).0, 302);
-    let script = [ANN[0], ("sec-fetch-dest", "script")];
-    assert_eq!(get(&site, 0, "/export.js?v=1", &script).0, 200);
-    assert_eq!(find_user(&origin.requests_for("/export.js?v=1")[0]), "guest");
-    for limit in [1, 8] {
-        let keys =
-            json!({ "ttl": { "default_s": 600 }, "budget": { "concurrent_requests": limit } });
-        let site = cluster.add_site_with(origin.url(), keys);
-        assert_eq!(get(&site, 0, &format!("/export/{limit}"), ANN).1.len(), 2 << 20);
-    }
+    assert_eq!(get(&site, 0, "/login", ANN).0, 302);
+    assert_eq!(origin.requests(), 4);
 }
 
 #[test]
 fn a_members_large_public_file_is_stored_within_any_budget() {
     const LENGTH: usize = 2 << 20;
     let cluster = share_cluster(2);
-    let origin = ScriptedOrigin::start(|request, out| {
-        if request.target == "/slow" && find_user(request) == "guest" {
-            std::thread::sleep(Duration::from_millis(2_500));
-        }
+    let origin = ScriptedOrigin::start(|_, out| {
         write!(out, "HTTP/1.1 200 X\r\nContent-Length: {LENGTH}\r\n\r\n")?;
         out.write_all(&vec![b'x'; LENGTH]).map(|()| AfterReply::Keep)
     });
-    // The member reads the guest's body if it comes in time. Otherwise that is stored in the background.
-    for (target, limit, outcome) in
-        [("/free", 16, "stored"), ("/full", 1, "pass"), ("/slow", 16, "pass")]
-    {
+    for (target, limit) in [("/free", 16), ("/full", 1)] {
         let budget = json!({ "concurrent_requests": limit, "wait_ms": 20_000 });
         let keys = json!({ "ttl": { "default_s": 600 }, "budget": budget });
         let site = cluster.add_site_with(origin.url(), keys);
-        let reply = site.edge(0).request("GET", target, ANN).unwrap();
-        let status = reply.head.header("cache-status");
-        assert!(status.contains(outcome) && reply.body.len() == LENGTH, "{target}: {status}");
-        until("the file is stored without another download", DEADLINE, || {
-            let reply = site.edge(0).request("HEAD", target, &[]).unwrap();
-            reply.head.header("cache-status").contains("; hit").then_some(())
-        });
         assert_eq!(until_hit(&site, 0, target, ANN).len(), LENGTH);
+        assert_eq!(origin.requests_for(target).len(), 2, "the client's request, and a guest's");
     }
 }
 
@@ -424,7 +405,9 @@ fn a_guests_404_does_not_hide_a_package_from_a_token() {
 fn a_member_is_served_if_the_origin_drops_guests() {
     let (cluster, origin) = (share_cluster(2), start_origin());
     let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "forced_s": 600 } }));
-    assert_eq!(get(&site, 0, "/dropped/a", ANN), (200, "session=ann".into()));
+    for _ in 0..2 {
+        assert_eq!(get(&site, 0, "/dropped/a", ANN), (200, "session=ann".into()));
+    }
     assert_eq!(get(&site, 0, "/dropped/a", &[]).0, 502);
 }
 

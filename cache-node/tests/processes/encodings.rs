@@ -26,7 +26,8 @@ const KINDS: [(Option<&str>, bool); 10] = [
 
 /// Fetches a page as that kind of client, and checks its encoding and content.
 fn read(site: &Site, node: usize, target: &str, (accepted, gzip): (Option<&str>, bool)) {
-    let headers: Vec<_> = accepted.iter().map(|value| ("accept-encoding", *value)).collect();
+    let mut headers = vec![("via", "1.1 cdn")];
+    headers.extend(accepted.map(|value| ("accept-encoding", value)));
     let reply = site.edge(node).request("GET", target, &headers).unwrap();
     let encoding = reply.head.header("content-encoding");
     assert_eq!(reply.head.header("shoal-selected"), "", "internal headers must not reach clients");
@@ -37,8 +38,8 @@ fn read(site: &Site, node: usize, target: &str, (accepted, gzip): (Option<&str>,
         _ => panic!("{accepted:?} gets {encoding:?}"),
     };
     assert!(body == TEXT.as_bytes(), "{accepted:?} reads {} other bytes", body.len());
-    if accepted.is_some_and(|accepted| accepted.starts_with("identity;q=0")) {
-        assert_eq!(encoding, "gzip", "it refuses plain bodies");
+    if gzip && accepted != Some("*") {
+        assert_eq!(encoding, "gzip", "{accepted:?}");
     }
 }
 
@@ -59,6 +60,15 @@ fn gunzip(packed: &[u8]) -> Vec<u8> {
 
 #[test]
 fn nginx_gets_one_request_per_encoding() {
+    check_encodings("gzip on; gzip_static on; gzip_vary on;");
+}
+
+#[test]
+fn nginx_needs_no_vary_header() {
+    check_encodings("gzip on;");
+}
+
+fn check_encodings(compresses: &str) {
     let cluster = share_cluster(NODES);
     let folder = tempfile::tempdir().unwrap();
     let tree = folder.path().join("tree");
@@ -72,7 +82,6 @@ fn nginx_gets_one_request_per_encoding() {
             assert!(Command::new("gzip").arg("-k").arg(&page).status().unwrap().success());
         }
     }
-    let compresses = "gzip on; gzip_static on; gzip_vary on; gzip_proxied any;";
     let nginx = Nginx::start_with(folder.path(), &tree, compresses);
     let site = cluster.add_site(&nginx.url());
     for first in 0..KINDS.len() {

@@ -103,5 +103,6 @@ mod tiers;
 mod traces;
 mod uncached;
 mod variants;
+mod visitors;
 mod void_protections;
 mod writes;

@@ -328,6 +328,7 @@ impl Nginx {
              \x20   log_format protocol '$server_protocol $connection';\n\
              \x20   access_log {folder}/access.log one;\n\
              \x20   access_log {folder}/protocol.log protocol;\n\
+             \x20   proxy_cache_path {folder}/cache keys_zone=pages:1m;\n\
              \x20   sendfile on;\n    etag on;\n    expires 1h;\n\
              \x20   server {{\n        listen 127.0.0.1:{port} {options};\n\
              {locations}\n\x20   }}\n}}\n",

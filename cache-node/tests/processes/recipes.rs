@@ -1,5 +1,5 @@
-//! Runs the recipes of `docs/sites.md` as written, against origins that send the headers of each
-//! kind of application. `make clients` runs four of them with the real applications.
+//! Runs the recipes of `docs/sites.md` and `docs/cdn.md` as written, against origins that send the
+//! headers of each kind of application. `make clients` runs four of them with the real applications.
 
 use std::fs;
 use std::io::Write;
@@ -14,11 +14,23 @@ use crate::common::{
     run, share_cluster, shoal, turn, until,
 };
 use crate::guide::read_fenced_blocks;
+use crate::nginx::Nginx;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const NODES: usize = 2;
 /// Makes a body long enough to be compressed.
 const PADDING_BYTES: usize = 2000;
+/// What CDNs and ingresses add to a request. `#` differs between visitors.
+const CDN_HEADERS: [&[(&str, &str)]; 4] = [
+    &[("cf-connecting-ip", "203.0.113.#"), ("cf-ipcountry", "DE"), ("cf-ray", "#-FRA")],
+    &[("fastly-client-ip", "203.0.113.#"), ("fastly-ff", "#"), ("x-timer", "S#")],
+    &[("cloudfront-viewer-address", "203.0.113.#:1"), ("x-amz-cf-id", "#"), ("via", "2.0 cdn")],
+    &[("x-envoy-external-address", "203.0.113.#"), ("x-datadog-trace-id", "#"), ("baggage", "a=#")],
+];
+/// The cookies of a guest who has accepted analytics.
+const GUEST_COOKIES: &str = "_ga=GA1.1.#.17; _ga_X1Y2=GS2.1.s#$o1; _gcl_au=1.1.#; _fbp=fb.1.#; __cf_bm=#; \
+                             _hjSessionUser_7=eyJ#==; OptanonConsent=consentId=#&groups=C0001%3A1; \
+                             cookieyes-consent=consentid:#,consent:yes; sbjs_session=pgs%3D#";
 
 /// A recipe's site, reached through a load balancer that terminates TLS.
 struct RecipeSite<'a> {
@@ -30,7 +42,8 @@ impl<'a> RecipeSite<'a> {
     /// Sets the recipe `name`, with loopback instead of its addresses.
     fn set(cluster: &'a Cluster, name: &str, origin: &ScriptedOrigin) -> Self {
         let start = format!("[[site]]\nname = \"{name}\"\n");
-        let blocks = read_fenced_blocks(Path::new("../docs/sites.md"));
+        let pages = ["../docs/sites.md", "../docs/cdn.md"].map(Path::new);
+        let blocks: Vec<_> = pages.into_iter().flat_map(read_fenced_blocks).collect();
         let recipe = blocks.iter().rfind(|block| block.text.starts_with(&start)).unwrap();
         let file: Value = toml::from_str(&recipe.text.replace("10.0.0.9", "127.0.0.1")).unwrap();
         let mut site = file["site"][0].clone();
@@ -57,6 +70,29 @@ impl<'a> RecipeSite<'a> {
         until(&format!("a hit for {target}"), DEADLINE, || {
             Some(self.get(target, headers)).filter(is_hit)
         })
+    }
+
+    /// Checks that guests with analytics cookies share one response, behind each CDN. Returns the last.
+    fn assert_shared_by_guests(&self, path: &str, more_cookies: &str) -> String {
+        let mut page = String::new();
+        for (number, added) in CDN_HEADERS.iter().enumerate() {
+            for visitor in ["1", "2", "3"] {
+                let cookies = format!("{more_cookies}{GUEST_COOKIES}");
+                let usual = [("cookie", cookies.as_str()), ("x-forwarded-for", "203.0.113.#")];
+                let all = usual.iter().chain(*added);
+                let lines: Vec<_> = all.map(|it| (it.0, it.1.replace('#', visitor))).collect();
+                let headers: Vec<_> = lines.iter().map(|it| (it.0, it.1.as_str())).collect();
+                page = text(&self.get(&format!("{path}{number}"), &headers)).to_owned();
+                assert!(page.starts_with("version 0\n"), "{page}");
+            }
+        }
+        page
+    }
+
+    /// Like [`RecipeSite::assert_shared_by_guests`], and the origin learns the first guest's address.
+    fn assert_shared_with_address(&self, path: &str) {
+        let page = self.assert_shared_by_guests(path, "");
+        assert!(page.contains("x-forwarded-for: 203.0.113.1, 127.0.0.1"), "{page}");
     }
 
     fn assert_bypassed(&self, target: &str, cookie: &str) {
@@ -113,6 +149,7 @@ fn check_static_site(cluster: &Cluster) {
         _ => echo(request, out, 200, ""),
     });
     let site = RecipeSite::set(cluster, "www", &origin);
+    site.assert_shared_by_guests("/page-", "");
     site.assert_redirects_to_https();
     let first = site.get("/a.html?from=mail", &[("cookie", "_ga=1")]);
     assert!(text(&first).contains("get /www/a.html http/1.1"), "{}", text(&first));
@@ -149,6 +186,7 @@ fn check_next_js(cluster: &Cluster) {
         echo(request, out, 200, &format!("cache-control: {lifetime}\r\n{VARY}"))
     });
     let site = RecipeSite::set(cluster, "next", &origin);
+    site.assert_shared_with_address("/?page=");
     site.assert_bypassed("/", "authjs.session-token=1");
     assert!(text(&site.get_hit("/?_rsc=1x", &[("rsc", "1")])).contains("get /?_rsc=1x "));
     let page = site.get_hit("/", &[]);
@@ -168,11 +206,13 @@ fn check_next_js(cluster: &Cluster) {
 }
 
 fn check_application(cluster: &Cluster) {
-    let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
-        "/" => echo(request, out, 200, "cache-control: max-age=600\r\nvary: cookie\r\n"),
-        _ => echo(request, out, 200, ""),
-    });
+    let origin =
+        ScriptedOrigin::start(|request, out| match request.target.split('?').next().unwrap() {
+            "/" => echo(request, out, 200, "cache-control: max-age=600\r\nvary: cookie\r\n"),
+            _ => echo(request, out, 200, ""),
+        });
     let site = RecipeSite::set(cluster, "app", &origin);
+    site.assert_shared_with_address("/?page=");
     site.assert_redirects_to_https();
     let page = site.get_hit("/", &[("cookie", "_ga=1")]);
     for line in ["\nhost: app.example.com", "\nx-forwarded-proto: https"] {
@@ -189,6 +229,7 @@ fn check_application(cluster: &Cluster) {
 fn check_wordpress(cluster: &Cluster) {
     let origin = ScriptedOrigin::start(|request, out| echo(request, out, 200, ""));
     let site = RecipeSite::set(cluster, "blog", &origin);
+    site.assert_shared_with_address("/?page=");
     let page = site.get_hit("/post/?utm_source=a", &[("cookie", "_ga=1")]);
     assert!(!text(&page).contains("_ga") && !text(&page).contains("utm_"), "{}", text(&page));
     for cookie in ["wordpress_logged_in_1f=a", "wp-postpass_1f=b", "comment_author_1f=c"] {
@@ -238,6 +279,7 @@ fn recipe_for_live_video_works() {
     let signed = run(shoal(&words).current_dir(secrets.path()));
     assert_eq!(signed.code, Some(0), "{}", signed.errors);
     let viewer = [("cookie", signed.output.trim())];
+    site.assert_shared_by_guests("/live/part-", &format!("{}; ", viewer[0].1));
 
     let segment = site.get_hit("/live/1.ts", &viewer);
     assert!(!text(&segment).contains("signature"), "{}", text(&segment));
@@ -256,4 +298,55 @@ fn recipe_for_live_video_works() {
     until("the next playlist", DEADLINE, || {
         (text(&site.get("/live/index.m3u8", &viewer)) != text(&playlist)).then_some(())
     });
+}
+
+#[test]
+fn a_cdn_in_front_gets_hits_and_does_not_keep_a_stale_copy() {
+    let cluster = share_cluster(NODES);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let status =
+            if request.target == "/news" && request.earlier_requests == 1 { 503 } else { 200 };
+        echo(request, out, status, "cache-control: max-age=86400\r\n")
+    });
+    let site = RecipeSite::set(&cluster, "shield", &origin);
+    site.assert_shared_with_address("/page-");
+    site.get_hit("/news", &[]);
+    let purged = cluster.control("node-0", &["purge", "--site", "shield", "--soft", "--yes"]);
+    assert_eq!(purged.code, Some(0), "{}", purged.errors);
+
+    let location = format!(
+        "location / {{ proxy_pass {}; proxy_cache pages; proxy_set_header Host {}; \
+         proxy_set_header X-Forwarded-Proto https; }}",
+        cluster.edge_url(0),
+        site.host
+    );
+    let cdn = Nginx::start_with_locations("", &location);
+    for expected in ["version 0", "version 2"] {
+        let page = Client::new(&cdn.url()).get("/news").unwrap();
+        assert!(text(&page).starts_with(expected), "{}", text(&page));
+    }
+}
+
+#[test]
+fn recipes_instead_of_a_cdn_and_in_front_of_one_work() {
+    let cluster = share_cluster(NODES);
+    let origin = ScriptedOrigin::start(|request, out| echo(request, out, 200, ""));
+    let site = RecipeSite::set(&cluster, "assets", &origin);
+    site.assert_redirects_to_https();
+    site.assert_shared_by_guests("/page-", "");
+    site.await_coding("/page-0", "br");
+    assert!(remaining_ttl_s(&site.get_hit("/photo.JPG", &[])) > 3_600);
+
+    let cdn = ScriptedOrigin::start(|request, out| {
+        echo(
+            request,
+            out,
+            200,
+            "cache-control: max-age=600\r\nage: 100\r\nset-cookie: __cf_bm=1\r\n",
+        )
+    });
+    let site = RecipeSite::set(&cluster, "offload", &cdn);
+    site.assert_shared_by_guests("/file-", "");
+    let file = site.get_hit("/file-0", &[]);
+    assert!(remaining_ttl_s(&file) <= 500 && file.head.header("set-cookie").is_empty());
 }

@@ -89,12 +89,12 @@ fn site_rules_control_keys_lifetimes_headers_and_paths() {
             json!({
                 "methods": ["GET", "HEAD"],
                 "tags": ["x-keys"],
-                "key": { "ignore": ["utm_*"], "sort": true, "headers": ["x-tenant"] },
+                "key": { "ignore": ["utm_*"], "sort": true, "strip": true, "headers": ["x-tenant"] },
                 "ttl": { "default_s": 600, "negative_s": { "404": 600 } },
                 "response_headers": { "set": { "X-Outer": "2" }, "remove": ["X-Inner"] },
                 "path": [
                     { "prefix": "/api/", "bypass": true },
-                    { "glob": "/forced*", "ttl": { "forced_s": 600 }, "key": { "query": "none" } },
+                    { "glob": "/forced*", "ttl": { "forced_s": 600 }, "key": { "query": "none", "strip": true } },
                 ],
             }),
         ),
@@ -271,7 +271,7 @@ fn rules_apply_to_objects_in_parts() {
     let rules = json!({
         "set_cookie": "strip",
         "tags": ["x-keys"],
-        "key": { "ignore": ["utm_*"], "headers": ["x-tenant"] },
+        "key": { "ignore": ["utm_*"], "strip": true, "headers": ["x-tenant"] },
         "ttl": { "default_s": 600 },
         "response_headers": { "remove": ["X-Inner"] },
         "path": [{ "prefix": "/raw/", "bypass": true }],

@@ -328,3 +328,38 @@ fn sites_survive_restarts_and_an_unreachable_tier() {
     }
     assert!(cluster.stop().success());
 }
+
+#[test]
+fn a_dry_run_checks_and_shows_a_change_without_making_it() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let origin_key = origin_key(&origin);
+    json(&cluster, "node-0", &["set", "docs", "hosts=docs.test", &origin_key]);
+    let before = json(&cluster, "node-0", &["list"]);
+
+    let shown = site(&cluster, "node-0", &["set", "docs", "ttl.default_s=60", "--dry-run"]);
+    let expected = "docs would be changed\n+ ttl.default_s = 60\ndry run: nothing was changed\n";
+    assert_eq!(shown.output, expected, "{}", shown.errors);
+
+    let file = folder.path().join("two-sites.toml");
+    let tables = ["docs", "new"].map(|name| {
+        format!("[[site]]\nname = '{name}'\nhosts = ['{name}.test']\norigin = '{}'\n", origin.url())
+    });
+    fs::write(&file, tables.concat()).unwrap();
+    let report = json(&cluster, "super-0", &["set", file.to_str().unwrap(), "--dry-run"]);
+    assert_eq!(report["sites"][0]["change"], "unchanged", "{report}");
+    assert_eq!(report["sites"][1]["change"], "created", "{report}");
+
+    for (name, key, more, words) in [
+        ("new", "hosts=docs.test", origin_key.as_str(), "already has it"),
+        ("docs", "bypass=true", "--expect=0", "is at revision"),
+        ("docs", "bypass=true", "connect_timeout_ms=0", "connect_timeout_ms"),
+    ] {
+        let refused = site(&cluster, "node-0", &["set", name, key, more, "--dry-run"]);
+        assert_eq!(refused.code, Some(1), "{}", refused.output);
+        assert!(refused.errors.contains(words), "{}", refused.errors);
+    }
+    assert_eq!(json(&cluster, "node-0", &["list"]), before);
+}

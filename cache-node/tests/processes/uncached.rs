@@ -25,6 +25,8 @@ fn start_origin() -> ScriptedOrigin {
             "/private" => (200, "Cache-Control: private"),
             "/cookie" => (200, "Cache-Control: max-age=600\r\nSet-Cookie: id=canary"),
             "/vary" => (200, "Cache-Control: max-age=600\r\nVary: *"),
+            "/by-cookie" => (200, "Cache-Control: max-age=600\r\nVary: Cookie"),
+            target if target.starts_with("/fresh?") => (200, "Cache-Control: max-age=600"),
             "/broken" => (500, "Server: plain"),
             "/malformed" => (1, "Server: plain"),
             "/events" => (200, "Content-Type: text/event-stream"),
@@ -109,6 +111,8 @@ fn a_cacheable_url_is_reported_as_such_also_for_head() {
     }
     let text = explain(&cluster, &site, "/fresh", &["-I"]);
     assert!(text.contains("A GET would store it for all clients"), "{text}");
+    let text = explain(&cluster, &site, "/fresh?utm=1", &[]);
+    assert!(text.contains("The next request stores it"), "{text}");
     let text = explain(&cluster, &site, "/fresh?utm=1", &[]);
     assert!(
         text.contains("Stored for all clients, with a lifetime of 600 s from max-age"),
@@ -214,4 +218,83 @@ fn a_slow_origin_is_named_as_the_cause_of_a_stale_response() {
     until("the cause is named", Duration::from_secs(60), || {
         explain(&cluster, &site, "/slow", &[]).find("The origin did not respond in time")
     });
+}
+
+#[test]
+fn redirects_are_explained_and_caching_a_loop_is_never_advised() {
+    const PLAIN: &str = "Accept: */*";
+    const SECURE: &str = "X-Forwarded-Proto: https";
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out: &mut TcpStream| {
+        let host = request.head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
+        let location = match request.target.as_str() {
+            "/loop" => format!("https://{host}/loop"),
+            "/self" => "/self".to_owned(),
+            _ => "/new?token=canary".to_owned(),
+        };
+        write!(out, "HTTP/1.1 301 Moved\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n")?;
+        Ok(AfterReply::Keep)
+    });
+    let keys = json!({ "host_header": "client", "forwarded": { "trust": ["127.0.0.1"] } });
+    let passing = cluster.add_site_with(origin.url(), keys);
+    let secure = cluster.add_site_with(origin.url(), json!({ "https": { "redirect": true } }));
+    for (site, path, header, expected) in [
+        (&passing, "/loop", SECURE, "forwarded.send"),
+        (&passing, "/loop", PLAIN, "redirects this URL to HTTPS"),
+        (&passing, "/self", PLAIN, "host_header"),
+        (&passing, "/old", PLAIN, "to /new?token="),
+        (&secure, "/a", PLAIN, "request the https:// URL"),
+        (&secure, "/a", SECURE, "no trusted proxy"),
+    ] {
+        let text = explain(&cluster, site, path, &["-H", header]);
+        assert!(text.contains(expected) && !text.contains("canary"), "{expected}: {text}");
+        assert_eq!(text.contains("ttl.default_s"), path == "/old", "{text}");
+    }
+}
+
+#[test]
+fn the_names_that_cost_hits_are_explained_and_counted_without_values() {
+    const PLAIN: &str = "Accept: */*";
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let keys = json!({ "bypass_if": { "query": ["draft"] }, "cookies": { "bypass": ["in_*"] } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    for (path, header, reason, name, setting) in [
+        ("/by-cookie", "Cookie: seen=canary", "variant", "cookie seen", "cookies.drop"),
+        ("/fresh?fbclid=canary", PLAIN, "tracking", "parameter fbclid", "key.ignore"),
+        ("/fresh?draft=canary", PLAIN, "bypass_if", "parameter draft", "bypass_if"),
+        ("/fresh", "Cookie: in_a=canary", "bypass_cookie", "cookie in_*", "cookies.bypass"),
+        ("/cookie", PLAIN, "set_cookie", "cookie id", "set_cookie ="),
+        ("/login", "Authorization: canary", "credentials", "header authorization", "access ="),
+    ] {
+        let text = explain(&cluster, &site, path, &["-H", header]);
+        assert!(text.contains(name) && text.contains(setting), "{path}: {text}");
+        until(name, Duration::from_secs(30), || {
+            let status = cluster.status("node-1");
+            assert!(!status.to_string().contains("canary"), "{status}");
+            let figures =
+                status["sites"].as_array()?.iter().find(|it| it["name"] == site.name())?;
+            (figures["costly_names"][reason][name] == 1).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_parameter_or_header_bypasses_a_copy_in_memory() {
+    let (cluster, origin) = (share_cluster(2), start_origin());
+    let keys = json!({
+        "key": { "query": "none" },
+        "bypass_if": { "query": ["draft"], "headers": ["x-draft"] },
+        "path": [{ "extensions": ["css"], "ttl": { "default_s": 600 } }],
+    });
+    let site = cluster.add_site_with(origin.url(), keys);
+    let fetch_status = |target: &str, headers: &[(&str, &str)]| {
+        let reply = site.edge(1).request("GET", target, headers).unwrap();
+        reply.head.header("cache-status").to_owned()
+    };
+    until("a hit", Duration::from_secs(30), || fetch_status("/a.CSS", &[]).find("detail=memory"));
+    assert!(fetch_status("/a.CSS?draft", &[]).contains("fwd=bypass"));
+    assert!(fetch_status("/a.CSS", &[("x-draft", "1")]).contains("fwd=bypass"));
+    assert!(fetch_status("/a.CSS?other", &[]).contains("; hit"));
+    assert_eq!(origin.requests_for("/a.CSS?draft").len(), 1);
+    assert_eq!(count(&cluster, &site, "bypass_if"), 2.0);
 }

@@ -20,7 +20,7 @@ PACKAGE_BYTES = 2_000_000
 # the lifetime, and its 304 names fewer headers in `Vary` than its 200.
 NPM_CDN = ('add_header Set-Cookie "visitor=$request_id"; add_header Cache-Control "public, max-age=300"; '
            "add_header Age 900; add_header Vary $npm_vary; "
-           "gzip on; gzip_proxied any; gzip_types application/json; ")
+           "gzip on; gzip_types application/json; ")
 
 
 def archive(files):

@@ -108,7 +108,8 @@ def read_pages(bench, nodes, editor):
                 guests.append(shared)
     bench.cost()
     fetched = len(bench.log_lines(" GET /sample-page/")) - ROUNDS * len(nodes)
-    require(fetched == 1, f"WordPress rendered one page {fetched} times for guests")
+    # The first guest's own URL, and then the key's.
+    require(fetched == 2, f"WordPress rendered one page {fetched} times for guests")
     return len(guests), sum(response.is_hit for response in guests)
 
 

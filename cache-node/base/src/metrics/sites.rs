@@ -11,7 +11,9 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::{Mutex, RwLock};
 use prometheus::{IntCounter, IntCounterVec};
 
-use super::{ClientLimit, Metrics, PerSource, ResponseSource, StaleReason, StatusClass};
+use super::{
+    ClientLimit, FrequentNames, Metrics, PerSource, ResponseSource, StaleReason, StatusClass,
+};
 
 /// The counters of one site.
 #[derive(Debug)]
@@ -44,6 +46,8 @@ pub struct SiteCounters {
     pub signature_refusals: IntCounter,
     /// 4xx responses that the node generated itself.
     pub refusals: IntCounter,
+    /// The headers, cookies and parameters that cost hits. Not exported.
+    pub costly_names: FrequentNames,
     uncached: UncachedCounters,
 }
 
@@ -179,6 +183,7 @@ impl SiteMetrics {
                 .map(|limit| self.limited.with_label_values(&[site, limit.name()])),
             signature_refusals: self.signature_refusals.with_label_values(&[site]),
             refusals: self.refusals.with_label_values(&[site]),
+            costly_names: FrequentNames::default(),
             uncached: UncachedCounters {
                 all_sites: self.uncached.clone(),
                 site: site.to_owned(),

@@ -10,11 +10,13 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use futures::future::{BoxFuture, Either};
-use http::header::{CONNECTION, IF_RANGE, LOCATION, RANGE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    CACHE_CONTROL, CONNECTION, IF_RANGE, LOCATION, RANGE, SET_COOKIE, TRANSFER_ENCODING, UPGRADE,
+};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::upgrade::OnUpgrade;
-use shoal_http::caching::serve;
+use shoal_http::caching::{downstream, serve};
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::upstream::ollama;
@@ -39,6 +41,8 @@ use super::transport::http2;
 use super::transport::upload::ClientUpload;
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched};
+use crate::metrics::ResponseSource;
+use crate::origin::append_member;
 use crate::trace;
 
 type ServiceResult = Result<Response<ClientBody>, Infallible>;
@@ -229,7 +233,7 @@ impl ResponseFinisher {
     }
 }
 
-/// Answers a request that has to wait. Only the body and the upgrade of `incoming` are used.
+/// Answers a request that has to wait. Only the body and the upgrade of `incoming` reach the origin.
 async fn answer(
     edge: &Edge,
     mut incoming: Request<ClientUpload>,
@@ -240,11 +244,25 @@ async fn answer(
     // A tunnel counts as a request in flight for as long as it is open.
     let upgrade =
         upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
-    let reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
+    let sent = std::mem::take(incoming.headers_mut());
+    let mut reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
+    let headers = reply.response.headers_mut();
+    if request.site.cookies.protect_removed(&sent, request.uses_cache, headers)
+        && reply.tier == ResponseSource::Pass
+        && !headers.contains_key(SET_COOKIE)
+    {
+        // The cookie would have kept the response out of other caches.
+        append_member(headers, CACHE_CONTROL, "private");
+    }
     let reply =
         edge.buffers.buffer_response(request.site.buffer, &edge.fetcher.origin().tasks, reply);
     let mut reply = reply.filtered(Arc::clone(&request.site), request.front());
-    if reply.response.status() == StatusCode::OK
+    // After the filters, since the site's `response_headers` may state a lifetime.
+    let status = reply.response.status();
+    if reply.stale.is_some() && request.policy.digest.is_none() {
+        downstream::mark_stale(&request.site, reply.response.headers_mut());
+    }
+    if status == StatusCode::OK
         && let Some(location) = ollama::locate_blob(&request.target, &request.headers)
     {
         reply.response.headers_mut().insert(LOCATION, location);

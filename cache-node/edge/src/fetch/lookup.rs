@@ -154,6 +154,7 @@ impl Fetcher {
                     match self.inner.variant_key(&url, other.head(), request) {
                         Some(variant) => {
                             (request.key, request.variant_of) = (variant, Some(url));
+                            has_waited = false;
                             ReadState::LookUp
                         }
                         None => ReadState::Pass,
@@ -211,13 +212,17 @@ impl Fetcher {
             response
         });
         let started_flight = own_response.is_some();
+        let hash_user = || self.inner.hash_waiting_user(request);
         let landed = tokio::select! {
             biased;
-            // The flight may go on as a guest after its client has been answered.
+            // The flight may fetch the whole object after its client has got a range.
             Some(Ok(response)) = OptionFuture::from(own_response.as_mut()) => {
                 return Ok(pass_own_response(response, request));
             }
             landed = wait_for_outcome(&mut outcome) => landed,
+            () = self.inner.fills.wait_for_other_user(&request.key, hash_user), if !started_flight => {
+                return Ok(ReadState::Validate(None));
+            }
         };
         if let Some(Ok(response)) = own_response.as_mut().map(|response| response.try_recv()) {
             return Ok(pass_own_response(response, request));

@@ -10,12 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::header::{
-    CONTENT_TYPE, ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
-    RANGE,
+    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_MATCH, IF_MODIFIED_SINCE,
+    IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE,
 };
 use http::{HeaderMap, Method, StatusCode};
-use shoal_http::caching::conditional;
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
+use shoal_http::caching::{compression, conditional};
 use shoal_http::message::digest::DIGEST_HEADERS;
 use shoal_http::message::hop;
 use shoal_http::rewrite::follow;
@@ -51,6 +51,7 @@ impl OriginClient {
         let must_be_content = is_as_site && !site.credentials.listings;
         let again = must_be_content.then(|| request.copy());
         let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
+        let accepted = request.headers.get(ACCEPT_ENCODING).cloned();
         let document_type = packages::document_type(site, &request.target);
         let mut response = match policy.is_optional.then(|| self.slow.wait_limit(site)).flatten() {
             Some(limit) => Box::pin(self.exchange_within(site, request, limit)).await?,
@@ -66,6 +67,11 @@ impl OriginClient {
             response = Box::pin(self.exchange(site, again, follows)).await?;
         }
         if follows {
+            // A `304` and a range do not show the whole response's length.
+            if response.status == StatusCode::OK || response.headers.contains_key(CONTENT_ENCODING)
+            {
+                compression::complete_vary(site, accepted, response.length, &mut response.headers);
+            }
             bounds.apply(site, response.status, &mut response.headers);
         }
         if let Some(kind) =

@@ -1,7 +1,7 @@
 //! The HTTP client for origins: connections, timeouts, safe retries, and bodies that fail unless
 //! they are complete.
 //!
-//! Invariants: an origin receives `Host` as its site configures it, `Via`, no hop-by-hop header and
+//! Invariants: an origin receives `Host` as its site configures it, no hop-by-hop header and
 //! nothing that identifies the client; only `follow` follows redirects; a body that is short, too
 //! long, reset or stalled ends in an error. This module must not know what is cached or why a
 //! request is made.

@@ -212,7 +212,7 @@ async fn origin_receives_the_exact_target_and_filtered_headers() {
             &host,
             "surrogate-capability: shoal=\"Surrogate/1.0\"",
             "te: trailers",
-            "via: 1.0 before, 1.1 shoal",
+            "via: 1.0 before",
             "x-free: text, with \"marks\"; (all)",
         ]
     );

@@ -9,6 +9,7 @@ use serde::Serialize;
 use shoal_proto::Freshness;
 
 use super::audience::{ClientCredentials, has_site_lifetime, sets_personal_cookie};
+use super::costly_names::SplittingNames;
 use super::explain;
 use super::freshness::{freshness, is_confirmed_per_use, is_immutable};
 use super::storable::{RequestFacts, ResponseFacts, storable};
@@ -61,6 +62,45 @@ impl CacheDecision {
             cause: Some(cause),
             remedy: Some(remedy),
         }
+    }
+
+    /// Adds the headers, cookies or parameters behind the reason to the cause.
+    #[must_use]
+    pub fn with_names(mut self, names: &[String]) -> Self {
+        if let Some(cause) = &mut self.cause
+            && !names.is_empty()
+        {
+            cause.push_str(&format!(" This concerns {}.", join_names(names)));
+        }
+        self
+    }
+
+    /// Describes a response that can be stored, and what keeps other visitors from getting it.
+    pub fn for_cacheable(summary: String, names: &SplittingNames) -> Self {
+        let mut causes = Vec::new();
+        let mut remedies = Vec::new();
+        for (list, source, remedy) in [
+            (
+                &names.cookies,
+                "Vary",
+                "List the cookies that do not change the page in cookies.drop, or the others in \
+                 cookies.keep. In cookies.drop, \"@analytics\" stands for the common ones.",
+            ),
+            (
+                &names.headers,
+                "Vary",
+                "If a header does not change the page, list it in request_headers.remove.",
+            ),
+            (&names.parameters, "The key", "List tracking parameters in key.ignore."),
+        ] {
+            if !list.is_empty() {
+                causes.push(format!("{source} makes one copy per value of {}.", join_names(list)));
+                remedies.push(remedy);
+            }
+        }
+        let cause = (!causes.is_empty()).then(|| causes.join(" "));
+        let remedy = (!remedies.is_empty()).then(|| remedies.join(" "));
+        Self { summary, reason: None, cause, remedy }
     }
 
     /// Describes a request for which the origin gave no usable response.
@@ -149,6 +189,10 @@ fn quote_headers(headers: &HeaderMap, names: &[HeaderName]) -> Option<String> {
     (!lines.is_empty()).then(|| shorten(&lines.join(" and "), QUOTE_CHARS_MAX))
 }
 
+fn join_names(names: &[String]) -> String {
+    shorten(&names.join(", "), QUOTE_CHARS_MAX)
+}
+
 /// Sanitises and truncates untrusted text for a header and a terminal.
 fn shorten(text: &str, chars_max: usize) -> String {
     text.chars().filter(|c| !c.is_control()).take(chars_max).collect()
@@ -200,6 +244,7 @@ fn describe_cause(
         }
         UncachedReason::Bypass => "The site has bypass = true for this path.".to_owned(),
         UncachedReason::BypassCookie => "The request has a cookie of cookies.bypass.".to_owned(),
+        UncachedReason::BypassIf => "The request matches an entry of bypass_if.".to_owned(),
         UncachedReason::ClientDirective => "The request has no-cache or no-store.".to_owned(),
         UncachedReason::Method => {
             "The request has another method, a body, an upgrade or an option for an object store."
@@ -243,6 +288,7 @@ fn describe_remedy(
         UncachedReason::Spelling => "Use the plain spelling.",
         UncachedReason::Bypass => "Remove bypass from the site or its path rule.",
         UncachedReason::BypassCookie => "If it is not a login, remove it from cookies.bypass.",
+        UncachedReason::BypassIf => "If the response is the same for all, remove that entry.",
         UncachedReason::ClientDirective => "Set client_directives = \"safe\".",
         UncachedReason::NoQuorum => "Start or reconnect the super-nodes: see `shoal status`.",
         UncachedReason::Method => "Send a plain GET.",

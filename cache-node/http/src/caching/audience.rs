@@ -15,6 +15,7 @@ use super::freshness::freshness;
 use super::response_facts::{NotStorable, ResponseFacts};
 use super::serve::is_ever_fresh;
 use super::vary::LOGIN_HEADERS;
+use crate::config::known_names::is_analytics_cookie;
 use crate::config::options::SetCookie;
 use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::hash::add_part;
@@ -33,8 +34,8 @@ pub enum Audience {
     Client(NotStorable),
 }
 
-/// The headers by which the origin may recognise a request's user: `Authorization`, cookies and unknown
-/// headers, unless the site has them in its key, declares them harmless or does not send them. A client
+/// The headers by which the origin may recognise a request's user: logins, and unknown headers and
+/// cookies, unless the site has them in its key, declares them harmless or does not send them. A client
 /// that sends none of these headers is a *guest*.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientCredentials(Vec<HeaderName>);
@@ -93,6 +94,11 @@ impl ClientCredentials {
         }
     }
 
+    /// The headers other than `Cookie`.
+    pub(super) fn list_headers(&self) -> impl Iterator<Item = &HeaderName> {
+        self.0.iter().filter(|name| *name != COOKIE)
+    }
+
     /// Keeps only the cookies.
     #[must_use]
     pub fn only_cookies(mut self) -> Self {
@@ -113,7 +119,7 @@ impl ClientCredentials {
 
 /// Whether a request for a shared response may have this cookie.
 fn is_shared_cookie(site: &Site, pair: &[u8]) -> bool {
-    site.key.has_cookie(pair) || site.identity.is_harmless_cookie(pair)
+    site.key.has_cookie(pair) || is_analytics_cookie(pair) || site.identity.is_harmless_cookie(pair)
 }
 
 /// Whether a response sets a cookie that makes it private to one client. Content with a verified digest

@@ -13,8 +13,8 @@
 
 use bytes::Bytes;
 use http::header::{
-    AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, COOKIE, ETAG, IF_MATCH, IF_MODIFIED_SINCE,
-    IF_NONE_MATCH, IF_RANGE, RANGE, VARY,
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, COOKIE, ETAG, IF_MATCH,
+    IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, RANGE, VARY,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use shoal_proto::{Freshness, Header, ObjectHead, ObjectId, ObjectKey};
@@ -36,6 +36,9 @@ const ORIGINAL_HEADER: &str = "shoal-original";
 const COPY_LIFETIME_MS: u64 = 365 * 24 * 3_600_000;
 /// Hexadecimal digits of a copy's object id in its entity-tag.
 const TAG_DIGITS: usize = 16;
+/// The media types of a web page's text.
+const PAGE_TYPES: [&str; 5] =
+    ["text/html", "text/css", "text/javascript", "application/javascript", "image/svg+xml"];
 
 /// The coding of the copy that a request should get instead of `original`, if any.
 /// [`fits_conditions`] must also hold once that copy is found.
@@ -284,8 +287,42 @@ pub fn add_vary(site: &Site, headers: &mut HeaderMap) {
     }
     let may_differ = headers.contains_key(CONTENT_ENCODING)
         || may_have_listed_type(site, headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes));
+    if may_differ {
+        vary_by_coding(headers);
+    }
+}
+
+/// Adds the `Vary` that an origin which compresses may have left out, as nginx does by default.
+/// Otherwise the first client would choose the coding for all others. A plain response does not show
+/// whether its origin compresses, so only the text of web pages is worth a browser's further request.
+pub fn complete_vary(
+    site: &Site,
+    accepted: Option<HeaderValue>,
+    length: Option<u64>,
+    response: &mut HeaderMap,
+) {
+    if site.origin_authorizes() || links::rewrites_documents(site) {
+        return;
+    }
+    let request = || accepted.iter().map(|value| (ACCEPT_ENCODING, value.clone())).collect();
+    let sizes = site.compress.min_bytes..=site.compress.max_bytes;
+    let may_differ = match response.value("content-encoding") {
+        Some(coding) => codings::accepts(&request(), coding),
+        None => {
+            PAGE_TYPES.iter().any(|kind| response.has_type_prefix(kind))
+                && length.is_none_or(|length| sizes.contains(&length))
+                && !site.compress.is_enabled()
+                && !codings::names_gzip(&request())
+        }
+    };
+    if may_differ {
+        vary_by_coding(response);
+    }
+}
+
+fn vary_by_coding(headers: &mut HeaderMap) {
     let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
-    if !may_differ || hop::members(headers, &VARY).any(covers) {
+    if hop::members(headers, &VARY).any(covers) {
         return;
     }
     let mut names: Vec<&[u8]> = hop::members(headers, &VARY).filter(|it| !it.is_empty()).collect();

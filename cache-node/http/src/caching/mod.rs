@@ -7,11 +7,14 @@
 //! | `response_facts` | the types that `audience` and `storable` share |
 //! | `changed_site` | applies a site's current settings to what is stored |
 //! | `serve` | decides how a stored response may be used |
+//! | `downstream` | tells other caches that a response is stale |
+//! | `fill_note` | what a key's first response means for its next request |
 //! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
 //! | `syntax` | parses seconds and lists with quoted text |
 //! | `freshness` | lifetime and age |
 //! | `ttl_bounds` | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
 //! | `uncached` | names the reason why a response produces no cache hits |
+//! | `costly_names` | names the headers, cookies and parameters that cost hits |
 //! | `explain`, `advice` | explain a URL's rule, key and lifetime, and the decision about a response |
 //! | `conditional` | preconditions, validators, and updates by `304` |
 //! | `validation` | validates a stored response with a client's own request |
@@ -25,8 +28,11 @@ pub mod audience;
 pub mod changed_site;
 pub mod compression;
 pub mod conditional;
+pub mod costly_names;
 pub mod directives;
+pub mod downstream;
 pub mod explain;
+pub mod fill_note;
 pub mod freshness;
 pub mod parts;
 mod response_facts;

@@ -46,6 +46,8 @@ pub enum UncachedReason {
     Bypass,
     /// The request has a cookie of `cookies.bypass`.
     BypassCookie,
+    /// The request has a parameter or header of `bypass_if`.
+    BypassIf,
     /// The client refuses stored responses, and the site honours that.
     ClientDirective,
     /// The request is not a plain `GET` or `HEAD`.
@@ -73,6 +75,7 @@ impl UncachedReason {
             Self::Spelling => "spelling",
             Self::Bypass => "bypass",
             Self::BypassCookie => "bypass_cookie",
+            Self::BypassIf => "bypass_if",
             Self::ClientDirective => "client_directive",
             Self::Method => "method",
             Self::NoQuorum => "no_quorum",
@@ -86,8 +89,10 @@ impl UncachedReason {
             Self::Method
         } else if site.bypasses_only_by_spelling(headers) {
             Self::Spelling
-        } else if site.bypass {
+        } else if site.bypass && site.bypass_parameter.is_none() {
             Self::Bypass
+        } else if site.bypass || site.bypass_if.find_header(headers).is_some() {
+            Self::BypassIf
         } else {
             Self::BypassCookie
         }

@@ -24,6 +24,9 @@ pub struct KeyConfig {
     pub ignore: Vec<String>,
     /// Ignore the order of query parameters.
     pub sort: bool,
+    /// Never send the parameters outside the cache key with a request that uses the cache.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strip: bool,
     /// Request headers in the cache key.
     pub headers: Vec<String>,
     /// Cookies in the cache key.

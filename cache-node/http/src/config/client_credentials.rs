@@ -12,9 +12,11 @@ use http::{HeaderMap, HeaderName};
 use super::access::RightsConfig;
 use super::cookies;
 use super::errors::InvalidSetting;
+use super::known_names::{NameKind, classify_header};
 use super::lists::{header_name, read_list};
 use crate::message::cookies::{list_possible_names, split_cookies};
 use crate::message::hop::{self, retain};
+use crate::uri::glob::glob_matches;
 use crate::uri::target;
 
 /// Most names in each of a site's lists.
@@ -51,111 +53,6 @@ const BESIDE_SIGNATURE: [&str; 20] = [
     "spr", "sr", "srt", "ss", "st", "sv", "sdd", "saoid",
 ];
 
-/// Request headers that do not identify the client. A trailing dash matches all names with that
-/// prefix.
-const HARMLESS: [&str; 45] = [
-    "accept",
-    "accept-charset",
-    "accept-encoding",
-    "accept-language",
-    "amz-sdk-invocation-id",
-    "amz-sdk-request",
-    "b3",
-    "cache-control",
-    "cdn-loop",
-    "connection",
-    "content-length",
-    "content-type",
-    "date",
-    "dnt",
-    "docker-distribution-api-version",
-    "expect",
-    "grpc-trace-bin",
-    "host",
-    "keep-alive",
-    "pragma",
-    "priority",
-    "request-id",
-    "sec-ch-ua",
-    "sec-ch-ua-",
-    "sec-fetch-",
-    "sec-gpc",
-    "sentry-trace",
-    "te",
-    "traceparent",
-    "tracestate",
-    "trailer",
-    "transfer-encoding",
-    "uber-trace-id",
-    "upgrade",
-    "upgrade-insecure-requests",
-    "user-agent",
-    "via",
-    "x-amz-checksum-mode",
-    "x-amzn-trace-id",
-    "x-b3-",
-    "x-cloud-trace-context",
-    "x-correlation-id",
-    // These two reach an origin only as Shoal writes them, and are then part of the cache key.
-    "x-forwarded-host",
-    "x-forwarded-proto",
-    "x-request-id",
-];
-
-/// Harmless headers in which package managers and the Hugging Face client describe themselves and
-/// their command.
-const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 11] = [
-    "cache-store",
-    "cargo-protocol",
-    "expires",
-    "npm-auth-type",
-    "npm-command",
-    "npm-in-ci",
-    "npm-scope",
-    "npm-session",
-    "pacote-",
-    "x-fetch-attempts",
-    "x-hf-download-counter",
-];
-
-/// Harmless headers that proxies, caches, browsers and players add to the requests of all clients.
-const HARMLESS_OF_PROXIES_AND_PLAYERS: [&str; 18] = [
-    "cf-ray",
-    "cf-visitor",
-    "cmcd-",
-    "icy-metadata",
-    "purpose",
-    "save-data",
-    "sec-purpose",
-    "service-worker",
-    "surrogate-capability",
-    "x-amz-cf-id",
-    "x-envoy-attempt-count",
-    "x-envoy-decorator-operation",
-    "x-envoy-expected-rq-timeout-ms",
-    "x-moz",
-    "x-playback-session-id",
-    "x-request-start",
-    "x-scheme",
-    "x-varnish",
-];
-
-/// Harmless headers in which the SDKs of Azure and Google describe themselves and their request.
-const HARMLESS_OF_STORE_CLIENTS: [&str; 8] = [
-    "x-goog-api-client",
-    "x-ms-client-request-id",
-    "x-ms-date",
-    "x-ms-range-get-content-crc64",
-    "x-ms-range-get-content-md5",
-    "x-ms-return-client-request-id",
-    "x-ms-useragent",
-    "x-ms-version",
-];
-/// Headers that belong to an identity, but that browsers and proxies also send for anonymous
-/// clients.
-const CONTEXT: [&str; 5] =
-    ["forwarded", "origin", "referer", "x-forwarded-for", "x-requested-with"];
-
 fn is_listed(list: &[&str], name: &str) -> bool {
     list.iter()
         .any(|known| if known.ends_with('-') { name.starts_with(known) } else { *known == name })
@@ -168,6 +65,7 @@ const OPERATION_NAME: &str = "x-id=GetObject";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdentityRules {
     credential_headers: Vec<HeaderName>,
+    /// Names, or patterns with `*`.
     harmless_headers: Vec<HeaderName>,
     harmless_cookies: Vec<String>,
     /// Normalised, and in lower case.
@@ -187,12 +85,18 @@ enum Parameter {
 impl IdentityRules {
     /// Validates the site's lists.
     pub(crate) fn read(config: &RightsConfig) -> Result<Self, InvalidSetting> {
-        const HEADERS: &str = "in credential_headers and harmless_headers, write at most 64 whole \
-                               names of headers each, without '*'";
+        const HEADERS: &str =
+            "in credential_headers, write at most 64 whole names of headers, without '*'";
+        const PATTERNS: &str = "in harmless_headers, write at most 64 names of headers, or patterns \
+                                that begin with a vendor's prefix, such as 'x-acme-*'";
         const PARAMETERS: &str = "in credential_parameters and harmless_parameters, write at most 64 \
                                   whole names each, without '&', '=', ',' and '*'";
         let header = |name: &str| header_name(name).filter(|_| !name.contains('*'));
         let headers = |list| read_list(list, NAMES_MAX, "names", HEADERS, header);
+        // `x-*` and `*` would cover the logins of any application.
+        let is_narrow =
+            |name: &HeaderName| !name.as_str().trim_start_matches(['x', '-']).starts_with('*');
+        let pattern = |name: &str| header_name(name).filter(is_narrow);
         let parameter = |name: &str| {
             let is_plain = !name.is_empty() && !name.contains(['&', '=', '#', ' ', ',', '*']);
             is_plain.then(|| name_of(name))
@@ -200,7 +104,13 @@ impl IdentityRules {
         let parameters = |list| read_list(list, NAMES_MAX, "names", PARAMETERS, parameter);
         let rules = Self {
             credential_headers: headers(&config.credential_headers)?,
-            harmless_headers: headers(&config.harmless_headers)?,
+            harmless_headers: read_list(
+                &config.harmless_headers,
+                NAMES_MAX,
+                "names",
+                PATTERNS,
+                pattern,
+            )?,
             harmless_cookies: Vec::new(),
             credential_parameters: parameters(&config.credential_parameters)?,
             harmless_parameters: parameters(&config.harmless_parameters)?,
@@ -232,19 +142,32 @@ impl IdentityRules {
 
     /// Whether a header may identify a user, rather than only where the request comes from.
     pub(crate) fn may_identify_user(&self, name: &HeaderName) -> bool {
-        self.is_identity(name)
-            && (!is_listed(&CONTEXT, name.as_str()) || self.credential_headers.contains(name))
+        !matches!(self.classify(name), Some(NameKind::Harmless | NameKind::Context))
+    }
+
+    /// Whether a header is known to carry a login, unlike one that nobody has listed.
+    pub(crate) fn is_login(&self, name: &HeaderName) -> bool {
+        self.classify(name) == Some(NameKind::Login)
     }
 
     /// Whether a header may identify the client.
     fn is_identity(&self, name: &HeaderName) -> bool {
-        let is_harmless = is_listed(&HARMLESS, name.as_str())
-            || is_listed(&HARMLESS_OF_PACKAGE_MANAGERS, name.as_str())
-            || is_listed(&HARMLESS_OF_PROXIES_AND_PLAYERS, name.as_str())
-            || is_listed(&HARMLESS_OF_STORE_CLIENTS, name.as_str())
-            || hop::conditional().any(|condition| name == condition)
-            || self.harmless_headers.contains(name);
-        !is_harmless || self.credential_headers.contains(name)
+        self.classify(name) != Some(NameKind::Harmless)
+    }
+
+    /// The kind of a header, by the site's lists and the known names.
+    fn classify(&self, name: &HeaderName) -> Option<NameKind> {
+        if self.credential_headers.contains(name) {
+            return Some(NameKind::Login);
+        }
+        let known = classify_header(name);
+        let covers = |listed: &HeaderName| match known {
+            Some(NameKind::Login) => listed == name,
+            _ => glob_matches(listed.as_str(), name.as_str()),
+        };
+        let is_harmless = self.harmless_headers.iter().any(covers)
+            || (known.is_none() && hop::conditional().any(|condition| name == condition));
+        if is_harmless { Some(NameKind::Harmless) } else { known }
     }
 
     /// Removes all headers that may identify the client.
@@ -364,6 +287,20 @@ mod tests {
         ] {
             let found = [&usual, &own].map(|rules| rules.is_anonymous("/a", &headers(lines)));
             assert_eq!(found, [by_default, with_site_rules], "{lines}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_makes_no_known_login_harmless() {
+        let rules = read("harmless_headers = ['CF-*', 'a*', 'x-forwarded-client-cert']").unwrap();
+        for (name, is_credential) in [
+            ("cf-new", false),
+            ("cf-access-jwt-assertion", true),
+            ("authorization", true),
+            ("x-forwarded-client-cert", false),
+        ] {
+            let found = rules.may_identify_user(&HeaderName::from_static(name));
+            assert_eq!(found, is_credential, "{name}");
         }
     }
 

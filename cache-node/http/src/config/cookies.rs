@@ -7,11 +7,13 @@
 
 use std::borrow::Cow;
 
-use http::HeaderMap;
+use http::header::SET_COOKIE;
+use http::{HeaderMap, HeaderValue};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::errors::InvalidKey;
+use super::known_names::{ANALYTICS, is_analytics_name};
 use super::lists::{LIST_MAX, read_list};
 use crate::message::cookies::{
     cookie_name, list_possible_names, may_match_name, retain_cookies, split_cookies,
@@ -102,6 +104,30 @@ impl CookiesConfig {
         }
     }
 
+    /// Removes the lines of a response that set a cookie which these rules removed from the request as
+    /// its client `sent` it. Applications start a session for each request without one, and that cookie
+    /// would replace the client's login. Returns whether a line was removed.
+    pub fn protect_removed(
+        &self,
+        sent: &HeaderMap,
+        uses_cache: bool,
+        response: &mut HeaderMap,
+    ) -> bool {
+        let is_harmful = |line: &&HeaderValue| {
+            let name = cookie_name(line.as_bytes());
+            split_cookies(sent)
+                .any(|pair| cookie_name(pair) == name && !self.stays(pair, uses_cache))
+        };
+        let lines = response.get_all(SET_COOKIE);
+        if !lines.iter().any(|line| is_harmful(&line)) {
+            return false;
+        }
+        let kept: Vec<_> = lines.iter().filter(|line| !is_harmful(line)).cloned().collect();
+        response.remove(SET_COOKIE);
+        response.extend(kept.into_iter().map(|line| (SET_COOKIE, line)));
+        true
+    }
+
     /// Whether `other` would cache or send a request with a cookie that these rules keep out.
     pub(crate) fn removes_or_bypasses_more_than(&self, other: &Self) -> bool {
         let has_more =
@@ -120,14 +146,22 @@ fn is_regular_expression(pattern: &str) -> bool {
         || pattern.replace(".**", "*").contains(".*")
 }
 
-/// Whether some origin may find a cookie of the patterns in a pair.
-fn may_contain(patterns: &[String], pair: &[u8]) -> bool {
-    list_possible_names(pair).any(|name| patterns.iter().any(|glob| may_match_name(glob, name)))
+/// Whether some origin may find a cookie of the patterns in a pair. A pattern such as `*session*` is
+/// meant for logins, and does not match Hotjar's `_hjSession_1`.
+pub(crate) fn may_contain(patterns: &[String], pair: &[u8]) -> bool {
+    let matches = |glob: &str, name: &[u8]| match glob {
+        ANALYTICS => is_analytics_name(name),
+        _ => may_match_name(glob, name) && !(glob.starts_with('*') && is_analytics_name(name)),
+    };
+    list_possible_names(pair).any(|name| patterns.iter().any(|glob| matches(glob, name)))
 }
 
 /// Whether one of the patterns matches a cookie's name.
 pub(super) fn is_listed(patterns: &[String], name: &[u8]) -> bool {
-    patterns.iter().any(|pattern| glob_matches_by(pattern.as_bytes(), name, u8::eq))
+    patterns.iter().any(|pattern| match pattern.as_str() {
+        ANALYTICS => is_analytics_name(name),
+        _ => glob_matches_by(pattern.as_bytes(), name, u8::eq),
+    })
 }
 
 #[cfg(test)]

@@ -59,6 +59,17 @@ pub struct ForwardedConfig {
     pub shared_address: bool,
 }
 
+impl ForwardedConfig {
+    /// A warning if the origin expects the client's address, and gets none with cacheable requests.
+    pub fn find_missing_address(&self) -> Option<&'static str> {
+        (self.send != ForwardedHeaders::None && !self.shared_address).then_some(
+            "forwarded.send leaves the client's address out of GET and HEAD requests, so the origin \
+             takes visitors for the node in its access rules and rate limits: set \
+             forwarded.shared_address = true, and give pages that depend on the address a rule with bypass",
+        )
+    }
+}
+
 /// The validated form of [`ForwardedConfig`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForwardedRules {

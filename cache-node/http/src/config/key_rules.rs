@@ -27,6 +27,8 @@ pub struct KeyRules {
     pub(crate) query: Option<BTreeSet<String>>,
     pub(crate) ignore: Vec<String>,
     pub(crate) sort: bool,
+    /// Even responses for one client are requested with the key's target.
+    pub strip: bool,
     pub(crate) headers: Vec<HeaderName>,
     pub(crate) cookies: Vec<String>,
     pub(crate) scheme: bool,
@@ -151,7 +153,7 @@ fn find_value<'a>(pair: &'a [u8], name: &str) -> Option<&'a [u8]> {
 
 pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
     const WRITE: &str = "write at most 64 names each, without '&' and '='";
-    let KeyConfig { query, ignore, sort, headers, cookies, scheme } = config;
+    let KeyConfig { query, ignore, sort, strip, headers, cookies, scheme } = config;
     let is_plain = |name: &str| !name.is_empty() && !name.contains(['&', '=', '#', ' ', ';']);
     for list in [query.names(), ignore, headers, cookies] {
         read_list(list, LIST_MAX, "names", WRITE, |name| is_plain(name).then_some(()))?;
@@ -169,6 +171,7 @@ pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
         query,
         ignore: ignore.iter().map(normal).collect(),
         sort: *sort,
+        strip: *strip,
         headers,
         cookies: cookies.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect(),
         scheme: *scheme,

@@ -1,6 +1,7 @@
 //! PURE. Finds settings that are valid but have no effect, or not the intended one. They are
 //! refused in new input; sites that are already stored keep working.
 
+use super::access::Access;
 use super::cache_options::KeyConfig;
 use super::errors::SiteError;
 use super::path_rules::read_paths;
@@ -22,6 +23,15 @@ pub fn lint_site(config: &SiteConfig) -> Vec<SiteError> {
     let keys = config.path.iter().filter_map(|rule| rule.key.as_ref()).flat_map(key_faults);
     let rules = config.path.iter().filter_map(prefix_fault).chain(hidden_rules(&config.path));
     own.chain(keys.chain(rules).map(|fault| error("path", fault))).collect()
+}
+
+/// A warning if the site's origin takes visitors for the node. This is no error, since a site may withhold
+/// the address on purpose.
+pub fn warn_of_missing_address(config: &SiteConfig) -> Option<String> {
+    if config.bypass || config.access == Access::Origin {
+        return None;
+    }
+    Some(format!("site {:?}: {}", config.name, config.forwarded.find_missing_address()?))
 }
 
 fn key_faults(key: &KeyConfig) -> Vec<Lint> {

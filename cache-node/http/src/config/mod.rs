@@ -22,10 +22,12 @@
 //! | `path_rules` | combines a path rule with its site's settings |
 //! | `routing` | maps the paths of clients to those of the origin |
 //! | `cookies` | cookies that bypass the cache, or are removed |
+//! | `bypass_conditions` | query parameters and headers that bypass the cache |
 //! | `rules` | choices where the caching RFCs allow several behaviours |
 //! | `key_rules`, `query` | the parts of a request that belong to its cache key |
 //! | `access` | who decides which clients may read stored content |
 //! | `client_credentials` | the headers and parameters that identify a client |
+//! | `known_names` | the headers and cookies that software adds to ordinary requests |
 //! | `credentials`, `site_credentials` | a site's own credentials for its origin |
 //! | `client_features` | the method `PURGE`, and protocol upgrades |
 //! | `signed_urls`, `client_limits` | the signatures that requests need, and the rates of each client |
@@ -44,6 +46,7 @@
 pub mod access;
 pub(crate) mod amounts;
 pub mod budget;
+pub mod bypass_conditions;
 pub(crate) mod cache_options;
 pub mod client_credentials;
 pub mod client_features;
@@ -62,6 +65,7 @@ pub(crate) mod health;
 pub mod hosts;
 pub mod https;
 pub mod key_rules;
+pub(crate) mod known_names;
 pub(crate) mod lint;
 pub(crate) mod lists;
 pub mod options;

@@ -1,11 +1,14 @@
-//! PURE. Parses the prefixes and globs by which settings select paths.
+//! PURE. Parses the prefixes, globs and extensions by which settings select paths.
 
 use super::errors::InvalidSetting;
+use super::lists::{LIST_MAX, read_list};
 use crate::uri::pattern::PathPattern;
 use crate::uri::target;
 
 /// Longest pattern or prefix of a path, in bytes.
 pub(super) const PATTERN_BYTES_MAX: usize = 1_024;
+/// Longest extension, in bytes.
+const EXTENSION_BYTES_MAX: usize = 32;
 /// The characters that a backslash makes literal in a path pattern. Others are percent-encoded,
 /// since URLs treat both of their spellings alike.
 const ESCAPED: &str = "()[]$+:;,=\\";
@@ -33,6 +36,28 @@ pub(super) fn read_path_pattern(
     let text = unescape_path(text, prefix.is_some());
     // Request paths are normalised the same way before they are compared.
     Ok(paths(target::normalize(&text.replace(' ', "%20")).into_owned()))
+}
+
+/// Parses a list of extensions, which applies below `prefix` or to the whole site.
+pub(super) fn read_extensions(
+    prefix: Option<&str>,
+    extensions: &[String],
+) -> Result<PathPattern, InvalidSetting> {
+    const WRITE: &str = "write 1 to 64 extensions such as [\"css\", \"tar.gz\"], each of up to 32 \
+                         letters, digits, '-' and '_', without '*' and the first dot";
+    if extensions.is_empty() {
+        return Err(("[]".to_owned(), WRITE));
+    }
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    let mut suffixes = read_list(extensions, LIST_MAX, "extensions", WRITE, |extension| {
+        let is_valid = extension.len() <= EXTENSION_BYTES_MAX
+            && extension.split('.').all(|part| !part.is_empty() && part.chars().all(is_plain));
+        is_valid.then(|| format!(".{}", extension.to_ascii_lowercase()))
+    })?;
+    suffixes.sort_unstable();
+    suffixes.dedup();
+    let prefix = read_path_pattern(prefix.or(Some("/")), None)?.pattern().to_owned();
+    Ok(PathPattern::Extensions { prefix, suffixes })
 }
 
 /// Removes the backslashes that make characters of a prefix or glob literal.

@@ -6,13 +6,22 @@
 use super::credentials::CredentialsConfig;
 use super::errors::InvalidSetting;
 use super::header_edits::HeadersConfig;
-use super::path_patterns::read_path_pattern;
+use super::path_patterns::{read_extensions, read_path_pattern};
 use super::site_config::{HostHeader, PathConfig, SiteConfig};
 use crate::uri::pattern::PathPattern;
 
-/// Parses the prefix or the glob of a rule.
+/// Parses the prefix, the glob or the extensions of a rule.
 pub(crate) fn read_paths(rule: &PathConfig) -> Result<PathPattern, InvalidSetting> {
-    read_path_pattern(rule.prefix.as_deref(), rule.glob.as_deref())
+    match (&rule.extensions, &rule.glob) {
+        (None, glob) => read_path_pattern(rule.prefix.as_deref(), glob.as_deref()),
+        (Some(_), Some(glob)) => {
+            Err((glob.clone(), "beside extensions, write a prefix, not a glob"))
+        }
+        (Some(extensions), None) if rule.strip_prefix => {
+            Err((extensions.join(", "), "remove either extensions or strip_prefix"))
+        }
+        (Some(extensions), None) => read_extensions(rule.prefix.as_deref(), extensions),
+    }
 }
 
 impl PathConfig {

@@ -13,6 +13,7 @@ use shoal_proto::limits::OBJECT_BYTES_MAX;
 use super::access::{Access, RightsConfig};
 use super::amounts;
 use super::budget::BudgetConfig;
+use super::bypass_conditions::BypassConditions;
 use super::cache_options::{InParts, KeyConfig, SetCookie, TtlConfig};
 use super::client_features::{PurgeConfig, UpgradeConfig};
 use super::client_limits::ClientLimitsConfig;
@@ -131,6 +132,10 @@ pub struct SiteConfig {
     /// Cache nothing.
     #[serde(default)]
     pub bypass: bool,
+    /// Query parameters and headers that make a request bypass the cache.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "sites.md#bypass-by-parameter-or-header"))]
+    pub bypass_if: BypassConditions,
     /// Responses with `Set-Cookie` are not shared (`pass`), shared without the cookies (`strip`),
     /// or shared with them (`store`).
     #[serde(default)]
@@ -248,7 +253,8 @@ pub struct SiteConfig {
     #[serde(default)]
     #[schemars(extend("x-manual" = "private-content.md#credentials-for-the-origin", "x-uses-secrets" = true))]
     pub credentials: CredentialsConfig,
-    /// Rules with a `prefix` or `glob` that override the site's keys. The first match applies.
+    /// Rules with a `prefix`, `glob` or `extensions` that override the site's keys. The first match
+    /// applies.
     #[serde(default)]
     #[schemars(length(max = 64))]
     #[schemars(extend("x-manual" = "sites.md#path-rules"))]
@@ -268,6 +274,10 @@ macro_rules! define_path_config {
             /// Applies to paths that match this pattern, in which `*` matches any text.
             #[serde(skip_serializing_if = "Option::is_none")]
             pub glob: Option<String>,
+            /// Applies to paths with one of these extensions, such as `css`, in any letter case.
+            /// With `prefix`, both must match.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub extensions: Option<Vec<String>>,
             $(
                 #[doc = concat!("Replaces the site's `", stringify!($key), "`.")]
                 #[serde(skip_serializing_if = "Option::is_none")]
@@ -309,6 +319,7 @@ macro_rules! define_path_config {
 
 define_path_config! {
     bypass: bool,
+    bypass_if: BypassConditions,
     ttl: TtlConfig,
     key: KeyConfig,
     cookies: CookiesConfig,

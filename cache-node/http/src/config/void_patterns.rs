@@ -121,7 +121,7 @@ fn find_covered_rules(rules: &[PathConfig]) -> Vec<&String> {
     let (mut earlier, mut covered) = (Vec::<String>::new(), Vec::new());
     for rule in rules {
         let Ok(paths) = read_paths(rule) else { continue };
-        let glob = if rule.prefix.is_some() {
+        let glob = if rule.glob.is_none() {
             format!("{}*", paths.pattern().replace('*', "%2A"))
         } else {
             paths.pattern().to_owned()
@@ -134,9 +134,13 @@ fn find_covered_rules(rules: &[PathConfig]) -> Vec<&String> {
                 || (!glob.starts_with("*/") && glob_matches(before, &rooted))
         };
         if earlier.iter().any(covers) {
-            covered.extend(rule.prefix.iter().chain(&rule.glob));
+            let extensions = rule.extensions.iter().flatten();
+            covered.extend(rule.prefix.iter().chain(&rule.glob).chain(extensions).take(1));
         }
-        earlier.push(glob);
+        match paths.suffixes() {
+            [] => earlier.push(glob),
+            suffixes => earlier.extend(suffixes.iter().map(|suffix| format!("{glob}{suffix}"))),
+        }
     }
     covered
 }

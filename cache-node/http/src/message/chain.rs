@@ -85,6 +85,11 @@ pub fn is_from_child(headers: &HeaderMap) -> bool {
     shoal_members(headers).next().is_some()
 }
 
+/// How often a request has passed through Shoal.
+pub fn count_passes(headers: &HeaderMap) -> usize {
+    shoal_members(headers).count()
+}
+
 fn shoal_members(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
     hop::members(headers, &CDN_LOOP).filter(|member| member.starts_with(b"shoal-"))
 }

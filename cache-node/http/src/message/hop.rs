@@ -75,7 +75,7 @@ static SPECIAL: [(&str, u8); 64] = [
     ("true-client-ip", CLIENT),
     ("upgrade", HOP | FIXED),
     ("vary", NO_TRAILER | KEPT),
-    ("via", NO_TRAILER | FIXED),
+    ("via", OVERRIDE | FIXED),
     ("www-authenticate", NO_TRAILER),
     ("x-forwarded-for", CLIENT),
     ("x-forwarded-host", OVERRIDE),

@@ -34,7 +34,7 @@ mod sites;
 mod stamp;
 mod validation;
 
-pub use crate::config::lint::lint_site;
+pub use crate::config::lint::{lint_site, warn_of_missing_address};
 pub use crate::config::origins::{Balance, BufferConfig};
 pub use crate::config::site_config::{HostHeader, SiteConfig};
 pub use crate::config::tls::OriginTls;
@@ -64,6 +64,8 @@ pub struct Site {
     pub(crate) is_ambiguous: bool,
     /// This variant bypasses the cache only because of a path's spelling.
     is_bypass_implied: bool,
+    /// The name in `bypass_if.query` because of which this variant bypasses the cache.
+    pub(crate) bypass_parameter: Option<String>,
     /// The site for each registry that clients may select.
     by_registry: Vec<MirroredRegistry>,
     /// The registry that this variant of the site targets.
@@ -218,7 +220,10 @@ impl Site {
 
     /// Whether a request with these headers bypasses the cache.
     pub fn bypasses(&self, headers: &HeaderMap) -> bool {
-        self.bypass || self.cookies.bypasses(headers) || store_headers::needs_store(headers)
+        self.bypass
+            || self.cookies.bypasses(headers)
+            || self.bypass_if.find_header(headers).is_some()
+            || store_headers::needs_store(headers)
     }
 
     /// Whether a request bypasses the cache only because of how it spells its path or a cookie,
@@ -229,7 +234,9 @@ impl Site {
         } else {
             self.cookies.resembles_dropped_cookie(headers) || store_headers::needs_store(headers)
         };
-        is_by_spelling && !self.cookies.has_bypass_cookie(headers)
+        is_by_spelling
+            && !self.cookies.has_bypass_cookie(headers)
+            && self.bypass_if.find_header(headers).is_none()
     }
 
     /// The host in `Host` headers for the origin.
@@ -271,6 +278,8 @@ impl Site {
     }
 }
 
+#[cfg(test)]
+mod matching_tests;
 #[cfg(test)]
 mod routing_tests;
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub(crate) enum RuleProtection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MatchedRule {
     None,
-    /// The rule with this prefix or glob.
+    /// The rule with this prefix, glob or list of extensions.
     Pattern(String),
     /// The possible interpretations of the path select different rules.
     Uncertain,
@@ -52,6 +52,10 @@ pub(crate) enum MatchedRule {
 impl MatchedRule {
     pub(super) fn new(rule: Option<&PathConfig>) -> Self {
         let pattern = rule.and_then(|rule| rule.prefix.as_ref().or(rule.glob.as_ref()));
+        if let Some(extensions) = rule.and_then(|rule| rule.extensions.as_ref()) {
+            let prefix = pattern.map_or("", String::as_str);
+            return Self::Pattern(format!("{prefix}*.{{{}}}", extensions.join(",")));
+        }
         pattern.cloned().map_or(Self::None, Self::Pattern)
     }
 }
@@ -73,6 +77,7 @@ impl Site {
     /// Whether the settings of `other` may share or send something that these settings keep apart.
     pub(crate) fn protects_more_than(&self, other: &Self) -> bool {
         (self.bypass && !other.bypass)
+            || self.bypass_if.bypasses_more_than(&other.bypass_if)
             || self.key != other.key
             || self.set_cookie < other.set_cookie
             || self.rules.targeted != other.rules.targeted
@@ -152,6 +157,22 @@ impl Site {
         };
         let set = self.response_headers.set.iter();
         set.filter(move |it| restricts(it) && !other.response_headers.set.contains(it))
+    }
+
+    /// This variant, with `bypass` if the target has a parameter of `bypass_if.query`. Prefetches
+    /// and pins then treat the URL as they treat a bypassed path.
+    pub(crate) fn for_query(self: Arc<Self>, target: &str) -> Arc<Self> {
+        let bypass_parameter = self.bypass_if.find_parameter(target).map(str::to_owned);
+        if self.bypass || bypass_parameter.is_none() {
+            return self;
+        }
+        Arc::new(Self {
+            config: Arc::new(SiteConfig { bypass: true, ..SiteConfig::clone(&self.config) }),
+            paths: Vec::new(),
+            immutable: None,
+            bypass_parameter,
+            ..Self::clone(&self)
+        })
     }
 
     /// The variant for a path that an origin may interpret as belonging to any of the `candidates`. It

@@ -191,6 +191,7 @@ fn describe_credentials(site: &Site) -> Vec<String> {
     [
         list("cookies.except", exceptions.map(String::as_str)),
         list("cookies.keep", kept.as_deref()),
+        list("bypass_if.headers", site.bypass_if.headers.iter().map(String::as_str)),
         list("harmless_headers", site.rights.harmless_headers.iter().map(String::as_str)),
         list("credential_headers", site.rights.credential_headers.iter().map(String::as_str)),
         list("cookies.harmless", site.cookies.harmless.iter().map(String::as_str)),

@@ -183,6 +183,7 @@ fn build(
         is_other_host: false,
         is_ambiguous: false,
         is_bypass_implied: false,
+        bypass_parameter: None,
         by_registry: Vec::new(),
         registry: None,
         identity: identity.with_harmless_cookies(&config.cookies.harmless),
@@ -214,6 +215,7 @@ fn check_tables(config: &SiteConfig, faults: &mut SiteErrors) {
     faults.unwrap_or_record("health", check_health(&config.health));
     faults.unwrap_or_record("budget", config.budget.check());
     faults.unwrap_or_record_key(config.cookies.check());
+    faults.unwrap_or_record_key(config.bypass_if.check());
     config.buffer.check(faults);
     config.origin_tls.check(faults);
     config.https.check(faults);

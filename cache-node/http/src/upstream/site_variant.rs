@@ -1,5 +1,5 @@
-//! PURE. Selects the variant of a site for a request target: by path rule, by registry, and by
-//! whether the target names a digest.
+//! PURE. Selects the variant of a site for a request target: by path rule, by registry, by query, and
+//! by whether the target names a digest.
 //!
 //! Invariant: a path rule applies only if every reading (possible interpretation) of the path selects
 //! it. Otherwise no lifetime of the site applies, and the request bypasses the cache if one of the
@@ -16,6 +16,10 @@ impl Site {
     /// The site with the settings for this path and query: the first matching path rule applies, and the
     /// selected registry is the origin.
     pub fn for_target(self: Arc<Self>, target: &str) -> Arc<Self> {
+        self.for_path(target).for_query(target)
+    }
+
+    fn for_path(self: Arc<Self>, target: &str) -> Arc<Self> {
         let select = |site: Arc<Self>| site.registry_for(target).unwrap_or(site).for_digest(target);
         if self.paths.is_empty() {
             return select(self);

@@ -1,4 +1,4 @@
-//! PURE. The prefixes and globs by which settings select paths.
+//! PURE. The prefixes, globs and extensions by which settings select paths.
 
 use super::glob::{glob_matches, glob_matches_by};
 use super::target::decode_once;
@@ -8,6 +8,11 @@ use super::target::decode_once;
 pub(crate) enum PathPattern {
     Prefix(String),
     Glob(String),
+    /// Paths with the prefix that end in one of the suffixes, such as `.css`, in any letter case.
+    Extensions {
+        prefix: String,
+        suffixes: Vec<String>,
+    },
 }
 
 impl PathPattern {
@@ -16,6 +21,9 @@ impl PathPattern {
         match self {
             Self::Prefix(prefix) => path.starts_with(prefix),
             Self::Glob(glob) => glob_matches(glob, path),
+            Self::Extensions { prefix, .. } => {
+                self.compare(prefix.as_bytes(), path.as_bytes(), u8::eq)
+            }
         }
     }
 
@@ -36,7 +44,8 @@ impl PathPattern {
         path.strip_suffix(b"/").is_some_and(|trimmed| self.matches_loosely(trimmed))
             || self.any_decoding(|pattern| {
                 let folder = pattern.strip_suffix(b"/*").or(pattern.strip_suffix(b"/"));
-                folder.is_some_and(|folder| folder.eq_ignore_ascii_case(path))
+                self.suffixes().is_empty()
+                    && folder.is_some_and(|folder| folder.eq_ignore_ascii_case(path))
             })
     }
 
@@ -47,9 +56,12 @@ impl PathPattern {
     }
 
     fn compare(&self, pattern: &[u8], path: &[u8], equals: impl Fn(&u8, &u8) -> bool) -> bool {
+        let has_prefix =
+            || path.len() >= pattern.len() && pattern.iter().zip(path).all(|(a, b)| equals(a, b));
         match self {
-            Self::Prefix(_) => {
-                path.len() >= pattern.len() && pattern.iter().zip(path).all(|(a, b)| equals(a, b))
+            Self::Prefix(_) => has_prefix(),
+            Self::Extensions { suffixes, .. } => {
+                has_prefix() && has_any_suffix(&path[pattern.len()..], suffixes)
             }
             Self::Glob(_) => glob_matches_by(pattern, path, equals),
         }
@@ -58,7 +70,15 @@ impl PathPattern {
     /// The prefix or the pattern.
     pub(crate) fn pattern(&self) -> &str {
         match self {
-            Self::Prefix(text) | Self::Glob(text) => text,
+            Self::Prefix(text) | Self::Glob(text) | Self::Extensions { prefix: text, .. } => text,
+        }
+    }
+
+    /// The extensions with their dots, in lower case; empty for a prefix or a glob.
+    pub(crate) fn suffixes(&self) -> &[String] {
+        match self {
+            Self::Extensions { suffixes, .. } => suffixes,
+            Self::Prefix(_) | Self::Glob(_) => &[],
         }
     }
 
@@ -67,11 +87,23 @@ impl PathPattern {
         match self {
             Self::Prefix(prefix) => Some(prefix),
             Self::Glob(glob) => glob.strip_suffix('*').filter(|start| !start.contains('*')),
+            Self::Extensions { .. } => None,
         }
     }
 
-    /// Whether all paths of `other` are included, judging only by the prefixes of both patterns.
+    /// Whether all paths of `other` are included, judging only by prefixes and extensions.
     pub(crate) fn covers(&self, other: &Self) -> bool {
+        if let Self::Extensions { prefix, suffixes } = self {
+            return other.pattern().starts_with(prefix.as_str())
+                && !other.suffixes().is_empty()
+                && other.suffixes().iter().all(|it| has_any_suffix(it.as_bytes(), suffixes));
+        }
         self == other || self.find_start().is_some_and(|start| other.pattern().starts_with(start))
     }
+}
+
+fn has_any_suffix(path: &[u8], suffixes: &[String]) -> bool {
+    suffixes.iter().any(|suffix| {
+        path[path.len().saturating_sub(suffix.len())..].eq_ignore_ascii_case(suffix.as_bytes())
+    })
 }

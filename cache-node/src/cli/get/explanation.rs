@@ -26,6 +26,11 @@ pub(super) fn format_explanation(report: &GetReport) -> String {
         lines.extend(object_lines(explained));
         lines.extend(decision_lines(explained, report.cache_status.last()));
     }
+    if let Some(redirect) = &report.redirect {
+        lines.push(("redirect", format!("to {}", redirect.location)));
+        lines.extend(redirect.cause.map(|text| ("cause", text.to_owned())));
+        lines.extend(redirect.remedy.map(|text| ("remedy", text.to_owned())));
+    }
     lines.extend(report.unexplained.iter().map(|why| ("details", why.replace('\n', "; "))));
     lines.iter().map(|(name, value)| format!("{name:<10} {value}\n")).collect()
 }
@@ -151,6 +156,7 @@ mod tests {
                 "holders": [{ "node": "node-1" }],
             })),
             unexplained: None,
+            redirect: None,
         };
         let expected = "\
 answer     200 over HTTP/1.1, 1.5 KiB in 2.5 ms (head after 1.2 ms)

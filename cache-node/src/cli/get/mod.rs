@@ -5,6 +5,7 @@
 //! document goes to standard output, and the body only to a file.
 
 mod explanation;
+mod redirect;
 mod request;
 
 use std::path::PathBuf;
@@ -95,6 +96,8 @@ pub(super) struct GetReport {
     explained: Option<Value>,
     /// With `-v`: why there is no such answer.
     unexplained: Option<String>,
+    /// With `-v`: where a redirect leads, and whether visitors loop.
+    redirect: Option<redirect::ExplainedRedirect>,
 }
 
 /// Sends the request, writes the response, and explains it.
@@ -124,12 +127,14 @@ pub(super) fn run(args: &GetArgs) -> Result<(), CliError> {
             cache_status: cache_status::read(&cache_status.join(", ")),
             explained: None,
             unexplained: None,
+            redirect: None,
         };
         if args.verbose {
             match explain(args, &headers, &report).await {
                 Ok(explained) => report.explained = Some(explained),
                 Err(failure) => report.unexplained = Some(failure.text().trim_end().to_owned()),
             }
+            add_redirect(&mut report, &headers);
         }
         if args.control.json {
             print(&json_line(&report)?)?;
@@ -142,6 +147,22 @@ pub(super) fn run(args: &GetArgs) -> Result<(), CliError> {
             Ok(())
         }
     })
+}
+
+/// Explains a redirect. Its remedy replaces the node's advice on caching it, which would make a loop
+/// outlast its cause.
+fn add_redirect(report: &mut GetReport, sent: &HeaderMap) {
+    let url = apply_host_header(&report.url, sent);
+    report.redirect = redirect::explain_redirect(&url, sent, report);
+    if report.redirect.as_ref().is_some_and(|it| it.remedy.is_some())
+        && let Some(explained) = &mut report.explained
+    {
+        for pointer in ["/decision/cause", "/decision/remedy"] {
+            if let Some(advice) = explained.pointer_mut(pointer) {
+                *advice = Value::Null;
+            }
+        }
+    }
 }
 
 fn is_url(uri: &Uri) -> bool {

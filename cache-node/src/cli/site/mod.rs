@@ -19,6 +19,7 @@ use super::exit::CliError;
 use super::origin_check::OriginCheck;
 use super::output::{confirm, json_line, print, print_as, print_note};
 use crate::config::{assignment, preset_differences};
+use crate::sites::preview::SitePreviews;
 
 /// Path of the control calls.
 const PATH: &str = "/v1/sites";
@@ -86,6 +87,9 @@ struct SetArgs {
     /// Fail unless the site still has this revision; 0: the site must not exist
     #[arg(long, value_name = "REVISION")]
     expect: Option<u64>,
+    /// Check the change and show the difference, without making it
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     check: OriginCheck,
     #[command(flatten)]
@@ -217,7 +221,7 @@ impl SetArgs {
         for key in ["access", "preset"] {
             given.extend(keys.get(key).map(|value| (key.to_owned(), value.clone())));
         }
-        change(control, Method::PUT, name, Some(expect), keys.into()).await?;
+        self.put(name, Some(expect), keys.into()).await?;
         self.warn(&[given.into()]).await;
         Ok(())
     }
@@ -246,7 +250,10 @@ impl SetArgs {
         given.iter().flat_map(warnings::find_variables).for_each(|warning| print_note(&warning));
         given
             .iter()
-            .filter_map(warnings::find_ineffective_rights)
+            .flat_map(|site| {
+                [warnings::find_ineffective_rights(site), warnings::find_missing_address(site)]
+            })
+            .flatten()
             .for_each(|warning| print_note(&warning));
         self.check.warn(given.iter().flat_map(warnings::list_origins).collect()).await;
     }
@@ -258,14 +265,42 @@ impl SetArgs {
         }
         if sites.len() == 1 {
             let ((name, site), expect) = (sites.remove(0), self.expect.map(|it| it.to_string()));
-            return change(&self.control, Method::PUT, &name, expect, site).await;
+            return self.put(&name, expect, site).await;
         }
         let with_name = |(name, mut keys): (String, Value)| {
             keys["name"] = name.into();
             keys
         };
         let body = json!({ "sites": sites.into_iter().map(with_name).collect::<Vec<_>>() });
-        change(&self.control, Method::PUT, "", None, body).await
+        self.put("", None, body).await
+    }
+
+    /// Writes the site called `name`, or several if `name` is empty. A dry run only checks them.
+    async fn put(
+        &self,
+        name: &str,
+        expect: Option<String>,
+        mut body: Value,
+    ) -> Result<(), CliError> {
+        if !self.dry_run {
+            return change(&self.control, Method::PUT, name, expect, body).await;
+        }
+        if !name.is_empty() {
+            if let Some(other) = body.get("name").filter(|other| other.as_str() != Some(name)) {
+                return Err(CliError::run(format!("name is {other}; omit it, or write {name:?}")));
+            }
+            body["name"] = name.into();
+            body = json!({ "sites": [body] });
+        }
+        let mut path = format!("{PATH}/check");
+        path.extend(expect.map(|expect| format!("?expect={expect}")));
+        match self.control.try_call::<SitePreviews>(Method::POST, &path, body).await? {
+            Ok(report) => print_as(self.control.json, &report, || text::format_previews(&report)),
+            Err(error) if error.code == "method" => {
+                Err(CliError::run("--dry-run: this member cannot check a change; upgrade it"))
+            }
+            Err(error) => Err(refusal_error(&error)),
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use super::{METADATA_KEYS, SiteReport, without_metadata};
 use crate::cli::exit::CliError;
 use crate::cli::output::{Column, format_count, format_table};
 use crate::config::definition::remove_defaults;
+use crate::sites::preview::{SiteKeyDifference, SitePreviews};
 
 /// All sites, one per line.
 pub(super) fn format_list(answer: &Value) -> String {
@@ -66,6 +67,19 @@ pub(super) fn format_changes(report: &SiteReport) -> String {
         }
     }
     text
+}
+
+/// Formats the result of a dry run.
+pub(super) fn format_previews(report: &SitePreviews) -> String {
+    let mut text = String::new();
+    for site in &report.sites {
+        text.push_str(&format!("{} would be {}\n", site.name, site.change));
+        for SiteKeyDifference { key, current, wanted } in &site.differences {
+            let set = [('-', current), ('+', wanted)].into_iter().filter(|(_, it)| !it.is_null());
+            text.extend(set.map(|(sign, value)| format!("{sign} {key} = {value}\n")));
+        }
+    }
+    text + "dry run: nothing was changed\n"
 }
 
 #[cfg(test)]

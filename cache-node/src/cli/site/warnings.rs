@@ -3,6 +3,7 @@
 //! Invariant: a warning never shows a header's value, which may be a credential.
 
 use serde_json::Value;
+use shoal_http::config::forwarded::ForwardedConfig;
 
 /// The origins that these keys name.
 pub(super) fn list_origins(keys: &Value) -> Vec<String> {
@@ -36,6 +37,16 @@ pub(super) fn find_ineffective_rights(site: &Value) -> Option<String> {
     (site["access"] != "origin" && site["preset"].is_null()).then(|| {
 format!("warning: rights.unreachable = {policy:?} has no effect without access = \"origin\"; for shared content in an outage, set ttl.stale_if_error_s")
 })
+}
+
+/// Warns if `forwarded.send` is set without a decision about the client's address.
+pub(super) fn find_missing_address(site: &Value) -> Option<String> {
+    let is_decided = !site["forwarded"]["shared_address"].is_null();
+    if is_decided || site["access"] == "origin" || site["bypass"] == true {
+        return None;
+    }
+    let forwarded: ForwardedConfig = serde_json::from_value(site["forwarded"].clone()).ok()?;
+    Some(format!("warning: {}", forwarded.find_missing_address()?))
 }
 
 fn with_path_rules(keys: &Value) -> impl Iterator<Item = &Value> {

@@ -30,7 +30,7 @@ async fn an_object_stays_while_a_follower_lags_behind_its_fill() {
     let (entry, live) = (filler.fills.expect(KEY), filler.begin(Some(LENGTH), Some(lease)).await);
     entry.begin(Some(lease));
     entry.live(live.clone());
-    let events = taker.peers.follow(&filler.me, KEY, lease, follower(&taker), false).await;
+    let events = taker.peers.follow(&filler.me, KEY, lease, follower(&taker), false, 0).await;
     let mut events = events.unwrap().boxed();
     events.next().await.unwrap().unwrap();
     put(&live, &body(LENGTH), 0..usize::MAX).await;

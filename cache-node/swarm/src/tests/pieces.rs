@@ -27,7 +27,7 @@ async fn follow_fill(
     taker: &TestPeer,
     filler: &Member,
 ) -> BoxStream<'static, Result<FillEvent, RpcError>> {
-    taker.peers.follow(filler, KEY, LEASE, follower(taker), false).await.unwrap()
+    taker.peers.follow(filler, KEY, LEASE, follower(taker), false, 0).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

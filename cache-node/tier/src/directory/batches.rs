@@ -132,6 +132,7 @@ mod tests {
                     fence_position: 0,
                     grantor: Grantor::Tier,
                     stale_bytes: 0,
+                    note: 0,
                 },
                 request: v1::PublishRequest { head, ..Default::default() },
                 current: oneshot::channel().0,

@@ -372,6 +372,7 @@ impl Directory {
             node_id: self.config.me.node_id,
             lease_id: lease.id.0,
             pass_ms,
+            note: lease.note,
         };
         if lease.grantor == Grantor::Node {
             self.held_leases.remove(key, lease);

@@ -94,6 +94,8 @@ pub struct GrantedLease {
     pub grantor: Grantor,
     /// The length of the key's stale object on other nodes; 0 if they have none.
     pub stale_bytes: u64,
+    /// The previous filler's note; 0 for none. The holder may change it, and a release passes it on.
+    pub note: u64,
 }
 
 /// The kind of home that granted a lease.
@@ -192,6 +194,7 @@ pub(crate) fn parse_acquire_reply(
             fence_position: fill.fence_position,
             grantor,
             stale_bytes: fill.head.map_or(0, |head| head.length),
+            note: fill.note,
         })),
         Answer::Pass(_) => Ok(AcquireOutcome::Pass),
     }

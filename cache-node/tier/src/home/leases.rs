@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::HashMap;
 
+use shoal_base::generations::Generations;
 use shoal_proto::{LeaseId, ManifestId, NodeId, ObjectKey};
 
 /// Most leases of one home. When the table is full, other nodes go to the origin without a lease.
@@ -19,6 +20,8 @@ const LEASES_MAX: usize = 262_144;
 const PASSES_MAX: usize = 65_536;
 /// Longest time for which a key is remembered as uncacheable, in milliseconds.
 const PASS_MS_MAX: u64 = 120_000;
+/// How many of the newest notes are kept at least.
+const NOTES_KEPT: usize = 100_000;
 
 /// A node's request for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +73,8 @@ pub(crate) struct LeaseRecord {
     /// Fences after this position cover the fill; `None` if another home gave the lease and the
     /// position is unknown.
     pub(crate) fence_position: Option<u64>,
+    /// The previous filler's note; 0 for none.
+    pub(crate) note: u64,
     until_ms: u64,
     publishing: bool,
 }
@@ -102,6 +107,8 @@ pub(crate) struct LeaseTable {
     lease_ms: u64,
     leases: HashMap<ObjectKey, LeaseRecord>,
     passes: HashMap<ObjectKey, u64>,
+    /// What the last filler of a key has left for the next one. Losing a note costs one request.
+    notes: Generations<ObjectKey, u64, NOTES_KEPT>,
     /// The leases that their holders have ended recently, with the time of the preceding sweep.
     ended: HashMap<LeaseId, u64>,
     /// The time of the last sweep; 0 before the first.
@@ -112,7 +119,7 @@ impl LeaseTable {
     /// Creates an empty table. Leases expire after `lease_ms` without renewal.
     pub(crate) fn new(lease_ms: u64) -> Self {
         let (leases, passes, ended) = Default::default();
-        Self { lease_ms, leases, passes, ended, swept_ms: 0 }
+        Self { lease_ms, leases, passes, notes: Generations::default(), ended, swept_ms: 0 }
     }
 
     /// The number of leases.
@@ -185,10 +192,15 @@ impl LeaseTable {
         lease.map(|lease| self.extend(now_ms, claim.key, lease)).is_some()
     }
 
-    /// Ends a lease without an object. For `pass_ms` nobody waits for another node's fill.
-    pub(crate) fn release(&mut self, now_ms: u64, claim: LeaseClaim, pass_ms: u32) {
+    /// Ends a lease without an object. For `pass_ms` nobody waits for another node's fill. The next
+    /// filler gets `note`.
+    pub(crate) fn release(&mut self, now_ms: u64, claim: LeaseClaim, pass_ms: u32, note: u64) {
         if !self.end(claim) && self.live_lease(now_ms, &claim.key).is_some() {
             return;
+        }
+        match note {
+            0 => self.notes.remove(&claim.key),
+            _ => self.notes.insert(claim.key, note),
         }
         let pass_ms = u64::from(pass_ms).min(PASS_MS_MAX);
         if pass_ms > 0 && (self.passes.len() < PASSES_MAX || self.passes.contains_key(&claim.key)) {
@@ -223,6 +235,7 @@ impl LeaseTable {
         if done {
             self.end(claim);
             self.passes.remove(&claim.key);
+            self.notes.remove(&claim.key);
         } else if let Some(lease) = self.claimed(claim) {
             lease.publishing = false;
             lease.until_ms = until_ms;
@@ -261,7 +274,8 @@ impl LeaseTable {
     ) -> LeaseRecord {
         let LeaseClaim { key, id, node } = claim;
         let until_ms = now_ms + self.lease_ms;
-        let lease = LeaseRecord { id, node, fence_position, until_ms, publishing: false };
+        let note = self.notes.get(&key).copied().unwrap_or(0);
+        let lease = LeaseRecord { id, node, fence_position, note, until_ms, publishing: false };
         self.leases.insert(key, lease);
         lease
     }

@@ -167,6 +167,7 @@ fn build_reply(
             lease_ms: home.lease_ms(),
             fence_position: lease.fence_position.unwrap_or_else(|| home.known_fence()),
             head,
+            note: lease.note,
         }),
         LeaseAnswer::Follow(lease) | LeaseAnswer::Probe(lease) => {
             let left = || RpcError::new(ErrorKind::Retry, "the filler has just left, ask again");

@@ -242,10 +242,10 @@ impl v1::index_server::Index for IndexService {
 
     async fn release(&self, request: Request<v1::ReleaseRequest>) -> IndexReply<v1::ReleaseReply> {
         let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
-        let v1::ReleaseRequest { key, lease_id, pass_ms, .. } = request.into_inner();
+        let v1::ReleaseRequest { key, lease_id, pass_ms, note, .. } = request.into_inner();
         let claim =
             LeaseClaim { key: id_from("key", &key)?, id: LeaseId(lease_id), node: caller.id };
-        node.leases(|now_ms, leases| leases.release(now_ms, claim, pass_ms));
+        node.leases(|now_ms, leases| leases.release(now_ms, claim, pass_ms, note));
         Ok(Response::new(v1::ReleaseReply {}))
     }
 

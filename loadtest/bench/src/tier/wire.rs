@@ -180,7 +180,7 @@ pub async fn cycle_lease(
         fence_position,
     };
     with_deadline(RPC_DEADLINE, second.shadow(shadow.clone())).await?;
-    let release = v1::ReleaseRequest { key, node_id, lease_id, pass_ms: 0 };
+    let release = v1::ReleaseRequest { key, node_id, lease_id, pass_ms: 0, note: 0 };
     with_deadline(RPC_DEADLINE, first.release(release)).await?;
     let ended = v1::ShadowRequest { ended: true, ..shadow };
     with_deadline(RPC_DEADLINE, second.shadow(ended)).await.map(drop)

@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use serde_json::Value;
 use shoal_http::caching::advice::{CacheDecision, describe_sharing};
 use shoal_http::caching::audience::ClientCredentials;
+use shoal_http::caching::costly_names::{SplittingNames, list_costly_names};
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::storable::{NotStorable, ResponseFacts};
@@ -30,6 +31,7 @@ use crate::edge::response::respond::Reply;
 use crate::fetch::{
     FetchError, FetchRequest, Fetched, FetchedObject, Lookup, OriginResponse, StaleReason,
 };
+use crate::metrics::ResponseSource;
 use crate::trace::REQUEST_ID;
 
 /// A request whose id begins with this gets [`EXPLANATION`]. Any other header would count as a
@@ -107,6 +109,10 @@ pub(crate) fn explain_error(
 
 fn record_object(edge: &Edge, request: &ClientRequest, object: &FetchedObject) -> ResponseNotes {
     let head = &object.head;
+    let may_be_split = || request.target.contains('?') || head.header("vary").is_some();
+    if object.tier == ResponseSource::Origin && object.lookup == Lookup::Miss && may_be_split() {
+        count_splitting_names(edge, request, &hop::from_stored(&head.headers));
+    }
     let is_trusted = edge.fetcher.trusts_copies(&request.site);
     if is_trusted && gives_hits(&head.freshness) && !wants_explanation(request) {
         return ResponseNotes::default();
@@ -167,7 +173,8 @@ fn record_passed(
     if let Err(refusal) = fetch.may_store(facts) {
         let summary = match refusal {
             NotStorable::GuestsOnly => {
-                "Passed to this client only. A separate fetch without credentials can store a copy."
+                "Passed to this client only. If the URL is requested again, a fetch without \
+                 credentials can store a copy."
             }
             _ => "Not stored.",
         };
@@ -180,15 +187,28 @@ fn record_passed(
             "Passed on. The whole object can be stored, but is validated for every request.";
         return record(reason, if is_partial { whole } else { "Not stored." });
     }
+    count_splitting_names(edge, request, &headers);
     let is_cacheable_head = request.method == Method::HEAD;
     let start = if is_cacheable_head {
         "A HEAD stores nothing. A GET would store it"
+    } else if fetch.target != *request.target && site.key.changes_query() && !site.key.strip {
+        "Fetched with the client's own query, and so not stored. The next request stores it"
     } else if is_partial {
         "Passed on. If the store has room, a separate fetch of the whole object stores it"
     } else {
         "Not stored this time. If the store has room, a plain GET stores it"
     };
     ResponseNotes { is_cacheable_head, ..explain_cacheable(edge, request, facts, &fresh, start) }
+}
+
+/// Counts the names that may have turned a request for a cacheable response into a miss.
+fn count_splitting_names(edge: &Edge, request: &ClientRequest, response: &HeaderMap) {
+    let found = SplittingNames::find(&request.site, &request.target, &request.headers, response);
+    edge.metrics.count_for_site(request.site.label(), |counters| {
+        for (reason, names) in found.list_by_reason() {
+            counters.costly_names.count(reason, names);
+        }
+    });
 }
 
 fn build_facts(status: StatusCode, headers: &HeaderMap, length: Option<u64>) -> ResponseFacts<'_> {
@@ -205,10 +225,17 @@ fn record_reason(
     summary: &str,
 ) -> ResponseNotes {
     let site = &*request.site;
-    edge.metrics.count_for_site(site.label(), |counters| counters.count_uncached(reason.name()));
+    let sent = (reason == UncachedReason::Credentials).then(|| request.build_fill_headers());
+    let headers = sent.as_ref().unwrap_or(&request.headers);
+    let names = list_costly_names(reason, site, headers, response.headers);
+    edge.metrics.count_for_site(site.label(), |counters| {
+        counters.count_uncached(reason.name());
+        counters.costly_names.count(reason.name(), &names);
+    });
     explain(edge, request, || {
         let credentials = ClientCredentials::find(site, &request.build_fill_headers());
         CacheDecision::for_uncached(summary, reason, site, &credentials, response)
+            .with_names(&names)
     })
 }
 
@@ -221,7 +248,13 @@ fn explain_cacheable(
 ) -> ResponseNotes {
     explain(edge, request, || {
         let sharing = describe_sharing(&request.site, response.status, response.headers, fresh);
-        CacheDecision { summary: format!("{start} {sharing}."), ..CacheDecision::default() }
+        let names = SplittingNames::find(
+            &request.site,
+            &request.target,
+            &request.headers,
+            response.headers,
+        );
+        CacheDecision::for_cacheable(format!("{start} {sharing}."), &names)
     })
 }
 

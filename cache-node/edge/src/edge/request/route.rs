@@ -6,16 +6,17 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use http::header::{HOST, VIA};
+use http::header::HOST;
 use http::uri::Scheme;
 use http::{HeaderMap, Request, StatusCode, Version};
+use shoal_http::message::chain;
 use shoal_http::site::Site;
 use shoal_http::upstream;
 use shoal_http::uri::address::is_host;
 
 use crate::edge::Edge;
 
-/// Number of passes through Shoal at which a request is treated as a loop, whatever its `CDN-Loop`.
+/// Number of passes through Shoal at which a request is treated as a loop, whatever its routes.
 const HOPS_MAX: usize = 4;
 /// Longest path and query of a request, in bytes.
 const TARGET_BYTES_MAX: usize = 8 * 1024;
@@ -35,7 +36,7 @@ pub(super) fn route<'a>(
         _ => (edge.config.unknown_host, "unknown host"),
     };
     let site = edge.sites.with(|sites| sites.find(authority)).ok_or(unknown)?;
-    if count_hops(headers) >= HOPS_MAX {
+    if chain::count_passes(headers) >= HOPS_MAX {
         return Err((StatusCode::LOOP_DETECTED, "loop"));
     }
     let target = target?;
@@ -113,10 +114,4 @@ pub(super) fn authority<B>(request: &Request<B>) -> Result<&str, &'static str> {
         None => host.ok_or("no host")?,
     };
     if is_host(named) { Ok(named) } else { Err("bad Host header") }
-}
-
-/// How often Shoal is named in `Via`.
-fn count_hops(headers: &HeaderMap) -> usize {
-    let lines = headers.get_all(VIA).iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(',')).filter(|hop| hop.trim().ends_with(" shoal")).count()
 }

@@ -15,6 +15,7 @@ use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::compression;
 use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::config::options::SetCookie;
 use shoal_http::keys::tags;
 use shoal_http::message::hop::{self, HeaderLookup};
 use shoal_http::rewrite::links::{self, LinkRewriter};
@@ -157,7 +158,11 @@ pub(crate) fn transforms(site: &Site, status: u16, head: &dyn HeaderLookup) -> b
 
 /// Whether all clients get the stored body with the same head.
 pub(crate) fn is_same_for_all(site: &Site, head: &ObjectHead) -> bool {
-    !transforms(site, head.status, head)
+    // A stored cookie must not replace one that was removed from the client's request.
+    let sets_cookie =
+        site.rules.set_cookie == SetCookie::Store && head.header("set-cookie").is_some();
+    !sets_cookie
+        && !transforms(site, head.status, head)
         && !FILTERS.iter().any(|filter| filter.edits_per_client(site, head))
 }
 

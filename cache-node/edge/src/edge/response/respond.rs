@@ -15,6 +15,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version};
 use shoal_http::caching::compression::is_range_ambiguous;
 use shoal_http::caching::conditional::{self, Preconditions};
+use shoal_http::caching::downstream::reset_stale_mark;
 use shoal_http::config::client_features::accepts_trailers;
 use shoal_http::config::forwarded::ClientEndpoint;
 use shoal_http::message::chain::ChainId;
@@ -235,7 +236,8 @@ fn add_cache_headers(
     // `Age` means that a response was not generated or validated for this request (RFC 9111 section
     // 5.1). A response that comes directly from the origin keeps its own `Age`, which grows.
     let is_direct = match lookup {
-        Lookup::Revalidated => true,
+        // Another node may have validated it earlier.
+        Lookup::Revalidated => now_ms < head.freshness.response_time_ms + 1_000,
         Lookup::Miss | Lookup::Replaced | Lookup::NotStored | Lookup::Lent => {
             tier == ResponseSource::Origin
         }
@@ -337,7 +339,9 @@ pub(crate) fn object(
     let without_body = |status| {
         let mut headers = conditional::not_modified_headers(&head.headers);
         add_cache_headers(&mut headers, &head, tier, lookup, now_ms);
-        if status != StatusCode::NOT_MODIFIED {
+        if status == StatusCode::NOT_MODIFIED {
+            reset_stale_mark(&head.freshness, &mut headers);
+        } else {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
         }
         Reply::new(status, headers, ClientBody::empty(), ResponseSource::Edge)

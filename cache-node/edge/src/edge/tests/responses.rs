@@ -198,7 +198,7 @@ async fn only_the_host_selects_the_site() {
         ("GET ftp://a.test/ HTTP/1.1\r\nHost: a.test\r\n\r\n", 400),
         ("GET / HTTP/1.1\r\nHost : a.test\r\n\r\n", 400),
         (
-            "GET / HTTP/1.1\r\nHost: a.test\r\nVia: 1.1 shoal, 1.1 x, 1.1 shoal, 1.1 shoal, 1.1 shoal\r\n\r\n",
+            "GET / HTTP/1.1\r\nHost: a.test\r\nCDN-Loop: shoal-1, x, shoal-2, shoal-3, shoal-4\r\n\r\n",
             508,
         ),
         ("TRACE / HTTP/1.1\r\nHost: a.test\r\n\r\n", 405),

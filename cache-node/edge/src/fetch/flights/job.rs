@@ -152,6 +152,14 @@ impl FlightJob {
         matches!(self.purpose, FlightPurpose::Client(_))
     }
 
+    /// Tells waiting requests for which user this flight awaits a response, and returns that hash.
+    pub(crate) fn announce_user(&self) -> u64 {
+        let may_be_private = self.serves_client() && self.live.is_none() && self.stale.is_none();
+        let user = if may_be_private { self.inner.hash_waiting_user(&self.request) } else { 0 };
+        self.entry.set_user(user);
+        user
+    }
+
     /// Evaluates an object against the site's current settings. A copy is accepted unchecked,
     /// because its request may lack the URL that selects the settings.
     pub(crate) fn apply_site(&self, head: &ObjectHead) -> SiteVerdict {

@@ -12,6 +12,27 @@ use shoal_proto::ObjectHead;
 
 use super::sharing_history::UserHash;
 use super::types::{FetchRequest, OriginResponse};
+use crate::fetch::FetcherState;
+
+impl FetcherState {
+    /// A hash that is the same for the requests that wait for each other's response without a limit; 0
+    /// if the key is known to be shared. Peers cannot relate the hashes of different keys.
+    pub(crate) fn hash_waiting_user(&self, request: &FetchRequest) -> u64 {
+        let is_shared = request.site.origin_authorizes()
+            || request.site.rules.forced_ttl_s.is_some()
+            || request.part().is_some()
+            || request.is_from_node;
+        if is_shared {
+            return 0;
+        }
+        let mut hasher = blake3::Hasher::new_keyed(&self.secret);
+        hasher.update(b"shoal waiting user v1").update(request.key.as_bytes());
+        hasher.update(&request.user().unwrap_or_default());
+        let mut hash = [0; 8];
+        hasher.finalize_xof().fill(&mut hash);
+        u64::from_le_bytes(hash) | 1
+    }
+}
 
 impl FetchRequest {
     /// The client's credentials that reach the origin. With the site's secret, none do.

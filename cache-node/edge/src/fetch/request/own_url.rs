@@ -7,15 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Debug)]
 pub(crate) struct OwnUrl {
     pub(crate) target: String,
-    /// The link may be single-use, so a request for the key's URL could consume it.
-    pub(crate) may_be_single_use: bool,
     /// The client's response has been fetched with this URL.
     is_answered: AtomicBool,
 }
 
 impl OwnUrl {
-    pub(crate) fn new(target: &str, may_be_single_use: bool) -> Self {
-        Self { target: target.to_owned(), may_be_single_use, is_answered: AtomicBool::new(false) }
+    pub(crate) fn new(target: &str) -> Self {
+        Self { target: target.to_owned(), is_answered: AtomicBool::new(false) }
     }
 
     /// Whether the client's response has been fetched with this URL.

@@ -17,6 +17,8 @@ use crate::generations::Generations;
 const KEYS_MAX: usize = 32_768;
 /// How long a key is remembered at most, in milliseconds.
 const REMEMBERED_MS: u64 = 120_000;
+/// How long it is remembered that a guest's request was in vain, in milliseconds.
+const UNLIKE_GUESTS_MS: u64 = 3_600_000;
 
 /// A hash of a request's credentials.
 pub(crate) type UserHash = [u8; 32];
@@ -31,8 +33,8 @@ pub(crate) enum Sharing {
     Unshared,
     /// It was for this user alone.
     Personal(UserHash),
-    /// It could have been shared if its request had had no credentials. This is never recorded: a
-    /// guest's request follows.
+    /// It could have been shared if its request had had no credentials. This is never recorded: the
+    /// key's home keeps a note instead.
     GuestsOnly,
     /// It can be shared, but the client had a copy already: the next request fetches all of it.
     Shared,
@@ -40,7 +42,11 @@ pub(crate) enum Sharing {
 
 /// The last response of each key.
 #[derive(Default)]
-pub(crate) struct SharingHistory(Generations<ObjectKey, (Sharing, u64), KEYS_MAX>);
+pub(crate) struct SharingHistory {
+    last: Generations<ObjectKey, (Sharing, u64), KEYS_MAX>,
+    /// Until when a user's requests for a key are not tried as a guest.
+    unlike_guests: Generations<(ObjectKey, Option<UserHash>), u64, KEYS_MAX>,
+}
 
 impl SharingHistory {
     /// Records whether a response could be shared.
@@ -54,13 +60,34 @@ impl SharingHistory {
             (Sharing::Personal(_), Some(Sharing::Unshared)) => Sharing::Unshared,
             _ => sharing,
         };
-        self.0.sweep(|(_, until_ms)| now_ms < *until_ms);
-        self.0.insert(key, (sharing, now_ms + REMEMBERED_MS));
+        self.last.sweep(|(_, until_ms)| now_ms < *until_ms);
+        self.last.insert(key, (sharing, now_ms + REMEMBERED_MS));
+    }
+
+    /// Records that a user has got another response than a guest.
+    pub(crate) fn record_unlike_guests(
+        &mut self,
+        now_ms: u64,
+        key: ObjectKey,
+        user: Option<UserHash>,
+    ) {
+        self.unlike_guests.sweep(|until_ms| now_ms < *until_ms);
+        self.unlike_guests.insert((key, user), now_ms + UNLIKE_GUESTS_MS);
+    }
+
+    /// Whether this user has recently got another response than a guest.
+    pub(crate) fn is_unlike_guests(
+        &self,
+        now_ms: u64,
+        key: ObjectKey,
+        user: Option<UserHash>,
+    ) -> bool {
+        self.unlike_guests.get(&(key, user)).is_some_and(|until_ms| now_ms < *until_ms)
     }
 
     /// Forgets a key once its response is stored.
     pub(crate) fn forget(&mut self, key: &ObjectKey) {
-        self.0.remove(key);
+        self.last.remove(key);
     }
 
     /// Whether recent responses indicate that this request's response cannot be shared.
@@ -81,7 +108,7 @@ impl SharingHistory {
     }
 
     fn get(&self, now_ms: u64, key: &ObjectKey) -> Option<Sharing> {
-        let known = self.0.get(key);
+        let known = self.last.get(key);
         known.filter(|(_, until_ms)| now_ms < *until_ms).map(|(sharing, _)| *sharing)
     }
 }

@@ -84,7 +84,9 @@ impl<'a> FillFollower<'a> {
         let is_copy = !self.job.serves_client() && !self.job.gained_reader;
         let (inner, key) = (&self.job.inner, self.job.key());
         let follower = inner.gatherer.follower();
-        let events = inner.peers.follow(&filler.node, key, filler.lease, follower, is_copy).await;
+        let user = self.job.announce_user();
+        let events =
+            inner.peers.follow(&filler.node, key, filler.lease, follower, is_copy, user).await;
         let mut events = events.map_err(GatherError::FillerLost)?.boxed();
         while let Some(event) = events.next().await {
             let step = match event.map_err(GatherError::FillerLost)? {
@@ -203,7 +205,7 @@ impl<'a> FillFollower<'a> {
     ) -> FlightStep {
         match reason {
             Reason::NotStorable if self.should_retry_home(filler.lease) => FlightStep::NextSource,
-            Reason::NotStorable => self.job.pass_or_fill(),
+            Reason::NotStorable | Reason::OtherUser => self.job.pass_or_fill(),
             Reason::Timeout => {
                 let site = &self.job.request.site;
                 let waited_ms = site.first_byte_timeout.as_millis() as u64;

@@ -70,25 +70,15 @@ impl OriginFill<'_> {
     async fn obtain_response(&mut self) -> Result<ClassifiedResponse, FlightStep> {
         // Keep the fence position from before its origin request, regardless of the lease.
         if let Some(pending) = self.job.pending_response().take() {
-            return self.replace_with_guest_response(pending).await;
+            return Ok(pending);
         }
-        if self.job.request.own_url.is_some()
-            && let Some(own) = on_heap(|| self.try_own_url()).await
-        {
-            let own = own.map_err(|error| self.job.end_with_origin_error(error))?;
-            if own.sharing == Some(Sharing::GuestsOnly) {
-                return self.replace_with_guest_response(own).await;
-            }
-            self.job.inner.record_sharing(&self.job.request, own.response.status, own.sharing);
-            let reason = "the response to the client's own URL is not shared";
-            return Err(pass_response(own.response, own.sharing, reason));
+        let request = &self.job.request;
+        let may_be_first = request.part().is_none() && !request.site.origin_authorizes();
+        if may_be_first && (request.own_url.is_some() || !request.credentials().is_empty()) {
+            return on_heap(|| self.request_for_visitor()).await;
         }
-        if let Some(of_guest) = self.fetch_as_guest_first().await {
-            return of_guest;
-        }
-        let own = self.request_first_response().await;
-        let own = own.map_err(|error| self.job.end_with_origin_error(error))?;
-        self.replace_with_guest_response(own).await
+        self.job.announce_user();
+        self.request_first_response().await.map_err(|error| self.job.end_with_origin_error(error))
     }
 
     /// Sends the flight's request to the origin.

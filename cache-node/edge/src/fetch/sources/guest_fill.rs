@@ -1,241 +1,280 @@
-//! Gets the response that a flight stores, if its request has credentials and the lifetime comes
-//! from the site. Such a lifetime shares only the response to a *guest*: the same request without the
-//! credentials.
+//! Chooses the form in which a fill's request goes to the origin.
 //!
-//! The guest's request comes first if the site's lifetime is certain to apply: it is forced, or the
-//! stale copy has it. Otherwise the client's own request comes first, since the origin may mark its
-//! response as private or as public. It also comes first for a link that may work only once. If only
-//! the credentials keep that response from being shared, the guest's request follows under the same
-//! lease.
+//! A response cannot be stored if its URL had parameters that the key ignores, or if its request had
+//! credentials and its lifetime comes from the site. The first request for a key still goes as its client
+//! sent it, since it may be a link that works only once. It leaves a [`FillNote`] with the key's home. The
+//! next request, on any node, then goes with the key's URL and as a *guest*: without the credentials. So
+//! does the validation of a stale copy. If the guest's response is not the expected one, the client's own
+//! request follows.
 //!
-//! Invariants: a response that was requested with credentials is never stored here. A client gets
-//! a guest's response only if it would also get that response as a hit.
+//! Invariants: a request that nobody repeats reaches the origin once. A client gets a guest's response
+//! only if it would also get that response as a hit.
 
-use std::time::Duration;
-
-use http::header::{ETAG, LAST_MODIFIED, LOCATION, RANGE};
-use http::{HeaderValue, Method, StatusCode};
-use shoal_http::caching::audience::ClientCredentials;
+use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
+use http::{HeaderMap, StatusCode};
+use shoal_http::caching::audience::{ClientCredentials, has_site_lifetime};
+use shoal_http::caching::conditional::allows_not_modified;
+use shoal_http::caching::fill_note::FillNote;
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::is_ever_fresh;
-use shoal_http::message::hop::HeaderLookup;
 use shoal_http::message::resume::is_transient;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
-use super::from_origin::OriginFill;
+use super::from_origin::{OriginFill, pass_response};
+use crate::clock;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::FlightStep;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
 use crate::fetch::request::sharing_history::Sharing;
-use crate::fetch::request::types::{FetchError, OriginResponse};
-use crate::origin::{OriginError, OriginLimit};
+use crate::fetch::request::types::FetchError;
+use crate::origin::OriginError;
 
-/// A client's own response above this size is held until the guest's response arrives, and is
-/// dropped if both match, so that the origin sends the body only once.
-const OWN_BYTES_MAX: u64 = 1024 * 1024;
-/// How long the client's response is held. Its unread body may block the origin's only worker.
-const OWN_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The response that a flight stores or passes on, or the step that ends the flight.
+type FillResult = Result<ClassifiedResponse, FlightStep>;
 
-/// What a guest's response must have in common with the client's. A refusal or a login page must
-/// not take the place of the content.
-#[derive(Clone, Debug, Default)]
-struct ExpectedResponse {
-    /// 200 also stands for 206 and 304.
-    status: u16,
-    is_html: Option<bool>,
-    location: Option<HeaderValue>,
-    length: Option<u64>,
-    /// Compared unless both responses are HTML pages, which may differ slightly.
-    tag: Option<HeaderValue>,
-    modified: Option<HeaderValue>,
-    /// Requires an exact match, even for HTML pages.
-    is_exact: bool,
-}
-
-impl ExpectedResponse {
-    fn describe(response: &OriginResponse, is_exact: bool) -> Self {
-        let has_content = response.status != StatusCode::NOT_MODIFIED;
-        let status = response.status.as_u16();
-        Self {
-            status: if matches!(status, 206 | 304) { 200 } else { status },
-            is_html: has_content.then(|| response.headers.is_html()),
-            location: response.headers.get(LOCATION).cloned(),
-            length: response.length.filter(|_| has_content),
-            tag: response.headers.get(ETAG).cloned(),
-            modified: response.headers.get(LAST_MODIFIED).cloned(),
-            is_exact,
-        }
-    }
-
-    /// Whether any response can match.
-    fn is_comparable(&self) -> bool {
-        !self.is_exact || self.length.is_some() || self.tag.is_some() || self.modified.is_some()
-    }
-
-    fn matches(&self, response: &OriginResponse) -> bool {
-        let guest = Self::describe(response, true);
-        let is_same_file = self.length.is_none_or(|length| guest.length == Some(length))
-            && (self.tag.is_some() || self.modified.is_none() || self.modified == guest.modified);
-        let may_differ = !self.is_exact && self.is_html == Some(true);
-        self.status == guest.status
-            && self.is_html.zip(guest.is_html).is_none_or(|(own, other)| own == other)
-            && (self.location.is_none() || self.location == guest.location)
-            && (may_differ || self.tag.is_none() || self.tag == guest.tag)
-            && (!self.is_exact || is_same_file)
-    }
+/// Why a guest's response does not answer the client.
+enum GuestMismatch {
+    /// The request has failed, which says nothing about the next one.
+    Failed,
+    /// The response cannot be shared.
+    Unshared,
+    /// The response can be shared, but is not the expected one.
+    Other(StatusCode, HeaderMap, Option<u64>),
 }
 
 impl OriginFill<'_> {
-    /// Requests the object without the credentials, if the site's lifetime is certain to apply.
-    pub(super) async fn fetch_as_guest_first(
-        &mut self,
-    ) -> Option<Result<ClassifiedResponse, FlightStep>> {
-        let (request, stale) =
-            (&self.job.request, self.job.stale.as_ref().map(|it| it.manifest().head()));
-        let credentials = match stale {
-            Some(stale) => request.list_unwanted_credentials(stale),
-            None if request.site.rules.forced_ttl_s.is_some()
-                && !request.may_be_single_use()
-                && !request.site.origin_authorizes() =>
-            {
-                Some(request.credentials()).filter(|it| !it.has_authorization())?
+    /// Requests the object for a client that has credentials, or parameters that the key ignores.
+    pub(super) async fn request_for_visitor(&mut self) -> FillResult {
+        if let Some(stale) = self.job.stale.clone() {
+            let stale = stale.manifest().head();
+            let credentials = self.job.request.list_unwanted_credentials(stale);
+            if !credentials.is_empty() {
+                let status = StatusCode::from_u16(stale.status).unwrap_or_default();
+                let expected = FillNote::expect_status(&self.job.inner.secret, status);
+                return self.fetch_only_as_guest(credentials, expected).await;
             }
-            None => return None,
-        };
-        if credentials.is_empty() || request.part().is_some() {
-            return None;
         }
-        let status = stale.map_or(StatusCode::OK.as_u16(), |stale| stale.status);
-        let expected = ExpectedResponse { status, ..ExpectedResponse::default() };
-        Some(on_heap(|| self.fetch_as_guest(credentials, expected, None)).await)
-    }
-
-    /// Replaces the client's own response with a guest's, if only the guest's response could be shared.
-    pub(super) async fn replace_with_guest_response(
-        &mut self,
-        own: ClassifiedResponse,
-    ) -> Result<ClassifiedResponse, FlightStep> {
-        // The stale copy's headers decide about a `304` for it.
-        let is_update = own.response.status == StatusCode::NOT_MODIFIED && self.job.stale.is_some();
-        if own.sharing != Some(Sharing::GuestsOnly)
-            || is_update
-            || self.job.request.part().is_some()
-        {
+        let note = self.replace_note(FillNote::NONE);
+        let credentials = self.job.request.credentials();
+        let needs_guest = note.wants_guest() && !credentials.is_empty();
+        let mut mismatch = None;
+        if needs_guest && self.may_try_guest() {
+            match on_heap(|| self.try_guest_variants(credentials, note)).await? {
+                Ok(classified) => return Ok(classified),
+                Err(found) => mismatch = Some(found),
+            }
+        }
+        if note == FillNote::NONE || needs_guest {
+            self.job.announce_user();
+            if let Some(own) = on_heap(|| self.try_own_url()).await {
+                let own = own.map_err(|error| self.job.end_with_origin_error(error))?;
+                return Err(self.pass_own_url_response(own, mismatch));
+            }
+        }
+        let own = self.request_first_response().await;
+        let mut own = own.map_err(|error| self.job.end_with_origin_error(error))?;
+        let expected = self.leave_note(&mut own, mismatch);
+        // No client waits for this response, or for a range that this node has chosen.
+        let is_for_store = !self.job.serves_client()
+            || self.job.request.is_from_node
+            || (self.chosen_range.is_set() && own.response.status == StatusCode::PARTIAL_CONTENT);
+        if !is_for_store || !expected.wants_guest() {
             return Ok(own);
         }
         let credentials = self.job.request.credentials().outside_vary(&own.response.headers);
-        // A browser's page may differ a little from a guest's, but a download with a login may not.
-        let is_browser = credentials == credentials.clone().only_cookies();
-        let is_small = own.response.length.is_none_or(|length| length <= OWN_BYTES_MAX);
-        let expected = ExpectedResponse::describe(&own.response, !is_browser || !is_small);
-        if !expected.is_comparable() {
-            return Ok(ClassifiedResponse {
-                sharing: self.job.request.user().map(Sharing::Personal),
-                ..own
-            });
-        }
-        let has_own_url = self.job.request.usable_own_url().map(|own| own.is_answered());
-        // The client wants neither a response for another URL, nor a range that this node chose.
-        let is_usable = has_own_url.unwrap_or(true) && !self.chosen_range.is_set();
-        let mut waiting = Some(own.response).filter(|_| is_usable);
-        // A held response keeps its permit, so the guest's request needs another one.
-        let may_hold = is_usable
-            && !is_small
-            && has_own_url.is_none()
-            && Box::pin(self.job.inner.origin.has_spare_permit(&self.job.request.site)).await;
-        if !may_hold {
-            self.answer_client(waiting.take());
-        }
-        on_heap(|| self.fetch_as_guest(credentials, expected, waiting)).await
+        drop(own);
+        self.replace_note(FillNote::NONE);
+        self.fetch_only_as_guest(credentials, expected).await
     }
 
-    /// Gives the client its `own` response, if there is one. The flight goes on in the background.
-    fn answer_client(&mut self, own: Option<OriginResponse>) {
-        let Some(own) = own else { return };
-        self.job.send_to_client(own);
-        let range = self.job.request.range.clone().map(|range| (RANGE, range));
-        self.job.request = self.job.request.clone().without_client();
-        self.job.request.conditions.extend(range);
-        self.job.request.edit_base().method = Method::GET;
+    /// Sets the note with which the lease is released, and returns the previous one.
+    fn replace_note(&mut self, note: FillNote) -> FillNote {
+        let lease = self.job.lease.as_mut();
+        FillNote(lease.map_or(0, |lease| std::mem::replace(&mut lease.note, note.0)))
     }
 
-    /// Continues the flight as a guest. Ends it if the guest's response cannot answer the client,
-    /// which then gets its `own` response, or sends its own request.
-    async fn fetch_as_guest(
+    /// A guest's request has no validators, and the edge does not evaluate them for a passed range.
+    fn may_try_guest(&self) -> bool {
+        let request = &self.job.request;
+        let is_conditional_range =
+            request.range.is_some() && allows_not_modified(&request.conditions);
+        !is_conditional_range && !self.is_unlike_guests()
+    }
+
+    fn is_unlike_guests(&self) -> bool {
+        let user = self.job.request.user();
+        self.job.inner.recent.lock().is_unlike_guests(clock::unix_ms(), self.job.key(), user)
+    }
+
+    /// Leaves a note if only its credentials keep the client's `own` response from being shared.
+    /// `guest` is the result of a guest's request that has preceded it.
+    fn leave_note(
         &mut self,
-        credentials: ClientCredentials,
-        expected: ExpectedResponse,
-        mut own: Option<OriginResponse>,
-    ) -> Result<ClassifiedResponse, FlightStep> {
-        let guest = self.job.request.without(&credentials);
-        let client = std::mem::replace(&mut self.job.request, guest);
-        let mut in_time = None;
-        if own.is_some() {
-            match tokio::time::timeout(OWN_WAIT_MAX, self.request_first_response()).await {
-                Ok(Ok(classified)) => in_time = Some(classified),
-                Ok(Err(error)) if !is_over_budget(&error) => return Err(leave_to_client(own)),
-                // The held response may be what the guest's request has waited for.
-                Ok(Err(_)) | Err(_) => {}
-            }
+        own: &mut ClassifiedResponse,
+        guest: Option<GuestMismatch>,
+    ) -> FillNote {
+        // The stale copy's headers decide about a `304` for it.
+        let is_update = own.response.status == StatusCode::NOT_MODIFIED && self.job.stale.is_some();
+        if own.sharing != Some(Sharing::GuestsOnly) || is_update {
+            return FillNote::NONE;
         }
-        let classified = if let Some(classified) = in_time {
-            classified
-        } else {
-            self.answer_client(own.take());
-            match self.request_first_response().await {
-                Ok(classified) => classified,
-                // Some origins close the connections of guests, such as nginx with `return 444`.
-                Err(FetchError::Origin(OriginError::Unreachable { .. }))
-                    if self.job.stale.is_none() =>
-                {
-                    return Err(leave_to_client(None));
-                }
-                Err(error) => return Err(self.job.end_with_origin_error(error)),
+        let request = &self.job.request;
+        let secret = &self.job.inner.secret;
+        let credentials = request.credentials().outside_vary(&own.response.headers);
+        let expected =
+            FillNote::expect_like(secret, &request.site, &credentials, own.response.head());
+        let note = match guest {
+            None if self.is_unlike_guests() => FillNote::NONE,
+            None => expected,
+            Some(GuestMismatch::Failed) => return FillNote::NONE,
+            // The note was about an earlier version, or another coding.
+            Some(GuestMismatch::Other(status, headers, length))
+                if expected.matches(secret, (status, &headers, length)) =>
+            {
+                FillNote::expect_status(secret, status)
+            }
+            Some(GuestMismatch::Unshared | GuestMismatch::Other(..)) => {
+                let mut recent = self.job.inner.recent.lock();
+                recent.record_unlike_guests(clock::unix_ms(), request.key, request.user());
+                FillNote::NONE
             }
         };
-        let (status, headers, _) = classified.response.head();
+        if note == FillNote::NONE {
+            own.sharing = request.user().map(Sharing::Personal);
+        }
+        self.replace_note(note);
+        note
+    }
+
+    /// Ends the flight with the response to the client's own URL, which is never stored.
+    fn pass_own_url_response(
+        &mut self,
+        mut own: ClassifiedResponse,
+        guest: Option<GuestMismatch>,
+    ) -> FlightStep {
+        self.leave_note(&mut own, guest);
+        let status = own.response.status;
+        self.job.inner.record_sharing(&self.job.request, status, own.sharing);
+        if own.storable.is_ok() || own.sharing == Some(Sharing::Shared) {
+            let rules = self.job.request.rules_for(status);
+            let note = if has_site_lifetime(&rules, &own.response.headers) {
+                FillNote::expect_status(&self.job.inner.secret, status)
+            } else {
+                FillNote::KEY_URL
+            };
+            self.replace_note(note);
+            // Waiting requests then join one more flight, and no further one if the home keeps no notes.
+            own.sharing = None;
+        }
+        pass_response(
+            own.response,
+            own.sharing,
+            "the response to the client's own URL is not shared",
+        )
+    }
+
+    /// Continues the flight as a guest, or ends it. The client then sends its own request.
+    async fn fetch_only_as_guest(
+        &mut self,
+        credentials: ClientCredentials,
+        expected: FillNote,
+    ) -> FillResult {
+        on_heap(|| self.try_guest(&credentials, expected)).await?.map_err(|mismatch| {
+            if !matches!(mismatch, GuestMismatch::Failed) {
+                let personal = self.job.request.user().map(Sharing::Personal);
+                self.job.inner.record_sharing(&self.job.request, StatusCode::OK, personal);
+            }
+            let end = FlightEnd::new(FlightOutcome::Personal);
+            end.notify_followers(Reason::NotStorable, "guests do not get this response").into_step()
+        })
+    }
+
+    /// Like [`OriginFill::try_guest`]. If some credentials turn out to select the response by `Vary`,
+    /// tries again with these.
+    async fn try_guest_variants(
+        &mut self,
+        credentials: ClientCredentials,
+        expected: FillNote,
+    ) -> Result<Result<ClassifiedResponse, GuestMismatch>, FlightStep> {
+        let tried = on_heap(|| self.try_guest(&credentials, expected)).await?;
+        let Err(GuestMismatch::Other(_, headers, _)) = &tried else { return Ok(tried) };
+        let others = credentials.outside_vary(headers);
+        if others == credentials {
+            return Ok(tried);
+        }
+        if others.is_empty() {
+            return Ok(Err(GuestMismatch::Unshared));
+        }
+        on_heap(|| self.try_guest(&others, expected)).await
+    }
+
+    /// Sends the request without these credentials. The flight remains a guest's if the response may
+    /// answer the client.
+    async fn try_guest(
+        &mut self,
+        credentials: &ClientCredentials,
+        expected: FillNote,
+    ) -> Result<Result<ClassifiedResponse, GuestMismatch>, FlightStep> {
+        let mut guest = self.job.request.without(credentials);
+        guest.conditions.remove(IF_NONE_MATCH);
+        guest.conditions.remove(IF_MODIFIED_SINCE);
+        let client = std::mem::replace(&mut self.job.request, guest);
+        let tried = match self.request_first_response().await {
+            Ok(classified) => self.judge_guest(classified, credentials, expected).await?,
+            // Some origins close the connections of guests, such as nginx with `return 444`.
+            Err(FetchError::Origin(OriginError::Unreachable { .. }))
+                if self.job.stale.is_none() =>
+            {
+                Err(GuestMismatch::Failed)
+            }
+            Err(error) => return Err(self.job.end_with_origin_error(error)),
+        };
+        if tried.is_err() {
+            self.job.request = client;
+        }
+        Ok(tried)
+    }
+
+    async fn judge_guest(
+        &mut self,
+        mut guest: ClassifiedResponse,
+        credentials: &ClientCredentials,
+        expected: FillNote,
+    ) -> Result<Result<ClassifiedResponse, GuestMismatch>, FlightStep> {
+        let (status, headers, length) = guest.response.head();
         if status == StatusCode::NOT_MODIFIED && self.job.stale.is_some() {
-            return Ok(classified);
+            return Ok(Ok(guest));
         }
         // A rate limit for guests may not apply to the client.
-        if own.is_none()
-            && status != StatusCode::TOO_MANY_REQUESTS
+        if status != StatusCode::TOO_MANY_REQUESTS
             && let Some(end) = self.job.end_with_stale_for(status)
         {
             return Err(end);
         }
-        let may_share = if status.is_client_error() || status.is_server_error() {
-            classified.storable.is_ok()
-        } else {
-            classified.sharing == Some(Sharing::Shared)
-        };
+        let may_share = (guest.storable.is_ok() || guest.sharing == Some(Sharing::Shared))
+            && is_ever_fresh(&freshness(headers, guest.times, &self.job.request.rules_for(status)));
         if may_share
-            && expected.matches(&classified.response)
-            && is_ever_fresh(&freshness(headers, classified.times, &client.rules_for(status)))
-            && credentials.outside_vary(headers) == credentials
+            && expected.matches(&self.job.inner.secret, (status, headers, length))
+            && credentials.outside_vary(headers) == *credentials
         {
-            return Ok(classified);
+            if guest.storable.is_err() {
+                // A range is passed on with its headers, and a guest's cookie would replace a login.
+                guest.response.headers.remove(SET_COOKIE);
+            }
+            return Ok(Ok(guest));
         }
-        let reason = classified.storable.err();
-        drop(classified);
+        let mismatch = match status {
+            _ if is_transient(status) => GuestMismatch::Failed,
+            _ if may_share => GuestMismatch::Other(status, headers.clone(), length),
+            _ => GuestMismatch::Unshared,
+        };
+        let reason = guest.storable.err();
+        drop(guest);
         if reason.is_some_and(|reason| self.job.request.invalidates_stored_copy(status, reason)) {
             self.job.remove_stale(status).await;
         }
-        // The client's next attempt sends its own request. A failure says nothing about the next one.
-        let personal = client.user().filter(|_| !is_transient(status)).map(Sharing::Personal);
-        self.job.inner.record_sharing(&client, status, personal);
-        Err(leave_to_client(own))
+        Ok(Err(mismatch))
     }
-}
-
-fn is_over_budget(error: &FetchError) -> bool {
-    matches!(error, FetchError::Origin(OriginError::Limited { limit: OriginLimit::Budget, .. }))
-}
-
-/// Ends a flight without a shared response.
-fn leave_to_client(own: Option<OriginResponse>) -> FlightStep {
-    let end = FlightEnd::new(FlightOutcome::Personal).respond(own);
-    end.notify_followers(Reason::NotStorable, "guests do not get this response").into_step()
 }

@@ -1,10 +1,8 @@
 //! Fetches unshared responses using the client's own URL, including the parameters that the cache
 //! key ignores.
 //!
-//! Only the response shows whether it can be shared, so the first request for a key may use the
-//! wrong URL, and is then repeated with the other one. Requests try the key's URL first, so that a
-//! fill costs the origin one request. Only the page load of a link that may work only once tries
-//! its own URL first.
+//! The first request for a key uses the client's own URL, and `guest_fill.rs` decides when the key's URL
+//! is used instead. If the response to the key's URL cannot be shared after all, the request is repeated.
 //!
 //! Invariant: a response to the client's own URL is never stored and never grants a permission, so
 //! ignored parameters cannot change what other clients receive.
@@ -12,7 +10,6 @@
 use std::sync::Arc;
 
 use http::Method;
-use http::header::ACCEPT;
 
 use super::from_origin::OriginFill;
 use crate::fetch::request::classified::ClassifiedResponse;
@@ -22,38 +19,20 @@ use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Res
 use crate::fetch::{Fetched, Fetcher};
 use crate::origin::OriginError;
 
-/// The length of a path segment that can hold a token: 64 bits in base64.
-const TOKEN_CHARS_MIN: usize = 11;
-/// The values of `Sec-Fetch-Dest` for the static files of a page.
-const EMBEDDED_FILES: [&str; 4] = ["font", "image", "script", "style"];
-
 impl FetchRequest {
-    /// Whether the URL could contain a single-use token, so that the first request for it should be
-    /// the client's own. The files that a browser embeds in a page do not count.
-    pub(crate) fn may_be_single_use(&self) -> bool {
-        let (purpose, target) = (self.headers.get("sec-fetch-dest"), self.own_target());
-        let is_embedded = purpose.is_some_and(|it| EMBEDDED_FILES.iter().any(|kind| it == *kind));
-        let name = target.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-        !is_embedded
-            && (target.contains(|it: char| it == '?' || it.is_ascii_uppercase())
-                || name.contains(|it: char| it.is_ascii_digit())
-                || target.split('/').any(|segment| segment.len() >= TOKEN_CHARS_MIN))
-    }
-
     /// Records the client's path and query, if the site's `key` has changed them.
     pub(crate) fn set_own_url(&mut self, target: &str) {
         // A signed request is always sent as it is. The site's secret must not be used with
         // parameters that the site removes.
         if !self.site.key.changes_query()
+            || self.site.key.strip
             || target == self.own_target()
             || self.uses_open_secret(&self.target)
             || self.uses_open_secret(target)
         {
             return;
         }
-        let accept = self.headers.get(ACCEPT);
-        let is_page = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
-        self.own_url = Some(Arc::new(OwnUrl::new(target, is_page && self.may_be_single_use())));
+        self.own_url = Some(Arc::new(OwnUrl::new(target)));
     }
 
     /// The client's own URL, if it may be requested now. While an origin authorises the client, its
@@ -106,25 +85,17 @@ impl Fetcher {
 
     /// Whether a request that waits for no other one is sent with its own URL at once.
     pub(crate) fn prefers_own_url(&self, request: &FetchRequest, has_copy: bool) -> bool {
-        request.usable_own_url().is_some_and(|own| {
-            (own.may_be_single_use && !has_copy) || self.inner.is_unshared(request)
-        })
+        request.usable_own_url().is_some() && (!has_copy || self.inner.is_unshared(request))
     }
 }
 
 impl OriginFill<'_> {
-    /// Requests a page with the URL of the client that started the flight. Returns the response if
-    /// it is for that client alone, and `None` if the key's URL is needed after all.
+    /// Requests the URL of the client that started the flight; `None` if the key's URL is needed.
     pub(super) async fn try_own_url(&mut self) -> Option<Result<ClassifiedResponse>> {
-        let is_first = self.job.serves_client()
-            && self.job.stale.is_none()
-            && self.job.pending_response().is_none();
-        let own = self
-            .job
-            .request
-            .usable_own_url()
-            .filter(|own| is_first && own.may_be_single_use)
-            .cloned()?;
+        if !self.job.serves_client() || self.job.stale.is_some() {
+            return None;
+        }
+        let own = self.job.request.usable_own_url().cloned()?;
         let sent = self.job.prioritised_request().with_own_url(&own);
         let answer =
             self.job.inner.fetch_as_client(Method::GET, &sent, sent.conditions.clone()).await;
@@ -136,9 +107,6 @@ impl OriginFill<'_> {
             )) => return None,
             Err(error) => return Some(Err(error)),
         };
-        if !sent.is_for_one_client(&answer.response) {
-            return None;
-        }
         own.set_answered(true);
         Some(Ok(answer))
     }

@@ -41,8 +41,6 @@ use queue::{BudgetQueue, QueueTicket, REQUEST_COST};
 const WAITING_MAX: usize = 4_096;
 /// Interval at which a waiting request checks its priority and its deadline, in milliseconds.
 const CHECK_MS: u64 = 250;
-/// How long a node waits for a lease with one more permit.
-const SPARE_PERMIT_WAIT: Duration = Duration::from_millis(250);
 
 /// The priority of a request, which depends on who is waiting for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -265,29 +263,6 @@ impl OriginClient {
             pauses_by_site: Mutex::default(),
         };
         Self { budgets: Some(Arc::new(budgets)), ..self }
-    }
-
-    /// Whether `concurrent_requests` allows another request beside the running ones. A node's share
-    /// follows its demand, so this may wait for the next lease.
-    pub(crate) async fn has_spare_permit(&self, site: &Site) -> bool {
-        let is_limited = site.budget.concurrent_requests.is_some();
-        let Some(budgets) = self.budgets.as_ref().filter(|_| is_limited) else { return true };
-        let Some(mut entry) = budgets.enter(site, true) else { return false };
-        // At the end of the queue, the entry counts as demand but delays no request.
-        entry.ticket.arrived_ms = u64::MAX;
-        let (budget, waker) = (&entry.budget, Arc::new(Notify::new()));
-        budget.state.lock().queue.waiting.insert(entry.ticket, Arc::clone(&waker));
-        let check = || budget.state.lock().queue.has_permits_for_all(budget.now_ms());
-        let decision = async {
-            loop {
-                if let Some(has_permit) = check() {
-                    return has_permit;
-                }
-                budget.renew_now.notify_one();
-                waker.notified().await;
-            }
-        };
-        tokio::time::timeout(SPARE_PERMIT_WAIT, decision).await.unwrap_or(false)
     }
 
     /// Waits until the site's budget allows the request. The request is borrowed mutably only because

@@ -116,16 +116,6 @@ impl<W> BudgetQueue<W> {
         self.running_clients + self.running_background
     }
 
-    /// Whether the node's share lets all running and waiting requests run at once; `None` if a later
-    /// lease may.
-    pub(super) fn has_permits_for_all(&self, now_ms: u64) -> Option<bool> {
-        let wanted = self.running() + self.waiting.len() as u64;
-        if wanted > self.budget[CONCURRENT] {
-            return Some(false);
-        }
-        (wanted <= self.share(now_ms)?[CONCURRENT]).then_some(true)
-    }
-
     /// Starts a waiting request, or returns the milliseconds until that may be possible; `u64::MAX` if
     /// it depends on other requests or on the next lease.
     pub(super) fn start(&mut self, now_ms: u64, ticket: QueueTicket) -> Result<(), u64> {

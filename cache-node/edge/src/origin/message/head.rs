@@ -1,10 +1,13 @@
 //! Builds the head of an origin request.
 //!
-//! Invariants: an origin receives `Host` as its site configures it, `Via`, no hop-by-hop headers
+//! Invariants: an origin receives `Host` as its site configures it, no hop-by-hop headers
 //! except those added here, and nothing that identifies the client unless the site asks for it.
+//!
+//! Decided: Shoal adds no `Via`, against RFC 9110 section 7.6.3. By default, nginx and IIS compress
+//! nothing for a request with that header. `CDN-Loop` detects loops instead.
 
 use http::header::{
-    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, VIA,
+    ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use shoal_http::caching::surrogate;
@@ -17,8 +20,6 @@ use shoal_http::uri::raw_target::RawTargetMark;
 use crate::origin::{Destination, OriginRequest, RequestBody, Result};
 use crate::trace;
 
-/// Shoal's entry in `Via` (RFC 9110 section 7.6.3).
-const VIA_SHOAL: &str = "1.1 shoal";
 /// Tells the origin that it may send `Surrogate-Control`.
 const SURROGATE_CAPABILITY: HeaderName = HeaderName::from_static("surrogate-capability");
 
@@ -61,7 +62,6 @@ pub(crate) fn build_head(
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(coding));
     }
     headers.insert(HOST, host.map_err(|error| unusable(error.into()))?);
-    append_member(&mut headers, VIA, VIA_SHOAL);
     if site.rules.is_surrogate() {
         append_member(&mut headers, SURROGATE_CAPABILITY, surrogate::CAPABILITY);
     }

@@ -109,10 +109,10 @@ impl Directory {
         &self,
         request: v1::ReleaseRequest,
     ) -> Result<v1::ReleaseReply, RpcError> {
-        let v1::ReleaseRequest { key, node_id, lease_id, pass_ms } = request;
+        let v1::ReleaseRequest { key, node_id, lease_id, pass_ms, note } = request;
         let key = id_from("key", &key)?;
         let claim = LeaseClaim { key, id: LeaseId(lease_id), node: NodeId(node_id) };
-        self.leases(|now_ms, leases| leases.release(now_ms, claim, pass_ms));
+        self.leases(|now_ms, leases| leases.release(now_ms, claim, pass_ms, note));
         Ok(v1::ReleaseReply {})
     }
 

@@ -136,7 +136,7 @@ async fn a_response_that_cannot_be_stored_is_passed() {
     let home = home(None);
     let Answer::Fill(fill) = acquire(&home, query(A)).await else { panic!("nobody has it") };
     let (key, lease_id) = (KEY.to_wire(), fill.lease_id);
-    let release = v1::ReleaseRequest { key, node_id: A.0, lease_id, pass_ms: 5_000 };
+    let release = v1::ReleaseRequest { key, node_id: A.0, lease_id, pass_ms: 5_000, note: 0 };
     home.handle_release(release).unwrap();
     assert!(matches!(acquire(&home, query(B)).await, Answer::Pass(_)));
 }

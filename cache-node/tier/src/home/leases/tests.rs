@@ -168,14 +168,25 @@ fn a_lease_survives_while_publishing_and_ends_on_success() {
 }
 
 #[test]
+fn a_note_reaches_the_next_filler_until_the_object_is_published() {
+    let mut home = LeaseTable::new(LEASE_MS);
+    let has_note = |answer, note| matches!(answer, LeaseAnswer::Fill(lease) if lease.note == note);
+    assert!(has_note(home.acquire(0, &query(A), false, grant(1), up), 0));
+    home.release(1, claim(1, 1, A), 0, 7);
+    assert!(has_note(home.acquire(2, &query(B), false, grant(2), up), 7));
+    home.publish_ended(3, claim(1, 2, B), true);
+    assert!(has_note(home.acquire(4, &query(C), false, grant(3), up), 0));
+}
+
+#[test]
 fn an_uncacheable_key_is_passed_for_a_while() {
     let mut home = LeaseTable::new(LEASE_MS);
     home.acquire(0, &query(A), false, grant(1), up);
-    home.release(10, claim(1, 1, A), 5_000);
+    home.release(10, claim(1, 1, A), 5_000, 0);
     assert_eq!(home.acquire(20, &query(B), false, grant(2), up), LeaseAnswer::Pass);
     assert_eq!(home.acquire(20, &query(B), true, grant(2), up), LeaseAnswer::Have);
     assert_eq!(filled(home.acquire(5_010, &query(B), false, grant(3), up)), 3);
-    home.release(5_020, claim(1, 1, A), 60_000);
+    home.release(5_020, claim(1, 1, A), 60_000, 0);
     assert_eq!(
         followed(home.acquire(5_030, &query(C), false, grant(4), up)),
         3,
@@ -277,7 +288,7 @@ proptest! {
                 }
                 LeaseOperation::Release { node, k } => {
                     let id = lease_of(&believed, k, node);
-                    home.release(now, claim(k, id, NodeId(node)), 0);
+                    home.release(now, claim(k, id, NodeId(node)), 0, 0);
                     believed.retain(|at, (_, holder, _)| *at != k || *holder != node);
                 }
                 LeaseOperation::Publish { node, k, done } => {

@@ -188,7 +188,7 @@ impl SimSuperNode {
 
     /// Handles a filler's release of its lease.
     pub(super) fn release(&self, lease: LeaseClaim) {
-        self.leases(|now_ms, leases| leases.release(now_ms, lease, 0));
+        self.leases(|now_ms, leases| leases.release(now_ms, lease, 0, 0));
         self.world.fills.record_lease_end(self, lease);
     }
 

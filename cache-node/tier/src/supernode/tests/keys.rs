@@ -104,6 +104,7 @@ async fn one_node_fills_and_others_find_the_holder() {
         node_id: 12,
         lease_id: lease.lease_id,
         pass_ms: 0,
+        note: 0,
     };
     b.client.release(ended).await.unwrap();
     let lease = fill(b.acquire(key(1), |request| request.failed_holders = vec![11]).await);
@@ -111,7 +112,13 @@ async fn one_node_fills_and_others_find_the_holder() {
 
     // A key whose response cannot be stored is answered with `Pass`.
     let lease_id = fill(a.acquire(key(2), |_| {}).await).lease_id;
-    let pass = v1::ReleaseRequest { key: key(2).to_wire(), node_id: 11, lease_id, pass_ms: 60_000 };
+    let pass = v1::ReleaseRequest {
+        key: key(2).to_wire(),
+        node_id: 11,
+        lease_id,
+        pass_ms: 60_000,
+        note: 0,
+    };
     a.client.release(pass).await.unwrap();
     assert!(matches!(b.acquire(key(2), |_| {}).await, Answer::Pass(_)));
     tier.kill().await;

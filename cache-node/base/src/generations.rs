@@ -8,7 +8,8 @@ use std::hash::Hash;
 const SWEEP_CALLS_MIN: usize = 256;
 
 /// Once filled, holds between `MAX` and `2 * MAX` entries.
-pub(crate) struct Generations<K, V, const MAX: usize> {
+#[derive(Debug)]
+pub struct Generations<K, V, const MAX: usize> {
     younger: HashMap<K, V>,
     older: HashMap<K, V>,
     calls_until_sweep: usize,
@@ -22,7 +23,7 @@ impl<K, V, const MAX: usize> Default for Generations<K, V, MAX> {
 
 impl<K: Eq + Hash, V, const MAX: usize> Generations<K, V, MAX> {
     /// Remembers an entry, and replaces an earlier one.
-    pub(crate) fn insert(&mut self, key: K, value: V) {
+    pub fn insert(&mut self, key: K, value: V) {
         if self.younger.len() >= MAX && !self.younger.contains_key(&key) {
             self.older = std::mem::take(&mut self.younger);
         }
@@ -31,7 +32,7 @@ impl<K: Eq + Hash, V, const MAX: usize> Generations<K, V, MAX> {
 
     /// Periodically removes expired entries, so that memory use stays proportional to the number of
     /// live entries. Call it with each insertion: its amortised cost is constant.
-    pub(crate) fn sweep(&mut self, is_live: impl Fn(&V) -> bool) {
+    pub fn sweep(&mut self, is_live: impl Fn(&V) -> bool) {
         if self.calls_until_sweep > 0 {
             self.calls_until_sweep -= 1;
             return;
@@ -43,12 +44,12 @@ impl<K: Eq + Hash, V, const MAX: usize> Generations<K, V, MAX> {
     }
 
     /// The newest entry of that key.
-    pub(crate) fn get(&self, key: &K) -> Option<&V> {
+    pub fn get(&self, key: &K) -> Option<&V> {
         self.younger.get(key).or_else(|| self.older.get(key))
     }
 
     /// Forgets a key.
-    pub(crate) fn remove(&mut self, key: &K) {
+    pub fn remove(&mut self, key: &K) {
         self.younger.remove(key);
         self.older.remove(key);
     }

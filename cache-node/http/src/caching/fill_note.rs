@@ -1,0 +1,119 @@
+//! PURE. The *note* that a key's first response leaves for its next request.
+//!
+//! A first request goes to the origin as its client sent it. Its credentials or ignored parameters may
+//! keep the response from being shared. The note tells the next request to leave them out, and what a
+//! guest's response must have in common with the first one: a refusal or a login page must not take the
+//! place of the content.
+//!
+//! Invariants: a note never makes a response shareable, and reveals nothing without the cluster's secret.
+//! It passes between nodes, so the meaning of its bits must not change.
+
+use http::StatusCode;
+
+use super::audience::ClientCredentials;
+use super::parts;
+use crate::hash::add_part;
+use crate::message::hop::HeaderLookup;
+use crate::message::resume::ResponseHead;
+use crate::site::Site;
+
+/// A longer response is a download, which must be the same for a guest.
+const PAGE_BYTES_MAX: u64 = 1024 * 1024;
+
+// The compared fields of a response.
+const STATUS: u8 = 1;
+const IS_HTML: u8 = 1 << 1;
+const LENGTH: u8 = 1 << 2;
+const LOCATION: u8 = 1 << 3;
+const TAG: u8 = 1 << 4;
+const MODIFIED: u8 = 1 << 5;
+const HEADERS: [(u8, &str); 3] =
+    [(LOCATION, "location"), (TAG, "etag"), (MODIFIED, "last-modified")];
+
+/// The lowest byte selects the compared fields, and the others are a hash of their values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FillNote(pub u64);
+
+impl FillNote {
+    /// The next request is a first one.
+    pub const NONE: Self = Self(0);
+    /// The next request uses the key's URL, and keeps its credentials.
+    pub const KEY_URL: Self = Self(1 << 8);
+
+    /// The next request goes as a guest, and expects this status.
+    pub fn expect_status(secret: &[u8; 32], status: StatusCode) -> Self {
+        Self::describe(secret, STATUS, (status, &http::HeaderMap::new(), None))
+    }
+
+    /// The next request goes as a guest, and expects a response like this one to a client with
+    /// `credentials`. Returns [`FillNote::NONE`] if nothing could show that both are the same.
+    pub fn expect_like(
+        secret: &[u8; 32],
+        site: &Site,
+        credentials: &ClientCredentials,
+        own: ResponseHead<'_>,
+    ) -> Self {
+        let (status, headers, _) = own;
+        let has_content = status != StatusCode::NOT_MODIFIED;
+        let is_html = has_content && headers.is_html();
+        let length = find_whole_length(own);
+        // A visitor's page may differ a little from a guest's, but a download with a login may not.
+        let is_exact = length > Some(PAGE_BYTES_MAX)
+            || credentials.list_headers().any(|name| !is_html || site.identity.is_login(name));
+        let has = |name: &str| headers.contains_key(name);
+        let compared = [
+            (IS_HTML, has_content),
+            (LOCATION, has("location")),
+            (TAG, has("etag") && (is_exact || !is_html)),
+            (MODIFIED, is_exact && has("last-modified") && !has("etag")),
+            (LENGTH, is_exact && length.is_some()),
+        ];
+        let fields = compared.iter().filter(|it| it.1).fold(STATUS, |all, (field, _)| all | field);
+        if is_exact && fields & (TAG | MODIFIED | LENGTH) == 0 {
+            return Self::NONE;
+        }
+        Self::describe(secret, fields, own)
+    }
+
+    /// Whether the next request leaves out its credentials.
+    pub fn wants_guest(self) -> bool {
+        self.fields() != 0
+    }
+
+    /// Whether a guest's response is the expected one.
+    pub fn matches(self, secret: &[u8; 32], guest: ResponseHead<'_>) -> bool {
+        self == Self::describe(secret, self.fields(), guest)
+    }
+
+    fn fields(self) -> u8 {
+        self.0.to_le_bytes()[0]
+    }
+
+    fn describe(secret: &[u8; 32], fields: u8, response: ResponseHead<'_>) -> Self {
+        let (status, headers, _) = response;
+        let status = if matches!(status.as_u16(), 206 | 304) { StatusCode::OK } else { status };
+        let mut hasher = blake3::Hasher::new_keyed(secret);
+        hasher.update(b"shoal fill note v1").update(status.as_str().as_bytes());
+        if fields & IS_HTML != 0 {
+            hasher.update(&[u8::from(headers.is_html())]);
+        }
+        if fields & LENGTH != 0 {
+            hasher.update(&find_whole_length(response).unwrap_or(u64::MAX).to_le_bytes());
+        }
+        for (_, name) in HEADERS.iter().filter(|(field, _)| fields & field != 0) {
+            add_part(&mut hasher, headers.value(name).unwrap_or_default());
+        }
+        let mut note = [fields; 8];
+        hasher.finalize_xof().fill(&mut note[1..]);
+        Self(u64::from_le_bytes(note))
+    }
+}
+
+fn find_whole_length((status, headers, length): ResponseHead<'_>) -> Option<u64> {
+    match status {
+        StatusCode::PARTIAL_CONTENT => {
+            parts::received_range(headers, length).map(|(_, total)| total)
+        }
+        _ => length,
+    }
+}

@@ -1,0 +1,151 @@
+//! Tests that the origin and its ordinary visitors are no worse off than without a cache.
+
+use std::io::Write;
+use std::thread;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::common::{AfterReply, OriginGate, ScriptedOrigin, Site, answer, share_cluster, until};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+/// Longer than a request waits for another user's response.
+const SLOW_RESPONSE: Duration = Duration::from_secs(5);
+
+fn get_text(site: &Site, node: usize, target: &str, headers: &[(&str, &str)]) -> String {
+    String::from_utf8(site.edge(node).request("GET", target, headers).unwrap().body).unwrap()
+}
+
+/// Starts an origin like PHP: its pages have no length, validator or lifetime.
+fn start_application() -> ScriptedOrigin {
+    ScriptedOrigin::start(|request, out| {
+        let is_refused = request.target.starts_with("/orders") && !request.head.contains("sid=");
+        let status = if is_refused { 401 } else { 200 };
+        let head = "Content-Type: text/html\r\nVary: X-Lang\r\nConnection: close";
+        write!(out, "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{status}")?;
+        Ok(AfterReply::Close)
+    })
+}
+
+#[test]
+fn a_popular_page_costs_one_request_and_an_unknown_name_one_more() {
+    let cluster = share_cluster(2);
+    let origin = start_application();
+    let keys = json!({ "ttl": { "default_s": 600 }, "key": { "ignore": ["utm_*"] } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    for (target, name, expected) in [
+        ("/cdn", "cf-connecting-ip", 1),
+        ("/analytics", "cookie", 1),
+        ("/unknown", "x-acme-edge", 2),
+        ("/campaign?utm_id=1", "x-acme-edge", 2),
+        ("/login", "cf-access-jwt-assertion", 8),
+    ] {
+        let before = origin.requests();
+        for visitor in 0..8 {
+            let value = format!("_ga={visitor}");
+            assert_eq!(get_text(&site, visitor % 2, target, &[(name, &value)]), "200");
+        }
+        assert_eq!(origin.requests() - before, expected, "{target}");
+    }
+    until("a variant is a hit too", DEADLINE, || {
+        let headers = [("x-lang", "de"), ("x-acme-edge", "1")];
+        let reply = site.edge(0).request("GET", "/cdn", &headers).unwrap();
+        reply.head.header("cache-status").find("; hit")
+    });
+}
+
+#[test]
+fn a_personal_page_is_tried_as_a_guest_only_once_and_only_if_it_is_requested_again() {
+    let cluster = share_cluster(2);
+    let origin = start_application();
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 } }));
+    for target in ["/orders/1"].into_iter().chain(["/orders/2"; 10]) {
+        assert_eq!(get_text(&site, 0, target, &[("cookie", "sid=ann")]), "200");
+    }
+    assert_eq!(origin.requests_for("/orders/1").len(), 1);
+    assert_eq!(origin.requests_for("/orders/2").len(), 11);
+}
+
+#[test]
+fn nobody_waits_for_another_users_long_poll() {
+    let cluster = share_cluster(2);
+    let event = OriginGate::default();
+    let gate = event.clone();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if request.earlier_requests == 0 {
+            gate.wait();
+        }
+        answer(request, out, 200, "Cache-Control: private", b"news")
+    });
+    let site = &cluster.add_site(origin.url());
+    thread::scope(|scope| {
+        let poll = scope.spawn(|| get_text(site, 0, "/poll", &[("authorization", "ann")]));
+        until("the poll has begun", DEADLINE, || (origin.requests() == 1).then_some(()));
+        for (node, header) in [(0, ("authorization", "bob")), (1, ("accept", "*/*"))] {
+            assert_eq!(get_text(site, node, "/poll", &[header]), "news");
+            assert!(!poll.is_finished());
+        }
+        event.open();
+    });
+}
+
+#[test]
+fn clients_with_the_same_credentials_share_a_slow_response() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        thread::sleep(SLOW_RESPONSE);
+        answer(request, out, 200, "Cache-Control: public, max-age=600", b"report")
+    });
+    let site = &cluster.add_site(origin.url());
+    thread::scope(|scope| {
+        for node in [0, 1, 0, 1] {
+            for name in ["authorization", "cf-connecting-ip"] {
+                let target = format!("/{name}");
+                scope.spawn(move || {
+                    assert_eq!(get_text(site, node, &target, &[(name, "a")]), "report")
+                });
+            }
+        }
+    });
+    assert_eq!(origin.requests(), 2);
+}
+
+#[test]
+fn a_response_cannot_set_a_cookie_that_was_removed_from_its_request() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        let lines = "Set-Cookie: sid=new; Path=/\nSet-Cookie: seen=1\nCache-Control: max-age=600";
+        answer(request, out, 404, lines, b"")
+    });
+    for mode in ["pass", "store"] {
+        let keys = json!({ "cookies": { "keep": [] }, "set_cookie": mode });
+        let site = cluster.add_site_with(origin.url(), keys);
+        for (method, cookie, expected) in [
+            ("GET", "sid=ann", 1),
+            ("GET", "a=1", 2),
+            ("GET", "sid=ann", 1),
+            ("POST", "sid=ann", 2),
+        ] {
+            let head =
+                site.edge(0).request(method, "/gone.png", &[("cookie", cookie)]).unwrap().head;
+            let lines: Vec<_> = head.headers.iter().filter(|it| it.0 == "set-cookie").collect();
+            assert_eq!(lines.len(), expected, "{mode} {method} {cookie}");
+            assert_eq!(lines[expected - 1].1, "seen=1");
+        }
+    }
+}
+
+#[test]
+fn a_site_that_hides_the_clients_address_gets_a_warning() {
+    let cluster = share_cluster(2);
+    let origin = start_application();
+    let site = cluster.add_site(origin.url());
+    let set =
+        cluster.control("node-0", &["site", "set", site.name(), "forwarded.send=x-forwarded"]);
+    assert!(set.errors.contains("forwarded.shared_address = true"), "{}", set.errors);
+    until("the node's log has the warning", DEADLINE, || {
+        let log = std::fs::read_to_string(cluster.data_dir().join("logs/node-1.log")).ok()?;
+        let is_warning = |line: &str| line.contains(site.name()) && line.contains("shared_address");
+        log.lines().any(is_warning).then_some(())
+    });
+}
