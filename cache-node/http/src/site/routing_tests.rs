@@ -158,6 +158,26 @@ fn no_spelling_frees_a_request_from_a_header_or_from_the_key_of_a_secret() {
 }
 
 #[test]
+fn a_name_that_may_lose_its_suffix_gets_the_headers_of_its_folder() {
+    let folder = "[[path]]\nprefix = '/api/'\nrequest_headers.set.x-a = '1'";
+    let keys = |edit: &str| format!("[[path]]\nglob = '*.css'\n{edit}\n{folder}");
+    for target in ["/api/caf%C3%A9%20%231.css", "/api/why%3F.css", "/api/a;b.css"] {
+        let site = route(&keys(""), target);
+        let mut sent = HeaderMap::new();
+        site.request_headers.apply(&mut sent);
+        assert!(!site.refuses_path(target), "{target}");
+        assert_eq!(sent, crate::headers_tests::headers("x-a: 1"), "{target}");
+        for edit in ["request_headers.remove = ['x-a']", "request_headers.set.x-a = '2'"] {
+            assert!(route(&keys(edit), target).refuses_path(target), "{edit} {target}");
+        }
+    }
+    // An origin may read these as `/api/a.css`, which does not get the header.
+    for target in ["/api/a.css%3Fb%23.css", "/api/a.css.;b;.css"] {
+        assert!(route(&keys(""), target).refuses_path(target), "{target}");
+    }
+}
+
+#[test]
 fn a_near_match_is_served_unless_it_loses_a_header_that_it_must_have() {
     let rule = |glob: &str| format!("[[path]]\nglob = '{glob}'\nrequest_headers.set.x-a = '1'\n");
     let replaced = format!("request_headers.set.x-a = '2'\n{}", rule("/api/*"));

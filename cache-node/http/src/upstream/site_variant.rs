@@ -52,9 +52,16 @@ impl Site {
         let mut site = select(Arc::clone(chosen)).for_uncertain_path(bypass, &candidates);
         // An origin may rely on a header that it always gets. An ordinary name is served without a
         // rival's header, but never without one of its own rule or site.
+        // A name under its folder's rule keeps that rule's headers, unless the suffix's rule changes them.
+        let is_in_folder = has_one_rival
+            && route.is_none()
+            && folder.is_some()
+            && pattern.is_some_and(|it| !readings.may_disguise(it));
+        let keeps_own =
+            is_in_folder && !chosen.request_headers.sets_more_than(&site.request_headers);
         let loses_header = |rule: Option<usize>| {
             let (own, other) = (&chosen.request_headers, &variant(rule).request_headers);
-            own.sets_more_than(other) || (other.sets_more_than(own) && !is_ordinary)
+            (own.sets_more_than(other) && !keeps_own) || (other.sets_more_than(own) && !is_ordinary)
         };
         site.is_ambiguous |=
             rules.into_iter().any(|it| variant(it).origin == chosen.origin && loses_header(it));

@@ -112,6 +112,16 @@ impl<'a> PathReadings<'a> {
         pattern.find_start().is_none() && !self.may_go_up() && self.list_all().all(is_plain_cut)
     }
 
+    /// Whether a reading that no server changes further matches the pattern, as `/a.css` does for
+    /// `/a.css%3Fb%23.css`. The path may then be a disguise for that file.
+    pub(crate) fn may_disguise(&self, pattern: &PathPattern) -> bool {
+        let is_final = |path: &[u8]| {
+            let mut changed = TRANSFORMATIONS.iter().filter_map(|transform| transform(path));
+            changed.all(|reading| reading == path)
+        };
+        self.list_all().any(|path| pattern.matches_loosely(path) && is_final(path))
+    }
+
     /// The script that an origin may run, if a suffix matches only the script's argument, as `*.css`
     /// does in `/a.php/b.css`. A pattern that names a script is meant for its arguments.
     pub(crate) fn find_script_outside(&self, pattern: &PathPattern) -> Option<&[u8]> {
