@@ -64,6 +64,18 @@ async fn a_site_decides_keys_and_lifetimes() {
 }
 
 #[tokio::test]
+async fn an_ignored_parameter_has_a_caveat_unless_it_is_stripped() {
+    for (site, has_caveat) in [
+        ("key.ignore = ['visit']", true),
+        ("key.ignore = ['visit']\nkey.strip = true", false),
+        ("key.ignore = ['other']", false),
+    ] {
+        let report = estimate("--json", site).await.json();
+        assert_eq!(report["caveats"].to_string().contains("key.strip"), has_caveat, "{site}");
+    }
+}
+
+#[tokio::test]
 async fn reports_have_curves_but_no_urls() {
     for flags in ["--html - --csv -", "--html - --json"] {
         let output = estimate(flags, "").await;

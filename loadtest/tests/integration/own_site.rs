@@ -15,6 +15,7 @@ const LOCATIONS: &str = r#"
     location /same { add_header ETag '"1"'; add_header Cache-Status 'a; hit'; return 200 same; }
     location /weak { add_header ETag 'W/"1"'; return 200 $request_id; }
     location /liar { add_header ETag '"1"'; return 200 $request_id; }
+    location /film { root .; }
     location /moved { return 302 /followed; }"#;
 
 /// nginx, which retires each connection after 20 requests.
@@ -125,6 +126,15 @@ async fn a_log_is_replayed_without_writes_and_states_what_it_left_out() {
     let seen = site.list_requests().await;
     assert!(seen.len() == 5 && !seen.concat().contains("DELETE"), "{seen:?}");
     assert_eq!(other.stats().await.totals.requests, 0);
+}
+
+#[tokio::test]
+async fn a_guessed_offset_is_no_failure() {
+    let Some(site) = OwnSite::start("").await else { return };
+    fs::write(site.folder.path().join("film"), [0_u8; 2000]).unwrap();
+    let log = format!("time,url,status,bytes\n{}", "0.5,/film,206,1000\n".repeat(5));
+    let report = site.run("--real-paths --trace", &log).await.json();
+    assert_eq!(report["statuses"], json!([{ "status": 206, "replies": 5 }]));
 }
 
 #[tokio::test]

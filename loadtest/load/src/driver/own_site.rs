@@ -7,8 +7,9 @@ use std::collections::HashMap;
 
 use futures::StreamExt;
 use http::header::{CONTENT_ENCODING, CONTENT_RANGE, ETAG, IF_NONE_MATCH, RANGE};
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::BodyStream;
+use hyper::body::Incoming;
 
 use super::LoadRun;
 use super::request::RequestOutline;
@@ -29,6 +30,8 @@ pub(super) struct SeenBodies {
     hashes: HashMap<blake3::Hash, blake3::Hash>,
     /// The latest `ETag` of each object.
     tags: HashMap<usize, String>,
+    /// The real size of each object whose offsets are guessed.
+    sizes: HashMap<usize, u64>,
 }
 
 impl SeenBodies {
@@ -57,15 +60,53 @@ fn identify_body(url: &SiteUrl, status: StatusCode, headers: &HeaderMap) -> Opti
     Some(hasher.finalize())
 }
 
+/// Moves a range that ends beyond an object into the object, and keeps its length. If the size is
+/// given as 0, the range moves to the start.
+fn fit_range(spec: RequestSpec, size_bytes: u64) -> RequestSpec {
+    match spec {
+        RequestSpec::Range { first, last } if last >= size_bytes => {
+            let span = last - first;
+            let first = (first % size_bytes.max(1)).min(size_bytes.saturating_sub(span + 1));
+            RequestSpec::Range { first, last: first + span }
+        }
+        _ => spec,
+    }
+}
+
+fn parse_object_size(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_RANGE)?.to_str().ok()?.rsplit_once('/')?.1.parse().ok()
+}
+
 impl LoadRun {
-    /// Requests `url` from `edge`, and checks the response.
-    pub(super) async fn exchange_with_site(
+    /// Requests a range whose offset is guessed. Until a response has stated the object's size, the
+    /// guess may get a 416; the range is then requested from the start.
+    async fn fetch_guessed_range(
+        &self,
+        mut due: ScheduledRequest,
+        edge: &EdgeUrl,
+        url: &SiteUrl,
+        sample: &mut RequestSample,
+    ) -> Result<Response<Incoming>, RequestFailure> {
+        let known_bytes = self.seen.lock().sizes.get(&due.object).copied();
+        due.spec = fit_range(due.spec, known_bytes.unwrap_or(u64::MAX));
+        let mut response = self.fetch_site_head(due, edge, url, sample).await?;
+        if response.status() == StatusCode::RANGE_NOT_SATISFIABLE {
+            due.spec = fit_range(due.spec, 0);
+            response = self.fetch_site_head(due, edge, url, sample).await?;
+        }
+        if let Some(size_bytes) = parse_object_size(response.headers()) {
+            self.seen.lock().sizes.insert(due.object, size_bytes);
+        }
+        Ok(response)
+    }
+
+    async fn fetch_site_head(
         &self,
         due: ScheduledRequest,
         edge: &EdgeUrl,
         url: &SiteUrl,
         sample: &mut RequestSample,
-    ) -> Result<(), RequestFailure> {
+    ) -> Result<Response<Incoming>, RequestFailure> {
         let condition = match due.spec {
             RequestSpec::Whole => None,
             RequestSpec::Range { first, last } => Some((RANGE, format!("bytes={first}-{last}"))),
@@ -76,7 +117,23 @@ impl LoadRun {
         };
         let method = if url.is_head { Method::HEAD } else { Method::GET };
         let outline = RequestOutline { method, host: &url.host, target: &url.target, condition };
-        let (head, body) = self.fetch_head(due, edge, outline, sample).await?.into_parts();
+        self.fetch_head(due, edge, outline, sample).await
+    }
+
+    /// Requests `url` from `edge`, and checks the response.
+    pub(super) async fn exchange_with_site(
+        &self,
+        due: ScheduledRequest,
+        edge: &EdgeUrl,
+        url: &SiteUrl,
+        sample: &mut RequestSample,
+    ) -> Result<(), RequestFailure> {
+        let response = if url.has_guessed_offsets && matches!(due.spec, RequestSpec::Range { .. }) {
+            self.fetch_guessed_range(due, edge, url, sample).await?
+        } else {
+            self.fetch_site_head(due, edge, url, sample).await?
+        };
+        let (head, body) = response.into_parts();
         let mut hasher = blake3::Hasher::new();
         let mut frames = BodyStream::new(body);
         while let Some(frame) = frames.next().await {
@@ -106,5 +163,17 @@ impl LoadRun {
             return Err(RequestFailure::new(FailureKind::Wrong, detail));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guessed_range_moves_into_the_object() {
+        let range = |first: u64| RequestSpec::Range { first, last: first + 9 };
+        let fitted = [60, 55, 30, 5, 0].map(|size_bytes| fit_range(range(50), size_bytes));
+        assert_eq!(fitted, [50, 45, 20, 0, 0].map(range));
     }
 }

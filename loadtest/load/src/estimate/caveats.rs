@@ -1,6 +1,7 @@
 //! The sentences about what a log cannot tell (PURE).
 
 use super::document::EstimateReport;
+use super::offsets::OffsetMargin;
 use super::survey::LogSurvey;
 use crate::units::{show_counted, show_period};
 
@@ -8,8 +9,14 @@ use crate::units::{show_counted, show_period};
 const PERIOD_ENOUGH_S: f64 = 6.5 * 86_400.0;
 /// With a larger sampling error, in points, the report suggests a remedy.
 const ERROR_NOTABLE_POINTS: f64 = 3.0;
+/// A smaller effect of guessed offsets, in points, is not reported.
+const MARGIN_NOTABLE_POINTS: f64 = 0.1;
 
-pub(super) fn list_caveats(report: &EstimateReport, survey: &LogSurvey) -> Vec<String> {
+pub(super) fn list_caveats(
+    report: &EstimateReport,
+    survey: &LogSurvey,
+    margin: OffsetMargin,
+) -> Vec<String> {
     let mut caveats = vec![
         "Which responses are private or vary by a header. Successful responses count as shared, \
          unless a logged Cache-Control or a rule in --site says otherwise."
@@ -36,6 +43,15 @@ pub(super) fn list_caveats(report: &EstimateReport, survey: &LogSurvey) -> Vec<S
              one to the origin, although nodes remember permissions.".to_owned(),
         );
     }
+    if survey.rules.has_unstripped_query {
+        caveats.push(
+            "Whether the origin needs the parameters that the key drops or sorts. If a key's first \
+             request has another query than the key, a node passes it on, and only the next miss is \
+             stored. The estimate omits this extra fetch per key; key.strip = true avoids it."
+                .to_owned(),
+        );
+    }
+    caveats.extend(describe_margin(margin));
     caveats.extend(describe_period(report, survey));
     let error = report.sampling_error;
     if report.log.sampled_pct < 100.0 {
@@ -50,6 +66,17 @@ pub(super) fn list_caveats(report: &EstimateReport, survey: &LogSurvey) -> Vec<S
         ));
     }
     caveats
+}
+
+fn describe_margin(margin: OffsetMargin) -> Option<String> {
+    let OffsetMargin { lower_points, higher_points } = margin;
+    (lower_points.max(higher_points) >= MARGIN_NOTABLE_POINTS).then(|| {
+        format!(
+            "Where ranges start. The offload of bytes is about {lower_points:.1} points lower if no \
+             ranges overlap, and {higher_points:.1} points higher if all do. Log Content-Range (in \
+             nginx, $sent_http_content_range in a JSON log)."
+        )
+    })
 }
 
 fn describe_period(report: &EstimateReport, survey: &LogSurvey) -> Option<String> {

@@ -11,6 +11,7 @@ use super::document::{
 };
 use super::key_sample::KeySample;
 use super::model::{ClusterModel, OriginCost};
+use super::offsets::OffsetMargin;
 use super::rules::OriginCause;
 use super::survey::LogSurvey;
 use super::volume::{MINUTE_MS, MinuteVolumes, TrafficShare, TrafficVolume};
@@ -89,7 +90,7 @@ pub(super) fn build_report(
         clusters.extend((0..lifetimes).map(|index| forecast.evaluate(*disk_bytes, totals, index)));
     }
     clusters.sort_by_key(|it| (it.disk_bytes, it.lifetime_s));
-    let (minutes, sampling_error) = forecast.replay_in_detail(*disk_bytes);
+    let (minutes, sampling_error, margin) = forecast.replay_in_detail(*disk_bytes);
     let mut report = EstimateReport {
         report_version: REPORT_VERSION,
         tool_version: env!("CARGO_PKG_VERSION"),
@@ -107,7 +108,7 @@ pub(super) fn build_report(
         parameters: survey.rules.queries.find_splitting(survey.total.requests),
         caveats: Vec::new(),
     };
-    report.caveats = list_caveats(&report, &survey);
+    report.caveats = list_caveats(&report, &survey, margin);
     Ok(report)
 }
 
@@ -165,8 +166,9 @@ impl Forecast<'_> {
         }
     }
 
-    /// The origin's traffic per minute under the first lifetime, and the sampling error of its sum.
-    fn replay_in_detail(&self, disk_bytes: u64) -> (MinuteVolumes, TrafficShare) {
+    /// The origin's traffic per minute under the first lifetime, and the errors of its sum from
+    /// sampling and from guessed offsets.
+    fn replay_in_detail(&self, disk_bytes: u64) -> (MinuteVolumes, TrafficShare, OffsetMargin) {
         let sample = &self.survey.sample;
         let mut minutes = self.survey.uncached_minutes.clone();
         let mut by_object = vec![TrafficVolume::default(); sample.objects];
@@ -186,7 +188,8 @@ impl Forecast<'_> {
         };
         let error =
             TrafficVolume { requests: error(|it| it.requests), bytes: error(|it| it.bytes) };
-        (minutes, error.to_share(self.survey.total))
+        let total = self.survey.total;
+        (minutes, error.to_share(total), OffsetMargin::compute(sample, &by_object, total))
     }
 
     fn evaluate_second_half(&self, origin: &MinuteVolumes) -> Option<TrafficShare> {

@@ -7,6 +7,7 @@
 
 use shoal_http::caching::parts::PART_BYTES;
 
+use super::offsets::GuessedObject;
 use super::rules::CacheTerms;
 use crate::workload::trace::{LoggedKind, LoggedResponse, place_responses};
 
@@ -52,11 +53,13 @@ pub(super) struct KeySample {
     key_max: u64,
     /// Number of distinct keys, after [`KeySample::finish`].
     pub(super) objects: usize,
+    /// The objects with guessed offsets, after [`KeySample::finish`].
+    pub(super) guessed: Vec<GuessedObject>,
 }
 
 impl KeySample {
     pub(super) fn new(runs_max: usize) -> Self {
-        Self { runs: Vec::new(), runs_max, key_max: u64::MAX, objects: 0 }
+        Self { runs: Vec::new(), runs_max, key_max: u64::MAX, objects: 0, guessed: Vec::new() }
     }
 
     /// The share of all keys that the sample covers, up to 1.
@@ -93,6 +96,7 @@ impl KeySample {
     pub(super) fn finish(&mut self) {
         self.runs.sort_unstable_by_key(|run| (run.terms.key, run.first_ms, run.position));
         for runs in self.runs.chunk_by_mut(|one, next| one.terms.key == next.terms.key) {
+            self.guessed.extend(GuessedObject::measure(self.objects, runs));
             place_responses(runs, |run| &mut run.response);
             runs.iter_mut().for_each(|run| run.terms.key = self.objects as u64);
             self.objects += 1;

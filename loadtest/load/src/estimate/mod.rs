@@ -6,6 +6,7 @@
 //! | `survey` | PURE: one pass over the log, with exact totals |
 //! | `key_sample`, `queries`, `volume` | PURE: what that pass keeps, in bounded memory |
 //! | `model` | PURE: a cluster as one cache with the nodes' eviction policy |
+//! | `offsets` | PURE: the error that guessed offsets of ranges may cause |
 //! | `forecast` | runs the model for each size |
 //! | `document`, `caveats`, `sheet` | PURE: the report |
 //!
@@ -17,6 +18,7 @@ mod document;
 mod forecast;
 mod key_sample;
 mod model;
+mod offsets;
 mod queries;
 mod rules;
 mod sheet;

@@ -1,5 +1,5 @@
 //! A cluster as one cache with the nodes' eviction policy (PURE). A full cluster keeps one copy of
-//! most content, so its disks add up.
+//! most content, so its disks add up. Only content that is never fresh has a copy per node.
 //!
 //! Expired content stays stored and is validated. Lifetimes thus do not affect eviction, and one pass
 //! serves all of them. Ranges follow "Large objects and ranges" in `docs/caching.md`.
@@ -10,6 +10,7 @@ use shoal_http::caching::parts::{PART_BYTES, PARTS_FROM_BYTES};
 use shoal_node::store::eviction::S3Fifo;
 
 use super::key_sample::{KeySample, RequestRun};
+use super::rules::hash_stably;
 use super::volume::TrafficVolume;
 use crate::scenario::estimate::LIFETIMES_MAX;
 use crate::workload::trace::{LoggedKind, LoggedResponse};
@@ -45,10 +46,12 @@ struct ModelObject {
     forwarded_until_ms: u64,
 }
 
+/// The numbers of an object, of its part, and of the node that has the copy (0 if it is shared).
+type ModelEntry = (u32, u32, u32);
+
 /// A cluster that starts empty.
 pub(super) struct ClusterModel {
-    /// Entries by the numbers of object and part.
-    policy: S3Fifo<(u32, u32)>,
+    policy: S3Fifo<ModelEntry>,
     capacity_bytes: u64,
     entry_bytes_max: u64,
     nodes: u64,
@@ -72,8 +75,9 @@ impl ClusterModel {
             nodes,
             objects: create_objects(sample),
         };
-        for run in &sample.runs {
-            let entry = (run.terms.key as u32, WHOLE);
+        for run in sample.runs.iter().flat_map(|run| split_among_nodes(*run, nodes)) {
+            let run = &run;
+            let entry = identify_entry(run, WHOLE);
             let was_stored = model.policy.contains(&entry);
             let fill = if was_stored { model.read_parts(run) } else { model.fill(run) };
             if !was_stored && !model.policy.contains(&entry) {
@@ -107,9 +111,8 @@ impl ClusterModel {
     /// Fetches an object that no node has.
     fn fill(&mut self, run: &RequestRun) -> TrafficVolume {
         let LoggedResponse { kind, bytes, size_bytes } = run.response;
-        let number = run.terms.key as u32;
         let is_range = matches!(kind, LoggedKind::Range { .. });
-        let object = &mut self.objects[number as usize];
+        let object = &mut self.objects[run.terms.key as usize];
         // A node forwards a client's conditions once, and fetches the object for the next such client.
         // Requests are taken to reach the nodes in turn.
         let node = (u64::from(run.position) % self.nodes) as u32;
@@ -127,14 +130,14 @@ impl ClusterModel {
             let range = find_read_bytes(run.response);
             for (part, extent) in list_parts(run.response, part_bytes) {
                 if range.start <= extent.start && extent.end <= range.end {
-                    self.store((number, part), extent.end - extent.start);
+                    self.store(identify_entry(run, part), extent.end - extent.start);
                 }
             }
-            self.store((number, WHOLE), 0);
+            self.store(identify_entry(run, WHOLE), 0);
             return TrafficVolume::new(1, bytes);
         }
         if kind != LoggedKind::Head {
-            self.store((number, WHOLE), size_bytes);
+            self.store(identify_entry(run, WHOLE), size_bytes);
         }
         match kind {
             LoggedKind::Range { .. } if bytes < size_bytes && run.terms.allows_parts => {
@@ -155,7 +158,7 @@ impl ClusterModel {
         }
         let mut follows_miss = false;
         for (part, extent) in list_parts(run.response, part_bytes) {
-            let entry = (run.terms.key as u32, part);
+            let entry = identify_entry(run, part);
             let is_miss = (follows_miss && self.nodes > 1) || !self.policy.contains(&entry);
             if is_miss {
                 fill += TrafficVolume::new(u64::from(!follows_miss), extent.end - extent.start);
@@ -167,11 +170,11 @@ impl ClusterModel {
         fill
     }
 
-    fn count_uses(&mut self, entry: (u32, u32), uses: u32) {
+    fn count_uses(&mut self, entry: ModelEntry, uses: u32) {
         (0..uses.min(USES_MAX)).for_each(|_| self.policy.on_use(&entry));
     }
 
-    fn store(&mut self, entry: (u32, u32), body_bytes: u64) {
+    fn store(&mut self, entry: ModelEntry, body_bytes: u64) {
         let unit = if body_bytes > 2 * BLOCK_BYTES { BLOCK_BYTES } else { 1 };
         let bytes = body_bytes.next_multiple_of(unit) + ENTRY_BYTES;
         if bytes > self.entry_bytes_max || self.policy.contains(&entry) {
@@ -182,6 +185,24 @@ impl ClusterModel {
         {}
         self.policy.on_insert(entry, bytes);
     }
+}
+
+/// Divides a run for content with a copy per node among the nodes, starting at a random one. Each
+/// share has its node's number as its position. Other runs stay as they are.
+fn split_among_nodes(run: RequestRun, nodes: u64) -> impl Iterator<Item = RequestRun> {
+    let shares = if run.terms.is_per_node { nodes.min(u64::from(run.count)) as u32 } else { 1 };
+    (0..shares).map(move |share| {
+        if !run.terms.is_per_node {
+            return run;
+        }
+        let node = (hash_stably(run.position) % nodes + u64::from(share)) % nodes;
+        RequestRun { count: (run.count - share).div_ceil(shares), position: node as u32, ..run }
+    })
+}
+
+/// The entry that a result of [`split_among_nodes`] reads.
+fn identify_entry(run: &RequestRun, part: u32) -> ModelEntry {
+    (run.terms.key as u32, part, if run.terms.is_per_node { run.position } else { 0 })
 }
 
 /// Creates the objects, with parts large enough to bound the time and memory of a replay.

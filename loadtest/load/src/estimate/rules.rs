@@ -63,6 +63,8 @@ pub(super) struct CacheTerms {
     pub(super) key: u64,
     pub(super) lifetimes_s: LifetimesS,
     pub(super) allows_parts: bool,
+    /// The response is never fresh, so each node fetches its own copy from the origin.
+    pub(super) is_per_node: bool,
 }
 
 /// The sites, and what applying them has shown.
@@ -78,6 +80,8 @@ pub(super) struct EstimateRules {
     pub(super) queries: QuerySurvey,
     pub(super) has_assumed_lifetime: bool,
     pub(super) has_authorized_site: bool,
+    /// A request's query differed from its key's, at a site without `key.strip`.
+    pub(super) has_unstripped_query: bool,
 }
 
 /// A hash that is the same in every run, so that an estimate can be repeated.
@@ -100,6 +104,7 @@ impl EstimateRules {
             queries: QuerySurvey::default(),
             has_assumed_lifetime: false,
             has_authorized_site: false,
+            has_unstripped_query: false,
         })
     }
 
@@ -127,7 +132,8 @@ impl EstimateRules {
         } else {
             (request.status, OriginCause::Status)
         };
-        let target = site.key.target(&target);
+        let requested: &str = &target;
+        let target = site.key.target(requested);
         let key = match self.sites {
             Some(_) => hash_stably((object_key(&[0; 32], &site, host, &target), status)),
             None => hash_stably((host, &target, status)),
@@ -135,7 +141,10 @@ impl EstimateRules {
         let lifetimes_s =
             self.find_lifetimes(&site, status, &request.cache_control).ok_or(cause)?;
         self.queries.add(&request.host, &target);
-        Ok(CacheTerms { key, lifetimes_s, allows_parts: site.parts != InParts::Off })
+        self.has_unstripped_query |=
+            site.key.changes_query() && !site.key.strip && target != requested;
+        let is_per_node = lifetimes_s == [0; LIFETIMES_MAX] && !site.origin_authorizes();
+        Ok(CacheTerms { key, lifetimes_s, allows_parts: site.parts != InParts::Off, is_per_node })
     }
 
     fn find_lifetimes(

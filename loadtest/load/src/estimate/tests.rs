@@ -2,6 +2,7 @@
 
 use super::forecast::ReplayTotals;
 use super::key_sample::{KeySample, RequestRun};
+use super::offsets::OffsetMargin;
 use super::rules::{CacheTerms, hash_stably};
 use super::volume::TrafficVolume;
 use crate::rng::Xoshiro256;
@@ -21,6 +22,7 @@ fn take_sample(
             key: hash_stably(object),
             lifetimes_s: [0, 10, 600, 1 << 30],
             allows_parts: true,
+            is_per_node: false,
         };
         let at_ms = u64::from(position) * 1000;
         sample.add(RequestRun {
@@ -90,4 +92,27 @@ fn an_object_larger_than_a_node_is_never_a_hit() {
     let sample = take_sample(9, (0..3).map(|_| (0, whole(40 * MIB))));
     let fills = [1, 3].map(|nodes| ReplayTotals::simulate(&sample, 64 * MIB, nodes).fills.requests);
     assert_eq!(fills, [1.0, 3.0]);
+}
+
+#[test]
+fn each_node_fetches_content_that_is_never_fresh() {
+    for runs_max in [usize::MAX, 2000] {
+        let mut sample = take_sample(runs_max, (0..6000).map(|_| (0, whole(100))));
+        sample.runs.iter_mut().for_each(|run| run.terms.is_per_node = true);
+        let totals = ReplayTotals::simulate(&sample, MIB, 3);
+        assert_eq!(totals.fills, TrafficVolume::new(3, 300));
+        assert_eq!(totals.validations[0].requests, 5997.0);
+    }
+}
+
+#[test]
+fn guessed_offsets_have_a_margin_in_the_direction_of_the_doubt() {
+    let kind = LoggedKind::UnplacedRange { client: 1 };
+    for (bytes, expected) in [(5 * MIB, [90.0, 0.0]), (4 * MIB, [0.0, 90.0])] {
+        let sample =
+            take_sample(99, (0..10).map(|_| (0, LoggedResponse { kind, bytes, size_bytes: 0 })));
+        let fills = ReplayTotals::simulate(&sample, 999 * MIB, 3).fills;
+        let margin = OffsetMargin::compute(&sample, &[fills], TrafficVolume::new(10, 10 * bytes));
+        assert_eq!([margin.lower_points, margin.higher_points], expected);
+    }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::{baseline::FigureChange, document::RunReport, sheet::Sheet, sources::SourceReport};
 use crate::sample::FailureKind;
 use crate::scenario::shape::Shape;
-use crate::units::{show_bytes, show_count, show_number, show_us};
+use crate::units::{show_bytes, show_count, show_counted, show_number, show_us};
 
 /// A source is mentioned if its share of time exceeds its share of requests by more than this many
 /// percentage points.
@@ -15,8 +15,8 @@ impl RunReport {
     pub(super) fn summarise<'a>(&'a self, sheet: &mut Sheet<'a>) {
         let received = &self.received;
         sheet.setting = format!(
-            "{} requests in {:.1} s: {} of {} objects, {} received ({}/s)",
-            show_count(self.requests.due),
+            "{} in {:.1} s: {} of {} objects, {} received ({}/s)",
+            show_counted(self.requests.due, "request"),
             self.elapsed_ms as f64 / 1e3,
             received.objects_touched,
             self.scenario.load.catalog.objects,
@@ -87,22 +87,23 @@ impl RunReport {
         let counts = &self.requests;
         let wrong = self.failures.iter().find(|failure| failure.kind == FailureKind::Wrong);
         if self.scenario.load.is_own_site() {
-            let hits = self.cache_statuses.iter().filter(|it| it.cache_status == "hit");
+            let rows = self
+                .cache_statuses
+                .iter()
+                .map(|it| (it.cache_status.as_str(), it.source, it.requests));
             return format!(
-                "{} requests succeeded, {} of them hits by Cache-Status, and {} failed. {} bodies were \
-                 compared under a strong ETag, and {} differed.",
-                show_count(counts.verified),
-                show_count(hits.map(|it| it.requests).sum()),
+                "{}, and {} failed. Of {} of bodies under a strong ETag, {} differed.",
+                describe_successes(counts.verified, rows),
                 show_count(counts.failed),
-                show_count(counts.compared),
+                show_counted(counts.compared, "comparison"),
                 wrong.map_or(0, |failure| failure.count)
             );
         }
         let mut text = format!(
-            "{} requests in {:.1} s over {} objects: {} verified byte for byte, {} failed, {} with a wrong byte",
-            show_count(counts.due),
+            "{} in {:.1} s over {}: {} verified byte for byte, {} failed, {} with a wrong byte",
+            show_counted(counts.due, "request"),
             self.elapsed_ms as f64 / 1e3,
-            show_count(self.received.objects_touched),
+            show_counted(self.received.objects_touched, "object"),
             show_count(counts.verified),
             show_count(counts.failed),
             wrong.map_or(0, |failure| failure.count),
@@ -206,6 +207,20 @@ impl RunReport {
     }
 }
 
+/// Each of `rows` has a cache status, a source and a number of requests. A reply from a peer is a
+/// miss for its node, but a hit for the cluster.
+fn describe_successes<'a>(
+    verified: u64,
+    rows: impl Iterator<Item = (&'a str, &'a str, u64)>,
+) -> String {
+    let hits = rows.filter(|(status, source, _)| *status == "hit" || *source == "peer");
+    format!(
+        "{} succeeded, {} from the cache or its peers by Cache-Status",
+        show_counted(verified, "request"),
+        show_count(hits.map(|(_, _, requests)| requests).sum())
+    )
+}
+
 /// A sentence about the source whose share of time most exceeds its share of requests.
 fn describe_slowest_source(sources: &[SourceReport]) -> Option<String> {
     let excess_pts = |source: &SourceReport| source.time_pct - source.requests_pct;
@@ -223,4 +238,17 @@ fn describe_slowest_source(sources: &[SourceReport]) -> Option<String> {
             slowest.time_pct, slowest.requests_pct
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replies_from_peers_count_as_hits() {
+        let rows = [("hit", "memory", 28), ("fwd=miss", "peer", 39), ("fwd=miss", "origin", 30)];
+        let text = describe_successes(97, rows.into_iter());
+        assert!(text.starts_with("97 requests succeeded, 67 from"), "{text}");
+        assert!(describe_successes(1, std::iter::empty()).starts_with("1 request succeeded"));
+    }
 }

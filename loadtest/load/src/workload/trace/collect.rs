@@ -1,6 +1,6 @@
 //! Collects the requests of a scan into a trace that can be replayed (PURE).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -44,6 +44,7 @@ impl TraceCollector {
             target: request.target.clone(),
             is_head: request.response.kind == LoggedKind::Head,
             logged_status: (!request.is_content()).then_some(request.status),
+            has_guessed_offsets: false,
         };
         let is_wanted =
             if self.keeps_urls { url.is_sendable() } else { request.is_content() && !url.is_head };
@@ -73,8 +74,11 @@ impl TraceCollector {
         let is_timed = !self.lacks_times;
         // Times are not negative, so their bits have their order.
         let order = |it: &CollectedRequest| (is_timed.then_some(it.at_s.to_bits()), it.position);
+        let unplaced = self.requests.iter().filter(|it| it.response.lacks_offset());
+        let guessed: HashSet<_> = unplaced.map(|it| it.object).collect();
+        let is_log = summary.formats.iter().any(|format| *format != TABLE);
         // A table states the size of the object in each request.
-        if summary.formats.iter().any(|format| *format != TABLE) {
+        if is_log {
             self.requests.sort_unstable_by_key(|it| (it.object, order(it)));
             for requests in self.requests.chunk_by_mut(|one, next| one.object == next.object) {
                 place_responses(requests, |it| &mut it.response);
@@ -83,6 +87,9 @@ impl TraceCollector {
             self.requests.iter_mut().for_each(|it| it.response.size_bytes = it.response.bytes);
         }
         self.requests.sort_unstable_by_key(order);
+        if is_log && is_timed {
+            spread_whole_seconds(&mut self.requests);
+        }
         let mut trace = ParsedTrace { notes: summary.notes, ..ParsedTrace::default() };
         let mut renumbered = HashMap::new();
         for &CollectedRequest { object, at_s, response, .. } in &self.requests {
@@ -98,12 +105,32 @@ impl TraceCollector {
         if self.keeps_urls {
             let mut urls: Vec<_> = self.numbers.into_iter().collect();
             urls.sort_by_cached_key(|(_, number)| renumbered.get(number));
-            trace.urls = urls.into_iter().map(|(url, _)| url).collect();
+            trace.urls = urls
+                .into_iter()
+                .map(|(url, number)| SiteUrl {
+                    has_guessed_offsets: guessed.contains(&number),
+                    ..url
+                })
+                .collect();
         }
         if self.ignored > 0 {
             let requests = show_counted(self.ignored, "request");
             trace.notes.push(format!("left out {requests}: only a {wanted} is replayed"));
         }
         Ok(trace)
+    }
+}
+
+/// If the sorted `requests` have only whole seconds, spaces those of each second evenly. A replay
+/// would otherwise measure bursts that the site never had.
+fn spread_whole_seconds(requests: &mut [CollectedRequest]) {
+    if requests.iter().any(|it| it.at_s.fract() > 0.0) {
+        return;
+    }
+    for second in requests.chunk_by_mut(|one, next| one.at_s == next.at_s) {
+        let count = second.len() as f64;
+        for (index, request) in second.iter_mut().enumerate() {
+            request.at_s += index as f64 / count;
+        }
     }
 }

@@ -1,13 +1,19 @@
 //! Infers an object's size and the bytes that each request read (PURE). Logs record the bytes that
 //! were sent, but seldom either of these. Replays and estimates share these assumptions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use shoal_proto::limits::OBJECT_BYTES_MAX;
 
 /// A 200 that lacks more of its object is an aborted download. A smaller difference may also come
 /// from compression or a changed page.
 const ABORTED_FROM_BYTES: u64 = 4 << 20;
+/// Clients that read in chunks of a fixed length choose a multiple of one of these.
+const CHUNK_UNITS_BYTES: [u64; 2] = [1000, 1024];
+/// Longer chunks are taken to belong to downloads, which end with a shorter range.
+const PLAYER_CHUNK_BYTES_MAX: u64 = 4 << 20;
+/// Lengths that recur less often than once in this many ranges may do so by chance.
+const RANGES_PER_REPEAT_MAX: usize = 20;
 
 /// What a response contained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,8 +41,32 @@ pub(crate) struct LoggedResponse {
     pub(crate) size_bytes: u64,
 }
 
+impl LoggedResponse {
+    /// Whether this is a range whose offset has yet to be guessed.
+    pub(crate) fn lacks_offset(&self) -> bool {
+        matches!(self.kind, LoggedKind::UnplacedRange { .. })
+    }
+}
+
+/// Whether different ranges of an object are unlikely to share this length: it is neither short nor
+/// round.
+fn is_distinctive(bytes: u64) -> bool {
+    CHUNK_UNITS_BYTES.iter().all(|unit| bytes > *unit && !bytes.is_multiple_of(*unit))
+}
+
+/// Whether distinctive lengths recur, as they do when all players read the same segments of a film.
+fn has_segments(lengths: impl Iterator<Item = u64>) -> bool {
+    let lengths: Vec<_> = lengths.filter(|bytes| is_distinctive(*bytes)).collect();
+    let repeats = lengths.len() - lengths.iter().collect::<HashSet<_>>().len();
+    repeats * RANGES_PER_REPEAT_MAX > lengths.len()
+}
+
 /// Gives all responses for one object its size, and all ranges an offset. `requests` are in the
 /// order of their times.
+///
+/// Ranges of the same distinctive length are the same range, whoever requests them. Any other range
+/// follows the furthest one that its client has read. Segments do not overlap, so a new segment follows
+/// the furthest one of any client.
 pub(crate) fn place_responses<T>(requests: &mut [T], response: fn(&mut T) -> &mut LoggedResponse) {
     let mut size_bytes = 0;
     let mut is_size_known = false;
@@ -50,12 +80,25 @@ pub(crate) fn place_responses<T>(requests: &mut [T], response: fn(&mut T) -> &mu
         size_bytes = size_bytes.max(end).max(it.size_bytes);
     }
     let end_max = if is_size_known { size_bytes } else { size_bytes.max(OBJECT_BYTES_MAX) };
+    let are_ranges_whole = size_bytes > PLAYER_CHUNK_BYTES_MAX
+        && requests.iter_mut().map(response).all(|it| !it.lacks_offset() || it.bytes == size_bytes);
+    let unplaced = requests.iter_mut().map(response).filter(|it| it.lacks_offset());
+    // The longest range may be the whole object, which also recurs without segments.
+    let is_segmented = has_segments(unplaced.map(|it| it.bytes).filter(|it| *it < size_bytes));
     let mut positions = HashMap::new();
+    let mut firsts_by_length = HashMap::new();
     for it in requests.iter_mut().map(response) {
         if let LoggedKind::UnplacedRange { client } = it.kind {
-            let position: &mut u64 = positions.entry(client).or_default();
-            let first = if *position < end_max { (*position).min(end_max - it.bytes) } else { 0 };
-            *position = first + it.bytes;
+            let reader = if is_segmented && is_distinctive(it.bytes) { 0 } else { client };
+            let position: &mut u64 = positions.entry(reader).or_default();
+            if *position >= end_max {
+                *position = 0;
+            }
+            let mut first = (*position).min(end_max - it.bytes);
+            if are_ranges_whole || is_distinctive(it.bytes) {
+                first = *firsts_by_length.entry(it.bytes).or_insert(first);
+            }
+            *position = (*position).max(first + it.bytes);
             size_bytes = size_bytes.max(*position);
             it.kind = LoggedKind::Range { first };
         }

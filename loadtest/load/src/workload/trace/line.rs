@@ -87,11 +87,29 @@ impl LoggedRequest {
         if !query.is_empty() && !target.contains('?') {
             self.target.extend(["?", query]);
         }
+        if self.target.contains("\\x") {
+            self.target = convert_escapes(&self.target);
+        }
         let virtual_host = find_virtual_host(values.text(LogField::Prefix));
         let host = first_present([values.text(LogField::Host), virtual_host, host]);
         strip_port(host).clone_into(&mut self.host);
         self.host.make_ascii_lowercase();
     }
+}
+
+/// Converts `\xC3`, which nginx and Apache log for a raw byte, to `%C3`.
+fn convert_escapes(target: &str) -> String {
+    let mut pieces = target.split("\\x");
+    let mut converted = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        match piece.split_at_checked(2) {
+            Some((digits, rest)) if digits.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+                converted.extend(["%", digits.to_ascii_uppercase().as_str(), rest]);
+            }
+            _ => converted.extend(["\\x", piece]),
+        }
+    }
+    converted
 }
 
 fn first_present(texts: [&str; 3]) -> &str {

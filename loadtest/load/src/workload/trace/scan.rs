@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::extent::LoggedKind;
 use super::fields::{FieldName, LogField};
 use super::line::LoggedRequest;
 use super::lines::{LineSource, NumberedLine};
@@ -153,8 +152,7 @@ impl<'a> LogScanner<'a> {
                     last_line = line.number;
                 }
                 self.unused.retain(|name| !self.parser.values.has(name.field));
-                let kind = self.parser.request.response.kind;
-                self.unplaced_ranges += u64::from(matches!(kind, LoggedKind::UnplacedRange { .. }));
+                self.unplaced_ranges += u64::from(self.parser.request.response.lacks_offset());
                 (self.on_request)(&self.parser.request)?;
                 self.count_request();
             } else if matches!(layout, LineLayout::Columns(_))
@@ -276,8 +274,8 @@ impl<'a> LogScanner<'a> {
         }
         if self.unplaced_ranges > 0 {
             self.summary.notes.push(format!(
-                "the log lacks the offsets of {}; each client is assumed to read an object in \
-                 order from its start",
+                "the log lacks the offsets of {}; they are guessed from lengths and client \
+                 addresses. Log Content-Range (in nginx, $sent_http_content_range in a JSON log)",
                 show_counted(self.unplaced_ranges, "range")
             ));
         }

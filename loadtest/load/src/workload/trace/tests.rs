@@ -199,3 +199,53 @@ fn a_row_with_a_sum_is_ignored_with_a_note() {
     assert_eq!(requests("a,1\nSubtotal,1\nb,2\nSubtotal,2\nGrand Total:,3\n"), [(0, 1), (1, 2)]);
     assert_eq!(requests("a,1\ntotal,7\nb,8\n"), [(0, 1), (1, 7), (2, 8)], "no sums");
 }
+
+fn read_with_urls(log: &str) -> ParsedTrace {
+    let options = TraceOptions { keeps_urls: true, ..TraceOptions::default() };
+    collect(options, |scanner| scanner.scan_text(&mut log.as_bytes())).unwrap()
+}
+
+#[test]
+fn a_repeated_length_is_the_same_range_unless_it_is_a_chunk() {
+    const MIB: u64 = 1 << 20;
+    for (lengths, firsts) in [
+        ([5 * MIB; 4], [0; 4]),
+        ([7001, 9002, 7001, 8003], [0, 7001, 0, 16_003]),
+        ([MIB; 4], [0, MIB, 2 * MIB, 3 * MIB]),
+        ([5 * MIB, 5 * MIB, 5 * MIB, 7001], [0, 5 * MIB, 10 * MIB, 15 * MIB]),
+    ] {
+        let lines = lengths.map(|bytes| LOGGED.replace("200 5000", &format!("206 {bytes}")));
+        let trace = read_with_urls(&lines.concat());
+        let kinds: Vec<_> = trace.responses.iter().map(|it| it.kind).collect();
+        assert_eq!(kinds, firsts.map(|first| LoggedKind::Range { first }));
+        assert!(trace.urls[0].has_guessed_offsets);
+    }
+    assert!(!read_with_urls(LOGGED).urls[0].has_guessed_offsets);
+}
+
+#[test]
+fn segments_of_different_clients_do_not_overlap() {
+    let lines = [(1, 7001), (1, 9002), (2, 7001), (2, 8003)].map(|(client, bytes)| {
+        LOGGED
+            .replace("10.0.0.1", &format!("10.0.0.{client}"))
+            .replace("200 5000", &format!("206 {bytes}"))
+    });
+    assert_eq!(requests(&lines.concat()), [(0, 7001 + 9002 + 8003); 4]);
+}
+
+#[test]
+fn only_a_log_with_whole_seconds_is_spread() {
+    let exact = "time,url,status,bytes\n1,/a,200,5\n1,/a,200,5\n1.5,/a,200,5\n2,/a,200,5\n";
+    let rounded = LOGGED.repeat(4);
+    for (log, expected) in [(rounded.as_str(), [0, 250, 500, 750]), (exact, [0, 0, 500, 1000])] {
+        let trace = read_timed(log.as_bytes()).unwrap();
+        let moments: Vec<_> = trace.timestamps.iter().map(Duration::as_millis).collect();
+        assert_eq!(moments, expected);
+    }
+}
+
+#[test]
+fn logged_escapes_become_percent_encoding() {
+    let trace = read_with_urls(&LOGGED.replace("/a", r"/caf\xC3\xa9/\xyz"));
+    assert_eq!(trace.urls[0].target, r"/caf%C3%A9/\xyz");
+}
