@@ -47,6 +47,13 @@ pub(crate) struct ModelCluster {
 impl ModelCluster {
     /// Starts a cluster whose address has `network` as its second byte.
     pub(crate) async fn start(network: u8) -> Self {
+        let cluster = Self::start_empty(network).await;
+        fill_store(&cluster, 0).await;
+        cluster
+    }
+
+    /// Like [`Self::start`], but both nodes have spare room.
+    pub(crate) async fn start_empty(network: u8) -> Self {
         let binary = &select_binary();
         let candidates = (std::process::id()..).take(100);
         let mut addresses = candidates.map(|id| crate::credentials::run_address(network, id));
@@ -74,7 +81,6 @@ impl ModelCluster {
         for node in 0..2 {
             cluster.call_until(node, "GET", "/readyz", &Value::Null, |_| true).await;
         }
-        fill_store(&cluster, 0).await;
         cluster
     }
 

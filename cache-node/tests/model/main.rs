@@ -1,7 +1,7 @@
 //! The model test of the edge: whatever Shoal answers, the origin would have given that client
 //! within the time that the rules allow.
 //!
-//! Each seed generates one scenario of each of two families. Their steps run against real nodes and
+//! Each seed generates one scenario of each of three families. Their steps run against real nodes and
 //! mock hosts on loopback, an oracle judges the recorded history, and a failing scenario is shrunk
 //! (`family.rs`). A seed fixes the scenario, but not the order of concurrent requests.
 //!
@@ -9,8 +9,9 @@
 //! |---|---|---|
 //! | upstreams | registries, hubs, buckets and their quirks; ranges, conditions, time and failures | `generate.rs`, `catalogue/`, `oracle/` |
 //! | sites | every key of a site; spellings of paths, hosts, headers and cookies; proxies and chains | `sites/` |
+//! | visitors | lifetimes, ages, variants, crowds, and what CDNs and browsers add; it also judges the cost | `visitors/` |
 //!
-//! `survival/` is a third test, with a cluster per seed: pins under outages, restarts and damage.
+//! `survival/` is a further test, with a cluster per seed: pins under outages, restarts and damage.
 //!
 //! To add a behaviour of upstreams, add a `Quirk`, implement it in `world.rs`, and use it in
 //! `catalogue/`. The oracle calls the same world, so it needs a change only for a new rule. A new
@@ -60,6 +61,7 @@ mod scenario;
 mod shrink;
 mod sites;
 mod survival;
+mod visitors;
 mod wire;
 mod world;
 
@@ -69,6 +71,7 @@ use cluster::ModelCluster;
 use family::run_seeds;
 use run::GeneratedUpstreams;
 use sites::GeneratedSites;
+use visitors::GeneratedVisitors;
 
 const SEEDS_DEFAULT: u64 = 1000;
 /// By default, one in this many seeds also runs with pins.
@@ -109,6 +112,13 @@ async fn every_response_of_a_generated_site_is_for_its_client() {
     let cluster = ModelCluster::start(101).await;
     GeneratedSites::write_secrets(&cluster);
     run_seeds::<GeneratedSites>(&cluster).await;
+    cluster.assert_clean_logs();
+}
+
+#[tokio::test]
+async fn every_response_to_a_visitor_costs_no_more_than_it_must() {
+    let cluster = ModelCluster::start_empty(102).await;
+    run_seeds::<GeneratedVisitors>(&cluster).await;
     cluster.assert_clean_logs();
 }
 

@@ -11,6 +11,12 @@ impl HeaderLines {
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
+    /// All lines of a header as one list.
+    pub(crate) fn join(&self, name: &str) -> Option<String> {
+        let values = self.0.iter().filter(|(own, _)| own == name).map(|(_, value)| value.clone());
+        values.reduce(|list, value| format!("{list}, {value}"))
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.get(name).is_some()
     }
