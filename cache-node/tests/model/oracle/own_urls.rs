@@ -41,15 +41,13 @@ pub(super) fn check_own_urls(history: &RunHistory) -> Vec<RuleViolation> {
     list_unshared_with_parameters(history).into_iter().filter(is_lost).map(report).collect()
 }
 
-/// Whether the response was fetched with ignored parameters, and therefore not stored, because an
-/// earlier response for the resource was not shared.
+/// Whether the response was fetched with ignored parameters, and therefore not stored, because it
+/// was the first for the resource, or an earlier one was not shared.
 pub(super) fn is_passed_for_own_url(history: &RunHistory, client: &ClientExchange) -> bool {
-    let mut others = history.events.clients.iter().filter(|it| !std::ptr::eq(*it, client));
+    let others = history.events.clients.iter().filter(|it| !std::ptr::eq(*it, client));
+    let mut others = others.filter(|it| it.visit.resource == client.visit.resource);
+    let is_first = others.clone().all(|it| it.done >= client.sent);
     client.request.parameter("utm_source").is_some()
         && client.response.is_passed()
-        && others.any(|it| {
-            it.visit.resource == client.visit.resource
-                && it.sent <= client.done
-                && it.response.is_passed()
-        })
+        && (is_first || others.any(|it| it.sent <= client.done && it.response.is_passed()))
 }

@@ -71,8 +71,12 @@ impl<'a> SiteRules<'a> {
     /// The first path rule that matches.
     pub(crate) fn find_rule(self, path: &str) -> Option<&'a Value> {
         let applies = |rule: &&Value| {
-            rule["prefix"].as_str().is_some_and(|prefix| path.starts_with(prefix))
-                || rule["glob"].as_str().is_some_and(|glob| matches_glob(glob, path))
+            let mut extensions = strings(&rule["extensions"]).peekable();
+            let is_suffix =
+                |it: &str| path.to_lowercase().ends_with(&format!(".{}", it.to_lowercase()));
+            rule["prefix"].as_str().is_none_or(|prefix| path.starts_with(prefix))
+                && rule["glob"].as_str().is_none_or(|glob| matches_glob(glob, path))
+                && (extensions.peek().is_none() || extensions.any(is_suffix))
         };
         self.0["path"].as_array().into_iter().flatten().find(applies)
     }

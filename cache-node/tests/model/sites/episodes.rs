@@ -7,7 +7,7 @@ use super::plan::{
     Approach, Login, PageFormat, PageValidator, PageVisit, Person, Safeguard, SignedScope, SiteStep,
 };
 use super::spelling::{CLAIMS, DIRECTORIES, ENCODED_PATH, HostSpelling, Oddity, PathSpelling};
-use super::writer::{ANALYTICS_COOKIE, PlanWriter};
+use super::writer::{ANALYTICS_COOKIE, PlanWriter, UNLISTED_COOKIE};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Episode {
@@ -246,7 +246,8 @@ impl PlanWriter {
     }
 
     fn add_hit_search(&mut self, round: usize, page: usize) {
-        let headers = vec![ANALYTICS_COOKIE];
+        let mut headers = vec![ANALYTICS_COOKIE, "cf-connecting-ip: 203.0.113.{serial}"];
+        headers.extend(self.rng.chance(60).then_some(UNLISTED_COOKIE));
         let visit = PageVisit { headers, ..self.draw_visit(Guest, page) };
         self.add_step(round, SiteStep::SeekHit(visit));
     }
@@ -424,7 +425,7 @@ impl PlanWriter {
             self.plan.pages[page].validator = PageValidator::Strong;
             let mut read = PageVisit { headers: Vec::new(), ..self.draw_visit(Guest, page) };
             self.add_visit(0, read.clone());
-            read.headers.extend(self.rng.chance(40).then_some(ANALYTICS_COOKIE));
+            read.headers.extend(self.rng.chance(40).then_some(UNLISTED_COOKIE));
             self.add_step(1, SiteStep::SeekHit(read));
         }
     }

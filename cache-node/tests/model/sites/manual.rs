@@ -22,7 +22,10 @@ impl<'a> PageSettings<'a> {
         let ends = ["%3F", "%23", "%EF%BC%9F"].into_iter().filter_map(|it| self.path.find(it));
         let cut = &self.path[..ends.min().unwrap_or(self.path.len())];
         let site = SiteRules(self.site);
-        let is_suffix = |rule: &Value| rule["glob"].as_str().is_some_and(|it| !it.ends_with('*'));
+        let is_suffix = |rule: &Value| {
+            rule["glob"].as_str().is_some_and(|it| !it.ends_with('*'))
+                || strings(&rule["extensions"]).next().is_some()
+        };
         match site.find_rule(self.path) {
             rule if rule == site.find_rule(cut) => self.path,
             Some(rule) if is_suffix(rule) => cut,
@@ -85,7 +88,8 @@ impl<'a> PageSettings<'a> {
     }
 
     pub(super) fn lists_cookie(self, list: &str, name: &str) -> bool {
-        strings(&self.get("cookies")[list]).any(|glob| matches_glob(glob, name))
+        let is_match = |glob| matches_glob(glob, name) || (glob == "@analytics" && name == "_ga");
+        strings(&self.get("cookies")[list]).any(is_match)
     }
 
     /// Whether the origin receives that cookie with a `GET` that has no other.
@@ -108,7 +112,30 @@ impl<'a> PageSettings<'a> {
 
     /// Whether requests with that login bypass the cache.
     pub(super) fn bypasses_for(self, login: Login) -> bool {
-        self.bypasses() || (login == Login::Cookie && self.lists_cookie("bypass", "session"))
+        let is_listed = |list: &str, name: &str| {
+            // The generated conditions on a value accept every token.
+            let mut names =
+                strings(&self.get("bypass_if")[list]).filter_map(|it| it.split('=').next());
+            names.any(|glob| matches_glob(&glob.to_lowercase(), name))
+        };
+        self.bypasses()
+            || match login {
+                Login::Cookie => self.lists_cookie("bypass", "session"),
+                Login::Header(name) => is_listed("headers", name),
+                Login::Parameter(name) => is_listed("query", name),
+                Login::Bearer | Login::Connection(_) => false,
+            }
+    }
+
+    /// Whether the origin receives that login with a `GET`.
+    pub(super) fn sends_login(self, login: Login) -> bool {
+        match login {
+            Login::Cookie => self.sends_cookie("session"),
+            Login::Parameter(name) if self.get("key")["strip"] == true => {
+                self.has_parameter_in_key(name) || self.bypasses_for(login)
+            }
+            _ => true,
+        }
     }
 
     /// Whether the site has a setting that keeps the pages of users with that login apart.

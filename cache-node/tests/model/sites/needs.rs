@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::application::{ADDED_HEADERS, INPUT_HEADERS, OriginCall, has_site_secret};
 use super::manual::{PageSettings, sends_forwarding_headers, trusts_proxies};
 use super::markers::{MEMBERS_MARKER, mark_person};
-use super::plan::{Approach, Login, Page, PageFormat, PageVisit, Person, Readership, SignedScope};
+use super::plan::{Approach, Page, PageFormat, PageVisit, Person, Readership, SignedScope};
 use super::request::{choose_host, is_secure};
 use super::spelling::{ENCODED_PATH, PLAIN_PATH};
 use super::stage::{OriginServer, PageExchange, SiteEvent, SiteStage, StageState};
@@ -75,10 +75,13 @@ impl EventContext<'_> {
                 let rule = self.judge_arrival(*server, *page, &request.to_text())?;
                 Some(RuleViolation::certain(rule, format!("{server:?}: {:?}", request.to_text())))
             }
-            SiteEvent::HitSought { page, is_found, fetches } => {
+            SiteEvent::HitSought { page, is_found, fetches, has_unlisted_cookie } => {
                 let rule = if !is_found {
                     "browsers get no hits"
-                } else if *fetches > 1 && self.needs_one_fetch(*page) {
+                } else if self
+                    .limit_fetches(*page, *has_unlisted_cookie)
+                    .is_some_and(|it| *fetches > it)
+                {
                     "harmless cookies cause further requests to the origin"
                 } else {
                     return None;
@@ -92,13 +95,16 @@ impl EventContext<'_> {
         }
     }
 
-    /// Whether one origin fetch must be enough: the site strips the analytics cookie or declares it
-    /// harmless, and sets no short lifetime.
-    fn needs_one_fetch(&self, page: usize) -> bool {
+    /// The fetches that must be enough for a hit, unless the site sets a short lifetime. A cookie that
+    /// the site neither removes nor declares harmless may cost one more.
+    fn limit_fetches(&self, page: usize, has_unlisted_cookie: bool) -> Option<usize> {
         let settings = self.settings(page);
         let lifetimes = ["default_s", "forced_s", "max_s"].map(|key| settings.read_ttl(key));
-        (settings.lists_cookie("harmless", "_ga") || !settings.sends_cookie("_ga"))
-            && lifetimes.iter().all(|seconds| *seconds == 0 || *seconds >= 600)
+        let needs_trial = has_unlisted_cookie
+            && settings.sends_cookie("banner")
+            && !settings.lists_cookie("harmless", "banner");
+        let is_lasting = lifetimes.iter().all(|seconds| *seconds == 0 || *seconds >= 600);
+        is_lasting.then_some(1 + usize::from(needs_trial))
     }
 
     fn judge_arrival(
@@ -281,7 +287,7 @@ impl EventContext<'_> {
         let is_due = visit.person == Person::Alice
             && page.status == 200
             && !settings.is_open_to_everyone()
-            && (login != Login::Cookie || settings.sends_cookie("session"));
+            && settings.sends_login(login);
         let is_served = String::from_utf8_lossy(&exchange.response.body).contains(&marker);
         (is_due && !is_served).then_some("a user does not get her own page")
     }

@@ -14,6 +14,7 @@ use super::needs::must_give_hits;
 use super::plan::{Login, PageFormat, PageVisit, Person, SitePlan, SiteStep};
 use super::request::{name_child_host, spell_url, visit_page};
 use super::stage::{OriginServer, SiteEvent, SiteStage};
+use super::writer::UNLISTED_COOKIE;
 use crate::client::{ConnectionParams, send_request};
 use crate::cluster::ModelCluster;
 use crate::credentials::SECRET_MARK;
@@ -155,7 +156,8 @@ impl PlanRunner<'_> {
         let statuses = self.list_statuses(page).split_off(at_first);
         let parts = statuses.iter().filter(|status| **status == 206).count();
         let fetches = parts.max(statuses.len() - parts);
-        self.stage.record(SiteEvent::HitSought { page, is_found, fetches });
+        let has_unlisted_cookie = visit.headers.contains(&UNLISTED_COOKIE);
+        self.stage.record(SiteEvent::HitSought { page, is_found, fetches, has_unlisted_cookie });
     }
 
     /// The name by which the control API knows a page's content.

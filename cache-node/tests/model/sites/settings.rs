@@ -20,6 +20,8 @@ const DENSITIES: [usize; 3] = [4, 14, 35];
 const RULES_MAX: usize = 3;
 /// The keys that select the paths of a rule.
 const MATCHERS: [&str; 2] = ["path[].prefix", "path[].glob"];
+/// Selects paths alone, or narrows a prefix.
+const EXTENSIONS: &str = "path[].extensions";
 
 pub(super) static MODEL_KEYS: LazyLock<Vec<ModelKey>> = LazyLock::new(list_model_keys);
 
@@ -65,8 +67,8 @@ impl SiteSettings {
             !key.values.is_empty() && !spared.iter().any(is_spared)
         };
         for rule in 0..rules {
-            let matcher = rng.pick(&MATCHERS);
-            let key = MODEL_KEYS.iter().find(|key| key.name == matcher).unwrap();
+            let matcher = if rng.chance(15) { EXTENSIONS } else { rng.pick(&MATCHERS) };
+            let Some(key) = MODEL_KEYS.iter().find(|key| key.name == matcher) else { continue };
             let has_matcher = self.0.iter().any(|it| it.key.starts_with(RULE) && it.rule == rule);
             matchers.extend((!has_matcher).then(|| draw_setting(rng, key, rule)));
         }

@@ -64,6 +64,7 @@ pub(super) enum SiteEvent {
         page: usize,
         is_found: bool,
         fetches: usize,
+        has_unlisted_cookie: bool,
     },
     /// A prefetch with the operator's login begins, for a URL of that server.
     LoginGiven(OriginServer),

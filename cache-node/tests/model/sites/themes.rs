@@ -79,6 +79,15 @@ const RULES: &[SiteTheme] = &[
         ..with(&[API_RULE, r#"path[0].key.cookies = ["session"]"#])
     },
     with(&[STATIC_RULE, "path[0].ttl.forced_s = 600"]),
+    with(&["path[0].extensions", "path[0].bypass = true"]),
+    SiteTheme {
+        logins: &[Login::Header("x-api-key"), Login::Header("private-token")],
+        ..with(&[API_RULE, "path[0].bypass_if.headers"])
+    },
+    SiteTheme {
+        logins: &[Login::Parameter("token"), Login::Parameter("ticket")],
+        ..with(&[API_RULE, "path[0].bypass_if.query", r#"key.query = "none""#])
+    },
 ];
 
 const KEYS: &[SiteTheme] = &[
@@ -94,6 +103,7 @@ const HOSTS: &[SiteTheme] = &[
 
 const ROUTES: &[SiteTheme] = &[
     with(&["origin_path"]),
+    with(&["path[0].extensions", r#"path[1].prefix = "/api/""#, "path[1].request_headers.set"]),
     with(&[API_RULE, "path[0].origin", "path[0].origin_path", "path[0].strip_prefix = true"]),
     with(&[r#"host_header = "client""#, "forwarded.trust", "credentials.secret"]),
     with(&["forwarded.send", "forwarded.trust"]),

@@ -78,6 +78,8 @@ const PRIVATE_CACHING: [&str; 10] = [
     "no-store, no-cache, must-revalidate",
 ];
 pub(super) const ANALYTICS_COOKIE: &str = "cookie: _ga=GA{serial}";
+/// Changes no page either, but Shoal cannot know that.
+pub(super) const UNLISTED_COOKIE: &str = "cookie: banner=seen{serial}";
 
 pub(crate) fn generate_plan(seed: u64) -> SitePlan {
     let mut rng = ScenarioRng::new(seed, 1);
@@ -198,7 +200,7 @@ impl PlanWriter {
         if rng.chance(15) {
             visit.host = rng.pick(&HostSpelling::ALL);
         }
-        for line in [ANALYTICS_COOKIE, "accept-encoding: gzip", "x-debug: 1"] {
+        for line in [ANALYTICS_COOKIE, UNLISTED_COOKIE, "accept-encoding: gzip", "x-debug: 1"] {
             visit.headers.extend(rng.chance(12).then_some(line));
         }
         visit
