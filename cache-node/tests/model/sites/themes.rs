@@ -117,6 +117,7 @@ const SIGNATURES: &[SiteTheme] = &[
 const PROXIES: &[SiteTheme] = &[
     with(&["https.redirect = true", "purge.from"]),
     with(&["https.redirect = true", "purge.from", "forwarded.address_header"]),
+    with(&["https.redirect = true", "purge.from", "forwarded.address_header", BY_ORIGIN]),
 ];
 
 const GUEST_TOKENS: &[SiteTheme] = &[
