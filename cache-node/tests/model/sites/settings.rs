@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 use shoal_http::config::presets::{MERGED_TABLES, SitePreset};
+use shoal_http::config::void_patterns::find_void_patterns;
 use shoal_http::site::{Sites, lint_site};
 
 use super::values::{ModelKey, RULE, is_within, list_model_keys};
@@ -119,7 +120,11 @@ impl SiteSettings {
             text = text.replace(&format!("{{{server}}}"), &format!("127.0.1.{number}:80"));
             text = text.replace(&format!("{{{server}:ip}}"), &format!("127.0.1.{number}"));
         }
-        let is_valid = |site| lint_site(&site).is_empty() && Sites::new(vec![site]).is_ok();
+        let is_valid = |site| {
+            lint_site(&site).is_empty()
+                && find_void_patterns(&site).is_empty()
+                && Sites::new(vec![site]).is_ok()
+        };
         serde_json::from_str(&text).is_ok_and(is_valid)
     }
 
