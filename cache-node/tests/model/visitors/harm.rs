@@ -55,7 +55,8 @@ pub(super) fn check_harm(log: &StoryLog, checks: &mut RuleChecks) {
 }
 
 /// Guests who request the same fresh page cost one request, at once or in turn, at any node. If they
-/// carry something that the cache cannot know to be harmless, they may cost a trial too.
+/// carry something that the cache cannot know to be harmless, they may cost a trial too. So may a
+/// page that had no lifetime before.
 fn judge_public_cost(log: &StoryLog, call: &VisitorCall) -> Option<bool> {
     let breaks = log.changes.iter().copied().chain(log.purges.iter().map(|purge| purge.sent));
     let period = breaks.filter(|at| *at < call.sent).max().unwrap_or_default()..call.done;
@@ -80,7 +81,12 @@ fn judge_public_cost(log: &StoryLog, call: &VisitorCall) -> Option<bool> {
     let needs_trial = |it: &&VisitorCall| {
         it.click.has_campaign || (terms.is_by_site && may_have_login(&log.apply_site(it)))
     };
-    let trials = if calls.iter().any(needs_trial) { TRIAL_REQUESTS_MAX } else { 0 };
+    let was_uncached = log.fetches.iter().any(|it| {
+        let has_no_lifetime =
+            log.find_shared_terms(it).is_none_or(|terms| terms.lifetime.is_zero());
+        it.at < period.start && has_no_lifetime && !it.page.is_failure() && !has_login(&it.request)
+    });
+    let trials = if was_uncached || calls.iter().any(needs_trial) { TRIAL_REQUESTS_MAX } else { 0 };
     let is_fresh = log.bound_age(first, call).most < terms.lifetime;
     let applies = calls.len() > 1 && calls.iter().all(is_ordinary) && is_fresh;
     applies.then_some(fetches.len() <= 1 + trials)
