@@ -236,14 +236,15 @@ fn add_cache_headers(
     // `Age` means that a response was not generated or validated for this request (RFC 9111 section
     // 5.1). A response that comes directly from the origin keeps its own `Age`, which grows.
     let is_direct = match lookup {
-        // Another node may have validated it earlier.
-        Lookup::Revalidated => now_ms < head.freshness.response_time_ms + 1_000,
+        Lookup::Revalidated => true,
         Lookup::Miss | Lookup::Replaced | Lookup::NotStored | Lookup::Lent => {
             tier == ResponseSource::Origin
         }
         Lookup::Hit | Lookup::Stale(_) | Lookup::Collapsed => false,
     };
-    if !is_direct || headers.contains_key(AGE) {
+    // Another node or request may have validated or fetched it earlier.
+    let is_new = now_ms.saturating_sub(head.freshness.response_time_ms) < 1_000;
+    if !(is_direct && is_new) || headers.contains_key(AGE) {
         headers.insert(AGE, HeaderValue::from(head.freshness.age_ms(now_ms) / 1_000));
     }
     // A stored id belongs to the earlier request that the origin answered.
