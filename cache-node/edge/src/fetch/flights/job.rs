@@ -220,9 +220,14 @@ impl FlightJob {
 
     /// Lets clients read the growing object from now on.
     pub(crate) fn expose_to_readers(&mut self, live: Arc<Live>, tier: ResponseSource) {
+        self.expose_as(live, tier, self.lookup());
+    }
+
+    /// Like [`Self::expose_to_readers`], for an object that may be stale.
+    pub(crate) fn expose_as(&mut self, live: Arc<Live>, tier: ResponseSource, lookup: Lookup) {
         self.live = Some(live.clone());
         self.flight.register_growing(&live, tier);
-        self.flight.set(FlightOutcome::Found(FoundObject::growing_from(tier, live, self.lookup())));
+        self.flight.set(FlightOutcome::Found(FoundObject::growing_from(tier, live, lookup)));
         self.validation_lock = None;
     }
 

@@ -17,6 +17,7 @@ use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::holders::RemoteFill;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::heap::on_heap;
+use crate::fetch::request::types::{Lookup, StaleReason};
 use crate::metrics::ResponseSource;
 use crate::origin::{OriginError, OriginLimit};
 
@@ -166,12 +167,15 @@ impl<'a> FillFollower<'a> {
         let waited = head.freshness.response_time_ms >= self.job.started_ms;
         let fresh = serve::may_answer_other_request(&head, waited, clock::unix_ms())
             && !self.job.inner.collect_facts_for(&self.job.request, &head).is_overwritten;
+        let mut lookup = self.job.lookup();
         if self.job.must_confirm || (self.job.serves_client() && !fresh) {
             if self.job.inner.directory.is_purged(&head) {
                 return Some(self.job.pass_through());
             }
-            if let Err(step) = on_heap(|| self.job.confirm(&head)).await {
-                return Some(step);
+            match on_heap(|| self.job.confirm(&head)).await {
+                Ok(true) => {}
+                Ok(false) => lookup = Lookup::Stale(StaleReason::OriginError),
+                Err(step) => return Some(step),
             }
         } else if let Some(purged) =
             self.job.inner.directory.fences(|fences| fences.covering(&(&head).into()))
@@ -181,7 +185,7 @@ impl<'a> FillFollower<'a> {
             return Some(FlightStep::NextSource);
         }
         let begun = begin_object(self.job, head).await;
-        begun.map(|live| self.job.expose_to_readers(live, ResponseSource::Peer)).err()
+        begun.map(|live| self.job.expose_as(live, ResponseSource::Peer, lookup)).err()
     }
 
     /// Whether to query the key's home again after the fill under `lease` stored nothing that this
