@@ -121,7 +121,7 @@ conformance: build ## Run the public HTTP suites against an edge, and judge the 
 	@. ci/env.sh && ci/conformance/h2spec.sh
 
 # SEEDS=10000 runs more seeds, FROM=1 begins elsewhere, SEED=123 replays one, event by event.
-# PROFILE=release simulates several times as fast, but without openraft's own checks.
+# PROFILE=release simulates about twice as fast, but without openraft's own checks.
 SEEDS ?= 300
 FROM ?= 1
 sim: deps ## Simulate a cluster through faults: SEEDS=10000, or SEED=123 to replay one

@@ -22,7 +22,7 @@ use super::survey::RecentSources;
 /// them.
 const GROWN_MAX: usize = 1_024;
 /// How long a request waits for another user's response, which may be a private long poll.
-const OTHER_USER_WAIT: Duration = Duration::from_secs(3);
+const OTHER_USER_WAIT: Duration = Duration::from_secs(5);
 
 /// The state of a fill.
 #[derive(Clone)]
@@ -119,11 +119,17 @@ impl Fills {
     /// `hash_user` is the request's own user, or 0 if it expects a shared response.
     pub async fn wait_for_other_user(&self, key: &ObjectKey, hash_user: impl Fn() -> u64) {
         loop {
-            tokio::time::sleep(OTHER_USER_WAIT).await;
-            let user = hash_user();
-            let newest =
-                self.by_key.lock().get(key).and_then(|all| Some(all.last()?.borrow().user));
-            if user != 0 && newest.is_some_and(|other| other != 0 && other != user) {
+            let newest = self.by_key.lock().get(key).and_then(|all| Some(all.last()?.subscribe()));
+            let Some(mut fill) = newest else {
+                tokio::time::sleep(OTHER_USER_WAIT).await;
+                continue;
+            };
+            // The wait restarts when the flight goes on to another fill, which may be a guest's.
+            if tokio::time::timeout(OTHER_USER_WAIT, fill.changed()).await.is_ok() {
+                continue;
+            }
+            let other = fill.borrow().user;
+            if other != 0 && ![0, other].contains(&hash_user()) {
                 return;
             }
         }

@@ -88,7 +88,11 @@ fn a_sites_lifetime_shares_what_guests_get() {
     let site =
         cluster.add_site_with(origin.url(), json!({ "ttl": { "default_s": 600 }, "path": path }));
 
-    for target in ["/static/a", "/page"] {
+    assert_eq!(get(&site, 0, "/static/a.css", ANN).1, "guest");
+    assert_eq!(until_hit(&site, 1, "/static/a.css", ANN), "guest");
+    assert_eq!(origin.requests(), 1, "a rule with a forced lifetime declares its paths public");
+
+    for target in ["/static/a?key=1", "/page"] {
         assert_eq!(get(&site, 0, target, ANN).1, "session=ann");
         assert_eq!(until_hit(&site, 1, target, &[("cookie", "theme=2")]), "guest");
         assert_eq!(origin.requests_for(target).len(), 2, "the client's request, and a guest's");

@@ -10,7 +10,7 @@ use crate::common::{AfterReply, OriginGate, ScriptedOrigin, Site, answer, share_
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Longer than a request waits for another user's response.
-const SLOW_RESPONSE: Duration = Duration::from_secs(5);
+const SLOW_RESPONSE: Duration = Duration::from_secs(7);
 
 fn get_text(site: &Site, node: usize, target: &str, headers: &[(&str, &str)]) -> String {
     String::from_utf8(site.edge(node).request("GET", target, headers).unwrap().body).unwrap()

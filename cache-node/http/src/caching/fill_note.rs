@@ -15,7 +15,7 @@ use super::parts;
 use crate::hash::add_part;
 use crate::message::hop::HeaderLookup;
 use crate::message::resume::ResponseHead;
-use crate::site::Site;
+use crate::site::{MatchedRule, Site};
 
 /// A longer response is a download, which must be the same for a guest.
 const PAGE_BYTES_MAX: u64 = 1024 * 1024;
@@ -107,6 +107,15 @@ impl FillNote {
         hasher.finalize_xof().fill(&mut note[1..]);
         Self(u64::from_le_bytes(note))
     }
+}
+
+/// Whether even a first request may go as a guest: a path rule with a forced lifetime declares its paths
+/// public. That says nothing about a query, which may be a token that works only once.
+pub fn is_declared_public(site: &Site, target: &str, credentials: &ClientCredentials) -> bool {
+    site.rules.forced_ttl_s > Some(0)
+        && matches!(site.rule, MatchedRule::Pattern(_))
+        && !target.contains('?')
+        && !credentials.list_headers().any(|name| site.identity.is_login(name))
 }
 
 fn find_whole_length((status, headers, length): ResponseHead<'_>) -> Option<u64> {

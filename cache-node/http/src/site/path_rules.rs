@@ -39,7 +39,7 @@ pub(crate) enum RuleProtection {
     Requests,
 }
 
-/// Which path rule has selected a variant of a site. Only explanations read it.
+/// Which path rule has selected a variant of a site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MatchedRule {
     None,

@@ -7,14 +7,15 @@
 //! does the validation of a stale copy. If the guest's response is not the expected one, the client's own
 //! request follows.
 //!
-//! Invariants: a request that nobody repeats reaches the origin once. A client gets a guest's response
-//! only if it would also get that response as a hit.
+//! Invariants: a request that nobody repeats reaches the origin once, unless a path that is
+//! [declared public](is_declared_public) gives a guest no content. A client gets a guest's response only
+//! if it would also get that response as a hit.
 
 use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::audience::{ClientCredentials, has_site_lifetime};
 use shoal_http::caching::conditional::allows_not_modified;
-use shoal_http::caching::fill_note::FillNote;
+use shoal_http::caching::fill_note::{FillNote, is_declared_public};
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::message::resume::is_transient;
@@ -56,8 +57,14 @@ impl OriginFill<'_> {
                 return self.fetch_only_as_guest(credentials, expected).await;
             }
         }
-        let note = self.replace_note(FillNote::NONE);
-        let credentials = self.job.request.credentials();
+        let mut note = self.replace_note(FillNote::NONE);
+        let request = &self.job.request;
+        let credentials = request.credentials();
+        if request.own_url.is_none()
+            && is_declared_public(&request.site, &request.target, &credentials)
+        {
+            note = FillNote::expect_status(&self.job.inner.secret, StatusCode::OK);
+        }
         let needs_guest = note.wants_guest() && !credentials.is_empty();
         let mut mismatch = None;
         if needs_guest && self.may_try_guest() {
