@@ -115,6 +115,10 @@ impl CookiesConfig {
     ) -> bool {
         let is_harmful = |line: &&HeaderValue| {
             let name = cookie_name(line.as_bytes());
+            // A form by which a visitor withdraws consent must take effect.
+            if !uses_cache && is_analytics_name(name) {
+                return false;
+            }
             split_cookies(sent)
                 .any(|pair| cookie_name(pair) == name && !self.stays(pair, uses_cache))
         };
@@ -233,6 +237,16 @@ mod tests {
         let mut unchanged = Cow::Borrowed(&sent);
         rules("drop = [\"x\"]").filter(&mut unchanged, true);
         assert!(matches!(unchanged, Cow::Borrowed(_)));
+    }
+
+    #[test]
+    fn a_form_can_change_a_dropped_consent_cookie() {
+        let rules = rules("drop = ['@analytics', 'sid']");
+        let sent = headers(&["CookieConsent=yes; sid=1"]);
+        for (line, is_removed) in [("CookieConsent=no", false), ("sid=2", true)] {
+            let mut response = HeaderMap::from_iter([(SET_COOKIE, HeaderValue::from_static(line))]);
+            assert_eq!(rules.protect_removed(&sent, false, &mut response), is_removed, "{line}");
+        }
     }
 
     #[test]
