@@ -4563,6 +4563,23 @@ spec:
                 description: Cache nothing.
                 nullable: true
                 type: boolean
+              bypassIf:
+                description: Query parameters and headers that make a request bypass the cache.
+                nullable: true
+                properties:
+                  headers:
+                    description: Request headers, such as `x-preview` or `x-requested-with=XMLHttpRequest`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  query:
+                    description: Query parameters, such as `preview` or `action=edit`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                type: object
               clientDirectives:
                 description: "Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`), which lets any client bypass the cache. Default: \"safe\"."
                 enum:
@@ -4937,6 +4954,12 @@ spec:
                     description: Ignore the order of query parameters.
                     nullable: true
                     type: boolean
+                  strip:
+                    description: >-
+                      Never send the parameters outside the cache key with a request that uses the
+                      cache.
+                    nullable: true
+                    type: boolean
                 type: object
               links:
                 description: Hosts whose links in documents are rewritten to point to the cache.
@@ -5041,8 +5064,8 @@ spec:
                 type: string
               path:
                 description: >-
-                  Rules with a `prefix` or `glob` that override the site's keys. The first match
-                  applies.
+                  Rules with a `prefix`, `glob` or `extensions` that override the site's keys.
+                  The first match applies.
                 items:
                   properties:
                     balance:
@@ -5127,6 +5150,23 @@ spec:
                       description: Replaces the site's `bypass`.
                       nullable: true
                       type: boolean
+                    bypass_if:
+                      description: Replaces the site's `bypass_if`.
+                      nullable: true
+                      properties:
+                        headers:
+                          description: Request headers, such as `x-preview` or `x-requested-with=XMLHttpRequest`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        query:
+                          description: Query parameters, such as `preview` or `action=edit`.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                      type: object
                     client_directives:
                       allOf:
                       - enum:
@@ -5250,6 +5290,14 @@ spec:
                       description: Replaces the site's `error_pages`.
                       nullable: true
                       type: object
+                    extensions:
+                      description: >-
+                        Applies to paths with one of these extensions, such as `css`, in any letter
+                        case. With `prefix`, both must match.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
                     first_byte_timeout_ms:
                       description: Replaces the site's `first_byte_timeout_ms`.
                       minimum: 0.0
@@ -5310,6 +5358,12 @@ spec:
                           type: boolean
                         sort:
                           description: Ignore the order of query parameters.
+                          nullable: true
+                          type: boolean
+                        strip:
+                          description: >-
+                            Never send the parameters outside the cache key with a request that uses the
+                            cache.
                           nullable: true
                           type: boolean
                       type: object
