@@ -44,6 +44,12 @@ enum ReadState {
     Answered(LookupResult),
 }
 
+impl ReadState {
+    fn begin(request: &FetchRequest) -> Self {
+        if serve::wants_origin(&request.client) { Self::Pass } else { Self::LookUp }
+    }
+}
+
 /// Decides whether an object that the request selects may answer it. A flight may have begun under
 /// other settings of the site.
 fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
@@ -103,8 +109,7 @@ impl Fetcher {
         // Without a permission, the request's own attempt has not looked on other nodes.
         let has_outage_grant =
             request.grant().is_some_and(|it| it.basis == PermissionBasis::Outage);
-        let wants_origin = serve::wants_origin(&request.client);
-        let mut state = if wants_origin { ReadState::Pass } else { ReadState::LookUp };
+        let mut state = ReadState::begin(request);
         loop {
             state = match state {
                 ReadState::LookUp | ReadState::Join if attempts.next().is_none() => ReadState::Pass,
