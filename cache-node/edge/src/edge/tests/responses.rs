@@ -242,7 +242,7 @@ async fn upgrade_headers_are_dropped_by_default() {
         let answer = rig.get("/", lines).await;
         assert_eq!(answer.status(), 200);
         let end_to_end = answer.body().replace("sec-websocket-key ", "");
-        assert_eq!(end_to_end, "cdn-loop host surrogate-capability via x-request-id");
+        assert_eq!(end_to_end, "cdn-loop host surrogate-capability x-request-id");
     }
 }
 
