@@ -209,7 +209,7 @@ impl ContentCalls {
 
     fn match_prefix(&self, url: &ResolvedUrl) -> Vec<Matcher> {
         let site = url.site.name();
-        let labels = label::prefix_labels(self.secret.as_bytes(), site, url.path());
+        let labels = label::prefix_labels(self.secret.as_bytes(), &url.site, url.path());
         labels.into_iter().map(|label| Matcher::Prefix(site.to_owned(), label)).collect()
     }
 

@@ -56,6 +56,9 @@ impl RoutedRequest<'_> {
             && !site.bypasses(headers)
             && site.upgrade.requested_protocol(headers).is_none();
         site.cookies.filter(headers, uses_cache);
+        if uses_cache {
+            upstream::packages::unify_accept(site, target, headers);
+        }
         // `hop::fill_headers` removes every override from a request that uses the cache. A purge reaches
         // no origin, and names its targets in such headers.
         if !uses_cache && !site.is_purge(method) {

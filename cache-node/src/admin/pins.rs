@@ -97,6 +97,9 @@ pub struct PinStatus {
     /// The content was public, but the origin has since refused a client without credentials. The
     /// pin no longer serves such clients.
     pub is_closed_to_guests: bool,
+    /// Why clients cannot pull the pin, now or in an outage, although it has its copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// What the pin's tag or branch is at the upstream now; null unless it was compared, which only
     /// `shoal pins` and `POST /v1/pins/compare` do.
     #[serde(default)]

@@ -95,6 +95,9 @@ pub(super) fn run_pin(args: &PinArgs) -> Result<(), CliError> {
         print_as(args.control.json, &pin, String::new)?;
         return Err(CliError::run(format!("{} was not pinned: {error}", pin.name)));
     }
+    if let Some(warning) = &pin.warning {
+        print_note(&format!("warning: {warning}"));
+    }
     print_as(args.control.json, &pin, || format_outcome(&pin))
 }
 
@@ -225,9 +228,10 @@ fn format_note(pin: &PinStatus) -> Option<String> {
             format!("its missing content could not be fetched: {error}")
         }
         (.., 0) if pin.is_closed_to_guests => {
-            "the origin now refuses clients without credentials, and so does the pin".to_owned()
+            "warning: the origin now refuses clients without credentials, and so does the pin"
+                .to_owned()
         }
-        (.., 0) => return None,
+        (.., 0) => format!("warning: {}", pin.warning.as_ref()?),
         (.., missing) => format!("no live node has {missing} of its objects"),
     };
     Some(format!("{}: {note}\n", pin.id))

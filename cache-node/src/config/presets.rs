@@ -26,6 +26,11 @@ pub fn fill(keys: &mut Map<String, Value>) -> Result<(), SiteFault> {
     for (key, value) in read_keys(preset) {
         match (keys.get_mut(&key), value) {
             (None, value) => drop(keys.insert(key, value)),
+            (Some(Value::Array(own)), Value::Array(usual))
+                if has_only_deny_rules(own.iter().map(|rule| rule.get("deny"))) =>
+            {
+                own.extend(usual);
+            }
             (Some(Value::Object(own)), Value::Object(defaults)) if merges && is_merged(&key) => {
                 for (key, value) in defaults {
                     own.entry(key).or_insert(value);
@@ -60,6 +65,13 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFa
         let (key, value) = (key.into_inner(), value.into_inner());
         match (entries.get_mut(key.as_ref()).map(Spanned::get_mut), value) {
             (None, value) => insert_missing(entries, key, value),
+            (Some(DeValue::Array(own)), DeValue::Array(usual))
+                if has_only_deny_rules(own.iter().map(|rule| rule.get_ref().get("deny"))) =>
+            {
+                for rule in usual {
+                    own.push(Spanned::new(SYNTHETIC_SPAN, rule.into_inner()));
+                }
+            }
             (Some(DeValue::Table(own)), DeValue::Table(usual)) if merges && is_merged(&key) => {
                 for (key, value) in usual {
                     insert_missing(own, key.into_inner(), value.into_inner());
@@ -76,6 +88,11 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFa
         entries.insert(key, Spanned::new(SYNTHETIC_SPAN, DeValue::Array(hosts)));
     }
     Ok(())
+}
+
+/// Whether a list has only deny rules, given each entry's `deny`. The preset's rules then still apply.
+fn has_only_deny_rules<T>(mut values: impl ExactSizeIterator<Item = Option<T>>) -> bool {
+    values.len() > 0 && values.all(|deny| deny.is_some())
 }
 
 fn insert_missing<'a>(table: &mut DeTable<'a>, key: Cow<'a, str>, value: DeValue<'a>) {

@@ -11,6 +11,7 @@ use shoal_http::caching::{advice, explain};
 use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::message::hop;
 use shoal_http::request_headers::RoutedRequest;
+use shoal_http::upstream::denials::find_denial;
 use shoal_proto::{ObjectHead, ObjectKey};
 
 use super::{ContentCalls, DescribedRequest, StoreLookup};
@@ -46,7 +47,10 @@ impl ContentCalls {
             "bypass": named.site.bypass,
             "key": key.to_string(),
             "key_parts": explain::list_key_parts(&named),
-            "rule": explain::describe_rule(&named.site),
+            "rule": match find_denial(&named.site, &named.target) {
+                Some(message) => format!("A deny rule applies: {message}"),
+                None => explain::describe_rule(&named.site),
+            },
             "decision": decision,
             "variant": key != base_key,
             "node": self.directory.view().member(self.directory.node_id()).map(|m| m.name.clone()),

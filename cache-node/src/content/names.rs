@@ -84,7 +84,7 @@ impl ContentCalls {
         let source = DocumentSource::Upstream(login.as_deref(), DOCUMENT_WAIT);
         let (mut expansions, mut count) = (Vec::new(), 0);
         for expander in expanders {
-            let expansion = self.run_expander(expander, source, Some(call)).await?;
+            let expansion = self.expand_allowed(expander, source, Some(call)).await?;
             count += expansion.requests.len();
             check_count(count, REQUESTS_MAX, "objects")?;
             expansions.push(expansion);
@@ -103,7 +103,24 @@ impl ContentCalls {
         let expander = check_login(Expander::for_pin(&self.sites.get(), spec), login.as_deref())?;
         bind_login(login.as_deref_mut(), [expander.recipient()].into_iter())?;
         let source = DocumentSource::Upstream(login.as_deref(), DOCUMENT_WAIT);
-        self.run_expander(expander, source, call).await
+        self.expand_allowed(expander, source, call).await
+    }
+
+    /// Expands a name of which the site's deny rules must allow every request.
+    async fn expand_allowed(
+        &self,
+        expander: Expander,
+        source: DocumentSource<'_>,
+        call: Option<&ControlCall>,
+    ) -> Result<Expansion, ControlError> {
+        let check = |url: &ResolvedUrl| url.check_allowed().map_err(invalid_url_error);
+        if let Some(first) = expander.first_url() {
+            call.map_or(Ok(()), |call| authorize_url(first, call))?;
+            check(first)?;
+        }
+        let expansion = self.run_expander(expander, source, call).await?;
+        expansion.requests.iter().try_for_each(|request| check(&request.url))?;
+        Ok(expansion)
     }
 
     /// Runs the checks of a name that need no document.

@@ -277,6 +277,7 @@ impl CacheNode {
         groups.session.spawn_until_stopped("history", tier.clone().deliver_history());
         let pins = PinCalls { keeper: self.pins.clone(), content: content.clone() };
         groups.session.spawn_until_stopped("pins-sites", pins.clone().keep_checking_sites());
+        groups.session.spawn_until_stopped("pins-readers", pins.clone().keep_probing_upstreams());
         groups.session.spawn_until_stopped("pins-refetch", pins.clone().keep_refetching());
         let prefetch = PrefetchCalls { content: content.clone(), jobs: prefetches };
         let node = CacheNodeCalls { drain: self.drain.clone(), content, prefetch };

@@ -175,13 +175,18 @@ impl PinCalls {
     pub(super) async fn read_list(&self) -> Result<PinList, ControlError> {
         self.update_mirror().await?;
         let quota_bytes = self.keeper.query_quota().await.total_bytes();
+        Ok(self.describe_all(quota_bytes))
+    }
+
+    /// Lists the pins in this node's mirror.
+    pub(super) fn describe_all(&self, quota_bytes: u64) -> PinList {
         let records: Vec<_> =
             self.content.directory.read_pins(|pins| pins.records().iter().cloned().collect());
         let used_bytes = records.iter().map(|record| charged_bytes(record)).sum();
         let groups = group_by_id(records.iter().map(|record| &**record));
         let mut pins: Vec<_> = groups.map(|group| self.describe(group)).collect();
         pins.sort_by(|left, right| (&left.name, &left.id).cmp(&(&right.name, &right.id)));
-        Ok(PinList { pins, quota_bytes, used_bytes })
+        PinList { pins, quota_bytes, used_bytes }
     }
 
     /// Shows one pin to a caller that may change it.
@@ -301,6 +306,7 @@ impl PinCalls {
         let (error, refetch_error) = if is_automatic { (None, error) } else { (error, None) };
         let error = error.or_else(|| is_disconnected(shown).then(|| SITE_CHANGED.to_owned()));
         let site = self.content.sites.get().get(&shown.site);
+        let warning = site.as_ref().and_then(|site| self.keeper.refusals.find_warning(site, shown));
         let is_shared = site.is_some_and(|site| !site.origin_authorizes());
         let health = shown.health.unwrap_or_default();
         PinStatus {
@@ -318,6 +324,7 @@ impl PinCalls {
             is_closed_to_guests: (shown.is_public || is_shared)
                 && shown.is_refused
                 && !shown.is_open,
+            warning: warning.map(str::to_owned),
             upstream: None,
             building,
             error,

@@ -14,6 +14,7 @@
 //! | `relist` | replaces a pin by one of the same version |
 //! | `refetch` | fetches what a pin has lost from its upstream |
 //! | `site_changes` | finds the pins that a changed site no longer serves |
+//! | `readers` | warns of pins that no client may pull |
 //! | `restore` | adds the pins of a lost index to its successor |
 //! | `missed_purges` | learns of purges from other nodes while no super-node answers |
 //! | `failure` | PURE: why a pin was not built |
@@ -33,6 +34,7 @@ mod history;
 mod missed_purges;
 mod place;
 mod quota;
+mod readers;
 mod refetch;
 mod relist;
 mod restore;
@@ -134,6 +136,7 @@ pub(crate) struct PinKeeper {
     is_handed_off: AtomicBool,
     /// Per pin that this node audits and has checked: whether its site no longer serves it.
     disconnected: Mutex<HashMap<u64, bool>>,
+    refusals: readers::GuestRefusals,
     counts: Mutex<PinCounts>,
 }
 
@@ -152,6 +155,7 @@ impl PinKeeper {
             needs_audit: AtomicBool::new(false),
             is_handed_off: AtomicBool::new(false),
             disconnected: Mutex::default(),
+            refusals: readers::GuestRefusals::default(),
             counts: Mutex::default(),
         });
         tasks.spawn_until_stopped("pins-follow", keeper.clone().follow_index());

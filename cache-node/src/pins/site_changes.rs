@@ -18,7 +18,7 @@ use super::{PinCalls, TICK, open_description};
 
 /// The error that such a pin shows.
 pub(super) const SITE_CHANGED: &str = "its site was changed or removed, and no longer serves the pinned \
-                                       content; pin the name again, or undo the change";
+                                       content; pin the name again, or undo the change, such as a deny rule";
 /// Room in a sealed description for the id, the encoding and the seal, in bytes.
 const RESERVED_BYTES: usize = 512;
 /// Ticks after which all pins are visited although nothing has changed.
@@ -80,6 +80,9 @@ impl PinCalls {
         let Some(expander) = self.prepare_expander(record, &pin) else { return Some(is_excused) };
         let is_excused = is_excused && expander.site().has_client_host_in_keys();
         let (fetcher, urls) = (&self.content.fetcher, self.list_urls(expander, pin).await);
+        if urls.iter().any(|url| url.check_allowed().is_err()) {
+            return Some(false);
+        }
         let answers: HashMap<_, _> = self.content.directory.read_pins(|pins| {
             pins.objects(record.serial).iter().map(|it| (it.lookup, it.key)).collect()
         });

@@ -3,6 +3,7 @@
 //! Invariant: only the upstream's own response counts, never a stored one. The comparison changes
 //! no pin, and does not decide who may read one.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -12,7 +13,7 @@ use shoal_http::names::{Expander, NameSpec, ReadDocument, VersionQuery, redact_m
 
 use super::PinCalls;
 use crate::admin::ControlCall;
-use crate::admin::pins::{PinStatus, UpstreamVersion};
+use crate::admin::pins::{PinList, PinStatus, UpstreamVersion};
 use crate::calls::{self, CallResult};
 use crate::clock;
 use crate::fetch::NamedDocument;
@@ -35,7 +36,21 @@ impl PinCalls {
             })
             .collect();
         stream::iter(comparisons).for_each_concurrent(CONCURRENT_COMPARISONS_MAX, |it| it).await;
+        self.update_warnings(&mut list).await;
         calls::json(list)
+    }
+
+    /// Finds out whether the upstream refuses guests, for the pins whose version it has not named.
+    async fn update_warnings(&self, list: &mut PinList) {
+        let is_unknown =
+            |pin: &&PinStatus| pin.upstream.as_ref().is_none_or(|it| it.error.is_some());
+        let ids: HashSet<_> = list.pins.iter().filter(is_unknown).map(|it| it.id.clone()).collect();
+        self.probe_now(&ids).await;
+        let current = self.describe_all(list.quota_bytes).pins.into_iter();
+        let mut warnings: HashMap<_, _> = current.map(|pin| (pin.id, pin.warning)).collect();
+        for pin in &mut list.pins {
+            pin.warning = warnings.remove(&pin.id).flatten();
+        }
     }
 
     /// `None` if the pin's name cannot move.

@@ -69,9 +69,14 @@ fn weights_are_downloaded_once_for_all_revisions() {
     }
     assert_eq!(downloads.load(Relaxed), 1);
 
-    let before = hub.requests();
+    // Nodes also probe as a guest in the background.
+    let count_probes = || {
+        let requests = hub.requests_for(&format!("/org/model/resolve/{first}/w"));
+        requests.iter().filter(|request| request.head.contains("bearer ann")).count()
+    };
+    let before = count_probes();
     assert!(get(0, "ann", "model", &first).unwrap().body == weights);
-    assert_eq!(hub.requests(), before, "the permission for a commit is remembered");
+    assert_eq!(count_probes(), before, "the permission for a commit is remembered");
     main.store(2, Relaxed);
     assert!(get(0, "ann", "model", "main").unwrap().body == generate_bytes(2, LENGTH));
     assert!(get(0, "ann", "other", &first).unwrap().body == weights);

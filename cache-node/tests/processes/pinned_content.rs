@@ -1,6 +1,8 @@
 //! Pinned content while its upstream fails, hangs, or has changed or deleted it.
 
+mod builds;
 mod closing;
+mod denials;
 mod models;
 mod refetched;
 mod site_changes;

@@ -5244,6 +5244,10 @@ spec:
                           nullable: true
                           type: array
                       type: object
+                    deny:
+                      description: Refuse these paths with 403 (`true`), or exempt them from later deny rules (`false`).
+                      nullable: true
+                      type: boolean
                     error_pages:
                       additionalProperties:
                         type: string
@@ -5323,6 +5327,10 @@ spec:
                       minimum: 0.0
                       nullable: true
                       x-kubernetes-int-or-string: true
+                    message:
+                      description: The reason that clients get with the 403 of `deny`.
+                      nullable: true
+                      type: string
                     methods:
                       description: Replaces the site's `methods`.
                       items:

@@ -199,6 +199,8 @@ pub struct PinResponse {
     pub copies_present: u64,
     /// The content was public, but its upstream now refuses clients without credentials.
     pub is_closed_to_guests: bool,
+    /// Why clients cannot pull the pin, now or in an outage.
+    pub warning: Option<String>,
     /// The progress of a running attempt.
     pub building: Option<Value>,
     /// Why the last attempt failed.

@@ -185,7 +185,8 @@ fn record_pin(status: &mut PinStatus, stored: Option<&PinResponse>) -> Condition
     let refusal = status.last_request.as_ref().and_then(|last| last.error.as_ref());
     let is_kept = matches!(pin.state.as_str(), "ready" | "degraded");
     let kept = if is_kept { "; the former content stays pinned" } else { "" };
-    let copies = format!("{} of {} copies", pin.copies_present, pin.copies);
+    let warning = pin.warning.as_ref().map(|it| format!("; warning: {it}")).unwrap_or_default();
+    let copies = format!("{} of {} copies{warning}", pin.copies_present, pin.copies);
     let (reason, message) = match (pin.state.as_str(), refusal, &pin.error) {
         _ if pin.is_building() => ("Fetching", format!("the content is being fetched{kept}")),
         (_, Some(why), _) => ("Refused", format!("{why}{kept}")),
@@ -247,7 +248,8 @@ mod tests {
         assert!(is_status_current(&object(&ready, 1), Some(&ready), 999));
         assert!(!is_status_current(&object(&ready, 2), Some(&ready), 999), "the spec has changed");
         let closed = PinResponse { is_closed_to_guests: true, ..stored("ready", 2) };
-        for other in [None, Some(&stored("degraded", 1)), Some(&closed)] {
+        let warned = PinResponse { warning: Some("why".to_owned()), ..stored("ready", 2) };
+        for other in [None, Some(&stored("degraded", 1)), Some(&closed), Some(&warned)] {
             assert!(!is_status_current(&object(&ready, 1), other, 1), "{other:?}");
         }
         assert!(is_status_current(&object(&lost, 1), Some(&lost), 1));

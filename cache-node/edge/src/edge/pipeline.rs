@@ -17,12 +17,12 @@ use hyper::upgrade::OnUpgrade;
 use shoal_http::caching::serve;
 use shoal_http::message::chain;
 use shoal_http::message::hop::{self, HeaderLookup};
-use shoal_http::upstream::ollama;
+use shoal_http::upstream::{denials, ollama};
 
 use super::Edge;
 use super::handlers::stalled_bodies;
 use super::handlers::{earlier_releases, health, hit, pass, purge, recorded, tunnel, uncached};
-use super::request::admission;
+use super::request::admission::{self, Refusal};
 use super::request::client_request::ClientRequest;
 use super::request::request_head::RequestHead;
 use super::request::request_trace::RequestTrace;
@@ -240,7 +240,13 @@ async fn answer(
     // A tunnel counts as a request in flight for as long as it is open.
     let upgrade =
         upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
-    let reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
+    let mut reply = dispatch(edge, request, cached, incoming.into_body(), upgrade).await;
+    if request.method.is_safe()
+        && let Some(message) =
+            denials::find_denied_digest(&request.site, &request.target, reply.response.headers())
+    {
+        reply = Refusal::Denied(message.to_owned()).into_reply(&request.site, &edge.metrics);
+    }
     let reply =
         edge.buffers.buffer_response(request.site.buffer, &edge.fetcher.origin().tasks, reply);
     let mut reply = reply.filtered(Arc::clone(&request.site), request.front());

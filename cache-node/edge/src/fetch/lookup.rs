@@ -193,6 +193,7 @@ impl Fetcher {
     async fn join(&self, request: &FetchRequest, seeks_stale: bool) -> Result<ReadState> {
         let flights = &self.inner.flights;
         if request.method == Method::HEAD
+            && !(request.policy.fills_for_head && request.user().is_none())
             && !flights.has(&request.key)
             && self.inner.store.get(&request.key).await.is_none()
             && !on_heap(|| self.peers_answer_head(request, seeks_stale)).await

@@ -23,6 +23,7 @@ use shoal_http::uri::resource::ResourceKind;
 use shoal_http::{rights, upstream};
 
 use super::heap::on_heap;
+use super::request::guest::GuestResult;
 use super::request::types::{FetchError, FetchRequest, OriginRequest, Result};
 use super::{Fetched, Fetcher};
 use crate::origin::CallerError;
@@ -207,6 +208,16 @@ impl Fetcher {
         let request = built.map_err(|error| error.reason)?;
         let fetched = self.pass_named(&request, is_sent_as_site(&request, login)).await;
         collect_document(fetched.map_err(|error| error.to_string())?, bytes_max).await
+    }
+
+    /// Whether the origin answers a guest with `401` or `403`; `None` if it fails. Nothing is recorded.
+    pub async fn refuses_guests(&self, url: &ResolvedUrl) -> Option<bool> {
+        let request = self.describe_named(url);
+        let guest = request.for_guest(&request.target).with_base(|base| base.is_as_guest = true);
+        match self.inner.probe_as_guest(&guest).boxed().await {
+            GuestResult::Unavailable(_) => None,
+            result => Some(result.is_denied()),
+        }
     }
 
     /// The document that the newest pin of a URL has. No permission is checked, so it may only be

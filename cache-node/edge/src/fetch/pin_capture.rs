@@ -125,6 +125,7 @@ impl Fetcher {
         resolved: Option<&str>,
         login: Option<&CallerLogin>,
     ) -> Result<CapturedRequest, String> {
+        named.url.check_allowed().map_err(|error| error.to_string())?;
         let fence_position = self.inner.directory.fence_position();
         let url = named.source.as_deref().unwrap_or(&named.url);
         let fetched = self.fetch_for_pin(named, resolved, login).await?;

@@ -130,6 +130,7 @@ impl Fetcher {
         url: &ResolvedUrl,
         login: Option<&CallerLogin>,
     ) -> Result<PrefetchedResponse, String> {
+        url.check_allowed().map_err(|error| error.to_string())?;
         if url.site.bypass {
             return Err("the site does not cache it".to_owned());
         }

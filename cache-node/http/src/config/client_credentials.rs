@@ -162,7 +162,7 @@ fn is_listed(list: &[&str], name: &str) -> bool {
 }
 
 /// Some of AWS's SDKs add this parameter to every download, and stores ignore it.
-const OPERATION_NAME: &str = "x-id=GetObject";
+pub(crate) const OPERATION_NAME: &str = "x-id=GetObject";
 
 /// A site's additions to the known credentials and harmless names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 //! refused in new input; sites that are already stored keep working.
 
 use super::cache_options::KeyConfig;
+use super::deny_rules::split_lists;
 use super::errors::SiteError;
 use super::path_rules::read_paths;
 use super::site_config::{PathConfig, SiteConfig};
@@ -20,7 +21,8 @@ pub fn lint_site(config: &SiteConfig) -> Vec<SiteError> {
     };
     let own = key_faults(&config.key).into_iter().map(|fault| error("key", fault));
     let keys = config.path.iter().filter_map(|rule| rule.key.as_ref()).flat_map(key_faults);
-    let rules = config.path.iter().filter_map(prefix_fault).chain(hidden_rules(&config.path));
+    let hidden = split_lists(&config.path).into_iter().flat_map(|list| hidden_rules(&list));
+    let rules = config.path.iter().filter_map(prefix_fault).chain(hidden);
     own.chain(keys.chain(rules).map(|fault| error("path", fault))).collect()
 }
 

@@ -20,6 +20,7 @@
 //! | `health` | health checks of origins |
 //! | `options` | exports the types of optional settings |
 //! | `path_rules` | combines a path rule with its site's settings |
+//! | `deny_rules` | the path rules that refuse requests |
 //! | `routing` | maps the paths of clients to those of the origin |
 //! | `cookies` | cookies that bypass the cache, or are removed |
 //! | `rules` | choices where the caching RFCs allow several behaviours |
@@ -51,6 +52,7 @@ pub mod client_limits;
 pub mod compress;
 pub mod cookies;
 pub mod credentials;
+pub(crate) mod deny_rules;
 mod earlier_releases;
 pub mod egress;
 pub(crate) mod error_pages;

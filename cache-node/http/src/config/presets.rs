@@ -3,7 +3,7 @@
 //!
 //! Invariant: a preset contains nothing that a user could not write, and replaces nothing that the user
 //! has written. The tables in [`MERGED_TABLES`] are filled in key by key; any other table counts as one
-//! key.
+//! key. Deny rules do not replace the preset's path rules.
 
 use std::sync::LazyLock;
 

@@ -29,7 +29,7 @@ const REGISTRIES_MAX: usize = 32;
 /// Docker Hub's name and URL. It is the only registry whose name differs from its host.
 pub(crate) const DOCKER_HUB: (&str, &str) = ("docker.io", "https://registry-1.docker.io");
 /// Replaces the colon before a port in a prefix, since repository names cannot contain one.
-const PORT_MARK: &str = "__";
+pub(crate) const PORT_MARK: &str = "__";
 /// Follows a prefix and precedes a path outside of `/v2/`. It is not a valid repository name.
 const ROOT_MARK: &str = "_";
 

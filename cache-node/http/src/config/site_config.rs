@@ -274,6 +274,12 @@ macro_rules! define_path_config {
                 $(#[$attribute])*
                 pub $key: Option<$value>,
             )*
+            /// Refuse these paths with 403 (`true`), or exempt them from later deny rules (`false`).
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub deny: Option<bool>,
+            /// The reason that clients get with the 403 of `deny`.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub message: Option<String>,
             /// Another origin, which gets none of the site's credentials and `request_headers.set`.
             #[serde(skip_serializing_if = "Option::is_none")]
             pub origin: Option<String>,

@@ -8,6 +8,7 @@
 //! so `/wiki/Shoal_(fish)`, `/c++/`, `/$metadata` and `/app.*.js` need no escape.
 
 use super::cache_options::KeyConfig;
+use super::deny_rules::split_lists;
 use super::errors::SiteError;
 use super::header_edits::HeadersConfig;
 use super::path_patterns::replace_escapes;
@@ -53,7 +54,9 @@ pub fn find_void_patterns(config: &SiteConfig) -> Vec<SiteError> {
     report("path", WRITE_PATH, prefixes.filter(|it| is_foreign(it, true)).collect());
     let globs = config.path.iter().filter_map(|rule| rule.glob.as_ref());
     report("path", WRITE_PATH, globs.filter(|it| is_foreign(it, false)).collect());
-    report("path", WRITE_ORDER, find_covered_rules(&config.path));
+    for list in &split_lists(&config.path) {
+        report("path", WRITE_ORDER, find_covered_rules(list));
+    }
     let paths = config.credentials.paths.iter();
     report("credentials.paths", WRITE_PATH, paths.filter(|it| is_foreign(it, false)).collect());
     let unsigned =

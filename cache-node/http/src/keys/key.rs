@@ -1,7 +1,7 @@
 //! Cache keys: keyed hashes, so that neither the index nor logs contain URLs.
 //!
 //! Invariants: different inputs have different encodings, since every part is preceded by its
-//! length. Path and query are normalised (see `target`). Keys of variants are derived from these
+//! length. Path and query are normalised (see `target` and `spellings`). Keys of variants are derived from these
 //! keys (see `vary`).
 
 use shoal_proto::ObjectKey;
@@ -10,8 +10,8 @@ use super::invalidate::find_linked_object;
 use crate::hash::{add_part, to_key};
 use crate::message::digest::UrlDigest;
 use crate::site::Site;
-use crate::upstream;
 use crate::upstream::earlier_releases::former_key_digest;
+use crate::upstream::{self, spellings};
 use crate::uri::earlier_releases::earlier_spellings;
 use crate::uri::target;
 
@@ -44,7 +44,8 @@ pub fn request_key(
     digest: Option<UrlDigest>,
 ) -> ObjectKey {
     let domain = domain(site, target);
-    key_for_spelling(secret, domain, site, client_authority, &target::normalize(target), digest)
+    let usual = spellings::find_usual(site, target);
+    key_for_spelling(secret, domain, site, client_authority, &usual, digest)
 }
 
 /// The key of a request whose URL has the key `url`. A path that is encoded needlessly gets an object
@@ -94,7 +95,11 @@ pub fn purged_keys(
     client_authority: &str,
     target: &str,
 ) -> Vec<ObjectKey> {
-    let normal = target::normalize(target);
+    let of_clients = spellings::list_all(site, target).into_iter().map(|text| {
+        let digest = upstream::shared_digest(site, &text);
+        key_for_spelling(secret, domain(site, &text), site, client_authority, &text, digest)
+    });
+    let normal = spellings::find_usual(site, target);
     let mut spellings = vec![normal.clone().into_owned()];
     spellings.extend(earlier_spellings(&normal));
     spellings.extend([target.to_owned(), normal.replace("%2A", "*")]);
@@ -105,7 +110,7 @@ pub fn purged_keys(
         .iter()
         .map(|text| key_for_spelling(secret, former, site, client_authority, text, digest));
     let mut distinct = vec![object_key(secret, site, client_authority, target)];
-    for key in keys {
+    for key in keys.chain(of_clients) {
         if !distinct.contains(&key) {
             distinct.push(key);
         }
@@ -144,7 +149,7 @@ pub fn legacy_key(
     client_authority: &str,
     target: &str,
 ) -> Option<ObjectKey> {
-    let normal = target::normalize(target);
+    let normal = spellings::find_usual(site, target);
     let is_known = normal != target
         && earlier_spellings(&normal).iter().any(|spelling| spelling == target)
         && domain(site, target) == SHARED;

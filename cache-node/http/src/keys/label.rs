@@ -17,6 +17,8 @@ use shoal_proto::{Labels, ObjectKey};
 
 use super::tags::{compound_tags, split_tags};
 use crate::hash::add_part;
+use crate::site::Site;
+use crate::upstream::spellings;
 use crate::uri::target;
 
 /// Longest tag with a label, in bytes; an object with a longer tag matches purges by any tag.
@@ -56,19 +58,41 @@ pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged
 /// URL that differ from the object's key, and the path as release 0.1 spelled it. Every version
 /// purges a URL by its key and by the [`variants_label`] of that key.
 pub fn add_aliases(
-    mut labels: Labels,
+    labels: Labels,
     secret: &[u8; 32],
     site: &str,
     target: &str,
     urls: &[ObjectKey],
 ) -> Labels {
+    add_spelled_aliases(labels, secret, site, &[target.to_owned()], urls)
+}
+
+/// Like [`add_aliases`], also for the paths by which other clients of the site name the same resource.
+pub fn add_site_aliases(
+    labels: Labels,
+    secret: &[u8; 32],
+    site: &Site,
+    target: &str,
+    urls: &[ObjectKey],
+) -> Labels {
+    add_spelled_aliases(labels, secret, site.name(), &spellings::list_all(site, target), urls)
+}
+
+/// `labels` are those of the first target.
+fn add_spelled_aliases(
+    mut labels: Labels,
+    secret: &[u8; 32],
+    site: &str,
+    targets: &[String],
+    urls: &[ObjectKey],
+) -> Labels {
     let mut aliases: Vec<u64> = urls.iter().map(|url| variants_label(secret, site, url)).collect();
-    let path = plain_path(target);
-    let unencoded = target::unencoded(&path);
-    if unencoded != path {
-        let paths = prefixes(&unencoded).chain([unencoded.as_str()]);
-        let earlier = paths.map(|path| label(secret, PATH, site, path));
-        aliases.extend(earlier.filter(|label| !labels.hashes.contains(label)));
+    let own = targets.first().map(|target| plain_path(target)).unwrap_or_default();
+    let others = targets.iter().map(|target| target::unencoded(&plain_path(target)));
+    for other in others.filter(|other| *other != own) {
+        let paths = prefixes(&other).chain([other.as_str()]);
+        let found = paths.map(|path| label(secret, PATH, site, path));
+        aliases.extend(found.filter(|label| !labels.hashes.contains(label)));
     }
     // Tags come last, because only tags can be dropped: `every_tag` replaces them.
     aliases.truncate(PORTABLE_LABELS_MAX - PATH_LEVELS_MAX - 1);
@@ -84,10 +108,14 @@ pub fn variants_label(secret: &[u8; 32], site: &str, url: &ObjectKey) -> u64 {
 }
 
 /// The labels by which a purge matches a path with any query, and all paths below it.
-pub fn prefix_labels(secret: &[u8; 32], site: &str, path: &str) -> Vec<u64> {
-    let mut labels = path_labels(secret, site, path);
-    if !path.ends_with('/') {
-        labels.extend(path_labels(secret, site, &format!("{path}/")));
+pub fn prefix_labels(secret: &[u8; 32], site: &Site, path: &str) -> Vec<u64> {
+    let mut labels = Vec::new();
+    // A prefix covers every query, so only the spellings of its path matter.
+    for path in spellings::list_all(site, &plain_path(path)).iter().filter(|it| !it.contains('?')) {
+        labels.extend(path_labels(secret, site.name(), path));
+        if !path.ends_with('/') {
+            labels.extend(path_labels(secret, site.name(), &format!("{path}/")));
+        }
     }
     labels
 }

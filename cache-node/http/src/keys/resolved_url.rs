@@ -77,6 +77,20 @@ impl ResolvedUrl {
         purged_keys(secret, &self.site, &self.authority, &self.site.key.target(&self.target))
     }
 
+    /// Checks that no deny rule refuses the URL.
+    ///
+    /// # Errors
+    /// When one does.
+    pub fn check_allowed(&self) -> Result<(), ResolveError> {
+        let Some(message) = upstream::denials::find_denial(&self.site, &self.target) else {
+            return Ok(());
+        };
+        Err(ResolveError {
+            problem: format!("site {:?} denies {}: {message}", self.site.name(), self.path()),
+            remedy: "leave it out, or change the site's deny rules".to_owned(),
+        })
+    }
+
     /// The path without the query.
     pub fn path(&self) -> &str {
         self.target.split('?').next().unwrap_or(&self.target)

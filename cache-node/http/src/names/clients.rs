@@ -30,7 +30,7 @@ pub fn client_headers(site: &Site, target: &str) -> HeaderMap {
         Some((_, "manifests", _)) if ollama::serves_models(site) => Some(ollama::MANIFEST_TYPE),
         Some((_, "manifests", _)) => Some(MANIFEST_TYPES),
         Some((_, REFERRERS, _)) => Some(INDEX_TYPE),
-        _ => None,
+        _ => upstream::packages::find_index_types(site, target),
     };
     headers.extend(accepted.map(|types| (ACCEPT, HeaderValue::from_static(types))));
     headers

@@ -9,8 +9,7 @@ use shoal_proto::ObjectKey;
 
 use crate::hash::add_part;
 use crate::site::Site;
-use crate::upstream::RequestPolicy;
-use crate::uri::target;
+use crate::upstream::{RequestPolicy, spellings};
 
 /// The keyed hash under which a permission is cached.
 pub type PermissionKey = [u8; 32];
@@ -75,7 +74,7 @@ impl AccessClaim {
             }
             *hasher.finalize().as_bytes()
         };
-        let url = target::normalize(&site.identity.claimed(target)).into_owned();
+        let url = spellings::find_usual(site, &site.identity.claimed(target)).into_owned();
         // Permissions for a scope apply to `GET` and `HEAD` alike.
         let method = if policy.scope.is_some() { "read" } else { method.as_str() };
         let resource = [&b"url"[..], method.as_bytes(), key.as_bytes(), url.as_bytes()];

@@ -156,7 +156,7 @@ impl Permission {
         } else if earlier.is_named() {
             self.covers_any(policy) && (earlier.is_html || !self.version.is_html)
         } else {
-            self.headers.is_json()
+            self.headers.is_json() || policy.is_hidden_listing(StatusCode::OK, &self.headers)
         }
     }
 

@@ -25,6 +25,7 @@ use crate::message::resume::ResponseHead;
 use crate::rewrite::follow::ContentSource;
 use crate::site::Site;
 use crate::upstream::RequestPolicy;
+use crate::upstream::hub_pins::{COMMIT_HEADER, convert_equivalent};
 
 /// Longest record, in bytes: it is sent inline with its manifest.
 pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;
@@ -97,9 +98,11 @@ pub struct PublicRecord {
     pub is_missing: bool,
 }
 
-/// Whether a record may contain this response to an anonymous request: a JSON document, or a `404`.
+/// Whether a record may contain this response to an anonymous request: a JSON document, a
+/// bucket's listing, or a `404`.
 pub fn is_recordable_document(
     site: &Site,
+    policy: &RequestPolicy,
     method: &Method,
     (status, answer, _): ResponseHead<'_>,
 ) -> bool {
@@ -109,8 +112,9 @@ pub fn is_recordable_document(
         let known = ["accept-encoding", "authorization", "cookie", "origin"];
         known.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
     };
+    let is_document = answer.is_json() || policy.is_hidden_listing(status, answer);
     (status == StatusCode::NOT_FOUND
-        || (status == StatusCode::OK && method == Method::GET && answer.is_json()))
+        || (status == StatusCode::OK && method == Method::GET && is_document))
         && !(directives.no_store || directives.private || answer.contains_key(CONTENT_ENCODING))
         && !sets_personal_cookie(site, answer)
         && hop::members(answer, &VARY).all(is_same_for_all)
@@ -152,6 +156,17 @@ impl PublicRecord {
         Some((self.headers.iter().map(header).collect(), body))
     }
 
+    /// The record of a hub's document for `target`, derived from this record of its equivalent.
+    pub fn convert_for(mut self, target: &str) -> Option<Self> {
+        if self.is_missing {
+            return None;
+        }
+        let body = convert_equivalent(target, self.document.as_ref()?.as_bytes())?;
+        self.headers.retain(|(name, _)| name != "etag");
+        let length = Some(body.len() as u64);
+        Some(Self { document: Some(String::from_utf8(body).ok()?), length, ..self })
+    }
+
     /// The record for a request that arrived at `at_ms`.
     #[must_use]
     pub fn dated(self, at_ms: u64, needs_scope: bool) -> Self {
@@ -186,6 +201,14 @@ impl PublicRecord {
     /// Whether the response is an HTML page.
     pub fn is_html(&self) -> bool {
         self.permission().version.is_html
+    }
+
+    /// Whether both responses have the same entity-tag and commit; `None` if this one has neither.
+    pub fn has_version_of(&self, other: &Self) -> Option<bool> {
+        let names_version = |(name, _): &&(String, String)| name == "etag" || name == COMMIT_HEADER;
+        let mut own = self.headers.iter().filter(names_version).peekable();
+        own.peek()?;
+        Some(own.all(|header| other.headers.contains(header)))
     }
 
     fn find_weak_tag(&self) -> Option<&str> {

@@ -16,6 +16,7 @@ use crate::config::client_credentials::IdentityRules;
 use crate::config::client_features::{PurgeRules, is_purge_method};
 use crate::config::client_limits::ClientLimitRules;
 use crate::config::credentials::Credentials;
+use crate::config::deny_rules::DenyRules;
 use crate::config::forwarded::ForwardedRules;
 use crate::config::hosts::{HostList, LinkHosts};
 use crate::config::key_rules::KeyRules;
@@ -54,6 +55,7 @@ pub struct Site {
     host_header: HostHeader,
     methods: Vec<Method>,
     pub(crate) paths: Vec<PathRule>,
+    pub(crate) deny: Arc<DenyRules>,
     /// The path rule from which this variant results.
     pub(crate) rule: MatchedRule,
     /// For URLs that name the digest of their content.

@@ -131,13 +131,14 @@ impl Site {
         format!("{}#{}", self.name(), self.own_tunnels.as_deref().unwrap_or_default())
     }
 
-    /// Whether some path rule changes where requests go, or which of them share a response.
+    /// Whether some path rule refuses requests, or changes where they go or which share a response.
     pub fn has_rules_for_requests(&self) -> bool {
-        self.paths.iter().any(|rule| {
-            rule.protection == RuleProtection::Requests
-                || rule.site.origin != self.origin
-                || rule.site.routing != self.routing
-        })
+        !self.deny.rules.is_empty()
+            || self.paths.iter().any(|rule| {
+                rule.protection == RuleProtection::Requests
+                    || rule.site.origin != self.origin
+                    || rule.site.routing != self.routing
+            })
     }
 
     /// The response headers that restrict browsers, except those that `other` sets identically.

@@ -13,6 +13,7 @@ use crate::config::client_credentials::IdentityRules;
 use crate::config::client_features::{self, UPGRADE_FORM};
 use crate::config::client_limits::read_client_limits;
 use crate::config::credentials;
+use crate::config::deny_rules::DenyRules;
 use crate::config::error_pages::check_error_pages;
 use crate::config::errors::{SiteError, SiteErrors};
 use crate::config::forwarded;
@@ -50,7 +51,9 @@ pub(super) fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Si
     }
     check_signed_urls(&config.signed_urls, &config.registries, faults);
 
-    let built = build(&config, None, faults).map(|(site, listed)| site.with_variants(listed));
+    let deny = Arc::new(DenyRules::read(&config, faults));
+    let built = build(&config, None, faults);
+    let built = built.map(|(site, listed)| Site { deny, ..site }.with_variants(listed));
     let paths = read_path_rules(&config, built.as_ref(), faults);
     let site = built.filter(|_| faults.errors.len() == before)?;
     Some(Site { paths, ..site })
@@ -178,6 +181,7 @@ fn build(
         host_header: config.host_header,
         methods,
         paths: Vec::new(),
+        deny: Arc::default(),
         immutable: None,
         rule: MatchedRule::new(rule),
         is_other_host: false,
@@ -233,7 +237,7 @@ fn read_path_rules(
         return Vec::new();
     }
     let mut read = Vec::with_capacity(config.path.len());
-    for rule in &config.path {
+    for rule in config.path.iter().filter(|rule| rule.deny.is_none()) {
         let paths = match read_paths(rule) {
             Ok(paths) => paths,
             Err((value, remedy)) => {
@@ -254,6 +258,7 @@ fn read_path_rules(
             let owner = by_rule.or_else(|| has_other_origin.then(|| variant.origin()));
             variant.own_budget =
                 owner.map(|it| format!("{:.16}", blake3::hash(it.as_bytes()).to_hex()));
+            variant.deny = site.map(|site| Arc::clone(&site.deny)).unwrap_or_default();
             variant.with_variants(registries)
         });
         // Report errors in the site itself only once.

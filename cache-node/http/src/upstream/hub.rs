@@ -74,6 +74,7 @@ impl Upstream for ModelHub {
                 [_] | [_, _] | [_, "revision" | "tree", ..] | [_, _, "revision" | "tree", ..] => {
                     ResourceKind::Content
                 }
+                [_, _, "refs"] => ResourceKind::Content,
                 _ => ResourceKind::Other,
             },
             ["api" | "settings" | "organizations", ..] => ResourceKind::Other,
@@ -90,6 +91,7 @@ impl Upstream for ModelHub {
     /// The hub names the SHA-256 of a large file, which many revisions of a repository have in common.
     fn refine(&self, site: &Site, target: &str, policy: &mut RequestPolicy) {
         let path = split_query(target).0;
+        policy.has_optional_token = policy.resource == ResourceKind::Content;
         let shares = site.digests && site.origin_authorizes() && plain_segments(path).is_some();
         policy.digest_group = split_file(path).filter(|_| shares).map(|(repository, revision)| {
             DigestGroup { prefix: format!("/{repository}/"), is_immutable: is_commit(revision) }
@@ -204,6 +206,21 @@ fn split_file(path: &str) -> Option<(&str, &str)> {
     // The first segment belongs to the name of the repository, whatever it is.
     let (repository, rest) = path.get(1..)?.split_once("/resolve/")?;
     Some((repository, rest.split_once('/')?.0))
+}
+
+/// The path below its repository for a path of the API, as `/org/name/refs` for
+/// `/api/models/org/name/refs`.
+pub(super) fn remove_api_prefix(path: &str) -> Option<String> {
+    let rest = path.strip_prefix("/api")?;
+    let Some(file) = rest.strip_prefix("/resolve-cache") else {
+        let is_repository =
+            ["/models/", "/datasets/", "/spaces/"].iter().any(|it| rest.starts_with(it));
+        return is_repository.then(|| rest.strip_prefix("/models").unwrap_or(rest).to_owned());
+    };
+    let mut segments: Vec<_> = file.strip_prefix("/models").unwrap_or(file).split('/').collect();
+    let commit = segments.iter().position(|segment| is_commit(segment));
+    segments.insert(commit.unwrap_or(segments.len()), "resolve");
+    Some(segments.join("/"))
 }
 
 pub(super) fn is_commit(revision: &str) -> bool {

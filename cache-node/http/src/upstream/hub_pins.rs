@@ -1,9 +1,13 @@
 //! PURE. Pins of a model hub. The notes of a commit are the list of all its files and folders,
 //! including those that the pin leaves out. Their subject is the first page of that list.
+//!
+//! A repository's list of branches is derived from the pin of `main`. A stored list could name a newer
+//! commit, whose files no node has.
 
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::hub::{ModelHub, is_commit};
 use super::pin_protocol::{BranchTarget, NotedResponse, PinProtocol};
@@ -17,6 +21,8 @@ pub use super::pin_protocol::COMMIT_HEADER;
 const ERROR_HEADER: &str = "x-error-code";
 const MISSING_ENTRY: &str = "EntryNotFound";
 const JSON: &str = "application/json; charset=utf-8";
+/// Precedes the commit in the internal target of a list of branches in which `main` has that commit.
+const REFS_AT: &str = "/refs?main=";
 
 /// A file or folder in a hub's list.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -90,8 +96,43 @@ impl<'a> EntryTarget<'a> {
     }
 }
 
+/// The repository and the commit in a target with [`REFS_AT`].
+fn split_refs(target: &str) -> Option<(&str, &str)> {
+    target.strip_prefix("/api/")?.split_once(REFS_AT).filter(|(_, commit)| is_commit(commit))
+}
+
+/// The target by which the hub's own client reads the same facts. llama.cpp requests the list of
+/// branches instead of the revision `main`, and words the query for all files differently.
+pub fn find_equivalent(target: &str) -> Option<String> {
+    let Some(entry) = EntryTarget::parse(target) else {
+        return Some(ModelHub.split_branch(target)?.document);
+    };
+    let lists_all = entry.is_listing && entry.path.is_empty() && read_recursion(target)?;
+    lists_all.then(|| tree_target(&entry.repository, entry.revision)).filter(|it| it != target)
+}
+
+/// The body for `target`, given the body for [`find_equivalent`] of it.
+pub fn convert_equivalent(target: &str, body: &[u8]) -> Option<Vec<u8>> {
+    if EntryTarget::parse(target).is_some() {
+        return Some(body.to_vec());
+    }
+    Some(describe_branches(&read_commit(body)?).body)
+}
+
+fn describe_branches(commit: &str) -> NotedResponse {
+    let main = json!({ "name": "main", "ref": "refs/heads/main", "targetCommit": commit });
+    let document = json!({ "branches": [main], "tags": [], "converts": [] });
+    NotedResponse::new(StatusCode::OK, JSON, document.to_string())
+}
+
 impl PinProtocol for ModelHub {
     fn split_branch(&self, target: &str) -> Option<BranchTarget> {
+        if let Some(repository) = target.strip_suffix("/refs")
+            && EntryTarget::parse(target).is_none()
+        {
+            let around = [format!("{repository}{REFS_AT}"), String::new()];
+            return Some(BranchTarget { document: format!("{repository}/revision/main"), around });
+        }
         let EntryTarget { repository, revision, before, .. } = EntryTarget::parse(target)?;
         let after = &target[before.len() + revision.len()..];
         let document = format!("/api/{repository}/revision/{revision}");
@@ -104,11 +145,17 @@ impl PinProtocol for ModelHub {
     }
 
     fn find_subject(&self, target: &str) -> Option<String> {
+        if let Some((repository, commit)) = split_refs(target) {
+            return Some(tree_target(repository, commit));
+        }
         let entry = EntryTarget::parse(target).filter(|entry| is_commit(entry.revision))?;
         Some(tree_target(&entry.repository, entry.revision))
     }
 
     fn answer_from_notes(&self, target: &str, notes: &[u8]) -> Option<NotedResponse> {
+        if let Some((_, commit)) = split_refs(target) {
+            return Some(describe_branches(commit));
+        }
         let EntryTarget { revision, path, is_listing, .. } = EntryTarget::parse(target)?;
         let path = percent_decode_str(path).decode_utf8().ok()?;
         let entries: Vec<TreeEntry> = serde_json::from_slice(notes).ok()?;
@@ -153,7 +200,7 @@ fn describe_missing_entry(commit: &str) -> NotedResponse {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     use super::*;
 

@@ -16,7 +16,8 @@
 //! They implement the traits in `kind` and `pin_protocol`, fill in the types in `policy`, and share
 //! the parsers in `targets`.
 //!
-//! Three modules apply to every kind: `site_variant` selects a site's settings for a target,
+//! Five modules apply to every kind: `site_variant` selects a site's settings for a target,
+//! [`spellings`] gives a resource one key, [`denials`] applies deny rules,
 //! [`link_routes`] routes requests for rewritten links, and [`throttling`] decides whose throttling
 //! affects the cluster. [`pinned`] has what pins need of a protocol, from `hub_pins` and
 //! `registry_pins`.
@@ -31,6 +32,7 @@ use http::{HeaderMap, StatusCode};
 
 use crate::config::registry_routes;
 use crate::message::digest::{Sha256, UrlDigest};
+use crate::message::hop::HeaderLookup;
 use crate::site::Site;
 use crate::uri::resource::ResourceKind;
 use crate::uri::target;
@@ -39,6 +41,7 @@ use policy::{DIGEST_RANGE_WAIT, DIGEST_READER_WAIT, RANGE_WAIT, READER_WAIT};
 use targets::decode_leniently;
 
 mod cloud_stores;
+pub mod denials;
 pub(crate) mod earlier_releases;
 mod hub;
 pub mod hub_pins;
@@ -53,6 +56,7 @@ mod registry;
 pub(crate) mod registry_pins;
 mod s3;
 mod site_variant;
+pub mod spellings;
 mod targets;
 pub mod throttling;
 mod web;
@@ -61,8 +65,9 @@ pub(crate) use kind::UpstreamKind;
 pub use policy::{
     AdaptedRequest, Adapter, AllowedConditions, DigestGroup, ProbeMethod, RequestPolicy,
 };
-pub use registry::routes_by_query;
+pub use registry::{is_docker_hub, routes_by_query};
 pub(crate) use s3::find_host_bucket;
+pub use s3::settle_open_read;
 
 /// The kinds of upstreams that a site's settings can select. The first match applies.
 const UPSTREAMS: [&dyn Upstream; 3] = [&hub::ModelHub, &s3::ObjectStore, &registry::Registry];
@@ -96,6 +101,7 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },
         client_has_fallback: site.selected_registry().is_some(),
         is_optional: packages::is_implicit_audit(site, &normal, headers),
+        fills_for_head: packages::needs_head_in_outage(site, &normal),
         adapter: upstream.adapter(),
         ..RequestPolicy::default()
     };
@@ -121,7 +127,7 @@ impl RequestPolicy {
 
     /// Whether a successful response turns out to be a listing, although its URL looked like that of
     /// content.
-    pub fn is_hidden_listing(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+    pub fn is_hidden_listing(&self, status: StatusCode, headers: &impl HeaderLookup) -> bool {
         self.tags_all_content && status.is_success() && s3::is_api_document(headers)
     }
 }
@@ -198,7 +204,14 @@ pub fn route(site: Arc<Site>, target: Cow<'_, str>) -> (Arc<Site>, Cow<'_, str>)
     let replaced =
         routes_by_query(&site).then(|| registry_routes::replace_prefix(&target)).flatten();
     match replaced.filter(|replaced| !site.lacks_registry(replaced)) {
-        Some(replaced) => (Arc::new(site.for_target(&replaced).for_prefix()), Cow::Owned(replaced)),
+        Some(replaced) => {
+            let target = registry::complete_official_name(&site, Cow::Owned(replaced));
+            (Arc::new(site.for_target(&target).for_prefix()), target)
+        }
+        None if is_docker_hub(&site) => {
+            let target = registry::complete_official_name(&site, target);
+            (site.for_target(&target), target)
+        }
         None => (site.for_target(&target), target),
     }
 }

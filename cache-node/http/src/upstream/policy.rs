@@ -120,6 +120,10 @@ pub struct RequestPolicy {
     pub client_has_fallback: bool,
     /// The client continues without a response, but waits long for one.
     pub is_optional: bool,
+    /// A guest's `HEAD` is fetched by `GET`, so that its response is stored for outages.
+    pub fills_for_head: bool,
+    /// Clients send their token also for public content, and can use a guest's response instead.
+    pub has_optional_token: bool,
     /// Changes the request and its response.
     pub adapter: Option<&'static dyn Adapter>,
 }
@@ -143,6 +147,8 @@ impl Default for RequestPolicy {
             reader_wait: READER_WAIT,
             client_has_fallback: false,
             is_optional: false,
+            fills_for_head: false,
+            has_optional_token: false,
             adapter: None,
         }
     }

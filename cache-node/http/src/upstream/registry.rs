@@ -9,6 +9,8 @@
 //! costs one `HEAD` per blob, repository and node. Other upstreams let users give a file any name,
 //! so git-lfs objects are stored per repository.
 
+use std::borrow::Cow;
+
 use http::StatusCode;
 
 use super::kind::{Upstream, UpstreamKind};
@@ -17,6 +19,7 @@ use super::policy::{ProbeMethod, RequestPolicy};
 use super::targets::{find_storage_digest, plain_segments, split_query};
 use super::{ollama, web};
 use crate::config::credentials::Scheme;
+use crate::config::registry_routes::{self, DOCKER_HUB};
 use crate::message::digest::{DigestKind, Sha256, UrlDigest, read_prefixed};
 use crate::site::Site;
 use crate::uri::resource::ResourceKind;
@@ -98,6 +101,23 @@ impl Upstream for Registry {
 /// Whether a client's next request needs more than a path to reach the same upstream.
 pub fn routes_by_query(site: &Site) -> bool {
     !site.registries.is_empty()
+}
+
+/// Whether the site's origin is Docker Hub.
+pub fn is_docker_hub(site: &Site) -> bool {
+    DOCKER_HUB.1.strip_prefix("https://") == Some(site.authority().as_str())
+}
+
+/// Adds `library/` to an official image of Docker Hub. Clients do that themselves only if the image's
+/// name does not begin with the cache.
+pub(super) fn complete_official_name<'a>(site: &Site, target: Cow<'a, str>) -> Cow<'a, str> {
+    let selected = registry_routes::selected(&target);
+    let is_hub = selected.map_or_else(|| is_docker_hub(site), |name| name == DOCKER_HUB.0);
+    let is_short = matches!(
+        plain_segments(split_query(&target).0).as_deref(),
+        Some(["v2", _, "manifests" | "blobs" | "referrers" | "tags", _])
+    );
+    if is_hub && is_short { Cow::Owned(target.replacen("/v2/", "/v2/library/", 1)) } else { target }
 }
 
 /// Whether the site's settings say that its origin is a registry and nothing else.

@@ -2,10 +2,12 @@
 //! signatures cover.
 //!
 //! Invariants: a permission covers one object and one method. Everything that a signature covers
-//! reaches the store unchanged.
+//! reaches the store unchanged, unless the signature is removed because no store could accept it.
+
+use std::borrow::Cow;
 
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG, RANGE};
+use http::header::{AUTHORIZATION, RANGE};
 use percent_encoding::percent_decode_str;
 
 use super::cloud_stores;
@@ -13,11 +15,13 @@ use super::kind::{Upstream, UpstreamKind};
 use super::policy::{AllowedConditions, RequestPolicy};
 use super::registry::Registry;
 use super::targets::{decode_leniently, split_query};
+use crate::config::client_credentials::OPERATION_NAME;
 use crate::config::credentials::Scheme;
 use crate::message::digest::UrlDigest;
-use crate::message::hop::conditional;
+use crate::message::hop::{HeaderLookup, conditional};
 use crate::site::{HostHeader, Site, host_of};
 use crate::uri::resource::ResourceKind;
+use crate::uri::target::with_parameters;
 
 /// Query parameters that list objects, versions or uploads, in lower case.
 const LISTINGS: &str = "continuation-token delimiter encoding-type list-type marker max-keys prefix \
@@ -39,6 +43,9 @@ const WRITE_HEADERS: [&str; 4] =
     ["last-modified", "x-amz-version-id", "x-goog-generation", "x-ms-version-id"];
 /// Prefixes of `Authorization` in the signature schemes of object stores.
 const SCHEMES: [&str; 5] = ["AWS4-", "AWS ", "GOOG", "OSS", "SharedKey"];
+/// The headers that make up a signature of version 4.
+const SIGNATURE_HEADERS: [&str; 4] =
+    ["authorization", "x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
 
 /// An object store.
 pub(super) struct ObjectStore;
@@ -78,7 +85,11 @@ impl Upstream for ObjectStore {
         Registry.digest(path)
     }
 
-    fn refine(&self, _: &Site, _: &str, policy: &mut RequestPolicy) {
+    fn refine(&self, site: &Site, _: &str, policy: &mut RequestPolicy) {
+        // SDKs test by `HEAD` whether the bucket exists.
+        policy.fills_for_head = policy.resource == ResourceKind::Listing
+            && site.credentials.listings
+            && site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0);
         policy.tags_all_content = true;
     }
 
@@ -114,9 +125,60 @@ pub(crate) fn find_host_bucket(site: &Site) -> Option<String> {
 }
 
 /// Whether a successful response is a document of the store's API. Every object has an entity-tag.
-pub(super) fn is_api_document(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    !headers.contains_key(ETAG) && (kind.contains("xml") || kind.contains("json"))
+pub(super) fn is_api_document(headers: &impl HeaderLookup) -> bool {
+    let kind = String::from_utf8_lossy(headers.value("content-type").unwrap_or_default());
+    headers.value("etag").is_none() && (kind.contains("xml") || kind.contains("json"))
+}
+
+/// A store's target without [`OPERATION_NAME`]; `None` if it lacks that parameter.
+pub(super) fn remove_operation_name(site: &Site, target: &str) -> Option<String> {
+    if !ObjectStore.serves(site) {
+        return None;
+    }
+    let (path, query) = target.split_once('?')?;
+    let (named, kept): (Vec<_>, Vec<_>) = query.split('&').partition(|it| *it == OPERATION_NAME);
+    (!named.is_empty()).then(|| with_parameters(path, &kept).into_owned())
+}
+
+/// A store's target as the other SDKs spell it. With `access = "origin"`, no release had
+/// [`OPERATION_NAME`] in its keys.
+pub(super) fn toggle_operation_name(site: &Site, target: &str) -> Option<String> {
+    if !ObjectStore.serves(site) || site.origin_authorizes() {
+        return None;
+    }
+    let separator = if target.contains('?') { '&' } else { '?' };
+    remove_operation_name(site, target)
+        .or_else(|| Some(format!("{target}{separator}{OPERATION_NAME}")))
+}
+
+/// Lets the SDKs of S3 read a bucket that the site's credentials open to everybody.
+///
+/// They list `/BUCKET`, whereas `credentials.paths` names `/BUCKET/*`. They also sign with any key that
+/// they find. That signature covers `authority`, so it is void if the store gets another `Host`.
+pub fn settle_open_read(
+    site: &Site,
+    authority: &str,
+    target: &mut Cow<'_, str>,
+    headers: &mut Cow<'_, HeaderMap>,
+) {
+    if !site.credentials.is_open_to_all() || !ObjectStore.serves(site) {
+        return;
+    }
+    let is_open = |target: &str| {
+        site.credentials.may_read(target, ObjectStore.resource(site, &site.sent_target(target)))
+    };
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    if site.credentials.listings && path.rfind('/') == Some(0) && !is_open(target) {
+        let folder = format!("{path}/{query}");
+        if find_host_bucket(site).is_none() && is_open(&folder) {
+            *target = Cow::Owned(folder);
+        }
+    }
+    let is_void = authorization(headers).starts_with("AWS4-")
+        && !site.host_for(authority).eq_ignore_ascii_case(authority);
+    if is_void && is_open(target) {
+        SIGNATURE_HEADERS.iter().for_each(|name| drop(headers.to_mut().remove(*name)));
+    }
 }
 
 fn authorization(headers: &HeaderMap) -> &str {

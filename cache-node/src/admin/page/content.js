@@ -106,7 +106,7 @@ function buildPins(list, site) {
   const pins = list.pins.filter((pin) => !site || pin.site === site).sort((a, b) => rank(a) - rank(b));
   if (!pins.length) return [];
   const rows = pins.slice(0, PINS_MAX).map((pin) => [
-    [pin.name, ...[pin.error, pin.is_closed_to_guests && CLOSED_NOTE].filter(Boolean)
+    [pin.name, ...[pin.error, pin.is_closed_to_guests ? CLOSED_NOTE : pin.warning].filter(Boolean)
       .map((note) => tag("small", { class: "warn" }, note))],
     pin.site,
     tag("span", { class: `state ${PIN_STATES.get(pin.state)}` }, pin.state),

@@ -8,6 +8,7 @@
 //! Never remove a value from the generator, or exempt a case, to make a seed pass.
 
 mod application;
+mod denials;
 mod dialect;
 mod episodes;
 mod manual;

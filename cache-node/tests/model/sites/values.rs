@@ -14,9 +14,12 @@ pub(super) const RULE: &str = "path[].";
 
 const NO_TLS: &str = "the mock origins do not speak TLS; the process tests cover these keys";
 const NO_CLOUD: &str = "a node would contact a cloud's token service; the process tests imitate it";
+const OWN_TEST: &str = "denials.rs adds deny rules to generated sites, and has its own oracle";
 
 /// Keys and tables that no site has, each with the reason.
-pub(super) const NOT_GENERATED: [(&str, &str); 3] = [
+pub(super) const NOT_GENERATED: [(&str, &str); 5] = [
+    ("path[].deny", OWN_TEST),
+    ("path[].message", OWN_TEST),
     ("origin_tls", NO_TLS),
     ("credentials.identity", NO_CLOUD),
     ("credentials.registry_identities", NO_CLOUD),

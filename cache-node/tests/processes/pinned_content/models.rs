@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use super::{CHANGED, COMMIT, IS_PRIVATE, PinnedUpstream};
 use crate::common::{Cluster, share_cluster};
 
-const ANN: &[(&str, &str)] = &[("authorization", "Bearer ann")];
+pub(super) const ANN: &[(&str, &str)] = &[("authorization", "Bearer ann")];
 
 /// A hub whose branches move in the state `CHANGED`. Only members read `team/...`.
-fn start_hub(cluster: &Cluster, rights: &Value) -> PinnedUpstream {
+pub(super) fn start_hub(cluster: &Cluster, rights: &Value) -> PinnedUpstream {
     let site = json!({ "preset": "huggingface", "follow": [], "rights": rights });
     PinnedUpstream::start(cluster, site, |request, state| {
         let reader =

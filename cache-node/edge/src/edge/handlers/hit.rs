@@ -19,7 +19,7 @@ use parking_lot::RwLock;
 use shoal_http::caching::compression;
 use shoal_http::message::chain::ChainId;
 use shoal_http::site::Site;
-use shoal_http::upstream::ollama;
+use shoal_http::upstream::{denials, ollama};
 use shoal_proto::ObjectHead;
 
 use crate::clock;
@@ -85,8 +85,11 @@ fn find<'a>(
     if !request.uses_cache || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
-    // Only the general path records names, and adds the `Location` that Ollama needs.
-    if site.record_names || ollama::locate_blob(&request.target, headers).is_some() {
+    // Only the general path records names, denies digests, and adds the `Location` that Ollama needs.
+    if site.record_names
+        || denials::depends_on_response(site, &request.target)
+        || ollama::locate_blob(&request.target, headers).is_some()
+    {
         return Err(None);
     }
     // Only private content is stored by its digest.

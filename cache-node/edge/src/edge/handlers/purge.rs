@@ -180,7 +180,7 @@ async fn purge_target(
             return try_join_all(purges).await.map(PurgeResult::merge);
         }
         PurgeTarget::Prefix(path) => {
-            let labels = label::prefix_labels(&edge.secret, name, &path).into_iter();
+            let labels = label::prefix_labels(&edge.secret, site, &path).into_iter();
             labels.map(|label| Matcher::Prefix(name.to_owned(), label)).collect()
         }
         PurgeTarget::Tag(tag) => {

@@ -26,6 +26,8 @@ pub(crate) enum Refusal {
     Redirect(StatusCode, HeaderValue),
     Signature(SignatureFault),
     Limited(ClientLimit),
+    /// The message of a deny rule.
+    Denied(String),
 }
 
 /// Admits a request, or refuses it.
@@ -41,7 +43,10 @@ pub(crate) fn admit(
     if site.signed_urls.is_enabled() {
         check_signature(&edge.signing_keys, request, signed)?;
     }
-    Ok(())
+    match upstream::denials::find_denial(site, target) {
+        Some(message) if !is_edge_purge(site, method) => Err(Refusal::Denied(message.to_owned())),
+        _ => Ok(()),
+    }
 }
 
 fn redirect_to_https(request: &RequestParts<'_>, target: &str) -> Refusal {

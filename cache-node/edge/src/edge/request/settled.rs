@@ -18,6 +18,7 @@ use shoal_http::message::digest::UrlDigest;
 use shoal_http::message::{hop, store_headers};
 use shoal_http::request_headers::{RoutedRequest, has_forwarded_header_in_key};
 use shoal_http::site::Site;
+use shoal_http::upstream::settle_open_read;
 use shoal_http::uri::address::normalize_authority;
 use shoal_proto::ObjectKey;
 
@@ -126,6 +127,7 @@ impl<'a> SettledRequest<'a> {
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         if is_read {
             store_headers::translate_selectors(&mut headers);
+            settle_open_read(&site, front.authority, &mut target, &mut headers);
         }
         // No spelling may let a client use the site's secret with parameters outside the key.
         if is_read && site.credentials.is_open_to_all() && site.bypasses_only_by_spelling(&headers)

@@ -4,6 +4,7 @@ use http::header::{LOCATION, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
 use shoal_http::config::client_limits::TokenRate;
 use shoal_http::site::Site;
+use shoal_http::upstream::denials::describe_denial;
 
 use super::respond::Reply;
 use crate::edge::request::admission::Refusal;
@@ -24,6 +25,10 @@ impl Refusal {
                     metrics.count_for_site(site.label(), |it| it.signature_refusals.inc());
                 }
                 (Reply::refused(status, detail), None)
+            }
+            Self::Denied(message) => {
+                let (kind, text) = describe_denial(site, &message);
+                (Reply::document(StatusCode::FORBIDDEN, kind, text, "detail=denied"), None)
             }
             Self::Limited(limit) => {
                 let (detail, rate) = match limit {

@@ -14,7 +14,8 @@ use shoal_http::message::resume::is_transient;
 use shoal_http::rights::PermissionBasis;
 use shoal_http::rights::pinned::OriginLapse;
 use shoal_http::rights::public::outage_period_ms;
-use shoal_http::upstream;
+use shoal_http::upstream::hub_pins::find_equivalent;
+use shoal_http::upstream::pinned::is_missing_entry;
 use shoal_proto::Header;
 
 use super::challenges::BASIC_CHALLENGE;
@@ -157,9 +158,7 @@ impl Fetcher {
                 respond(request, StatusCode::UNAUTHORIZED, &headers)
             }),
             Fallback::Ping => {
-                let headers = upstream::ping_headers(site, &request.target)?;
-                (outage_period_ms(site).is_some() || inner.directory.has_site_pins(site.name()))
-                    .then(|| respond(request, StatusCode::OK, headers))
+                Some(respond(request, StatusCode::OK, inner.find_ping_headers(request)?))
             }
         }
     }
@@ -194,7 +193,32 @@ impl Fetcher {
                 return Some(fetched);
             }
         }
+        if fallback == Fallback::PublicRecord && request.policy.has_optional_token {
+            return on_heap(|| self.read_hub_record(request)).await;
+        }
         None
+    }
+
+    /// Reads what a hub has shown to a guest, for a client that adds a token or words its request
+    /// differently. A client's own earlier document takes precedence.
+    async fn read_hub_record(&self, request: &FetchRequest) -> Option<Fetched> {
+        if self.inner.find_earlier_document(request).is_some() {
+            return None;
+        }
+        let guest = request.without_optional_token().unwrap_or_else(|| request.clone());
+        let period_ms = outage_period_ms(&guest.site)?;
+        let record = match self.inner.find_public(&guest, period_ms).await {
+            Some(record) => record,
+            None => {
+                let other = self.inner.retarget(&guest, find_equivalent(&guest.target)?);
+                self.inner.find_public(&other, period_ms).await?.convert_for(&guest.target)?
+            }
+        };
+        // Any other 404 may hide a private repository, which this client could read.
+        if record.is_missing && !is_missing_entry(&guest.site, &record.document()?.0) {
+            return None;
+        }
+        self.read_record(&guest, &record).await
     }
 }
 

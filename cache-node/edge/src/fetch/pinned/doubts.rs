@@ -68,7 +68,7 @@ impl Doubts {
 
 impl FetcherState {
     /// Identifies the request's repository at a registry or a hub, or else its URL.
-    fn doubt_key(&self, request: &FetchRequest) -> ObjectKey {
+    pub(crate) fn doubt_key(&self, request: &FetchRequest) -> ObjectKey {
         let BaseRequest { site, policy, client_authority, .. } = &*request.base;
         match &policy.digest_group {
             Some(group) => object_key(&self.secret, site, client_authority, &group.prefix),

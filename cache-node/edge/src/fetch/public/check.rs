@@ -17,7 +17,7 @@ use shoal_http::rights::public::{PublicRecord, guest_headers};
 use shoal_http::rights::{AccessClaim, PermissionKey};
 use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_proto::ObjectKey;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::records::{RecordKeys, RequestArrival};
 use crate::clock;
@@ -33,7 +33,7 @@ use crate::locks::Locks;
 /// Most checks that wait for their turn. Further ones are dropped.
 const CHECKS_MAX: usize = 1_024;
 /// Longest probe for which other checks wait.
-const PROBE_MAX: Duration = Duration::from_secs(10);
+pub(super) const PROBE_MAX: Duration = Duration::from_secs(10);
 /// How long the pins of a scope that has refused a guest are not probed for being public again.
 const REOPEN_PAUSE: Duration = Duration::from_secs(2);
 /// Maximum number of scopes that have refused a guest, per generation.
@@ -46,14 +46,21 @@ type LatestProbe = Option<(Instant, GuestVerdict)>;
 pub(crate) struct PublicChecks {
     permits: Arc<Semaphore>,
     /// Locks that serialise checks per URL.
-    locks: Locks<PermissionKey, LatestProbe>,
-    private_scopes: Mutex<Generations<PermissionKey, Instant, PRIVATE_SCOPES_MAX>>,
+    pub(super) locks: Locks<PermissionKey, LatestProbe>,
+    pub(super) private_scopes: Mutex<Generations<PermissionKey, Instant, PRIVATE_SCOPES_MAX>>,
 }
 
 impl Default for PublicChecks {
     fn default() -> Self {
         let permits = Arc::new(Semaphore::new(CHECKS_MAX));
         Self { permits, locks: Locks::default(), private_scopes: Mutex::default() }
+    }
+}
+
+impl PublicChecks {
+    /// Admits one more check, unless too many are waiting.
+    pub(super) fn try_admit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.permits).try_acquire_owned().ok()
     }
 }
 
@@ -168,7 +175,7 @@ impl PublicCheck {
             return None;
         }
         let inner = Arc::clone(&self.fetcher.inner);
-        let permit = Arc::clone(&inner.checks.permits).try_acquire_owned().ok()?;
+        let permit = inner.checks.try_admit()?;
         let (done, checked) = oneshot::channel();
         let check = async move {
             let is_content = matches!(finding, Some(Finding::Content(_)));

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::parts;
 use shoal_http::caching::version::ContentVersion;
 use shoal_http::message::hop::{self, HeaderLookup};
@@ -47,12 +47,15 @@ impl Fetcher {
         }
         let keeps_records = outage_period_ms(&request.site).is_some();
         let finding = keeps_records.then(|| read_finding(request, &fetched)).flatten();
+        if let Some(finding) = &finding {
+            self.record_without_token(request, arrival, finding);
+        }
         let (route, check_reason) = self.find_route_to_check(request, &fetched, lapse).unzip();
         let pinned = self.follow_any_route(request, route).await;
         let mut check_reason = check_reason.filter(|_| pinned.is_some());
-        let is_challenge = pinned.as_ref().unwrap_or(request).policy.scope.is_some()
-            && request.user().is_none()
-            && matches!(&fetched, Fetched::Pass(it) if it.status == StatusCode::UNAUTHORIZED);
+        let challenge = find_challenge(request, &fetched);
+        let is_challenge =
+            pinned.as_ref().unwrap_or(request).policy.scope.is_some() && challenge.is_some();
         if is_challenge {
             check_reason = check_reason.and(Some(GuestCheckReason::Challenge));
         }
@@ -73,7 +76,10 @@ impl Fetcher {
                 Err(_) => Some(GuestVerdict::Unavailable),
             };
         }
+        let is_known = is_challenge && verdict == Some(GuestVerdict::Decided);
+        let lacks_token = on_heap(|| self.lacks_token(request, challenge, is_known)).await;
         let lapse = match verdict {
+            _ if lacks_token => Some(OriginLapse::Outage),
             // The client could not get a token either.
             Some(GuestVerdict::Unavailable) if is_challenge => Some(OriginLapse::Outage),
             // A client that comes back with a token must see a moved tag. But the token server of a
@@ -90,6 +96,19 @@ impl Fetcher {
         let fetched =
             if keeps_records { self.record_document(request, arrival, fetched) } else { fetched };
         (fetched, lapse)
+    }
+
+    /// Whether the challenge for a ping, or for content that `is_known` as public, names a token server
+    /// that fails. A guest's probe does not show that while this node still has a token.
+    async fn lacks_token(
+        &self,
+        request: &FetchRequest,
+        challenge: Option<&HeaderMap>,
+        is_known: bool,
+    ) -> bool {
+        let Some(challenge) = challenge else { return false };
+        (is_known || self.inner.find_ping_headers(request).is_some())
+            && self.inner.origin.is_token_server_down(&request.site, challenge).await
     }
 
     /// How long a response waits for its check. After a doubt, only the verdict lets a pin replace
@@ -198,7 +217,12 @@ impl Fetcher {
         let Fetched::Pass(mut response) = fetched else { return fetched };
         let own = self.inner.find_earlier_claim(request).filter(|_| {
             request.policy.scope.is_none()
-                && is_recordable_document(&request.site, &request.method, response.head())
+                && is_recordable_document(
+                    &request.site,
+                    &request.policy,
+                    &request.method,
+                    response.head(),
+                )
                 && self.inner.route_to_pin(request).is_some()
         });
         if own.is_none() && !is_public_document(request, &response) {
@@ -227,6 +251,13 @@ impl Fetcher {
     }
 }
 
+/// The headers of a `401` for a client without credentials.
+fn find_challenge<'a>(request: &FetchRequest, fetched: &'a Fetched) -> Option<&'a HeaderMap> {
+    let Fetched::Pass(response) = fetched else { return None };
+    (response.status == StatusCode::UNAUTHORIZED && request.user().is_none())
+        .then_some(&response.headers)
+}
+
 /// Whether the client's next request must see the effect of a finding.
 fn affects_next_request(request: &FetchRequest, finding: &Finding) -> bool {
     let BaseRequest { site, policy, method, headers, .. } = &*request.base;
@@ -242,9 +273,10 @@ fn affects_next_request(request: &FetchRequest, finding: &Finding) -> bool {
 /// Whether a response is a small document for an anonymous client, which a record may contain.
 fn is_public_document(request: &FetchRequest, response: &OriginResponse) -> bool {
     let BaseRequest { site, policy, method, headers, .. } = &*request.base;
-    (policy.resource, &policy.scope) == (ResourceKind::Content, &None)
+    let lists_bucket = policy.resource == ResourceKind::Listing && policy.tags_all_content;
+    (lists_bucket || (policy.resource, &policy.scope) == (ResourceKind::Content, &None))
         && site.identity.is_anonymous(request.own_target(), headers)
-        && is_recordable_document(site, method, response.head())
+        && is_recordable_document(site, policy, method, response.head())
 }
 
 /// Extracts the origin's decision about a request from its response, if there is one.

@@ -9,8 +9,10 @@
 //! | `check` | applies a finding, and probes as a guest if it raises a doubt |
 //! | `recording` | decides when a record is written |
 //! | `records` | finds and stores records |
+//! | `token_readers` | records public content that clients read with a token |
 
 pub(super) mod check;
 mod findings;
 mod recording;
 pub(super) mod records;
+mod token_readers;

@@ -21,6 +21,8 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_http::caching::serve;
 use shoal_http::rights::public::{PublicRecord, fresh_period_ms, outage_period_ms, record_key};
 use shoal_http::site::Site;
+use shoal_http::upstream;
+use shoal_http::upstream::hub_pins::find_equivalent;
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, ObjectHead, ObjectKey};
 
@@ -72,12 +74,17 @@ impl RecordKeys {
 
 impl FetcherState {
     /// The other requests for the same content, which have records of their own: `HEAD` for a `GET`
-    /// and the reverse, or in a registry, the other ways to name that registry.
+    /// and the reverse, a hub's equivalent document, or in a registry,
+    /// the other ways to name that registry.
     pub(crate) fn list_equivalents(&self, request: &FetchRequest) -> Vec<FetchRequest> {
         let BaseRequest { site, policy, method, target, .. } = &*request.base;
         if policy.scope.is_none() {
             let method = if method == Method::HEAD { Method::GET } else { Method::HEAD };
-            return vec![request.clone().with_method(method)];
+            let mut others = vec![request.clone().with_method(method)];
+            if site.model_hub {
+                others.extend(find_equivalent(target).map(|it| self.retarget(request, it)));
+            }
+            return others;
         }
         let Some(base) = self.sites.with(|sites| sites.get(site.name())) else { return Vec::new() };
         let path = target.split_once('?').map_or(&**target, |(path, _)| path);
@@ -88,6 +95,17 @@ impl FetcherState {
         let others = base.spell_for_registry(&site.origin(), path).into_iter();
         let is_same = |other: &FetchRequest| self.lookup_key(other) == self.lookup_key(request);
         others.filter(|other| other != target).map(respell).filter(is_same).collect()
+    }
+
+    /// The response to a client's connectivity check in an outage, if the site can serve anything then.
+    pub(crate) fn find_ping_headers(
+        &self,
+        request: &FetchRequest,
+    ) -> Option<&'static [(&'static str, &'static str)]> {
+        let site = &request.site;
+        let headers = upstream::ping_headers(site, &request.target)?;
+        (outage_period_ms(site).is_some() || self.directory.has_site_pins(site.name()))
+            .then_some(headers)
     }
 
     /// Notes the arrival of a request, before the origin gets it.

@@ -17,6 +17,7 @@ use shoal_http::config::rules::{CachingRules, LifetimeMode};
 use shoal_http::message::resume::{ResponseHead, is_transient};
 use shoal_http::rewrite::follow;
 use shoal_http::rights::{self, ContentLocator};
+use shoal_http::upstream::spellings;
 use shoal_proto::ObjectHead;
 
 use super::classified::{ClassifiedResponse, Storable};
@@ -91,6 +92,9 @@ impl FetchRequest {
         }
         let sent = self.site.routing.map_to_origin(&self.target);
         is_for_all_spellings(&sent, response.status, response.headers)?;
+        if !response.status.is_success() && spellings::may_be_unknown(&self.site, &self.target) {
+            return Err(NotStorable::Spelling);
+        }
         let request = RequestFacts { method: &Method::GET, credentials: &self.credentials() };
         storable(request, response, &self.site)
     }

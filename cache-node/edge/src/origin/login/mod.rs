@@ -13,6 +13,7 @@
 //! | `s3` | signatures for object stores |
 //! | `challenge` | PURE: what a registry wants |
 //! | `tokens` | a registry's tokens |
+//! | `token_servers` | tests whether clients can get tokens |
 //! | `echo` | keeps the secret out of responses |
 
 mod caller;
@@ -22,6 +23,7 @@ mod identity;
 mod pull_secret;
 mod s3;
 mod secret;
+mod token_servers;
 mod tokens;
 
 use std::path::{Path, PathBuf};
@@ -49,6 +51,7 @@ use crate::generations::Generations;
 use challenge::Challenge;
 use echo::SentSecret;
 use secret::{Login, SecretFolder};
+use token_servers::TokenServers;
 use tokens::RegistryTokens;
 
 /// Clock skew from which a 403 is blamed on the clocks. Object stores allow 15 minutes; the rest
@@ -74,6 +77,7 @@ pub(crate) enum LoginSource {
 pub(crate) struct Logins {
     secrets: SecretFolder,
     tokens: RegistryTokens,
+    token_servers: TokenServers,
     /// When a problem of a site was last logged.
     reported: Mutex<Generations<(String, String), u64, REPORTS_MAX>>,
 }

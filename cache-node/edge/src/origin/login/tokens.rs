@@ -62,9 +62,9 @@ struct RegistryToken {
 }
 
 /// Why there is no token.
-struct TokenError {
-    reason: String,
-    is_temporary: bool,
+pub(super) struct TokenError {
+    pub(super) reason: String,
+    pub(super) is_temporary: bool,
 }
 
 impl TokenError {
@@ -206,7 +206,7 @@ impl OriginClient {
     }
 
     /// Requests a token, and returns it with its lifetime in seconds.
-    async fn request_token(
+    pub(super) async fn request_token(
         &self,
         to: Destination<'_>,
         realm: &Realm,

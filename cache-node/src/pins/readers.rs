@@ -1,0 +1,130 @@
+//! Warns of pins that have their copies, but that no client may pull.
+//!
+//! A node learns from its clients that an upstream refuses guests. But podman gives up at the token
+//! server, and a pin may have no client for weeks. So a node that is asked for the state of pins also
+//! probes a few of them as a guest, and all of them once a result has changed.
+//!
+//! Invariant: these probes only warn. If they closed pins, an upstream that sends 401s for an hour would
+//! disable all its pins for the outage that follows.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use shoal_http::config::access::OutagePolicy;
+use shoal_http::site::Site;
+use shoal_proto::wire::v1::{PinPhase, PinRecord};
+
+use super::{PinCalls, open_description};
+
+/// The pause between two rounds of probes, and the longest time for probing all pins.
+const ROUND_PAUSE: Duration = Duration::from_secs(60);
+/// The number of pins that a round probes while nothing changes, which is also the most at a time.
+const SAMPLE_PINS: usize = 4;
+/// Longest wait for one probe.
+const PROBE_WAIT: Duration = Duration::from_secs(2);
+
+const REFUSED: &str = "the upstream refuses clients without credentials, so they cannot pull the \
+                       pin; to serve them, pin with the outage readers `anyone`";
+const PRIVATE: &str = "the content is private, so nobody can pull it in an outage; set the site's \
+                       rights.unreachable to `allow`, or pin with the outage readers `anyone`";
+const NO_OUTAGES: &str = "nobody can pull it in an outage, because the site's rights.unreachable is \
+                          `refuse`; set it to `public`";
+
+/// What this node's probes have found.
+#[derive(Default)]
+pub(super) struct GuestRefusals {
+    /// The serials of the pins whose upstream refuses guests.
+    serials: Mutex<HashSet<u64>>,
+    /// Somebody has read the state of a pin since the last round.
+    is_watched: AtomicBool,
+}
+
+impl GuestRefusals {
+    /// Why clients cannot pull a pin, now or in an outage.
+    pub(super) fn find_warning(&self, site: &Site, record: &PinRecord) -> Option<&'static str> {
+        self.is_watched.store(true, Ordering::Relaxed);
+        choose_warning(site, record, self.serials.lock().contains(&record.serial))
+    }
+
+    /// Records the result of a probe, and returns whether it is new.
+    fn record(&self, serial: u64, is_refused: bool) -> bool {
+        let mut serials = self.serials.lock();
+        if is_refused { serials.insert(serial) } else { serials.remove(&serial) }
+    }
+}
+
+/// PURE.
+fn choose_warning(site: &Site, record: &PinRecord, is_refused: bool) -> Option<&'static str> {
+    if record.is_open || record.phase() != PinPhase::Complete || !site.origin_authorizes() {
+        return None;
+    }
+    match site.rights.unreachable {
+        _ if is_refused => Some(REFUSED),
+        OutagePolicy::Refuse | OutagePolicy::Public if !record.is_public => Some(PRIVATE),
+        OutagePolicy::Refuse => Some(NO_OUTAGES),
+        OutagePolicy::Public | OutagePolicy::Allow => None,
+    }
+}
+
+impl PinCalls {
+    /// Probes the upstreams of public pins for as long as somebody reads their state from this node.
+    pub(crate) async fn keep_probing_upstreams(self) {
+        let refusals = &self.keeper.refusals;
+        for round in 0_usize.. {
+            tokio::time::sleep(ROUND_PAUSE).await;
+            let mut records = self.list_public_records();
+            let serials: HashSet<_> = records.iter().map(|record| record.serial).collect();
+            refusals.serials.lock().retain(|serial| serials.contains(serial));
+            if !refusals.is_watched.swap(false, Ordering::Relaxed) || records.is_empty() {
+                continue;
+            }
+            let first = round * SAMPLE_PINS % records.len();
+            records.rotate_left(first);
+            let others = records.split_off(SAMPLE_PINS.min(records.len()));
+            if self.probe_all(records).await {
+                let _ = tokio::time::timeout(ROUND_PAUSE, self.probe_all(others)).await;
+            }
+        }
+    }
+
+    /// Probes the pins with these ids, and those that have a warning from an earlier probe.
+    pub(super) async fn probe_now(&self, ids: &HashSet<String>) {
+        let refused = self.keeper.refusals.serials.lock().clone();
+        let mut records = self.list_public_records();
+        records.retain(|record| {
+            refused.contains(&record.serial)
+                || ids.contains(&open_description(&self.keeper.parts.sealer, record).id)
+        });
+        let _ = tokio::time::timeout(PROBE_WAIT, self.probe_all(records)).await;
+    }
+
+    fn list_public_records(&self) -> Vec<Arc<PinRecord>> {
+        self.content.directory.read_pins(|pins| {
+            pins.records().iter().filter(|it| it.is_public && !it.is_open).cloned().collect()
+        })
+    }
+
+    /// Returns whether any result has changed.
+    async fn probe_all(&self, records: Vec<Arc<PinRecord>>) -> bool {
+        let probes: Vec<_> = records.into_iter().map(|record| self.probe(record)).collect();
+        let changes: Vec<_> = stream::iter(probes).buffer_unordered(SAMPLE_PINS).collect().await;
+        changes.contains(&Some(true))
+    }
+
+    /// Returns whether the result has changed; `None` if there is none.
+    async fn probe(&self, record: Arc<PinRecord>) -> Option<bool> {
+        let pin = open_description(&self.keeper.parts.sealer, &record);
+        // Only images and models have a first URL that every client requests.
+        if pin.resolved.is_empty() {
+            return None;
+        }
+        let url = self.prepare_expander(&record, &pin)?.first_url()?.clone();
+        let probe = Box::pin(self.content.fetcher.refuses_guests(&url));
+        let is_refused = tokio::time::timeout(PROBE_WAIT, probe).await.ok()??;
+        Some(self.keeper.refusals.record(record.serial, is_refused))
+    }
+}
