@@ -100,6 +100,7 @@ if wants more-clients; then
     need createrepo_c createrepo-c
     need rpmbuild rpm
     need mvn maven
+    need podman podman
     # With nginx and php-cgi in the same installation, WordPress does not pull in Apache.
     need php-cgi php-cgi
     need php php

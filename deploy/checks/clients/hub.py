@@ -65,6 +65,9 @@ class Hub(Handler):
                 "id": MODEL, "modelId": MODEL, "sha": COMMIT, "tags": [], "disabled": False,
                 "private": self.server.readers is not None, "gated": False, "xetEnabled": True,
                 "siblings": [{"rfilename": name} for name in names]})
+        if path == f"/api/models/{MODEL}/refs":
+            main = {"name": "main", "ref": "refs/heads/main", "targetCommit": COMMIT}
+            return self.answer(200, {"branches": [main], "tags": [], "converts": []})
         if re.fullmatch(f"/api/models/{MODEL}/tree/[^/]+/?", path):
             return self.page(path)
         found = re.fullmatch(f"/{MODEL}/resolve/(main|{COMMIT})/(.+)", path)

@@ -1,5 +1,6 @@
 """Rows of image registries: the distribution project's own server, with skopeo and containerd."""
 
+import gzip
 import http.server
 import json
 import os
@@ -83,7 +84,7 @@ def write_image(bench, folder):
     layers = [archive({f"data-{number}.bin": bench.content(LAYER_BYTES)}) for number in range(3)]
     config = put("config.v1+json", json.dumps({
         "architecture": "amd64", "os": "linux", "config": {},
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest(one)}" for one in layers]},
+        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest(gzip.decompress(one))}" for one in layers]},
     }).encode())
     manifest = put("manifest.v1+json", json.dumps({
         "schemaVersion": 2, "mediaType": f"{OCI}manifest.v1+json", "config": config,

@@ -9,6 +9,7 @@ import time
 import access
 import azurite
 import buckets
+import builds
 import hub
 import images
 import ollama
@@ -34,7 +35,8 @@ QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt",
          "mirror-prefetch", "tokens-prefetch", "hub-prefetch", "pin-image")
 ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
         **repositories.ROWS, **ollama.ROWS, **azurite.ROWS, **stargz.ROWS,
-        **access.ROWS, **pins.ROWS, **outages.ROWS, **web.ROWS}
+        **access.ROWS, **pins.ROWS, **outages.ROWS, **web.ROWS,
+        **builds.ROWS, **builds.OUTAGE_ROWS, **builds.PIN_ROWS}
 
 
 def measure(case, bench, result):
@@ -108,9 +110,9 @@ def judge(name, folder):
     try:
         if name in web.ROWS:
             result["observed"] = web.run_isolated(name, bench.folder)
-        elif name in pins.ROWS:
+        elif name in pins.ROWS or name in builds.PIN_ROWS:
             pins.measure(prepare, bench, result)
-        elif name in outages.ROWS:
+        elif name in outages.ROWS or name in builds.OUTAGE_ROWS:
             outages.measure(prepare, bench, result)
         else:
             measure(prepare(bench), bench, result)
