@@ -239,11 +239,11 @@ mod tests {
     }
 
     #[test]
-    fn schema_has_no_defaults_and_types_everything_except_the_query() {
+    fn schema_has_no_defaults_and_types_everything_except_the_keys_query() {
         for (path, schema) in all_schemas() {
             assert_eq!(schema.get("default"), None, "{path:?}");
             let is_untyped = schema["x-kubernetes-preserve-unknown-fields"] == true;
-            assert_eq!(is_untyped, path.last().is_some_and(|key| key == "query"), "{path:?}");
+            assert_eq!(is_untyped, path.join(".").ends_with("key.query"), "{path:?}");
         }
     }
 }
