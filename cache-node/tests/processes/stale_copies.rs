@@ -150,3 +150,26 @@ fn a_drain_hands_off_a_stale_copy_whose_successor_was_just_lost() {
     assert_eq!(finished.code, Some(0), "{}", finished.errors);
     assert_eq!(cluster.metric("node-2", "shoal_store_objects"), OBJECTS as f64);
 }
+
+#[test]
+fn every_node_bridges_an_outage_after_a_soft_purge_and_validates_afterwards() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let (cluster, site, _nodes, version) = start_with_versions(&folder);
+    version.store(2, Ordering::Relaxed);
+    let old = read_all(&site, 0);
+    // A busy node publishes its objects late, and the index refuses those that a purge covers.
+    until("the index lists all objects", Duration::from_secs(30), || {
+        (cluster.metric("super-0", "shoal_index_objects") >= OBJECTS as f64).then_some(())
+    });
+    let purged = cluster.control("node-0", &["purge", "--site", site.name(), "--soft", "--yes"]);
+    assert_eq!(purged.code, Some(0), "{}", purged.errors);
+    version.store(4, Ordering::Relaxed);
+    until("node 2 serves the stale copies", Duration::from_secs(20), || {
+        (read_all(&site, 2) == old).then_some(())
+    });
+    version.store(3, Ordering::Relaxed);
+    until("node 2 serves the new version", Duration::from_secs(60), || {
+        (read_all(&site, 2) == "B".repeat(OBJECTS)).then_some(())
+    });
+}

@@ -21,7 +21,8 @@ fn start_application() -> ScriptedOrigin {
     ScriptedOrigin::start(|request, out| {
         let is_refused = request.target.starts_with("/orders") && !request.head.contains("sid=");
         let status = if is_refused { 401 } else { 200 };
-        let head = "Content-Type: text/html\r\nVary: X-Lang\r\nConnection: close";
+        let kind = if request.target == "/feed" { "application/rss+xml" } else { "text/html" };
+        let head = format!("Content-Type: {kind}\r\nVary: X-Lang\r\nConnection: close");
         write!(out, "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{status}")?;
         Ok(AfterReply::Close)
     })
@@ -37,6 +38,7 @@ fn a_popular_page_costs_one_request_and_an_unknown_name_one_more() {
         ("/cdn", "cf-connecting-ip", 1),
         ("/analytics", "cookie", 1),
         ("/unknown", "x-acme-edge", 2),
+        ("/feed", "x-acme-edge", 2),
         ("/campaign?utm_id=1", "x-acme-edge", 2),
         ("/login", "cf-access-jwt-assertion", 8),
     ] {
@@ -64,6 +66,22 @@ fn a_personal_page_is_tried_as_a_guest_only_once_and_only_if_it_is_requested_aga
     }
     assert_eq!(origin.requests_for("/orders/1").len(), 1);
     assert_eq!(origin.requests_for("/orders/2").len(), 11);
+}
+
+#[test]
+fn a_redirect_keeps_the_parameters_of_each_campaign_link() {
+    let cluster = share_cluster(2);
+    let origin = ScriptedOrigin::start(|request, out| {
+        answer(request, out, 301, &format!("Location: /new{}", request.target), b"")
+    });
+    let keys = json!({ "ttl": { "default_s": 600 }, "key": { "ignore": ["gclid"] } });
+    let site = cluster.add_site_with(origin.url(), keys);
+    for click in 0..4 {
+        let target = format!("/offer?gclid={click}");
+        let reply = site.edge(click % 2).get(&target).unwrap();
+        assert_eq!(reply.head.header("location"), format!("/new{target}"));
+    }
+    assert_eq!(origin.requests(), 4);
 }
 
 #[test]

@@ -46,7 +46,7 @@ impl FillNote {
     }
 
     /// The next request goes as a guest, and expects a response like this one to a client with
-    /// `credentials`. Returns [`FillNote::NONE`] if nothing could show that both are the same.
+    /// `credentials`. For a login, returns [`FillNote::NONE`] if nothing could show that both are the same.
     pub fn expect_like(
         secret: &[u8; 32],
         site: &Site,
@@ -58,8 +58,10 @@ impl FillNote {
         let is_html = has_content && headers.is_html();
         let length = find_whole_length(own);
         // A visitor's page may differ a little from a guest's, but a download with a login may not.
+        let has_login = has_login_header(site, credentials);
         let is_exact = length > Some(PAGE_BYTES_MAX)
-            || credentials.list_headers().any(|name| !is_html || site.identity.is_login(name));
+            || has_login
+            || (!is_html && credentials.list_headers().next().is_some());
         let has = |name: &str| headers.contains_key(name);
         let compared = [
             (IS_HTML, has_content),
@@ -69,7 +71,7 @@ impl FillNote {
             (LENGTH, is_exact && length.is_some()),
         ];
         let fields = compared.iter().filter(|it| it.1).fold(STATUS, |all, (field, _)| all | field);
-        if is_exact && fields & (TAG | MODIFIED | LENGTH) == 0 {
+        if has_login && fields & (TAG | MODIFIED | LENGTH) == 0 {
             return Self::NONE;
         }
         Self::describe(secret, fields, own)
@@ -115,7 +117,16 @@ pub fn is_declared_public(site: &Site, target: &str, credentials: &ClientCredent
     site.rules.forced_ttl_s > Some(0)
         && matches!(site.rule, MatchedRule::Pattern(_))
         && !target.contains('?')
-        && !credentials.list_headers().any(|name| site.identity.is_login(name))
+        && !has_login_header(site, credentials)
+}
+
+/// Whether a redirect may pass the request's parameters on. The key's URL would lose them.
+pub fn may_forward_query((status, headers, _): ResponseHead<'_>) -> bool {
+    status.is_redirection() && headers.value("location").is_some_and(|it| it.contains(&b'?'))
+}
+
+fn has_login_header(site: &Site, credentials: &ClientCredentials) -> bool {
+    credentials.list_headers().any(|name| site.identity.is_login(name))
 }
 
 fn find_whole_length((status, headers, length): ResponseHead<'_>) -> Option<u64> {

@@ -12,7 +12,7 @@ use super::from_owner::is_sent_inline;
 use super::receive::{continue_or_begin, handle_gather_error};
 use super::stale_copies::OPTIONAL_MANIFEST_WAIT;
 use crate::clock;
-use crate::directory::AcquireOutcome;
+use crate::directory::{AcquireOutcome, FenceVerdict};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
@@ -150,7 +150,12 @@ impl<'a> PeerPull<'a> {
                 Err(step) => return step,
             };
         }
-        let is_stale = !manifest.head().freshness.is_fresh(clock::unix_ms());
+        let is_soft_purged = self.takes_soft_purged(manifest.head());
+        if is_soft_purged {
+            // Such a copy looks fresh, so it may enter the store only while this node knows its fence.
+            self.job.checked_position = 0;
+        }
+        let is_stale = is_soft_purged || !manifest.head().freshness.is_fresh(clock::unix_ms());
         let takes_stale = self.is_handoff() || self.state.stale_copy == StaleCopy::Wanted;
         let is_hidden =
             is_other_variant || (takes_stale && is_stale) || self.is_stale_by_site(manifest.head());
@@ -319,14 +324,24 @@ impl<'a> PeerPull<'a> {
             // The origin confirms later whether the object is current.
             return !directory.is_purged(head);
         }
+        if self.takes_soft_purged(head) {
+            return self.is_wanted_stale(head, now_ms) && directory.admits(head, 0);
+        }
+        let is_fresh = head.freshness.is_fresh(now_ms);
         let has_wanted_age = match self.state.stale_copy {
-            StaleCopy::Wanted => self.is_wanted_stale(head, now_ms),
-            _ => self.is_handoff() || head.freshness.is_fresh(now_ms),
+            StaleCopy::Wanted => !is_fresh && self.is_wanted_stale(head, now_ms),
+            _ => self.is_handoff() || is_fresh,
         };
         has_wanted_age
             && (self.job.inner.collect_facts_for(&self.job.request, head).is_clear()
                 || self.copies_pinned())
             && directory.admits(head, self.job.checked_position)
+    }
+
+    /// Whether the flight wants a stale copy, and a soft purge has made this one stale.
+    fn takes_soft_purged(&self, head: &ObjectHead) -> bool {
+        self.state.stale_copy == StaleCopy::Wanted
+            && self.job.inner.directory.verdict(head) == FenceVerdict::Stale
     }
 
     /// Serves the waiting requests. If the object is hidden, they look in the store again instead.

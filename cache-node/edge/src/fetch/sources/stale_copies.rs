@@ -237,12 +237,11 @@ impl PeerPull<'_> {
         FlightStep::NextSource
     }
 
-    /// Whether a holder's copy is one that [`PeerPull::take_stale_copy`] should pull. A copy that
-    /// looks fresh was made stale by a soft purge.
+    /// Whether a holder's stale copy is one that [`PeerPull::take_stale_copy`] should pull.
     pub(super) fn is_wanted_stale(&self, head: &ObjectHead, now_ms: u64) -> bool {
         let is_newer = self.job.stale.as_ref().is_none_or(|own| {
             own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
         });
-        is_newer && !head.freshness.is_fresh(now_ms) && is_usable_in_outage(head, now_ms)
+        is_newer && is_usable_in_outage(head, now_ms)
     }
 }
