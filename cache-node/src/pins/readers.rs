@@ -123,6 +123,7 @@ impl PinCalls {
             return None;
         }
         let url = self.prepare_expander(&record, &pin)?.first_url()?.clone();
+        url.check_allowed().ok()?;
         let probe = Box::pin(self.content.fetcher.refuses_guests(&url));
         let is_refused = tokio::time::timeout(PROBE_WAIT, probe).await.ok()??;
         Some(self.keeper.refusals.record(record.serial, is_refused))

@@ -113,6 +113,8 @@ fn commands_in_the_manual_work_as_documented() {
     assert!(outputs["caching"].contains("; hit"), "{}", outputs["caching"]);
     assert!(outputs["load-testing"].contains("\"failed\": 0"), "{}", outputs["load-testing"]);
     assert!(outputs["operations"].contains("super-0"), "{}", outputs["operations"]);
+    let denied = &outputs["deny-rules"];
+    assert!(denied.contains(r#"{"error":"1.0.1 is malware, use 1.0.2"}"#), "{denied}");
     let purged = &outputs["api"];
     assert!(purged.contains("\"purges\":[{") && purged.contains("\"failed\":0"), "{purged}");
 }

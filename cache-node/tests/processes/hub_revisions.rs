@@ -4,12 +4,16 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::common::{AfterReply, ScriptedOrigin, ScriptedRequest, generate_bytes, share_cluster};
+use crate::common::{
+    AfterReply, ScriptedOrigin, ScriptedRequest, generate_bytes, share_cluster, until,
+};
 
+const DEADLINE: Duration = Duration::from_secs(30);
 const LENGTH: usize = 600_000;
 
 fn send(
@@ -38,7 +42,10 @@ fn weights_are_downloaded_once_for_all_revisions() {
         send(request, out, "200 OK\r\nETag: \"store\"", &generate_bytes(seed, LENGTH))
     });
     let (store_url, branch) = (store.url().replace("127.0.0.1", "localhost"), Arc::clone(&main));
+    let with_token = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&with_token);
     let hub = ScriptedOrigin::start(move |asked, out| {
+        counted.fetch_add(usize::from(asked.head.contains("bearer ")), Relaxed);
         if asked.head.contains("bearer eve") {
             return send(asked, out, "403 Forbidden", b"gated");
         }
@@ -69,11 +76,13 @@ fn weights_are_downloaded_once_for_all_revisions() {
     }
     assert_eq!(downloads.load(Relaxed), 1);
 
-    // Nodes also probe as a guest in the background.
-    let count_probes = || {
-        let requests = hub.requests_for(&format!("/org/model/resolve/{first}/w"));
-        requests.iter().filter(|request| request.head.contains("bearer ann")).count()
+    // Each read is repeated once as a guest, in the background. Those of other revisions may be late.
+    let count_guests = |revision: &str| {
+        let requests = hub.requests_for(&format!("/org/model/resolve/{revision}/w"));
+        requests.iter().filter(|request| request.header("authorization").is_empty()).count()
     };
+    until("a guest has probed", DEADLINE, || (count_guests(&first) > 0).then_some(()));
+    let count_probes = || (with_token.load(Relaxed), count_guests(&first));
     let before = count_probes();
     assert!(get(0, "ann", "model", &first).unwrap().body == weights);
     assert_eq!(count_probes(), before, "the permission for a commit is remembered");

@@ -317,7 +317,7 @@ impl FetcherState {
         let BaseRequest { site, client_authority, .. } = &*request.base;
         let labels = label::labels(&self.secret, site.name(), target, (&HeaderMap::new(), &[]));
         let urls = keys_of_all_versions(&self.secret, site, client_authority, target);
-        label::add_aliases(labels, &self.secret, site.name(), target, &urls)
+        label::add_site_aliases(labels, &self.secret, site, target, &urls)
     }
 
     /// The entry of the object that has an answer's body, given its key, id and length.

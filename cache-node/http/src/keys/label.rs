@@ -78,6 +78,16 @@ pub fn add_site_aliases(
     add_spelled_aliases(labels, secret, site.name(), &spellings::list_all(site, target), urls)
 }
 
+/// Adds the label of an npm package's scope to a validated object. Releases up to 0.3 gave none to
+/// `/@scope%2Fname`, and a document that never changes would escape purges of `/@scope/` for ever.
+pub fn add_missing_scope(labels: Labels, secret: &[u8; 32], site: &Site, target: &str) -> Labels {
+    // An object with unknown labels matches every purge already.
+    if labels.hashes.is_empty() || !spellings::has_scope(site, target) {
+        return labels;
+    }
+    add_site_aliases(labels, secret, site, target, &[])
+}
+
 /// `labels` are those of the first target.
 fn add_spelled_aliases(
     mut labels: Labels,
@@ -199,6 +209,7 @@ mod tests {
     use shoal_proto::limits::TAGS_MAX;
 
     use super::*;
+    use crate::site::Sites;
 
     const SECRET: [u8; 32] = [7; 32];
 
@@ -212,6 +223,21 @@ mod tests {
             headers.append(*name, HeaderValue::from_str(value).unwrap());
         }
         headers
+    }
+
+    #[test]
+    fn a_package_of_an_earlier_release_gets_the_label_of_its_scope() {
+        let text = "name = 'a'\nhosts = ['*']\norigin = 'http://o.test'\npreset = 'npm'";
+        let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
+        let target = "/@team%2ftool";
+        let scope = prefix_labels(&SECRET, &site, "/@team/")[0];
+        let complete = |labels| add_missing_scope(labels, &SECRET, &site, target);
+        let stored = labels(&SECRET, site.name(), target, (&HeaderMap::new(), &[]));
+        assert!(!stored.hashes.contains(&scope));
+        let completed = complete(stored);
+        assert!(completed.hashes.contains(&scope));
+        assert_eq!(complete(completed.clone()).hashes, completed.hashes);
+        assert!(complete(Labels { hashes: Vec::new(), every_tag: false }).hashes.is_empty());
     }
 
     fn label_hashes(target: &str) -> Vec<u64> {

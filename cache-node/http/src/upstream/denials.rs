@@ -5,19 +5,21 @@
 //! that reading. Denials ignore letter case and a final slash, and exceptions do not.
 //!
 //! Invariants: a target is denied if any reading is. The decision needs no stored state, so it applies
-//! to cached and pinned copies at once.
+//! to cached and pinned copies at once. The target of a redirect is judged when a node follows it.
 
 use http::{HeaderMap, StatusCode};
 
 use super::packages::ScopedPackage;
 use super::registry::{self, is_docker_hub};
 use super::targets::decode_leniently;
-use super::{describe_error, hub, link_routes, ping_headers};
+use super::{describe_error, hub, link_routes, ping_headers, resource};
 use crate::config::deny_rules::DenyRule;
 use crate::config::registry_routes::{DOCKER_HUB, PORT_MARK, replace_prefix};
 use crate::message::digest::read_prefixed;
 use crate::site::Site;
 use crate::uri::readings::{PathReadings, find_script};
+use crate::uri::reference::RequestDestination;
+use crate::uri::resource::ResourceKind;
 
 /// The names of one reading.
 #[derive(Default)]
@@ -89,6 +91,26 @@ pub fn find_denial<'a>(site: &'a Site, target: &str) -> Option<&'a str> {
     apply_rules(site, target, |_| true)
 }
 
+/// The message of the rule that denies a redirect, which a node would follow for the target `requested`.
+///
+/// Upstreams keep content at hosts and paths that no list of exceptions can foresee. There, the rules
+/// from which `requested` is exempt do not apply.
+pub fn find_denied_redirect<'a>(
+    site: &'a Site,
+    requested: &str,
+    next: &RequestDestination,
+) -> Option<&'a str> {
+    // Only a node requests a denied target, for example to list what a purge covers.
+    if site.deny.rules.is_empty() || find_denial(site, requested).is_some() {
+        return None;
+    }
+    if next.other_host.is_none() && resource(site, &next.target) != ResourceKind::Other {
+        return find_denial(site, &next.target);
+    }
+    let exempt = ResourceNames::new(site, PathReadings::new(requested).literal());
+    apply_rules(site, &next.target, |rule| rule.message.is_none() || !exempt.matches(rule))
+}
+
 /// Whether [`find_denied_digest`] may refuse the response for a target.
 pub fn depends_on_response(site: &Site, target: &str) -> bool {
     site.deny.rules.iter().any(|rule| rule.has_digest)
@@ -110,9 +132,18 @@ pub fn find_denied_digest<'a>(
     apply_rules(site, &by_digest, |rule| rule.has_digest || rule.message.is_none())
 }
 
-fn apply_rules<'a>(site: &'a Site, target: &str, counts: fn(&DenyRule) -> bool) -> Option<&'a str> {
-    let rules = || site.deny.rules.iter().filter(move |rule| counts(rule));
+fn apply_rules<'a>(
+    site: &'a Site,
+    target: &str,
+    counts: impl Fn(&DenyRule) -> bool,
+) -> Option<&'a str> {
     let readings = PathReadings::new(target);
+    // An exception for `*.css` must not open `/a.php/b.css`.
+    let applies = |rule: &&DenyRule| {
+        counts(rule)
+            && (rule.message.is_some() || readings.find_script_outside(&rule.paths).is_none())
+    };
+    let rules = || site.deny.rules.iter().filter(applies);
     if readings.others().is_none() {
         return rules().find_map(|rule| rule.message.as_deref());
     }

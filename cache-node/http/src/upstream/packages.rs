@@ -100,11 +100,13 @@ pub(crate) fn unify_accept(site: &Site, target: &str, headers: &mut Cow<'_, Head
 }
 
 /// Whether builds depend on the response to a `HEAD`: Gradle and conda test by it whether a file exists.
-/// uv tests wheels that it then does not install, and those can have gigabytes.
+/// uv tests wheels that it then does not install, and those can have gigabytes. A link with a query may
+/// work for only one `GET`.
 pub(super) fn needs_head_in_outage(site: &Site, target: &str) -> bool {
     site.preset.as_deref().is_some_and(|preset| PRESETS.contains(&preset))
         && site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
-        && !split_query(target).0.ends_with(".whl")
+        && !target.ends_with(".whl")
+        && !target.contains('?')
 }
 
 /// The media type that overrides the origin's `Content-Type`. Static hosts send Helm's index and

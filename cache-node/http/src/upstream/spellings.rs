@@ -41,3 +41,8 @@ pub fn may_be_unknown(site: &Site, target: &str) -> bool {
     let normal = target::normalize(target);
     ScopedPackage::parse(site, &normal).is_some_and(|package| package.spell_as_npm() != normal)
 }
+
+/// Whether the target belongs to an npm package with a scope.
+pub(crate) fn has_scope(site: &Site, target: &str) -> bool {
+    ScopedPackage::parse(site, &target::normalize(target)).is_some()
+}

@@ -10,7 +10,9 @@ use super::{
     CHANGED, COMMIT, DEADLINE, IS_PRIVATE, LACKS_TOKENS, PinnedUpstream, TAG, WORKS,
     answer_as_registry, start_registry,
 };
-use crate::common::{Cluster, ScriptedRegistry, contains_bytes, share_cluster, until};
+use crate::common::{
+    Cluster, ScriptedRegistry, contains_bytes, reserve_cluster, share_cluster, until,
+};
 
 pub(super) const TARBALLS: [&str; 3] =
     ["/@team/tool/-/tool-1.tgz", "/@team%2ftool/-/tool-1.tgz", "/%40team%2Ftool/-/tool-1.tgz"];
@@ -114,6 +116,9 @@ fn responses_to_head_outlast_an_outage() {
         assert_eq!(maven.send(0, "HEAD", target, &[]).head.status, status);
     }
     assert_eq!(maven.origin.requests(), files.len());
+    let link = "/a/1/a-1.aar?once=7";
+    assert_eq!(maven.send(0, "HEAD", link, &[]).head.status, 200);
+    assert!(maven.origin.requests_for(link)[0].head.starts_with("head "));
     maven.set(503);
     for (target, status) in files {
         maven.wait_for(1, "HEAD", target, &[], status);
@@ -197,7 +202,8 @@ fn clients_need_no_token_while_the_token_server_fails() {
 
 #[test]
 fn a_pin_that_nobody_may_pull_has_a_warning() {
-    let cluster = share_cluster(2);
+    // A round of probes covers only a few pins.
+    let cluster = reserve_cluster(2);
     let registry = start_registry(&cluster, b"a");
     let pin = registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
     let read_warning =

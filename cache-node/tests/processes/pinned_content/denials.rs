@@ -1,11 +1,16 @@
 //! Deny rules stop stored and pinned content, however a client names it.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use super::builds::{TARBALLS, start_index};
 use super::models::start_hub;
 use super::{COMMIT, DEADLINE, GUEST, PinnedUpstream, TAG, describe_image, sha256, start_registry};
 use crate::common::{Cluster, contains_bytes, share_cluster, until};
+use crate::guide::read_fenced_blocks;
+
+const PAGE: &str = "../docs/deny-rules.md";
 
 impl PinnedUpstream {
     fn change_site(&self, cluster: &Cluster, setting: &str) {
@@ -129,4 +134,104 @@ fn a_deny_rule_that_cannot_work_is_refused() {
     }
     npm.change_site(&cluster, "path=[{prefix='/', bypass=true}, {prefix='/a', deny=true}]");
     assert_eq!(npm.read_status("/a"), 403, "no other rule hides a denial");
+}
+
+#[test]
+fn rules_with_extensions_apply_to_requests_that_bypass_the_cache() {
+    let cluster = share_cluster(2);
+    let path = json!([
+        { "extensions": ["exe"], "deny": true },
+        { "extensions": ["css"], "deny": false },
+        { "prefix": "/admin/", "deny": true },
+    ]);
+    let web = start_index(&cluster, json!({ "path": path, "bypass_if": { "query": ["preview"] } }));
+    for (target, status) in [
+        ("/a.txt", 200),
+        ("/a.EXE", 403),
+        ("/a.ex%65/", 403),
+        ("/admin/a.css", 200),
+        ("/admin/users", 403),
+        ("/admin/users;.css", 403),
+        ("/admin/users.php/a.css", 403),
+    ] {
+        assert_eq!(web.read_status(target), status, "{target}");
+        assert_eq!(web.read_status(&format!("{target}?preview=1")), status, "{target}");
+    }
+}
+
+#[test]
+fn a_redirect_to_a_denied_path_is_not_followed() {
+    let cluster = share_cluster(2);
+    let store = start_index(&cluster, json!({}));
+    let store_url = store.origin.url().replace("127.0.0.1", "localhost");
+    let site = json!({ "preset": "huggingface", "follow": ["localhost"] });
+    let hub = PinnedUpstream::start(&cluster, site, move |request, _| {
+        let location = match request.target.strip_prefix("/org/new/resolve/main/") {
+            Some(file) => format!("{store_url}/{file}.bin"),
+            None => request.target.replace("/old/", "/new/"),
+        };
+        (307, format!("Location: {location}"), Vec::new())
+    });
+    let renamed = "/org/old/resolve/main/a";
+    hub.change_site(&cluster, "path=[{prefix='/org/new/', deny=true, message='malware'}]");
+    assert_eq!(hub.send(0, "HEAD", renamed, &[]).head.status, 403);
+    let reply = hub.send(0, "GET", renamed, &[]);
+    assert!(reply.head.status == 403 && contains_bytes(&reply.body, "malware"));
+    assert!(hub.origin.requests_for("/org/new/resolve/main/a").is_empty());
+    hub.change_site(
+        &cluster,
+        "path=[{glob='*/bad.bin', deny=true}, {prefix='/org/', deny=false}, {prefix='/', deny=true}]",
+    );
+    // The store's paths need no exception.
+    hub.expect(0, renamed, &[], b"content");
+    assert_eq!(hub.read_status("/org/new/resolve/main/bad"), 403);
+    assert!(store.origin.requests_for("/bad.bin").is_empty());
+}
+
+#[test]
+fn the_rules_for_images_work_as_documented() {
+    let cluster = share_cluster(2);
+    let mut blocks = read_fenced_blocks(Path::new(PAGE));
+    blocks.retain(|block| block.text.starts_with("[[site.path]]"));
+    let by_digest = format!("ghcr.io/team/web/blobs/sha256:{}", sha256(b"test"));
+    let denied = [
+        ["docker.io/team/app/manifests/1", by_digest.as_str()],
+        ["docker.io/team/web/manifests/1", "ghcr.io/library/nginx/manifests/1"],
+    ];
+    assert_eq!(blocks.len(), denied.len());
+    let other = start_index(&cluster, json!({}));
+    let registries = ["docker.io", "ghcr.io"].map(|name| {
+        let host = if name == "docker.io" { "127.0.0.1" } else { "localhost" };
+        format!("{name}={}", other.origin.url().replace("127.0.0.1", host))
+    });
+    for (block, denied) in blocks.iter().zip(denied) {
+        let file: Value = toml::from_str(&block.text).unwrap();
+        let path = &file["site"]["path"];
+        let site =
+            json!({ "preset": "registry", "follow": [], "registries": registries, "path": path });
+        let images = start_index(&cluster, site);
+        let read = |target: &str| images.read_status(&format!("/v2/{target}"));
+        assert_eq!(denied.map(read), [403; 2], "{path}");
+        let allowed = ["docker.io/nginx/manifests/1", "ghcr.io/team/app/manifests/1"];
+        assert_eq!(allowed.map(read), [200; 2], "{path}");
+    }
+}
+
+#[test]
+fn the_rules_for_versions_work_as_documented() {
+    let cluster = share_cluster(2);
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    for (preset, target) in [
+        ("npm", "/tool/-/tool-1.0.1.tgz"),
+        ("pypi", "/packages/ab/tool-1.0.1-py3-none-any.whl"),
+        ("pypi", "/packages/ab/tool-1.0.1.tar.gz"),
+        ("maven", "/maven2/org/example/tool/1.0.1/tool-1.0.1.pom"),
+    ] {
+        let row = page.lines().find(|line| line.starts_with(&format!("| `{preset}` |"))).unwrap();
+        let globs = row.split('`').skip(3).step_by(2);
+        let path: Vec<_> = globs.map(|glob| json!({ "glob": glob, "deny": true })).collect();
+        let index = start_index(&cluster, json!({ "preset": preset, "path": path }));
+        assert_eq!(index.read_status(target), 403, "{target}");
+        assert_eq!(index.read_status(&target.replace("1.0.1", "1.0.10")), 200, "{target}");
+    }
 }

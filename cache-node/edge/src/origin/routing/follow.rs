@@ -8,12 +8,12 @@
 use std::sync::Arc;
 
 use futures::stream;
-use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::header::{CACHE_CONTROL, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use shoal_http::caching::ttl_bounds::LifetimeBounds;
 use shoal_http::rewrite::follow::{self, ContentSource, RedirectOutcome};
 use shoal_http::site::Site;
-use shoal_http::upstream::{describe_error, link_routes};
+use shoal_http::upstream::{denials, describe_error, link_routes};
 use shoal_http::uri::reference::RequestDestination;
 
 use crate::origin::{
@@ -94,13 +94,13 @@ impl OriginClient {
                     return Ok(Ok(response));
                 }
                 RedirectOutcome::Unlisted(host) => {
-                    return Err(bad_redirect(format!(
-                        "a redirect that was followed leads on to {host}, which the site does not \
-                         follow: add its host to follow"
-                    )));
+                    return Err(bad_redirect(describe_unlisted(&host)));
                 }
                 RedirectOutcome::Follow(next) => next,
             };
+            if let Some(message) = denials::find_denied_redirect(site, &request.target, &next) {
+                return Ok(Ok(build_denial(site, &request.method, message)));
+            }
             if next == destination
                 || visited.contains(&next)
                 || visited.len() == follow::REDIRECTS_MAX
@@ -155,6 +155,26 @@ impl OriginClient {
             response
         })
     }
+}
+
+fn describe_unlisted(host: &str) -> String {
+    format!(
+        "a redirect that was followed leads on to {host}, which the site does not follow: add its \
+         host to follow"
+    )
+}
+
+/// The `403` for a redirect to a denied path. It is not stored, so that it ends with its rule.
+fn build_denial(site: &Site, method: &Method, message: &str) -> OriginResponse {
+    let (kind, text) = denials::describe_denial(site, message);
+    let mut headers = HeaderMap::new();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    let mut response = without_body(StatusCode::FORBIDDEN, headers, Some(text.len() as u64));
+    if method == Method::GET {
+        response.body = Box::pin(stream::iter([Ok(text.into())]));
+    }
+    response
 }
 
 /// Makes the final response stand for the original request: records its source, and merges in the
