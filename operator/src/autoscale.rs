@@ -2,12 +2,17 @@
 //! one more node would save. The pool grows quickly and shrinks slowly, each after the delay that
 //! the spec sets. Every decision has a reason that users can check.
 //!
+//! A node that leaves takes its cache with it. The pool therefore shrinks only to the highest need
+//! during the delay, and in steps, each after a delay of its own.
+//!
 //! Must not know where the metrics come from.
 
 use std::cmp::Ordering;
 
 /// A pool grows at most by this factor at a time, and by at least one node.
 const GROWTH_PERCENT_MAX: usize = 100;
+/// A pool loses at most this share of its nodes at a time.
+const SHRINK_PERCENT_MAX: usize = 50;
 /// Fewer nodes are wanted only if their load would still be this much below the target.
 const SLACK_PERCENT: f64 = 20.0;
 /// Origin traffic below this rate does not justify another node.
@@ -58,6 +63,8 @@ pub struct PendingScale {
     pub more_since_s: Option<i64>,
     /// Since when fewer nodes are wanted.
     pub fewer_since_s: Option<i64>,
+    /// The size that the pool gets when the delay ends.
+    pub nodes: Option<usize>,
 }
 
 /// A limit on the number of nodes.
@@ -107,23 +114,36 @@ pub fn decide_size(
         _ => None,
     };
     let wish = wish.clamp(targets.min, targets.max);
-    let (since, after_s) = match wish.cmp(&current) {
+    let (next, since, after_s) = match wish.cmp(&current) {
         Ordering::Equal => return ScaleDecision { limited, ..keep(reason) },
-        Ordering::Greater => (pending.more_since_s, targets.up_after_s),
-        Ordering::Less => (pending.fewer_since_s, targets.down_after_s),
+        Ordering::Greater => (wish, pending.more_since_s, targets.up_after_s),
+        Ordering::Less => {
+            (limit_shrinking(current, wish, pending), pending.fewer_since_s, targets.down_after_s)
+        }
+    };
+    let reason = if next > wish {
+        format!("{reason}; the pool shrinks in steps, and not below its highest recent need")
+    } else {
+        reason
     };
     let since_s = since.unwrap_or(now_s);
     let for_s = now_s.saturating_sub(since_s);
     if for_s >= after_s {
-        return ScaleDecision { nodes: wish, limited, ..keep(reason) };
+        return ScaleDecision { nodes: next, limited, ..keep(reason) };
     }
     let pending = if wish > current {
-        PendingScale { more_since_s: Some(since_s), fewer_since_s: None }
+        PendingScale { more_since_s: Some(since_s), fewer_since_s: None, nodes: Some(next) }
     } else {
-        PendingScale { more_since_s: None, fewer_since_s: Some(since_s) }
+        PendingScale { more_since_s: None, fewer_since_s: Some(since_s), nodes: Some(next) }
     };
-    let reason = format!("{reason}; {wish} wanted for {for_s} s of {after_s} s");
+    let reason = format!("{reason}; {next} wanted for {for_s} s of {after_s} s");
     ScaleDecision { limited, pending, ..keep(reason) }
+}
+
+/// The next size of a pool that now needs only `wish` of its `current` nodes.
+fn limit_shrinking(current: usize, wish: usize, pending: &PendingScale) -> usize {
+    let highest_need = pending.fewer_since_s.and(pending.nodes).unwrap_or(0).max(wish);
+    highest_need.clamp(current - current * SHRINK_PERCENT_MAX / 100, current)
 }
 
 /// The number of nodes that the metrics call for, before bounds and delays.
@@ -249,6 +269,35 @@ mod tests {
         assert_eq!(again.nodes, 8, "the delay restarts: {again:?}");
     }
 
+    /// Decides every 15 seconds, once per rate. Returns the time and the new size of each change.
+    fn list_changes(mut nodes: usize, rates: &[f64]) -> Vec<(i64, usize)> {
+        let targets = Targets { min: 1, down_after_s: 60, ..targets() };
+        let mut pending = PendingScale::default();
+        let mut changes = Vec::new();
+        for (now_s, rate) in (0..).step_by(15).zip(rates) {
+            let decision = decide_size(now_s, nodes, Some(&load(*rate)), &targets, &pending);
+            if decision.nodes != nodes {
+                changes.push((now_s, decision.nodes));
+            }
+            nodes = decision.nodes;
+            pending = decision.pending;
+        }
+        changes
+    }
+
+    #[test]
+    fn highest_need_during_the_delay_decides() {
+        assert_eq!(list_changes(4, &[230.0, 230.0, 230.0, 1.0, 1.0]), [(60, 3)]);
+        assert_eq!(list_changes(4, &[1.0, 1.0, 230.0, 1.0, 1.0]), [(60, 3)]);
+        let after_a_peak = list_changes(4, &[700.0, 1.0, 1.0, 1.0, 1.0, 1.0]);
+        assert_eq!(after_a_peak, [(75, 2)], "a peak before the delay does not count");
+    }
+
+    #[test]
+    fn idle_pool_shrinks_in_steps_with_a_delay_each() {
+        assert_eq!(list_changes(10, &[1.0; 30]), [(60, 5), (135, 3), (210, 2), (285, 1)]);
+    }
+
     #[test]
     fn bounds_are_enforced_and_reported() {
         let high = decide_size(0, 10, Some(&load(5_000.0)), &targets(), &PendingScale::default());
@@ -298,7 +347,7 @@ mod tests {
     /// Each target works alone. With several targets, the one that needs the most nodes wins.
     #[test]
     fn egress_and_cpu_targets_scale_the_pool() {
-        let now = PendingScale { more_since_s: Some(0), fewer_since_s: Some(0) };
+        let now = PendingScale { more_since_s: Some(0), fewer_since_s: Some(0), nodes: None };
         let busy = Load { egress_bytes_s: 500e6, cpu_percent: 480.0, ..load(100.0) };
         let decided = |targets: &Targets, load: &Load| {
             let decision = decide_size(600, 4, Some(load), targets, &now);
