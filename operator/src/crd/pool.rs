@@ -332,8 +332,14 @@ pub struct PoolStatus {
 pub struct AutoscalingStatus {
     /// The number of nodes.
     pub desired_replicas: i32,
-    /// The reason.
+    /// The latest load, and its target. Events have the reasons for earlier changes.
     pub reason: String,
     /// When the number last changed, in Unix seconds.
     pub changed_at: i64,
+    /// The number of nodes after the running delay, if the load stays as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending_replicas: Option<i32>,
+    /// The value of `spec.replicas`, which has no effect once autoscaling has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ignored_replicas: Option<i32>,
 }

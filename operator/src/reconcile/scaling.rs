@@ -1,6 +1,6 @@
 //! Autoscaling: scrapes the nodes' counters from `/metrics`, passes their rates since the last
-//! sample to `autoscale`, and reports the decision in the status and in events. Values that change
-//! constantly are not reported.
+//! sample to `autoscale`, and reports the decision in the status and in events. The figures in the
+//! status change at most once per sample.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use kube::runtime::events::EventType;
 use shoal_base::text::scraped::sum;
 
 use super::pool::PoolSnapshot;
-use crate::autoscale::{self, Load, ScaleBound, Targets};
+use crate::autoscale::{self, Load, ScaleBound, ScaleDecision, Targets};
 use crate::context::{ConditionReason, Context, PoolSample};
 use crate::control::{AdminListener, ControlClient};
 use crate::crd::CachePool;
@@ -68,7 +68,7 @@ impl DesiredSize {
                 "ScalingActive",
                 true,
                 "Figures",
-                "the nodes' metrics are being read",
+                format!("the nodes' metrics are being read; {}", describe_ignored_replicas(pool)),
             ),
         };
         let bounds = pool.spec.autoscaling.as_ref().map(|it| (it.min_replicas, it.max_replicas));
@@ -100,10 +100,17 @@ pub(super) async fn desired_size(
     let before = pool.status.as_ref().and_then(|status| status.autoscaling.clone());
     let now = before.as_ref().and_then(|it| usize::try_from(it.desired_replicas).ok());
     let now = now.unwrap_or(plain);
+    let ignored_replicas = Some(pool.spec.replicas);
+    if before.as_ref().and_then(|it| it.ignored_replicas).is_some_and(|it| it != pool.spec.replicas)
+    {
+        let note = describe_ignored_replicas(pool);
+        context.event(pool, EventType::Warning, "ReplicasIgnored", &note).await;
+    }
     let old = context.with_pool_memory(pool, |memory| memory.sample.clone());
     let recent = old.as_ref().filter(|old| now_s.saturating_sub(old.at_s) < SAMPLE_EVERY_S);
     if let (Some(old), Some(before)) = (recent, &before) {
-        return DesiredSize::decided(now, before.clone(), old);
+        let status = AutoscalingStatus { ignored_replicas, ..before.clone() };
+        return DesiredSize::decided(now, status, old);
     }
     let ready = seen.pods.iter().filter(|(_, pod)| pods::unready_since(pod).is_none());
     let nodes: Vec<(String, AdminListener)> =
@@ -115,27 +122,44 @@ pub(super) async fn desired_size(
     let old = old.unwrap_or_default();
     let decision =
         autoscale::decide_size(now_s, now, figures.as_ref(), &targets(spec), &old.pending);
+    let status = build_status(now_s, before.as_ref(), &decision, pool.spec.replicas);
     sample.pending = decision.pending;
     sample.limited = decision.limited;
     sample.incomplete_count =
         if figures.is_some() { 0 } else { old.incomplete_count.saturating_add(1) };
-    let unchanged = decision.nodes == now;
-    let status = before.filter(|_| unchanged).unwrap_or_else(|| AutoscalingStatus {
-        desired_replicas: count(decision.nodes),
-        reason: if unchanged {
-            "set by spec.replicas until the load needs more or fewer nodes".to_owned()
-        } else {
-            decision.reason
-        },
-        changed_at: now_s,
-    });
-    if !unchanged {
+    if decision.nodes != now {
         let note = format!("from {now} to {} nodes: {}", decision.nodes, status.reason);
         context.event(pool, EventType::Normal, "Scaled", &note).await;
     }
     let desired = DesiredSize::decided(decision.nodes, status, &sample);
     context.with_pool_memory(pool, |memory| memory.sample = Some(sample));
     desired
+}
+
+/// The status after a decision: PURE.
+fn build_status(
+    now_s: i64,
+    before: Option<&AutoscalingStatus>,
+    decision: &ScaleDecision,
+    spec_replicas: i32,
+) -> AutoscalingStatus {
+    let desired_replicas = count(decision.nodes);
+    let unchanged = before.filter(|it| it.desired_replicas == desired_replicas);
+    AutoscalingStatus {
+        desired_replicas,
+        reason: decision.reason.clone(),
+        changed_at: unchanged.map_or(now_s, |it| it.changed_at),
+        pending_replicas: decision.pending.nodes.map(count),
+        ignored_replicas: Some(spec_replicas),
+    }
+}
+
+fn describe_ignored_replicas(pool: &CachePool) -> String {
+    format!(
+        "spec.replicas ({}) is ignored: to set the size, change minReplicas and maxReplicas, or \
+         remove spec.autoscaling",
+        pool.spec.replicas
+    )
 }
 
 fn targets(spec: &Autoscaling) -> Targets {
@@ -219,6 +243,36 @@ mod tests {
     const TEXT: &str = "# HELP shoal_edge_requests_total x\n\
         shoal_edge_requests_total{tier=\"disk\"} 3\nshoal_edge_requests_total{tier=\"peer\"} 4\n\
         shoal_edge_requests_total_other 9\nprocess_cpu_seconds_total 1.5\n";
+
+    #[test]
+    fn status_has_the_latest_load_and_the_pending_change() {
+        let targets = Targets {
+            min: 1,
+            max: 9,
+            requests_s: Some(100.0),
+            up_after_s: 30,
+            ..Targets::default()
+        };
+        let mut pending = autoscale::PendingScale::default();
+        let mut before = None;
+        for (now_s, requests_s, expected) in [
+            (0, 170.0, (2, None, 0)),
+            (15, 190.0, (2, None, 0)),
+            (30, 290.0, (2, Some(3), 0)),
+            (60, 280.0, (3, None, 60)),
+        ] {
+            let load = Load { nodes: 2, requests_s, ..Load::default() };
+            let decision = autoscale::decide_size(now_s, 2, Some(&load), &targets, &pending);
+            let status = build_status(now_s, before.as_ref(), &decision, 2);
+            assert!(status.reason.starts_with(&format!("{requests_s} requests")), "{status:?}");
+            assert_eq!(
+                (status.desired_replicas, status.pending_replicas, status.changed_at),
+                expected
+            );
+            pending = decision.pending;
+            before = Some(status);
+        }
+    }
 
     #[test]
     fn counters_are_summed_over_labels() {

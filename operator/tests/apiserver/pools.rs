@@ -78,6 +78,16 @@ pub(crate) async fn scale_by_load(fixture: &OperatorFixture) {
     fixture.wait_for_condition::<CachePool>("edge", "ScalingActive", "True").await;
     let events = fixture.events("edge", "Scaled").await;
     assert!(events.iter().any(|note| note.starts_with("from 2 to 4 nodes: ")), "{events:#?}");
+    fixture.scale(7).await;
+    eventually("a warning about the ignored count", || async {
+        let events = fixture.events("edge", "ReplicasIgnored").await;
+        events.into_iter().find(|note| note.starts_with("spec.replicas (7) is ignored"))
+    })
+    .await;
+    fixture.wait_for_condition::<CachePool>("edge", "ScalingActive", "True").await;
+    let reported = pools.get("edge").await.unwrap().status.unwrap().autoscaling.unwrap();
+    assert_eq!((reported.desired_replicas, reported.ignored_replicas), (4, Some(7)));
+    fixture.scale(2).await;
     no_autoscaling(fixture).await;
 }
 
