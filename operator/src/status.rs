@@ -91,7 +91,11 @@ fn kstatus_conditions(all: &[ConditionUpdate]) -> Vec<ConditionUpdate> {
     let Some(ready) = find("Ready").or_else(|| find("Complete")) else { return Vec::new() };
     let open = ready.status != Some(true);
     let why = find("Degraded").filter(|degraded| degraded.status == Some(true)).unwrap_or(ready);
-    let needs_help = [ready, why].iter().any(|it| STALLED_REASONS.contains(&it.reason));
+    // Unknown means that a majority has been away for too long, which also needs a person.
+    let recovery = find("RecoveryRequired").filter(|it| it.status != Some(false));
+    let why = recovery.unwrap_or(why);
+    let needs_help =
+        recovery.is_some() || [ready, why].iter().any(|it| STALLED_REASONS.contains(&it.reason));
     let stalled = open && ready.kind == "Ready" && needs_help;
     let condition = |kind, holds| condition_update(kind, holds, why.reason, why.message.clone());
     vec![condition("Reconciling", open && !stalled), condition("Stalled", stalled)]

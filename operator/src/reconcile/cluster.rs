@@ -434,6 +434,9 @@ mod tests {
             let required = condition("RecoveryRequired");
             assert_eq!(required.status, status, "{required:?}");
             assert!(required.message.contains(expected_message), "{required:?}");
+            let stalled = condition("Stalled");
+            assert_eq!(stalled.status == "True", status != "False", "{stalled:?}");
+            assert_eq!(stalled.message == required.message, status != "False", "{stalled:?}");
             let recovery = reported.recovery.clone().unwrap_or_default();
             assert_eq!(recovery.survivors, survivors, "{recovery:?}");
             let available = condition("Available");
