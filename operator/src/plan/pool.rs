@@ -8,6 +8,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -93,6 +94,10 @@ pub struct PoolNodeFacts {
     pub drain: Option<DrainReport>,
     /// The Kubernetes node to which it belongs, if it was created with `perMachine`.
     pub machine: Option<String>,
+    /// The Kubernetes node on which its pod is scheduled.
+    pub scheduled_on: Option<String>,
+    /// The zone of that Kubernetes node, if it is known.
+    pub zone: Option<String>,
     /// Its Kubernetes node has stopped reporting.
     pub unreachable: bool,
 }
@@ -407,17 +412,26 @@ pub(super) fn enough_without(
 }
 
 /// The next node to leave: preferably one that is not ready; then one with outdated settings; then
-/// the last by name. If the number of nodes is right, only nodes with outdated settings leave.
+/// one in the zone, and on the Kubernetes node, with the most nodes; then the last by name.
+/// If the number of nodes is right, only nodes with outdated settings leave.
 fn next_to_leave<'a>(
     observed: &'a ObservedPool,
     wanted: &DesiredPool,
 ) -> Option<&'a PoolNodeFacts> {
     let surplus = observed.staying().count() > wanted.size;
     let candidates = observed.staying().filter(|node| surplus || !node.is_kept());
+    let mut per_zone = BTreeMap::new();
+    let mut per_machine = BTreeMap::new();
+    for node in observed.staying() {
+        *per_zone.entry(&node.zone).or_insert(0_usize) += 1;
+        *per_machine.entry(&node.scheduled_on).or_insert(0_usize) += 1;
+    }
     candidates.min_by_key(|node| {
         let ready = node.ready_since_s.is_some();
         // A new node that is still starting is about to replace another one.
         let new = node.is_kept() && !ready && observed.staying().any(|other| !other.is_kept());
-        (new, ready, node.current, Reverse(node.name.clone()))
+        let neighbours =
+            (per_zone.get(&node.zone).copied(), per_machine.get(&node.scheduled_on).copied());
+        (new, ready, node.current, Reverse(neighbours), Reverse(node.name.clone()))
     })
 }

@@ -15,6 +15,7 @@ use super::{certificates, earlier_releases};
 use crate::clock::random_suffix;
 use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
 use crate::control::{CallError, ControlClient};
+use crate::crd::pool::StorageType;
 use crate::crd::{CacheCluster, CachePool};
 use crate::observe::pods;
 use crate::plan::pool::DrainState;
@@ -158,6 +159,8 @@ impl NodeSteps<'_> {
         let mut pod = build_pod(context, cluster, pool, name);
         if let Some(machine) = machine {
             placement::pin(&mut pod, machine);
+        } else if pool.spec.storage.r#type == StorageType::Ephemeral {
+            templates::spread_by_template(&mut pod, pool, seen.pods.values().map(|it| &**it));
         }
         if let Some(mut volume) = shared::node_volume(pool, name) {
             volume.metadata.annotations = machine.map(|it| names::map([(names::MACHINE, it)]));

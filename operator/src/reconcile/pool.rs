@@ -47,6 +47,8 @@ pub(super) struct PoolSnapshot {
     /// The pods of the cluster's other pools.
     pub(super) others: Pods,
     pub(super) drains: BTreeMap<String, DrainReport>,
+    /// The zones of scheduled nodes, except those of a DaemonSet.
+    zones: BTreeMap<String, String>,
     pub(super) caller: ControlClient,
 }
 
@@ -99,13 +101,14 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
         };
         parts.run("DaemonSet", ensured).await;
     }
+    let written = async { zones::write(context, pool, &seen.pods).await.map(|it| seen.zones = it) };
+    parts.run("zones", written).await;
     let tls_problem = client_tls::check_default(context, cluster).await?;
     let decision = decide(context, cluster, pool, &seen, tls_problem.clone()).await?;
     if observe::may_act(cluster) {
         ensure_objects(&mut parts, cluster, &seen, &decision).await;
     }
 
-    parts.run("zones", zones::write(context, pool, &seen.pods)).await;
     let mirror_problem = mirror::find_problem(context, pool, &seen.pods, &seen.caller).await;
     let (plan, steps) = (&decision.plan, NodeSteps { context, cluster, pool, seen: &seen });
     let trouble = tls_problem
@@ -267,7 +270,8 @@ async fn observe_pool(
     let drains = caller.get_all(leaving, "/v1/drain").await.into_iter();
     let drains = drains.filter_map(|(name, drain)| Some((name, drain.ok()?))).collect();
     let (volumes, daemon_set) = (observe::by_name(volumes), None);
-    Ok(PoolSnapshot { now_s: unix_s(), pods, volumes, daemon_set, others, drains, caller })
+    let zones = BTreeMap::new();
+    Ok(PoolSnapshot { now_s: unix_s(), pods, volumes, daemon_set, others, drains, zones, caller })
 }
 
 fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> DesiredPool {
@@ -327,6 +331,8 @@ impl PoolSnapshot {
                 away_since_s: pods::stranded_since(pod, volume, self.now_s),
                 drain: self.drains.get(name).copied(),
                 machine: pods::machine(pod),
+                scheduled_on: facts.machine,
+                zone: self.zones.get(name).cloned(),
                 unreachable: pods::is_unreachable(pod),
             }
         });

@@ -17,27 +17,34 @@ use crate::resources::names::{PLACEMENT, ZONE};
 use crate::resources::shared;
 
 /// Writes the zones of nodes that were scheduled recently, and removes those of nodes without a
-/// pod: the next pod may be scheduled elsewhere.
-pub(super) async fn write(context: &Context, pool: &CachePool, pods: &Pods) -> Result {
+/// pod: the next pod may be scheduled elsewhere. Returns the zones by node.
+pub(super) async fn write(
+    context: &Context,
+    pool: &CachePool,
+    pods: &Pods,
+) -> Result<BTreeMap<String, String>> {
     let map = shared::zones(pool);
     let existing = context.get_owned(&map).await.during("read the nodes' zones")?;
     let known = existing.as_ref().and_then(|map| map.data.clone()).unwrap_or_default();
+    let mut zones = known.clone();
     let mut changes = Map::new();
     for (name, machine, pod) in find_pods_without_zone(&known, pods) {
         let zone = match pod.labels().get(ZONE) {
             Some(zone) => zone.clone(),
             None => machine_zone(context, machine).await?,
         };
+        zones.insert(name.to_owned(), zone.clone());
         changes.insert(name.to_owned(), zone.into());
     }
     changes.extend(obsolete(&known, pods).map(|name| (name.to_owned(), Value::Null)));
     if changes.is_empty() {
-        return Ok(());
+        return Ok(zones);
     }
     if existing.is_none() {
         context.create(&map).await.during("create the list of zones")?;
     }
-    context.merge(&map, json!({ "data": changes })).await.during("write the nodes' zones")
+    context.merge(&map, json!({ "data": changes })).await.during("write the nodes' zones")?;
+    Ok(zones)
 }
 
 /// Pods that are scheduled and whose zones are unknown, with their Kubernetes nodes: PURE.

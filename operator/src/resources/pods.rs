@@ -355,6 +355,34 @@ fn spread(
     all
 }
 
+/// Labels a new node with its template. If one of the pool's `others` has another template, the
+/// scheduler spreads the node among the new nodes only: counting nodes that are about to leave can
+/// leave a zone empty. Strict constraints stay as they are, because they could block the surge.
+pub fn spread_by_template<'a>(
+    pod: &mut Pod,
+    pool: &CachePool,
+    mut others: impl Iterator<Item = &'a Pod>,
+) {
+    let Some(template) = pod.annotations().get(names::TEMPLATE).cloned() else { return };
+    pod.labels_mut().insert(names::TEMPLATE.to_owned(), template.clone());
+    // Outside a rollout all nodes count, including those of earlier releases, which lack the label.
+    if others.all(|other| other.annotations().get(names::TEMPLATE) == Some(&template)) {
+        return;
+    }
+    let mut labels = names::pool_selector(pool);
+    let whole_pool = Some(matching(&labels));
+    labels.insert(names::TEMPLATE.to_owned(), template);
+    let constraints = pod.spec.as_mut().and_then(|spec| spec.topology_spread_constraints.as_mut());
+    for constraint in constraints.into_iter().flatten() {
+        if constraint.when_unsatisfiable == "ScheduleAnyway"
+            && constraint.label_selector == whole_pool
+            && constraint.match_label_keys.is_none()
+        {
+            constraint.label_selector = Some(matching(&labels));
+        }
+    }
+}
+
 fn matching(labels: &BTreeMap<String, String>) -> LabelSelector {
     LabelSelector { match_labels: Some(labels.clone()), match_expressions: None }
 }

@@ -6,5 +6,6 @@
 mod machines;
 mod nodes;
 mod pools;
+mod spread;
 mod supers;
 mod world;
