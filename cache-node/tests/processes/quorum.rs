@@ -4,8 +4,8 @@ use std::fs;
 use std::time::Duration;
 
 use crate::common::{
-    Cluster, ClusterSetup, Process, VersionedOrigin, free_port, parse_version, turn, until,
-    wide_turn,
+    Cluster, ClusterSetup, Process, VersionedOrigin, contains_bytes, free_port, parse_version,
+    turn, until, wide_turn,
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -46,6 +46,13 @@ fn move_node(cluster: &Cluster, name: &str) {
     let mut config: toml::Table = fs::read_to_string(&file).unwrap().parse().unwrap();
     config["cluster"]["listen"] = format!("127.0.0.1:{}", free_port()).into();
     fs::write(file, config.to_string()).unwrap();
+}
+
+/// `Some` if a member has this state in the view of `observer`.
+fn check_state(cluster: &Cluster, observer: &str, name: &str, state: &str) -> Option<()> {
+    let status = cluster.fetch_own_status(observer)?;
+    let mut members = status["members"].as_array()?.iter();
+    members.any(|it| it["name"] == name && it["state"] == state).then_some(())
 }
 
 fn revive_all(cluster: &Cluster, names: &[&str]) -> Vec<Process> {
@@ -131,9 +138,7 @@ fn a_write_in_an_outage_outlasts_its_node_which_the_others_stop_calling() {
     });
     cluster.kill("node-0");
     until("node-1 takes node-0 for down", DEADLINE, || {
-        let status = cluster.fetch_own_status("node-1")?;
-        let mut members = status["members"].as_array()?.iter();
-        members.any(|it| it["name"] == "node-0" && it["state"] == "down").then_some(())
+        check_state(&cluster, "node-1", "node-0", "down")
     });
     let _tier = cluster.revive("super-0");
     until("the fences", DEADLINE, || {
@@ -142,6 +147,41 @@ fn a_write_in_an_outage_outlasts_its_node_which_the_others_stop_calling() {
     cluster.kill("node-2");
     let _node = cluster.revive("node-2");
     assert_eq!(["/page", "/new"].map(|path| read_version(&cluster, 2, path)), [1, 1]);
+}
+
+#[test]
+fn a_hung_peer_that_is_no_witness_counts_as_down_until_it_answers() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 10).start();
+    // The nine nodes with the lowest ids are the witnesses.
+    let status = cluster.fetch_own_status("super-0").unwrap();
+    let mut members = status["members"].as_array().unwrap().clone();
+    members.sort_by_key(|it| u64::from_str_radix(it["node_id"].as_str().unwrap(), 16).unwrap());
+    let names = members.iter().map(|it| it["name"].as_str().unwrap());
+    let names: Vec<_> = names.filter(|name| *name != "super-0").collect();
+    let observer = names[0];
+    let peer = names[9];
+    until("the observer knows the witnesses and the peer", DEADLINE, || {
+        check_state(&cluster, observer, peer, "up")?;
+        let saved = fs::read(cluster.member_data(observer).join("fences")).ok()?;
+        names[..9].iter().all(|name| contains_bytes(&saved, name.as_bytes())).then_some(())
+    });
+    cluster.kill("super-0");
+    let edge = observer.trim_start_matches("node-").parse().unwrap();
+    let mut misses = 0;
+    let mut miss_until = |state: &str| {
+        until(&format!("{observer} takes {peer} for {state}"), DEADLINE, || {
+            misses += 1;
+            read_version(&cluster, edge, &format!("/new-{misses}"));
+            check_state(&cluster, observer, peer, state)
+        });
+    };
+    let paused = cluster.pause(peer);
+    miss_until("down");
+    drop(paused);
+    miss_until("up");
 }
 
 #[test]

@@ -54,7 +54,8 @@ impl Directory {
             home::peek(self, &query).await
         } else {
             let call = self.call_home(node, request.clone(), HomeNodeClient::acquire);
-            tokio::time::timeout(ms(LOOKUP_WAIT_MS), call).await.ok()?
+            let reply = tokio::time::timeout(ms(LOOKUP_WAIT_MS), call).await;
+            reply.inspect_err(|_| self.suspect_peer(node)).ok()?
         };
         match parse_acquire_reply(reply.ok()?, Grantor::Node, 0).ok()? {
             AcquireOutcome::Have { head, holders, .. } => {

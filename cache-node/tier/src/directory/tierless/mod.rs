@@ -72,6 +72,9 @@ impl Directory {
         let answer = with_deadline(ms(RPC_DEADLINE_MS), call(&mut client, request)).await;
         let failed = answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Retry);
         self.home.avoided.record(home, failed);
+        if failed {
+            self.suspect_peer(home);
+        }
         answer
     }
 

@@ -23,7 +23,7 @@ const DEADLINE_MS: u64 = 1_200;
 /// before it becomes ready without them.
 const START_WAIT_MS: u64 = 2_500;
 /// A peer counts as down after this many failed queries in a row.
-const FAILURES_MAX: u32 = 4;
+pub(super) const FAILURES_MAX: u32 = 4;
 /// The interval between rounds grows by one millisecond per this many members.
 const MEMBERS_PER_MS: u64 = 10;
 /// How long uncommitted writes are remembered once the session works, in microseconds. Their own nodes
@@ -53,7 +53,10 @@ impl Directory {
                 self.witness.change_writes(|writes, now_us| {
                     writes.record_pending(now_us, pending, &passed)
                 });
-                self.bridge_outage().await;
+                tokio::select! {
+                    () = self.bridge_outage() => {}
+                    () = self.probe_suspects() => {}
+                }
             }
             let recovered_ms = self.witness.now_ms();
             while !self.is_session_failing() {
@@ -112,9 +115,7 @@ impl Directory {
             });
         }
         *cursors = join_all(calls).await.into_iter().collect();
-        // A tier that refuses this node works, and may not know the same witnesses.
-        let is_allowed = self.check_not_refused().is_ok()
-            && !has_earlier_release(&self.view().members, &self.config.me.version);
+        let is_allowed = self.may_rely_on_peers();
         for (peer, exchange) in cursors.iter() {
             if is_allowed && exchange.failures >= FAILURES_MAX {
                 self.record_silent(NodeId(*peer));
@@ -123,6 +124,13 @@ impl Directory {
         let state = self.witness.state.lock();
         let until_ms = if is_allowed { state.lease_until_ms(self.witness.now_ms()) } else { 0 };
         self.witness.lease_until_ms.store(until_ms, Ordering::Release);
+    }
+
+    /// A tier that refuses this node works, and may not know the same witnesses. Members of earlier
+    /// releases answer no query.
+    pub(super) fn may_rely_on_peers(&self) -> bool {
+        self.check_not_refused().is_ok()
+            && !has_earlier_release(&self.view().members, &self.config.me.version)
     }
 
     /// The other witnesses at their latest addresses, and further nodes if the list is short.
@@ -149,25 +157,34 @@ impl Directory {
         peer: &v1::NodeInfo,
         cursors: PeerExchange,
     ) -> Result<PeerExchange, RpcError> {
-        let channel = self.channels.channel_to(&peer.cluster_address, &peer.name)?;
-        let mut client = HomeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let writes = self.witness.writes.read().batch_after(cursors.sent);
         let sent = writes.cursor;
-        let request = v1::ConsultRequest {
-            node: Some(self.describe_self()),
-            fence_position: self.fence_position(),
-            writes: Some(writes),
-            writes_cursor: cursors.received,
-            callee_node_id: peer.node_id,
-        };
         let sent_ms = self.witness.now_ms();
-        let reply = with_deadline(ms(DEADLINE_MS), client.consult(request)).await?;
+        let reply = self.send_consult(peer, Some(writes), cursors.received).await?;
         self.apply_reply(sent_ms, peer.node_id, &reply);
         let writes = reply.writes.unwrap_or_default();
         self.receive_writes(&writes);
         self.record_returned(reply.returned, false);
         self.record_returned(Vec::from_iter(reply.node), true);
         Ok(PeerExchange { sent, received: writes.cursor, failures: 0 })
+    }
+
+    pub(super) async fn send_consult(
+        &self,
+        peer: &v1::NodeInfo,
+        writes: Option<v1::WriteBatch>,
+        writes_cursor: u64,
+    ) -> Result<v1::ConsultReply, RpcError> {
+        let channel = self.channels.channel_to(&peer.cluster_address, &peer.name)?;
+        let mut client = HomeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let request = v1::ConsultRequest {
+            node: Some(self.describe_self()),
+            fence_position: self.fence_position(),
+            writes,
+            writes_cursor,
+            callee_node_id: peer.node_id,
+        };
+        with_deadline(ms(DEADLINE_MS), client.consult(request)).await
     }
 
     fn receive_writes(&self, batch: &v1::WriteBatch) {

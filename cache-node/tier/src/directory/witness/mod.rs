@@ -6,10 +6,12 @@
 //! | `consult` | exchanges votes, fences and writes with peers while the session fails |
 //! | `journal` | keeps the fences on disk, and then confirms them |
 //! | `saved_view` | keeps the members known without the tier |
+//! | `suspects` | probes the peers that have failed a call |
 
 mod consult;
 mod journal;
 mod saved_view;
+mod suspects;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,6 +48,7 @@ pub(super) struct LocalWitness {
     latest_write_us: AtomicU64,
     /// The nodes for which the view differs from the tier's, by id. `None` is a node that is down.
     returned: Mutex<BTreeMap<u64, Option<v1::NodeInfo>>>,
+    suspects: Mutex<suspects::SuspectedPeers>,
 }
 
 impl LocalWitness {
@@ -69,6 +72,7 @@ impl LocalWitness {
             writes: RwLock::default(),
             latest_write_us: AtomicU64::new(0),
             returned: Mutex::default(),
+            suspects: Mutex::default(),
         }
     }
 

@@ -56,7 +56,7 @@ impl Directory {
     }
 
     /// Adds running nodes to the view, while there is no session. A peer's report does not replace what
-    /// this node has heard already, unless it `is_first_hand`.
+    /// this node has heard already, unless it `is_first_hand` or has a new address of a silent node.
     pub(super) fn record_returned(&self, nodes: Vec<v1::NodeInfo>, is_first_hand: bool) {
         let mut returned = self.witness.returned.lock();
         let mut view = self.view();
@@ -64,8 +64,12 @@ impl Directory {
             return;
         }
         for info in nodes.into_iter().take(RETURNED_MAX) {
+            let has_moved = view
+                .member(NodeId(info.node_id))
+                .is_some_and(|known| !known.up && known.cluster_address != info.cluster_address);
             // Only the tier acknowledges a drain.
-            let is_new = !info.draining && (is_first_hand || !returned.contains_key(&info.node_id));
+            let is_new = !info.draining
+                && (is_first_hand || has_moved || !returned.contains_key(&info.node_id));
             if is_new && let Some(members) = add_running_node(&view, info.clone()) {
                 view.members = members;
                 returned.insert(info.node_id, Some(info));
