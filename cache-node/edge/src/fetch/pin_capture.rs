@@ -30,11 +30,13 @@ use crate::directory::PinnedObject;
 use crate::fetch::flights::flight::wait_for_outcome;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::heap::on_heap;
+use crate::fetch::request::grant::Authorization;
 use crate::fetch::request::guest::collect_body;
-use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::request::types::{BaseRequest, BodyStream, FetchRequest, Lookup, OriginResponse};
 use crate::fetch::response::fetched::Fetched;
 use crate::fetch::sources::verify;
 use crate::fetch::{Fetcher, FetcherState};
+use crate::origin::CallerError;
 use crate::store::StoredObject;
 
 /// The lifetime of an answer, in milliseconds: a century.
@@ -203,8 +205,15 @@ impl Fetcher {
     ) -> Result<Option<CapturedExchange>, String> {
         let url = named.source.as_deref().unwrap_or(&named.url);
         let mut attempts = 1..STORE_ATTEMPTS_MAX;
+        let mut has_fallen_back = false;
         loop {
-            let (sent, fetched) = on_heap(|| self.send_named(url, login, Method::GET)).await?;
+            let (sent, fetched) = if has_fallen_back {
+                self.retry_while_limited(|| self.send_without_fallback(url, login)).await?
+            } else {
+                on_heap(|| self.send_named(url, login, Method::GET)).await?
+            };
+            has_fallen_back |=
+                matches!(&fetched, Fetched::Object(it) if matches!(it.lookup, Lookup::Stale(_)));
             let status = match &fetched {
                 Fetched::Object(object) => object.head.status,
                 Fetched::Pass(response) => response.status.as_u16(),
@@ -224,6 +233,20 @@ impl Fetcher {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Waits for an origin that authorises each client, even if it is late. A public record can answer
+    /// in its place with a manifest, but leaves no object that a pin could keep.
+    async fn send_without_fallback(
+        &self,
+        url: &ResolvedUrl,
+        login: Option<&CallerLogin>,
+    ) -> Result<(FetchRequest, Fetched), CallerError> {
+        let mut request = self.build_named_request(url, login, Method::GET).await?;
+        let authorization = Arc::new(Authorization::new(&self.inner, &request));
+        request.authorization = Some(Arc::clone(&authorization));
+        let fetched = on_heap(|| self.get_private(request.clone(), authorization)).await?;
+        Ok((request, fetched))
     }
 
     /// If the response is stored under its digest, reads its body, and returns the whole object.

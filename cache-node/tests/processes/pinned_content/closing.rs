@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{
-    CHANGED, DEADLINE, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, TAG, WORKS, answer_as_registry,
-    sha256,
+    CHANGED, DEADLINE, GUEST, IS_PRIVATE, LACKS_IMAGES, PinnedUpstream, TAG, WORKS,
+    answer_as_registry, describe_image, sha256,
 };
 use crate::common::{Cluster, share_cluster, until};
 
@@ -173,4 +173,29 @@ fn a_slow_refusal_suspends_a_public_pin_until_the_probe_decides() {
     assert_eq!(registry.send(0, "GET", &blob, &client).head.status, 401);
     gate.set(()).unwrap();
     registry.expect(0, &blob, &client, b"layer");
+}
+
+#[test]
+fn a_pin_waits_for_a_late_manifest_that_a_public_record_could_replace() {
+    let cluster = share_cluster(2);
+    let site = json!({
+        "preset": "registry", "follow": [], "links": [], "registries": [],
+        "ttl": { "min_s": 0, "stale_after_ms": 100 }, "rights": { "remember_s": 0 },
+    });
+    let registry = PinnedUpstream::start(&cluster, site, |request, state| {
+        if request.target.contains("/manifests/sha256:") {
+            if state != CHANGED {
+                return (503, "X-Why: set".to_owned(), Vec::new());
+            }
+            thread::sleep(EXPIRY);
+        }
+        answer_as_registry(request, WORKS, b"layer")
+    });
+    let by_digest = format!("/v2/open/app/manifests/sha256:{}", sha256(&describe_image(b"layer")));
+    until("a record has the manifest", DEADLINE, || {
+        registry.send(0, "GET", TAG, GUEST);
+        (registry.send(0, "GET", &by_digest, GUEST).head.status == 200).then_some(())
+    });
+    registry.set(CHANGED);
+    registry.pin(&cluster, json!({ "name": registry.name_image("open/app:1") }));
 }
