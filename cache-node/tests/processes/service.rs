@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::common::{
-    Cluster, ClusterSetup, Origin, Process, binary, run, send_sighup, shoal, turn, until,
+    Cluster, ClusterSetup, Origin, Process, binary, run, send_sighup, shoal, turn, until, wide_turn,
 };
 
 /// The deadline for a signal to take effect.
@@ -136,7 +136,7 @@ impl Balancer<'_> {
 /// A plain SIGTERM and a new start, as with `systemctl restart`, with default settings.
 #[test]
 fn a_restart_behind_a_load_balancer_loses_no_request() {
-    let _turn = turn();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();

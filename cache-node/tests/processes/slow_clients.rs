@@ -24,6 +24,9 @@ const PIECE_BYTES: usize = 20_000;
 const PIECE_EVERY: Duration = Duration::from_millis(200);
 /// Small, so that bodies wait in the node and not in the kernel.
 const SOCKET_BYTES: u32 = 32 * 1024;
+/// The segment size of Ethernet. With that of loopback, Linux gives the node 4 MB of send buffer per
+/// client. All clients together then exhaust `net.ipv4.tcp_mem`, and the kernel drops anyone's packets.
+const SEGMENT_BYTES: u32 = 1_460;
 /// The content is verified for every nth client.
 const COMPARED_EVERY: usize = 50;
 /// The longest wait for any other request. Until the socket buffers are full, all downloads run at
@@ -90,6 +93,7 @@ async fn download(
 ) -> Result<Vec<u8>, String> {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(SOCKET_BYTES).unwrap();
+    socket2::SockRef::from(&socket).set_tcp_mss(SEGMENT_BYTES).unwrap();
     let mut stream = socket.connect(address).await.map_err(|error| error.to_string())?;
     let request = format!("GET {target} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.map_err(|error| error.to_string())?;

@@ -8,11 +8,15 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::common::{Site, reserve_cluster, run, share_cluster, shoal, until};
 
 const NODES: usize = 2;
+const LANGUAGES: [&str; 3] = ["en", "de", "fr"];
+/// After this time a write is answered, although its invalidation may still be under way.
+const WRITE_WAIT: Duration = Duration::from_millis(850);
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// An origin that responds in the requested language, with its current version.
 #[derive(Clone)]
@@ -88,11 +92,29 @@ fn read(site: &Site, node: usize, target: &str, language: &str) -> (String, Stri
 
 /// Asserts that every node serves that version in every language.
 fn assert_all_serve(site: &Site, version: u64) {
-    for language in ["en", "de", "fr"] {
+    for language in LANGUAGES {
         for node in 0..NODES {
             let (body, status) = read(site, node, "/page", language);
             assert_eq!(body, format!("{language} {version}"), "node {node}: {status}");
         }
+    }
+}
+
+/// Writes to the page. Returns whether the response has waited for the whole invalidation.
+#[expect(clippy::disallowed_methods, reason = "measures a real request")]
+fn post(site: &Site) -> bool {
+    let start = Instant::now();
+    let posted = site.edge(0).request("POST", "/page", &[("content-length", "0")]).unwrap();
+    assert_eq!(posted.head.status, 204);
+    start.elapsed() < WRITE_WAIT
+}
+
+fn wait_until_all_serve(site: &Site, version: u64) {
+    for language in LANGUAGES {
+        let body = format!("{language} {version}");
+        until(&body, DEADLINE, || {
+            (0..NODES).all(|node| read(site, node, "/page", language).0 == body).then_some(())
+        });
     }
 }
 
@@ -117,9 +139,14 @@ fn every_client_gets_its_variant_and_purges_reach_them_all() {
     assert_eq!(purged.code, Some(0), "{}{}", purged.output, purged.errors);
     assert_all_serve(&site, version);
 
-    let version = origin.change();
-    let posted = site.edge(0).request("POST", "/page", &[("content-length", "0")]).unwrap();
-    assert_eq!(posted.head.status, 204);
+    let version = until("a write that the tier commits in time", DEADLINE, || {
+        let version = origin.change();
+        if post(&site) {
+            return Some(version);
+        }
+        wait_until_all_serve(&site, version);
+        None
+    });
     assert_all_serve(&site, version);
 }
 
