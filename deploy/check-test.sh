@@ -50,6 +50,7 @@ finds "network policy: another" 's/namespaceSelector: \{\}/namespaceSelector: {m
 finds 'admin port, with monitors' '/# Other members/,/from:/ {/port: 9400/d}' \
     $chart/templates/network-policy.yaml
 finds 'admin port, with origins' '/^  egress:/,$ {/port: 9400/d}' $chart/templates/network-policy.yaml
+finds 'subchart' 's/^    "enabled":/    "other":/' $chart/values.schema.json
 finds 'monitoring: by itself' 's/^    enabled: auto/    enabled: false/' $chart/values.yaml
 finds 'monitoring: another label' 's/"namespace, cluster" "namespace, %s"//' \
     $chart/templates/monitoring/dashboards.yaml

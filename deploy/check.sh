@@ -117,6 +117,17 @@ connects() { # [not] FROM TO PORT HELM_ARGUMENT...
     [ "$status" -eq "$wanted" ]
 }
 
+# A parent chart switches this one with `condition: shoal.enabled`.
+works_as_subchart() {
+    local parent=$work/parent
+    mkdir -p "$parent/charts" && cp -rL "$chart" "$parent/charts/shoal" || return
+    printf '%s\n' 'apiVersion: v2' 'name: parent' 'version: 1.0.0' \
+        'dependencies: [{name: shoal, version: ">=0.0.0-0", condition: shoal.enabled}]' >"$parent/Chart.yaml"
+    helm template app "$parent" --kube-version 1.35.0 --set shoal.enabled=true >"$work/on" &&
+        helm template app "$parent" --kube-version 1.35.0 --set shoal.enabled=false >"$work/off" &&
+        grep -q '^kind: Deployment' "$work/on" && ! grep '^kind:' "$work/off"
+}
+
 # Panels and alerts need no values: a server that knows the kinds gets scrapes and rules, any gets the
 # dashboards. A release without the operator brings its scrapes alone.
 watched_by_itself() {
@@ -223,6 +234,7 @@ check "network policy: helm test" connects team-a/shoal/test $member 9400
 check "network policy: the load test" connects team-a/shoal/load-test $member 8080
 check "network policy: its origin" connects $member team-a/shoal/load-test-origin 9000
 check "network policy: the demo origin" connects $member team-a/shoal/demo-origin 9000
+check "subchart" works_as_subchart
 check "monitoring: by itself" watched_by_itself
 wiki=https://wiki.example.com
 check "monitoring: another label for clusters" leaves_label_cluster
