@@ -81,6 +81,18 @@ refused() {
     grep -qF -- "$words" "$work/refusal" || { cat "$work/refusal" && return 1; }
 }
 
+# The pods for which Helm waits get no sidecar that outlives them.
+ends_beside_sidecars() {
+    local line
+    helm template shoal "$chart" --kube-version 1.35.0 --is-upgrade --set cluster.enabled=true \
+        --set test.podLabels.mesh=none --set test.podAnnotations.agent=none \
+        --show-only templates/tests/status.yaml --show-only templates/hooks/definitions.yaml >"$work/hooks" || return
+    for line in 'nativeSidecar: "true"' 'native-sidecar: "true"' 'mesh: none' 'agent: none' \
+        'istio.io/inject: "false"' 'linkerd.io/inject: disabled'; do
+        grep -qF "$line" "$work/hooks" || { printf 'no line has %s\n' "$line" && return 1; }
+    done
+}
+
 # The load test's job says where its report is left: in its log, or on the claim.
 leaves_report() { # VALUES_FILE WORDS...
     local values=$1 word
@@ -209,6 +221,7 @@ for values in "$chart"/ci/bad/*.yaml; do
     check "refused: $(basename "$values" .yaml)" refused "$values"
 done
 
+check "sidecars" ends_beside_sidecars
 check "load test: a scenario's page is in the log" leaves_report \
     "$chart/ci/load-test-scenario.yaml" play purge-storm --admin=http://shoal-super.team-a.svc:9400 --json --html=- \
     --set=duration=30s "name: SHOAL_TOKEN"

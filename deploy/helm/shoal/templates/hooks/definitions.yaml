@@ -64,6 +64,10 @@ spec:
     metadata:
       labels:
         {{- include "shoal.selector" (list . "definitions") | nindent 8 }}
+        # A mesh's sidecar would keep the job from ending, and the API server is outside the mesh.
+        sidecar.istio.io/inject: "false"
+      annotations:
+        linkerd.io/inject: disabled
     spec:
       restartPolicy: Never
       serviceAccountName: {{ $name }}

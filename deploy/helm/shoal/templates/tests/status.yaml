@@ -1,5 +1,8 @@
 {{- if .Values.cluster.enabled }}
 {{- $https := include "shoal.adminHttps" . }}
+{{- $test := .Values.test | default dict }}
+{{- /* A classic sidecar keeps the pod running. A native one ends with it, and still passes strict mTLS. */}}
+{{- $native := dict "sidecar.istio.io/nativeSidecar" "true" "config.alpha.linkerd.io/proxy-enable-native-sidecar" "true" }}
 # `helm test`: a super-node responds and reports all members, and a node answers a request at the clients'
 # Service.
 apiVersion: v1
@@ -9,7 +12,11 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "shoal.labels" (list . "test") | nindent 4 }}
+    {{- with $test.podLabels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   annotations:
+    {{- merge dict ($test.podAnnotations | default dict) $native | toYaml | nindent 4 }}
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
@@ -23,7 +30,7 @@ spec:
     {{- include "shoal.podSecurity" . | nindent 4 }}
   containers:
     {{- $service := printf "%s.%s.svc" (include "shoal.cluster" .) .Release.Namespace }}
-    {{- $url := (.Values.test | default dict).url }}
+    {{- $url := $test.url }}
     {{- $hosts := list }}
     {{- range .Values.sites }}
     {{- $hosts = concat $hosts (.hosts | default list) }}
