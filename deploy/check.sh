@@ -129,6 +129,34 @@ connects() { # [not] FROM TO PORT HELM_ARGUMENT...
     [ "$status" -eq "$wanted" ]
 }
 
+# Each pod reaches what it needs in a namespace that denies all other traffic. A pod in kube-system stands
+# for the API server. REACH is `open` if the operator may also connect elsewhere, or `closed`.
+works_under_default_deny() { # REACH HELM_ARGUMENT...
+    local wanted=$1 reach=closed own=team-a/shoal system=kube-system/system from to port
+    shift
+    helm template shoal "$chart" --namespace team-a --kube-version 1.35.0 --is-upgrade \
+        --values "$chart/ci/full.yaml" "$@" --show-only templates/network-policy.yaml \
+        --show-only templates/hooks/definitions.yaml >"$work/policy" || return
+    printf '%s\n' --- 'kind: NetworkPolicy' 'metadata: {namespace: team-a}' \
+        'spec: {podSelector: {}, policyTypes: [Ingress, Egress]}' >>"$work/policy"
+    while read -r from to port; do
+        "$here/checks/connects.py" "$own/$from" "$to" "$port" <"$work/policy" || return
+    done <<END
+operator $system/api 6443
+operator $system/dns 53
+operator $own/member 9400
+definitions $system/api 6443
+test $system/dns 53
+test $own/member 8080
+test $own/member 9400
+load-test $own/member 8080
+load-test $own/load-test-origin 9000
+member $own/demo-origin 9000
+END
+    ! "$here/checks/connects.py" "$own/operator" "$system/web" 80 <"$work/policy" || reach=open
+    [ "$reach" = "$wanted" ]
+}
+
 # A parent chart switches this one with `condition: shoal.enabled`.
 works_as_subchart() {
     local parent=$work/parent
@@ -243,6 +271,9 @@ check "network policy: the operator" connects team-a/shoal/operator $member 9400
 check "network policy: another release's operator" \
     connects shoal-system/other/operator $member 9400 --set operator.enabled=false
 check "network policy: no other pod" connects not team-a/other/web $member 9400
+check "network policy: default deny" works_under_default_deny open
+check "network policy: default deny, with apiServer" works_under_default_deny closed \
+    --set 'networkPolicy.apiServer[0].ports[0].port=6443'
 check "network policy: helm test" connects team-a/shoal/test $member 9400
 check "network policy: the load test" connects team-a/shoal/load-test $member 8080
 check "network policy: its origin" connects $member team-a/shoal/load-test-origin 9000

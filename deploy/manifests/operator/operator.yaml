@@ -363,8 +363,8 @@ spec:
       nodeSelector:
         kubernetes.io/os: linux
 ---
-# Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
-# the chart cannot know.
+# The operator needs DNS, the members' admin listeners and the API server. The chart cannot know that
+# server's address, so egress is open unless the value networkPolicy.apiServer is set.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -382,7 +382,16 @@ spec:
       app.kubernetes.io/name: shoal
       app.kubernetes.io/instance: shoal
       app.kubernetes.io/component: operator
-  policyTypes: [Ingress]
+  policyTypes: [Ingress, Egress]
+  egress:
+    - ports:
+        - {port: 9400, protocol: TCP}
+      to:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: shoal
+    - {}
   ingress:
     - ports:
         - {port: 8081, protocol: TCP}

@@ -97,6 +97,18 @@ them, the field's manager decides. */}}
 {{- end -}}
 {{- end -}}
 
+{{/* Egress to DNS and by the given rules; to any destination if there are none. */}}
+{{- define "shoal.egress" -}}
+{{- if . -}}
+- ports:
+    - {port: 53, protocol: UDP}
+    - {port: 53, protocol: TCP}
+{{ toYaml . }}
+{{- else -}}
+- {}
+{{- end -}}
+{{- end -}}
+
 {{/* A switch that may be `auto`: (list SWITCH WHAT_AUTO_IS). Empty when it is off. */}}
 {{- define "shoal.on" -}}
 {{- $auto := eq (toString (index . 0)) "auto" -}}

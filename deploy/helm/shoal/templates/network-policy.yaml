@@ -111,11 +111,56 @@ spec:
     {{- else }}
     - {}
     {{- end }}
+{{- /* The chart's other pods need policies where the namespace denies all traffic by default. */}}
+{{- range $client := compact (list "test" (ternary "load-test" "" .Values.loadTest.enabled)) }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "shoal.name" $ }}-{{ $client }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "shoal.labels" (list $ "network") | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "shoal.selector" (list $ $client) | nindent 6 }}
+  policyTypes: [Egress]
+  egress:
+    - to:
+        - podSelector:
+            matchLabels:
+              {{- include "shoal.members" $ | nindent 14 }}
+        - podSelector:
+            matchLabels:
+              {{- include "shoal.selector" (list $ "load-test-origin") | nindent 14 }}
+    # As for members, which covers the control plane of a mesh.
+    {{- include "shoal.egress" $policy.origins | nindent 4 }}
+{{- end }}
+{{- $demo := ternary "" "demo-origin" (empty (include "shoal.demoOrigin" .)) }}
+{{- range $origin := compact (list $demo (ternary "load-test-origin" "" .Values.loadTest.enabled)) }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "shoal.name" $ }}-{{ $origin }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "shoal.labels" (list $ "network") | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "shoal.selector" (list $ $origin) | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector: {}
+{{- end }}
 {{- end }}
 {{- if .Values.operator.enabled }}
 ---
-# Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
-# the chart cannot know.
+# The operator needs DNS, the members' admin listeners and the API server. The chart cannot know that
+# server's address, so egress is open unless the value networkPolicy.apiServer is set.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -127,7 +172,16 @@ spec:
   podSelector:
     matchLabels:
       {{- include "shoal.selector" (list . "operator") | nindent 6 }}
-  policyTypes: [Ingress]
+  policyTypes: [Ingress, Egress]
+  egress:
+    - ports:
+        - {port: 9400, protocol: TCP}
+      to:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: shoal
+    {{- include "shoal.egress" $policy.apiServer | nindent 4 }}
   ingress:
     - ports:
         - {port: 8081, protocol: TCP}

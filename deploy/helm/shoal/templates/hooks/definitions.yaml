@@ -46,6 +46,26 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
+{{- if .Values.networkPolicy.enabled }}
+---
+# A hook too, because the job runs before Helm applies the release's other policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "shoal.labels" (list . "definitions") | nindent 4 }}
+  annotations:
+    {{- include "shoal.hook" -2 | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "shoal.selector" (list . "definitions") | nindent 6 }}
+  policyTypes: [Egress]
+  egress:
+    {{- include "shoal.egress" .Values.networkPolicy.apiServer | nindent 4 }}
+{{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
