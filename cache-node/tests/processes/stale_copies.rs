@@ -160,7 +160,7 @@ fn every_node_bridges_an_outage_after_a_soft_purge_and_validates_afterwards() {
     let old = read_all(&site, 0);
     // A busy node publishes its objects late, and the index refuses those that a purge covers.
     until("the index lists all objects", Duration::from_secs(30), || {
-        (cluster.metric("super-0", "shoal_index_objects") >= OBJECTS as f64).then_some(())
+        (cluster.metric("super-0", "shoal_index_heads") >= OBJECTS as f64).then_some(())
     });
     let purged = cluster.control("node-0", &["purge", "--site", site.name(), "--soft", "--yes"]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
