@@ -313,6 +313,12 @@ impl FlightJob {
         let rules = self.request.rules_of(head);
         let tagged = (&classified.response.headers, &self.request.site.rules.tags[..]);
         let labels = label::validated(&head.labels, &self.inner.secret, &head.site, tagged);
+        let labels = label::add_missing_scope(
+            labels,
+            &self.inner.secret,
+            &self.request.site,
+            &self.request.target,
+        );
         Refresh {
             freshness: freshness(&hop::from_stored(&headers), classified.times, &rules),
             headers: parts::marked(
