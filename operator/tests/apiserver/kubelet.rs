@@ -21,6 +21,9 @@ use tokio_util::either::Either;
 use crate::https;
 use crate::members::{SharedFakeTier, locked, serve};
 
+/// A pod with this label starts only once the scheduler has placed it.
+pub(crate) const MUST_BE_SCHEDULED: &str = "must-be-scheduled";
+
 /// A fake kubelet that runs the pods of a namespace.
 pub(crate) struct FakeKubelet {
     api: Api<Pod>,
@@ -82,11 +85,11 @@ impl FakeKubelet {
     }
 
     /// Whether the pod can start. An image with the tag `never` cannot be pulled. Only the pods of
-    /// a pool with `perMachine` must be scheduled.
+    /// a pool with `perMachine`, or with the label [`MUST_BE_SCHEDULED`], must be scheduled.
     async fn can_run(&self, pod: &Pod) -> bool {
         let name = pod.name_any();
         let idle = locked(&self.tier).never_run_prefix.clone();
-        let labels = ["shoal.dev/per-machine", "shoal.dev/placeholder-for"];
+        let labels = ["shoal.dev/per-machine", "shoal.dev/placeholder-for", MUST_BE_SCHEDULED];
         let waits = labels.iter().any(|key| pod.labels().contains_key(*key))
             && pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_none());
         if waits || idle.is_some_and(|prefix| name.starts_with(&prefix)) {
