@@ -1,12 +1,15 @@
 //! PURE. The parts of status that all kinds share: conditions, which keep their time while their
 //! status does not change, and plans.
 
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::context::ConditionReason;
 use crate::crd::cluster::PlannedStep;
 use crate::plan::{Plan, Step};
+use crate::resources::volumes;
 
 /// Longest message of a condition, in characters.
 const MESSAGE_CHARS_MAX: usize = 1_024;
@@ -46,6 +49,21 @@ pub fn degraded(why: Option<ConditionReason>) -> ConditionUpdate {
     match why {
         Some((reason, message)) => condition_update("Degraded", true, reason, message),
         None => condition_update("Degraded", false, "Sound", "no problems found"),
+    }
+}
+
+/// The condition VolumesDiffer. A volume that is too small is reported first.
+pub fn compare_volumes<'a>(
+    claims: impl Iterator<Item = &'a PersistentVolumeClaim>,
+    size: &Quantity,
+    class: Option<&str>,
+) -> ConditionUpdate {
+    let differences = claims.filter_map(|it| volumes::find_difference(it, size, class));
+    match differences.min_by_key(|(reason, _)| *reason != "Smaller") {
+        Some((reason, message)) => condition_update("VolumesDiffer", true, reason, message),
+        None => {
+            condition_update("VolumesDiffer", false, "AsWanted", "no volume differs from the spec")
+        }
     }
 }
 

@@ -236,25 +236,14 @@ impl Default for SuperNodes {
 }
 
 /// A super-node's volume.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default = "SuperStorage::default")]
-#[x_kube(
-    validation = (
-        "quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0",
-        "superNodes.storage.size can only grow: volumes cannot shrink; keep the old size, or make \
-         a new cluster"
-    ),
-    validation = (
-        "has(self.storageClassName) == has(oldSelf.storageClassName) && \
-         (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
-        "superNodes.storage.storageClassName cannot change: volumes do not move; make a new cluster"
-    ),
-)]
 pub struct SuperStorage {
-    /// Its size. It can grow if the storage class allows that, and never shrink.
+    /// Its size. Existing volumes grow if their storage class allows that, and never shrink.
     #[schemars(schema_with = "super::common::size")]
     pub size: Quantity,
-    /// The storage class; defaults to the Kubernetes cluster's default class. It cannot change.
+    /// The storage class; defaults to the Kubernetes cluster's default class. Existing volumes keep
+    /// their class.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
@@ -385,7 +374,7 @@ pub struct ClusterStatus {
     pub plan: Vec<PlannedStep>,
     /// What is needed to continue from one super-node, if most are lost.
     pub recovery: Option<RecoveryStatus>,
-    /// Ready, Available, Progressing, Degraded, QuorumAtRisk, Paused, RecoveryRequired.
+    /// Ready, Available, Progressing, Degraded, QuorumAtRisk, Paused, RecoveryRequired, VolumesDiffer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

@@ -148,25 +148,16 @@ fn memory() -> Quantity {
         "self.type == oldSelf.type",
         "storage.type cannot change: make a new pool, and delete this one when it is ready"
     ),
-    validation = (
-        "self.type != 'Volume' || quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0",
-        "storage.size of volumes can only grow; make a new pool for smaller ones"
-    ),
-    validation = (
-        "has(self.storageClassName) == has(oldSelf.storageClassName) && \
-         (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
-        "storage.storageClassName cannot change: volumes do not move; make a new pool, and delete \
-         this one when it is ready"
-    ),
 )]
 pub struct PoolStorage {
     /// The kind of storage. It cannot change.
     pub r#type: StorageType,
-    /// Its size. The store uses up to nine tenths of it, and a smaller part below 1Gi.
+    /// Its size. The store uses up to nine tenths of it, and a smaller part below 1Gi. Existing
+    /// volumes grow if their storage class allows that, and never shrink.
     #[schemars(schema_with = "super::common::store_size")]
     pub size: Quantity,
-    /// The storage class of volumes; defaults to the Kubernetes cluster's default class. It cannot
-    /// change.
+    /// The storage class of volumes; defaults to the Kubernetes cluster's default class. Existing
+    /// volumes keep their class.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
@@ -320,7 +311,7 @@ pub struct PoolStatus {
     /// What the operator does next, and what that waits for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub plan: Vec<super::cluster::PlannedStep>,
-    /// Ready, Progressing, Degraded, ScalingActive, ScalingLimited.
+    /// Ready, Progressing, Degraded, ScalingActive, ScalingLimited, VolumesDiffer.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,

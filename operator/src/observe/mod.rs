@@ -29,7 +29,7 @@ use crate::plan::facts::{
     DesiredTier, ObservedTier, StopConsent, SuperNodeFacts, TierMemberState, TierReport,
 };
 use crate::resources::config::{CA_KEY, FORMER_TOKEN_KEY, TOKEN_KEY};
-use crate::resources::{names, template};
+use crate::resources::{names, shared, template, volumes};
 
 /// Pods by name.
 pub type Pods = BTreeMap<String, Arc<Pod>>;
@@ -274,7 +274,8 @@ impl ClusterSnapshot {
         let (name, status) = (member.name_any(), member.status.clone().unwrap_or_default());
         let tier = self.tier.as_ref().map(|(_, tier)| tier);
         let it = tier.and_then(|tier| tier.member(&name));
-        let volume = self.volumes.get(&names::volume(&name)).and_then(ResourceExt::uid);
+        let claim = self.volumes.get(&names::volume(&name));
+        let volume = claim.and_then(ResourceExt::uid);
         let missing = status.volume_uid.is_some() && status.volume_uid != volume;
         let silent_since_s = match tier {
             None => status.silent_since,
@@ -289,6 +290,9 @@ impl ClusterSnapshot {
             pod: self.pods.get(&name).map(|pod| pods::facts(pod, &template)),
             volume_missing_since_s: missing
                 .then(|| status.volume_missing_since.unwrap_or(self.now_s)),
+            outdated_claim: self.pods.get(&name).zip(claim).is_some_and(|(pod, claim)| {
+                volumes::awaits_outdated_claim(pod, claim, &shared::super_volume(cluster, member))
+            }),
             silent_since_s,
             address: names::address(&cluster.name_any(), &names::namespace(cluster), &name),
             word: self.stop_consents.get(&name).cloned().unwrap_or_default(),

@@ -88,6 +88,8 @@ pub struct SuperNodeFacts {
     pub pod: Option<Pod>,
     /// Since when its volume has been missing or replaced, in Unix seconds.
     pub volume_missing_since_s: Option<i64>,
+    /// Its pod waits for a claim that never got a volume, and has an outdated size or class.
+    pub outdated_claim: bool,
     /// Since when the tier has not heard from it, in Unix seconds.
     pub silent_since_s: Option<i64>,
     /// Its cluster address.

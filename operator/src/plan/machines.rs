@@ -102,6 +102,8 @@ fn remove_stuck(
     let delete = Op::DeletePod { member: node.name.clone() };
     if node.ended && node.volume {
         plan.push_ready(delete, "its pod ended and will not run again");
+    } else if node.outdated_claim && !node.leaving {
+        plan.push_ready(Op::DeleteNode { node: node.name.clone() }, super::roll::OUTDATED_CLAIM);
     } else if !node.running && !node.current && !node.leaving {
         // An outdated DaemonSet would create the same pod again.
         plan.push_gated(delete, super::roll::STUCK, has_machines(wanted));

@@ -86,6 +86,8 @@ pub struct PoolNodeFacts {
     pub earlier: bool,
     /// It has a volume.
     pub volume: bool,
+    /// Its pod waits for a claim that never got a volume, and has an outdated size or class.
+    pub outdated_claim: bool,
     /// Since when it has been unable to run on its volume, in Unix seconds: its pod is unschedulable,
     /// or has missed its termination deadline.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -247,6 +249,8 @@ fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan)
             } else {
                 plan.push_ready(Op::DeleteNode { node: name }, why)
             }
+        } else if node.outdated_claim && !node.leaving {
+            plan.push_ready(Op::DeleteNode { node: name }, super::roll::OUTDATED_CLAIM);
         } else if node.is_stuck() {
             plan.push_ready(Op::DeletePod { member: name }, super::roll::STUCK);
         } else if !node.pod && node.volume {

@@ -10,6 +10,8 @@ use super::{Gate, GateResult, Op, Plan, gate, leaving, shut};
 pub(super) const OUTDATED: &str = "its pod is outdated";
 /// Why a pod that does not run is restarted: outdated settings may be the cause.
 pub(super) const STUCK: &str = "its pod is outdated and not running";
+/// Why a member that has never started is replaced together with its claim.
+pub(super) const OUTDATED_CLAIM: &str = "its claim has no volume, and an outdated size or class";
 
 /// The super-nodes whose pods have outdated settings.
 pub(super) fn outdated(observed: &ObservedTier) -> impl Iterator<Item = &SuperNodeFacts> {

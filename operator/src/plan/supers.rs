@@ -8,7 +8,12 @@ use super::{Blocked, Gate, Op, Plan, joining, leaving, roll, shut};
 /// Plans for a cluster's super-nodes.
 pub fn plan(observed: &ObservedTier, wanted: &DesiredTier) -> Plan {
     let mut plan = Plan::default();
-    if !plan_founding(observed, &mut plan) {
+    // A super-node with an id has been in the tier, whatever its claim looks like.
+    let never_starts =
+        |it: &&SuperNodeFacts| it.outdated_claim && it.id.is_none() && !it.is_departing();
+    if let Some(member) = observed.members.iter().find(never_starts) {
+        plan.push_ready(Op::MarkLeaving { member: member.name.clone() }, roll::OUTDATED_CLAIM);
+    } else if !plan_founding(observed, &mut plan) {
         ensure_pods(observed, &mut plan);
         match usable_tier(observed, wanted) {
             Ok(tier) => change_tier(observed, wanted, tier, &mut plan),

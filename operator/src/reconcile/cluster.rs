@@ -192,8 +192,14 @@ fn cluster_status(
     let health = seen.judge_health(facts);
     let nodes_down = health.find(MOST_NODES_DOWN).map(|it| ("MostNodesDown", it.to_string()));
     let degraded = degraded(cluster, seen, plan, problem.or(nodes_down));
-    let conditions =
+    let mut conditions =
         conditions(cluster, facts, &health, plan, loss.as_ref(), degraded, lacks_nodes);
+    let storage = &cluster.spec.super_nodes.storage;
+    let class = storage.storage_class_name.as_deref();
+    // Retained volumes of earlier super-nodes do not follow the spec.
+    let claims =
+        seen.members.iter().filter_map(|it| seen.volumes.get(&names::volume(&it.name_any())));
+    conditions.push(status::compare_volumes(claims, &storage.size, class));
     ClusterStatus {
         observed_generation: generation,
         cluster_id: facts.founded.then(|| names::cluster_id(cluster)),

@@ -18,9 +18,9 @@ use crate::control::{CallError, ControlClient};
 use crate::crd::pool::StorageType;
 use crate::crd::{CacheCluster, CachePool};
 use crate::observe::pods;
-use crate::plan::pool::DrainState;
+use crate::plan::pool::{DrainState, ObservedPool};
 use crate::plan::{Op, Plan, Step};
-use crate::resources::{names, placement, pods as templates, shared, sizes};
+use crate::resources::{names, placement, pods as templates, shared, sizes, volumes};
 
 /// The maximum number of steps of one kind in one reconciliation, so that no kind delays another
 /// for long. The steps' own writes cause the next reconciliation.
@@ -163,9 +163,15 @@ impl NodeSteps<'_> {
             templates::spread_by_template(&mut pod, pool, seen.pods.values().map(|it| &**it));
         }
         if let Some(mut volume) = shared::node_volume(pool, name) {
-            volume.metadata.annotations = machine.map(|it| names::map([(names::MACHINE, it)]));
+            volume
+                .annotations_mut()
+                .extend(machine.map(|it| (names::MACHINE.to_owned(), it.clone())));
+            let existing = seen.volumes.get(&volume.name_any());
+            if let Some(existing) = existing {
+                volumes::fit_to_existing(&mut volume, existing);
+            }
             let ensured = context.ensure(&volume).await;
-            match (&ensured, seen.volumes.get(&volume.name_any())) {
+            match (&ensured, existing) {
                 (Err(error), Some(there)) => {
                     // An existing volume that cannot grow can still be used, with its own size.
                     let refused = Error::volume(name.to_owned(), error).to_string();
@@ -178,6 +184,26 @@ impl NodeSteps<'_> {
         let pod = context.create(&pod).await.during("create a node's pod")?;
         certificates::ensure(context, cluster, &pod, name, 0).await.map(drop)
     }
+}
+
+/// Retries the enlargements that were refused when nodes started. One refusal ends the attempt,
+/// because the volumes of a pool usually share their class.
+pub(super) async fn grow_volumes(
+    context: &Context,
+    pool: &CachePool,
+    seen: &PoolSnapshot,
+    facts: &ObservedPool,
+) -> Result {
+    for node in facts.with_pods().filter(|node| node.current && !node.leaving) {
+        let Some(existing) = seen.volumes.get(&names::volume(&node.name)) else { continue };
+        let Some(wanted) = shared::node_volume(pool, &node.name) else { continue };
+        if volumes::requested_bytes(existing) < volumes::requested_bytes(&wanted) {
+            let patch = json!({ "spec": { "resources": wanted.spec.and_then(|it| it.resources) } });
+            let grown = context.merge(existing, patch).await;
+            grown.map_err(|error| Error::volume(node.name.clone(), &error))?;
+        }
+    }
+    Ok(())
 }
 
 /// Calls a node. Returns `None` if it runs but does not respond, and null if it does not run or its

@@ -15,7 +15,7 @@ use crate::crd::CacheCluster;
 use crate::observe::ClusterSnapshot;
 use crate::plan::facts::{ObservedTier, TierReport};
 use crate::resources::config::{self, FORMER_TOKEN_KEY, SECRET_KEY, TOKEN_KEY};
-use crate::resources::{names, shared};
+use crate::resources::{names, shared, volumes};
 
 /// The maximum number of previous tokens that are kept for members that have not restarted yet.
 const FORMER_TOKENS_MAX: usize = 8;
@@ -64,7 +64,10 @@ pub(super) async fn ensure(
     parts.require("Labels", founded, label_voters(context, seen, tier)).await?;
     for (member, fact) in seen.members.iter().zip(&facts.members) {
         if member.uid().is_some() && !fact.leaving && fact.volume_missing_since_s.is_none() {
-            let volume = shared::super_volume(cluster, member);
+            let mut volume = shared::super_volume(cluster, member);
+            if let Some(existing) = seen.volumes.get(&volume.name_any()) {
+                volumes::fit_to_existing(&mut volume, existing);
+            }
             let grown = async {
                 let grown = context.ensure(&volume).await;
                 grown.map_err(|error| Error::volume(fact.name.clone(), &error))

@@ -11,7 +11,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
 use super::admission::Replacement;
-use super::nodes::{NodeSteps, build_pod};
+use super::nodes::{NodeSteps, build_pod, grow_volumes};
 use super::parts::ReconcileParts;
 use super::scaling::{self, DesiredSize};
 use super::{
@@ -28,7 +28,7 @@ use crate::observe::{self, Pods, Volumes, pods};
 use crate::plan::machines::MachinePlan;
 use crate::plan::pool::{DesiredPool, DrainReport, ObservedPool, PoolNodeFacts};
 use crate::plan::{self, Gate, Plan};
-use crate::resources::{daemon_set, names, shared, sizes, template};
+use crate::resources::{daemon_set, names, shared, sizes, template, volumes};
 use crate::status::{self, condition_update, count};
 
 /// Interval between two reconciliations while certificates wait to be read, while something
@@ -125,7 +125,8 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     steps.execute_all(plan).await;
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CachePool", &namespace, &pool.name_any(), gates);
-    let idle = plan.is_done() && decision.is_ready() && pool.spec.autoscaling.is_none();
+    let idle =
+        plan.is_done() && decision.is_ready() && pool.spec.autoscaling.is_none() && !parts.failed;
     Ok(Action::requeue(match (has_backlog, idle) {
         (true, _) => BACKLOG_WAIT,
         (false, false) => BUSY_WAIT,
@@ -209,6 +210,7 @@ async fn ensure_objects(
     } else if seen.count_unknown_pods() > 0 {
         parts.run("placeholders", earlier_releases::delete_placeholders(context, pool)).await;
     }
+    parts.run("volumes", grow_volumes(context, pool, seen, &decision.facts)).await;
     front::ensure(parts, cluster).await;
 }
 
@@ -309,11 +311,16 @@ impl PoolSnapshot {
         let with_pod = self.pods.iter().map(|(name, pod)| {
             let facts = pods::facts(pod, &template);
             let earlier = pods::is_from_earlier_cluster(cluster, pod);
+            let volume = self.volumes.get(&names::volume(name));
             let current = facts.current
+                && volume.is_none_or(|it| !volumes::has_outgrown(it, pod))
                 && !earlier
                 && self.daemon_set.as_ref().is_none_or(|set| daemon_set::selects(set, pod))
                 && restart.is_none_or(|at| pod.annotations().get(names::RESTARTED_AT) == Some(at));
-            let volume = self.volumes.get(&names::volume(name));
+            let outdated_claim = volume.is_some_and(|existing| {
+                shared::node_volume(pool, name)
+                    .is_some_and(|wanted| volumes::awaits_outdated_claim(pod, existing, &wanted))
+            });
 
             PoolNodeFacts {
                 name: name.clone(),
@@ -328,6 +335,7 @@ impl PoolSnapshot {
                 current,
                 earlier,
                 volume: volume.is_some(),
+                outdated_claim,
                 away_since_s: pods::stranded_since(pod, volume, self.now_s),
                 drain: self.drains.get(name).copied(),
                 machine: pods::machine(pod),
@@ -401,6 +409,11 @@ fn pool_status(
         status::degraded(stalled.or(problem).or(overdue)),
     ];
     conditions.extend(desired_size.conditions(pool));
+    let storage = &pool.spec.storage;
+    if storage.r#type == StorageType::Volume {
+        let class = storage.storage_class_name.as_deref();
+        conditions.push(status::compare_volumes(seen.volumes.values(), &storage.size, class));
+    }
     let (cluster, name) = (&pool.spec.cluster_ref.name, pool.name_any());
     PoolStatus {
         observed_generation: generation,

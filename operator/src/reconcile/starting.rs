@@ -118,8 +118,8 @@ fn scheduling_problem(
         let claim = volume.name_any();
         let message = format!(
             "{name} waits for its volume {claim} of {class} ({report}): see `kubectl describe \
-             persistentvolumeclaim {claim}`; if there is no such class, create it, or re-create \
-             the object with another storageClassName"
+             persistentvolumeclaim {claim}`; if there is no such class, create it, or correct \
+             storageClassName in the spec"
         );
         return Some(("Volume", message));
     }

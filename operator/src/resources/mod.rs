@@ -17,6 +17,7 @@
 //! | `earlier_releases` | reads the errors of older members about pins |
 //! | `monitor` | the PodMonitor of a cluster |
 //! | `shared` | services, budgets, accounts, secrets, volumes |
+//! | `volumes` | compares existing volumes with the spec |
 //! | `foreign` | kinds of other projects |
 //! | `manifest` | builds typed objects from JSON |
 //!
@@ -38,3 +39,4 @@ pub mod pods;
 pub mod shared;
 pub mod sizes;
 pub mod template;
+pub mod volumes;

@@ -61,6 +61,10 @@ pub const ISSUED_AT: &str = "shoal.dev/issued-at";
 pub const TOKEN_REVISION: &str = "shoal.dev/token-revision";
 /// Annotation of applied objects: a hash of the names of the applied fields.
 pub const FIELDS: &str = "shoal.dev/fields";
+/// Annotation of a new claim: the size and class in the spec. Kubernetes fills in a default class.
+pub const REQUESTED: &str = "shoal.dev/requested";
+/// Annotation of a node's pod: the size of its volume, which could not grow when the pod was created.
+pub const VOLUME_SIZE: &str = "shoal.dev/volume-size";
 /// Annotation of a CacheSite: the namespaces whose sites may take hosts under its wildcards,
 /// separated by commas, or `*`.
 pub const SHARE_HOSTS: &str = "shoal.dev/share-hosts-with";

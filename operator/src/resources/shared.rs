@@ -179,7 +179,9 @@ pub fn node_volume(pool: &CachePool, name: &str) -> Option<PersistentVolumeClaim
     (storage.r#type == StorageType::Volume).then(|| claim(metadata, &storage.size, class))
 }
 
-fn claim(metadata: ObjectMeta, size: &Quantity, class: Option<&str>) -> PersistentVolumeClaim {
+fn claim(mut metadata: ObjectMeta, size: &Quantity, class: Option<&str>) -> PersistentVolumeClaim {
+    let requested = format!("{}/{}", sizes::canonical(size).0, class.unwrap_or_default());
+    metadata.annotations.get_or_insert_default().insert(names::REQUESTED.to_owned(), requested);
     object(json!({
         "metadata": metadata,
         "spec": {

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
 
+use super::{names, volumes};
 use crate::crd::options;
 use crate::crd::pool::StorageType;
 use crate::crd::{CacheCluster, CachePool};
@@ -113,9 +114,9 @@ pub(super) fn share_machine_disk(pool: &CachePool, container: &mut Value) {
 
 /// Limits a node's store to its volume, which is smaller than the pool's spec says.
 pub fn fit_store_to_volume(pod: &mut Pod, volume: &PersistentVolumeClaim) {
-    let spec = volume.spec.as_ref().and_then(|spec| spec.resources.as_ref());
-    let size = spec.and_then(|resources| resources.requests.as_ref()?.get("storage"));
-    let Some(size) = size else { return };
+    let Some(size) = volumes::requested_size(volume) else { return };
+    let annotations = pod.metadata.annotations.get_or_insert_default();
+    annotations.insert(names::VOLUME_SIZE.to_owned(), size.0.clone());
     let containers = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers);
     let variables = containers.flat_map(|container| container.env.iter_mut().flatten());
     for variable in variables.filter(|variable| variable.name == STORE_BUDGET) {

@@ -32,3 +32,4 @@ mod restores;
 mod rules;
 mod runs;
 mod site_schema;
+mod volumes;

@@ -237,24 +237,15 @@ async fn immutable_fields_cannot_be_changed() {
     let client = plane.client().await;
     plane.install_crds().await;
     namespace(&client, "changes").await;
-    let storage = |size: &str| json!({ "superNodes": { "storage": { "size": size } } });
     let member = |leaving: bool| pool(json!({ "leaving": leaving }));
-    let volume = |size: &str| pool(json!({ "storage": { "type": "Volume", "size": size } }));
     let purge = |url: &str| pool(json!({ "purges": [{ "url": url }] }));
     let other = json!({ "clusterRef": { "name": "other" } });
     let cases = [
-        ("CacheCluster", cluster(storage("10Gi")), storage("5Gi"), "can only grow"),
         (
             "CacheCluster",
             cluster(json!({ "clusterId": "a" })),
             json!({ "clusterId": "b" }),
             "clusterId cannot change",
-        ),
-        (
-            "CacheCluster",
-            cluster(json!({ "superNodes": { "storage": { "storageClassName": "a" } } })),
-            json!({ "superNodes": { "storage": { "storageClassName": "b" } } }),
-            "storageClassName cannot change",
         ),
         ("CachePool", pool(json!({})), other.clone(), "clusterRef cannot change"),
         (
@@ -262,13 +253,6 @@ async fn immutable_fields_cannot_be_changed() {
             pool(json!({})),
             json!({ "storage": { "type": "Volume" } }),
             "storage.type cannot change",
-        ),
-        ("CachePool", volume("10Gi"), volume("5Gi"), "can only grow"),
-        (
-            "CachePool",
-            pool(json!({ "storage": { "storageClassName": "a" } })),
-            json!({ "storage": { "storageClassName": "b" } }),
-            "storageClassName cannot change",
         ),
         (
             "CacheCluster",

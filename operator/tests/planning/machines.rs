@@ -267,3 +267,22 @@ fn a_drain_among_cordoned_nodes_names_the_remedy() {
         assert!(blocked.is_none_or(|it| it.detail.contains("uncordon")), "{planned:?}");
     }
 }
+
+#[test]
+fn a_node_that_waits_for_an_outdated_claim_is_deleted_with_it() {
+    let node = PoolNodeFacts {
+        name: "a".to_owned(),
+        machine: Some("m".to_owned()),
+        pod: true,
+        volume: true,
+        outdated_claim: true,
+        ..PoolNodeFacts::default()
+    };
+    let observed = ObservedPool { nodes: vec![node], ..ObservedPool::default() };
+    let wanted = DesiredPool { size: 1, ..DesiredPool::default() };
+    let per_machine = plan(&observed, &ObservedMachines::default(), &wanted).plan;
+    for planned in [per_machine, shoal_operator::plan::pool::plan(&observed, &wanted)] {
+        let steps: Vec<_> = planned.ready().map(|step| step.op.name()).collect();
+        assert_eq!(steps, ["DeleteNode"], "{planned:?}");
+    }
+}

@@ -116,6 +116,7 @@ impl ClusterModel {
                 machine: None,
             }),
             volume_missing_since_s: m.missing_since,
+            outdated_claim: false,
             silent_since_s: m.silent_since,
             address: format!("{name}:7400"),
             word: self.stop_consent(m),
