@@ -33,3 +33,4 @@ mod rules;
 mod runs;
 mod site_schema;
 mod volumes;
+mod zones;
