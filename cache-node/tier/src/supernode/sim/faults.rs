@@ -37,7 +37,7 @@ pub(super) struct FaultState {
     pub(super) gone: BTreeSet<u64>,
     counts: BTreeMap<&'static str, u64>,
     /// A change of members is under way.
-    changing: bool,
+    pub(super) changing: bool,
     /// An accident is under way, which the repair must wait for.
     pub(super) has_accident: bool,
 }

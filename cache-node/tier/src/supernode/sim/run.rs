@@ -148,7 +148,7 @@ async fn run_history(world: &Arc<SimWorld>, faults: &SimFaultInjector) {
         return;
     }
     world.histories.end();
-    wait_until_healed(world, HEALED_MS + late_ms).await;
+    wait_until_healed(world, faults, HEALED_MS + late_ms).await;
 }
 
 /// Starts the clients of the index.
@@ -229,17 +229,21 @@ fn find_unhealed(world: &SimWorld) -> Option<String> {
     lost.map(|cache| format!("{} has no session lease", cache.id))
 }
 
-async fn wait_until_healed(world: &Arc<SimWorld>, until_ms: u64) {
+async fn wait_until_healed(world: &Arc<SimWorld>, faults: &SimFaultInjector, until_ms: u64) {
     loop {
         sleep_ms(HEAL_CHECK_INTERVAL_MS).await;
         check_invariants(world, now_us() / 1_000 / HEAL_CHECK_INTERVAL_MS);
         if world.check.is_broken() {
             return;
         }
-        let Some(what) = find_unhealed(world) else { break };
-        if now_us() > until_ms * 1_000 {
-            world.check.report_violation("heals", what);
-            return;
+        match find_unhealed(world) {
+            // A change of members that is still repeated may stop the super-node of the last purge.
+            None if !faults.state.lock().changing => break,
+            Some(what) if now_us() > until_ms * 1_000 => {
+                world.check.report_violation("heals", what);
+                return;
+            }
+            None | Some(_) => {}
         }
     }
     world.trace_event(format_args!("healed"));
