@@ -77,10 +77,11 @@ impl KeySample {
     }
 
     fn shrink(&mut self) {
-        self.runs.sort_unstable_by_key(|run| run.terms.key);
+        // Most runs are in order from the last call, and only the stable sort makes use of that.
+        self.runs.sort_by_key(|run| run.terms.key);
         let keys = self.runs.chunk_by_mut(|one, next| one.terms.key == next.terms.key);
         for runs in keys.filter(|runs| runs.len() >= 2 * RUNS_PER_CONTENT) {
-            runs.sort_unstable_by_key(|run| (run.identify_content(), run.first_ms, run.position));
+            runs.sort_by_key(|run| (run.identify_content(), run.first_ms, run.position));
             runs.chunk_by_mut(|one, next| one.identify_content() == next.identify_content())
                 .filter(|runs| runs.len() >= 2 * RUNS_PER_CONTENT)
                 .for_each(merge_runs);
@@ -94,7 +95,7 @@ impl KeySample {
 
     /// Infers sizes and offsets, replaces keys by numbers from 0, and sorts the runs by time.
     pub(super) fn finish(&mut self) {
-        self.runs.sort_unstable_by_key(|run| (run.terms.key, run.first_ms, run.position));
+        self.runs.sort_by_key(|run| (run.terms.key, run.first_ms, run.position));
         for runs in self.runs.chunk_by_mut(|one, next| one.terms.key == next.terms.key) {
             self.guessed.extend(GuessedObject::measure(self.objects, runs));
             place_responses(runs, |run| &mut run.response);
