@@ -35,7 +35,7 @@ const PROGRESS_FROM_RUNS: usize = 500_000;
 pub(super) struct ReplayTotals {
     pub(super) fills: TrafficVolume,
     pub(super) validations: [TrafficVolume; LIFETIMES_MAX],
-    stored_bytes: u64,
+    pub(super) stored_bytes: u64,
 }
 
 impl ReplayTotals {

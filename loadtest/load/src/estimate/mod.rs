@@ -5,7 +5,7 @@
 //! | `site_file`, `rules` | the cache key and the lifetime of a request, by the nodes' own rules |
 //! | `survey` | PURE: one pass over the log, with exact totals |
 //! | `key_sample`, `queries`, `volume` | PURE: what that pass keeps, in bounded memory |
-//! | `model` | PURE: a cluster as one cache with the nodes' eviction policy |
+//! | `model`, `disk` | PURE: a cluster with the nodes' eviction policy |
 //! | `offsets` | PURE: the error that guessed offsets of ranges may cause |
 //! | `forecast` | runs the model for each size |
 //! | `document`, `caveats`, `sheet` | PURE: the report |
@@ -14,6 +14,7 @@
 //! `loadtest/tests/integration/calibration.rs` compares the estimate with real clusters.
 
 mod caveats;
+mod disk;
 mod document;
 mod forecast;
 mod key_sample;

@@ -1,5 +1,8 @@
-//! A cluster as one cache with the nodes' eviction policy (PURE). A full cluster keeps one copy of
-//! most content, so its disks add up. Only content that is never fresh has a copy per node.
+//! A cluster with the nodes' eviction policy (PURE). A full cluster keeps one copy of most whole
+//! objects, so its disks act as one. Only content that is never fresh has a copy per node.
+//!
+//! A part is also stored by each node that reads it. That duplicate displaces other content there, and
+//! its hits do not protect the owner's copy. So a log that is mostly ranges gets one disk per node.
 //!
 //! Expired content stays stored and is validated. Lifetimes thus do not affect eviction, and one pass
 //! serves all of them. Ranges follow "Large objects and ranges" in `docs/caching.md`.
@@ -7,22 +10,20 @@
 use std::ops::Range;
 
 use shoal_http::caching::parts::{PART_BYTES, PARTS_FROM_BYTES};
-use shoal_node::store::eviction::S3Fifo;
 
+use super::disk::{CopyReason, ModelDisk, ModelEntry};
 use super::key_sample::{KeySample, RequestRun};
 use super::rules::hash_stably;
 use super::volume::TrafficVolume;
 use crate::scenario::estimate::LIFETIMES_MAX;
 use crate::workload::trace::{LoggedKind, LoggedResponse};
 
-/// What a store charges for typical headers and its own records, in bytes.
-const ENTRY_BYTES: u64 = 640;
-/// Bodies longer than two blocks take whole blocks.
-const BLOCK_BYTES: u64 = 4096;
 /// The part number of a whole object, or of the outline of one in parts.
 const WHOLE: u32 = u32::MAX;
-/// Most uses that one run reports to the policy, which counts only a few.
-const USES_MAX: u32 = 8;
+/// How many earlier parts a response keeps open while it fetches the next one.
+const OPEN_PARTS: usize = 2;
+/// The disks of a larger cluster are simulated as one.
+const DISKS_MAX: u64 = 1024;
 /// If requests read more parts than this in all, the parts of objects with long ranges are enlarged.
 const PART_READS_MAX: u64 = 2_000_000;
 /// How long a node remembers that it has forwarded a 304, in milliseconds.
@@ -36,6 +37,14 @@ pub(super) enum OriginCost {
     Validation(usize, TrafficVolume),
 }
 
+/// The nearest place that had a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PartPlace {
+    Reader,
+    Owner,
+    Origin,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 struct ModelObject {
     expires_ms: [u64; LIFETIMES_MAX],
@@ -46,14 +55,12 @@ struct ModelObject {
     forwarded_until_ms: u64,
 }
 
-/// The numbers of an object, of its part, and of the node that has the copy (0 if it is shared).
-type ModelEntry = (u32, u32, u32);
-
 /// A cluster that starts empty.
 pub(super) struct ClusterModel {
-    policy: S3Fifo<ModelEntry>,
-    capacity_bytes: u64,
-    entry_bytes_max: u64,
+    /// One per node, or one for all nodes.
+    disks: Vec<ModelDisk>,
+    /// The parts that the current response has read last.
+    open_parts: Vec<ModelEntry>,
     nodes: u64,
     objects: Vec<ModelObject>,
 }
@@ -68,19 +75,20 @@ impl ClusterModel {
     ) -> u64 {
         let weight = 1.0 / sample.share();
         let capacity_bytes = (disk_bytes as f64 / weight) as u64;
+        let disks = count_disks(sample, nodes);
         let mut model = Self {
-            policy: S3Fifo::new(capacity_bytes),
-            capacity_bytes,
-            entry_bytes_max: capacity_bytes.min(disk_bytes / nodes),
+            disks: ModelDisk::create_all(disks, capacity_bytes, disk_bytes / nodes),
+            open_parts: Vec::new(),
             nodes,
             objects: create_objects(sample),
         };
         for run in sample.runs.iter().flat_map(|run| split_among_nodes(*run, nodes)) {
             let run = &run;
-            let entry = identify_entry(run, WHOLE);
-            let was_stored = model.policy.contains(&entry);
+            model.open_parts.clear();
+            let entry = model.find_owned(run, WHOLE);
+            let was_stored = model.contains(entry);
             let fill = if was_stored { model.read_parts(run) } else { model.fill(run) };
-            if !was_stored && !model.policy.contains(&entry) {
+            if !was_stored && !model.contains(entry) {
                 let passed = TrafficVolume::new(1, run.response.bytes);
                 on_cost(run, OriginCost::Fill(passed.scale(weight * f64::from(run.count))));
                 continue;
@@ -105,17 +113,15 @@ impl ClusterModel {
                 }
             }
         }
-        (model.policy.bytes() as f64 * weight) as u64
+        (model.disks.iter().map(ModelDisk::sum_owned_bytes).sum::<u64>() as f64 * weight) as u64
     }
 
     /// Fetches an object that no node has.
     fn fill(&mut self, run: &RequestRun) -> TrafficVolume {
         let LoggedResponse { kind, bytes, size_bytes } = run.response;
-        let is_range = matches!(kind, LoggedKind::Range { .. });
         let object = &mut self.objects[run.terms.key as usize];
         // A node forwards a client's conditions once, and fetches the object for the next such client.
-        // Requests are taken to reach the nodes in turn.
-        let node = (u64::from(run.position) % self.nodes) as u32;
+        let node = find_reader(run, self.nodes);
         let is_remembered = object.forwarder == node && run.first_ms < object.forwarded_until_ms;
         if kind == LoggedKind::NotModified && run.count == 1 && !is_remembered {
             object.forwarder = node;
@@ -123,21 +129,21 @@ impl ClusterModel {
             return TrafficVolume::new(1, bytes);
         }
         object.expires_ms = [0; LIFETIMES_MAX];
-        object.is_in_parts = is_range && run.terms.allows_parts && size_bytes >= PARTS_FROM_BYTES;
+        object.is_in_parts = fills_parts(run);
         let ModelObject { part_bytes, is_in_parts, .. } = *object;
         if is_in_parts {
             // The first range goes to the origin unchanged, so only parts within it are stored.
             let range = find_read_bytes(run.response);
             for (part, extent) in list_parts(run.response, part_bytes) {
                 if range.start <= extent.start && extent.end <= range.end {
-                    self.store(identify_entry(run, part), extent.end - extent.start);
+                    self.read_part(run, part, extent.end - extent.start, 1);
                 }
             }
-            self.store(identify_entry(run, WHOLE), 0);
+            self.store(run, self.find_owned(run, WHOLE), 0, CopyReason::Owned);
             return TrafficVolume::new(1, bytes);
         }
         if kind != LoggedKind::Head {
-            self.store(identify_entry(run, WHOLE), size_bytes);
+            self.store(run, self.find_owned(run, WHOLE), size_bytes, CopyReason::Owned);
         }
         match kind {
             LoggedKind::Range { .. } if bytes < size_bytes && run.terms.allows_parts => {
@@ -148,8 +154,8 @@ impl ClusterModel {
         }
     }
 
-    /// Reads a stored object. The request for a missing part extends to the end of the range, since
-    /// a node does not check whether its peers have the later parts.
+    /// Reads a stored object. The request for a missing part extends to the next part that the reading
+    /// node has, since it does not check whether its peers have the later parts.
     fn read_parts(&mut self, run: &RequestRun) -> TrafficVolume {
         let ModelObject { part_bytes, is_in_parts, .. } = self.objects[run.terms.key as usize];
         let mut fill = TrafficVolume::default();
@@ -157,34 +163,100 @@ impl ClusterModel {
             return fill;
         }
         let mut follows_miss = false;
-        for (part, extent) in list_parts(run.response, part_bytes) {
-            let entry = identify_entry(run, part);
-            let is_miss = (follows_miss && self.nodes > 1) || !self.policy.contains(&entry);
+        for (index, (part, extent)) in list_parts(run.response, part_bytes).enumerate() {
+            let bytes = extent.end - extent.start;
+            // A node looks the first part up for the response's head, and again for its body.
+            let lookups = if index == 0 { 2 } else { 1 };
+            let place = self.read_part(run, part, bytes, lookups);
+            let is_miss = place == PartPlace::Origin || (follows_miss && place == PartPlace::Owner);
             if is_miss {
-                fill += TrafficVolume::new(u64::from(!follows_miss), extent.end - extent.start);
-                self.store(entry, extent.end - extent.start);
+                fill += TrafficVolume::new(u64::from(!follows_miss), bytes);
             }
-            self.count_uses(entry, run.count - u32::from(is_miss));
             follows_miss = is_miss;
         }
         fill
     }
 
-    fn count_uses(&mut self, entry: ModelEntry, uses: u32) {
-        (0..uses.min(USES_MAX)).for_each(|_| self.policy.on_use(&entry));
+    /// Gives the reading node a part. Each of the `lookups` is a use if that node has it already.
+    fn read_part(&mut self, run: &RequestRun, part: u32, bytes: u64, lookups: u32) -> PartPlace {
+        let owned = self.find_owned(run, part);
+        let local = ModelEntry { node: find_reader(run, self.nodes), ..owned };
+        let place = if self.contains(local) {
+            self.count_uses(local, lookups);
+            PartPlace::Reader
+        } else if self.contains(owned) {
+            self.count_uses(owned, 1);
+            self.store(run, local, bytes, CopyReason::Pulled);
+            PartPlace::Owner
+        } else {
+            if local != owned {
+                self.store(run, local, bytes, CopyReason::Filled);
+            }
+            self.store(run, owned, bytes, CopyReason::Owned);
+            PartPlace::Origin
+        };
+        // The other requests of a merged run come through all nodes.
+        self.count_uses(owned, run.count - 1);
+        if self.open_parts.len() == OPEN_PARTS {
+            self.open_parts.remove(0);
+        }
+        self.open_parts.push(local);
+        place
     }
 
-    fn store(&mut self, entry: ModelEntry, body_bytes: u64) {
-        let unit = if body_bytes > 2 * BLOCK_BYTES { BLOCK_BYTES } else { 1 };
-        let bytes = body_bytes.next_multiple_of(unit) + ENTRY_BYTES;
-        if bytes > self.entry_bytes_max || self.policy.contains(&entry) {
-            return;
-        }
-        while self.policy.bytes() > self.capacity_bytes - bytes
-            && self.policy.victim(|_| false).is_some()
-        {}
-        self.policy.on_insert(entry, bytes);
+    /// The copy that a full cluster keeps for a result of [`split_among_nodes`].
+    fn find_owned(&self, run: &RequestRun, part: u32) -> ModelEntry {
+        let object = run.terms.key as u32;
+        let node = if run.terms.is_per_node {
+            run.position
+        } else if part == WHOLE && self.disks.len() == 1 {
+            0
+        } else {
+            (hash_stably((object, part)) % self.nodes) as u32
+        };
+        ModelEntry { object, part, node }
     }
+
+    fn find_disk(&self, entry: ModelEntry) -> usize {
+        if self.disks.len() == 1 { 0 } else { entry.node as usize }
+    }
+
+    fn contains(&self, entry: ModelEntry) -> bool {
+        self.disks[self.find_disk(entry)].contains(entry)
+    }
+
+    fn count_uses(&self, entry: ModelEntry, uses: u32) {
+        self.disks[self.find_disk(entry)].count_uses(entry, uses);
+    }
+
+    fn store(&mut self, run: &RequestRun, entry: ModelEntry, body_bytes: u64, reason: CopyReason) {
+        let disk = self.find_disk(entry);
+        self.disks[disk].store(entry, body_bytes, reason, &self.open_parts, run.first_ms);
+    }
+}
+
+/// One disk per node if most bytes are ranges of objects in parts. A sample of the keys gets one disk,
+/// since its share of a node's disk may be too small for objects that the node stores.
+fn count_disks(sample: &KeySample, nodes: u64) -> u64 {
+    if sample.share() < 1.0 || nodes > DISKS_MAX {
+        return 1;
+    }
+    let count_bytes = |run: &RequestRun| run.response.bytes as f64 * f64::from(run.count);
+    let all: f64 = sample.runs.iter().map(count_bytes).sum();
+    let in_parts: f64 = sample.runs.iter().filter(|run| fills_parts(run)).map(count_bytes).sum();
+    if in_parts > all / 2.0 { nodes } else { 1 }
+}
+
+/// Whether a miss of this run stores its object in parts.
+fn fills_parts(run: &RequestRun) -> bool {
+    matches!(run.response.kind, LoggedKind::Range { .. })
+        && run.terms.allows_parts
+        && run.response.size_bytes >= PARTS_FROM_BYTES
+}
+
+/// The node that gets a run's first request. Requests are taken to reach the nodes in turn.
+fn find_reader(run: &RequestRun, nodes: u64) -> u32 {
+    (u64::from(run.position) % nodes) as u32
 }
 
 /// Divides a run for content with a copy per node among the nodes, starting at a random one. Each
@@ -198,11 +270,6 @@ fn split_among_nodes(run: RequestRun, nodes: u64) -> impl Iterator<Item = Reques
         let node = (hash_stably(run.position) % nodes + u64::from(share)) % nodes;
         RequestRun { count: (run.count - share).div_ceil(shares), position: node as u32, ..run }
     })
-}
-
-/// The entry that a result of [`split_among_nodes`] reads.
-fn identify_entry(run: &RequestRun, part: u32) -> ModelEntry {
-    (run.terms.key as u32, part, if run.terms.is_per_node { run.position } else { 0 })
 }
 
 /// Creates the objects, with parts large enough to bound the time and memory of a replay.

@@ -78,6 +78,32 @@ fn ranges_fetch_parts_of_large_objects_and_all_of_small_ones() {
     assert_eq!(count_fills(4 * MIB), TrafficVolume::new(2, 5 * MIB));
 }
 
+/// Reads a film of `parts` MiB several times, in ranges of 4 MiB.
+fn sample_film(parts: u64, rounds: u64) -> KeySample {
+    let ranges = (0..rounds * parts).step_by(4).map(|part| {
+        let kind = LoggedKind::Range { first: part % parts * MIB };
+        (0, LoggedResponse { kind, bytes: 4 * MIB, size_bytes: parts * MIB })
+    });
+    take_sample(usize::MAX, ranges)
+}
+
+#[test]
+fn copies_on_reading_nodes_displace_parts_from_a_full_cluster() {
+    let sample = sample_film(40, 6);
+    let fetch_mib = |disk_mib: u64, nodes| {
+        ReplayTotals::simulate(&sample, disk_mib * MIB, nodes).fills.bytes as u64 / MIB
+    };
+    assert_eq!(fetch_mib(45, 1), 40);
+    assert!(fetch_mib(45, 3) > 50);
+    assert_eq!(fetch_mib(90, 3), 40, "duplicates are evicted first");
+}
+
+#[test]
+fn duplicates_do_not_count_as_content() {
+    let totals = ReplayTotals::simulate(&sample_film(40, 3), 999 * MIB, 3);
+    assert_eq!(totals.stored_bytes / MIB, 40);
+}
+
 #[test]
 fn only_a_repeated_304_fetches_its_object() {
     let unchanged = LoggedResponse { kind: LoggedKind::NotModified, bytes: 0, size_bytes: 100 };
