@@ -1,8 +1,8 @@
-//! Checks that `CONTRIBUTING.md` names an existing test for each kind of hostile input.
+//! Checks that `docs/hostile-input.md` names an existing test for each kind of hostile input.
 
 use crate::tree::Tree;
 
-const PAGE: &str = "CONTRIBUTING.md";
+const PAGE: &str = "docs/hostile-input.md";
 /// The start of the table's header row, which distinguishes it from the page's other tables.
 const HEAD: &str = "| input |";
 
