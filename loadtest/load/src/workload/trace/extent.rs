@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use shoal_http::caching::parts::PART_BYTES;
 use shoal_proto::limits::OBJECT_BYTES_MAX;
 
 /// A 200 that lacks more of its object is an aborted download. A smaller difference may also come
@@ -14,6 +15,9 @@ const CHUNK_UNITS_BYTES: [u64; 2] = [1000, 1024];
 const PLAYER_CHUNK_BYTES_MAX: u64 = 4 << 20;
 /// Lengths that recur less often than once in this many ranges may do so by chance.
 const RANGES_PER_REPEAT_MAX: usize = 20;
+/// More seeks than one in this many segments mean that the addresses are those of proxies: with two
+/// proxies, every second segment looks like a seek.
+const SEGMENTS_PER_SEEK_MIN: usize = 3;
 
 /// What a response contained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,12 +65,39 @@ fn has_segments(lengths: impl Iterator<Item = u64>) -> bool {
     repeats * RANGES_PER_REPEAT_MAX > lengths.len()
 }
 
+/// The unread bytes before segments, by the segment's length. A client that requests a new segment
+/// without having read the newest one is elsewhere in the film, so these two share no part.
+fn find_seek_gaps(
+    responses: impl Iterator<Item = LoggedResponse>,
+    end_max: u64,
+) -> HashMap<u64, u64> {
+    let mut numbers_by_length = HashMap::new();
+    let mut newest_by_client = HashMap::new();
+    let mut seeks = Vec::new();
+    for it in responses.filter(|it| is_distinctive(it.bytes)) {
+        let LoggedKind::UnplacedRange { client } = it.kind else { continue };
+        let next = numbers_by_length.len();
+        let number = *numbers_by_length.entry(it.bytes).or_insert(next);
+        let newest = newest_by_client.entry(client).or_insert(number);
+        if number == next && *newest + 1 < number {
+            seeks.push(it.bytes);
+        }
+        *newest = number.max(*newest);
+    }
+    if seeks.is_empty() || seeks.len() * SEGMENTS_PER_SEEK_MIN > numbers_by_length.len() {
+        return HashMap::new();
+    }
+    let unread_bytes = numbers_by_length.into_keys().fold(end_max, u64::saturating_sub);
+    let gap_bytes = PART_BYTES.min(unread_bytes / seeks.len() as u64);
+    seeks.into_iter().map(|bytes| (bytes, gap_bytes)).collect()
+}
+
 /// Gives all responses for one object its size, and all ranges an offset. `requests` are in the
 /// order of their times.
 ///
 /// Ranges of the same distinctive length are the same range, whoever requests them. Any other range
 /// follows the furthest one that its client has read. Segments do not overlap, so a new segment follows
-/// the furthest one of any client.
+/// the furthest one of any client, with a gap after a seek.
 pub(crate) fn place_responses<T>(requests: &mut [T], response: fn(&mut T) -> &mut LoggedResponse) {
     let mut size_bytes = 0;
     let mut is_size_known = false;
@@ -85,6 +116,11 @@ pub(crate) fn place_responses<T>(requests: &mut [T], response: fn(&mut T) -> &mu
     let unplaced = requests.iter_mut().map(response).filter(|it| it.lacks_offset());
     // The longest range may be the whole object, which also recurs without segments.
     let is_segmented = has_segments(unplaced.map(|it| it.bytes).filter(|it| *it < size_bytes));
+    let gaps = if is_segmented {
+        find_seek_gaps(requests.iter_mut().map(|it| *response(it)), end_max)
+    } else {
+        HashMap::new()
+    };
     let mut positions = HashMap::new();
     let mut firsts_by_length = HashMap::new();
     for it in requests.iter_mut().map(response) {
@@ -94,7 +130,8 @@ pub(crate) fn place_responses<T>(requests: &mut [T], response: fn(&mut T) -> &mu
             if *position >= end_max {
                 *position = 0;
             }
-            let mut first = (*position).min(end_max - it.bytes);
+            let gap_bytes = gaps.get(&it.bytes).copied().unwrap_or(0);
+            let mut first = (*position + gap_bytes).min(end_max - it.bytes);
             if are_ranges_whole || is_distinctive(it.bytes) {
                 first = *firsts_by_length.entry(it.bytes).or_insert(first);
             }

@@ -224,13 +224,34 @@ fn a_repeated_length_is_the_same_range_unless_it_is_a_chunk() {
 }
 
 #[test]
+fn a_seek_leaves_a_gap_unless_the_addresses_are_proxies() {
+    let sum_gaps = |clients: [u64; 6], size_bytes| {
+        let lengths = [2001, 2002, 2003, 2001, 2004, 2005];
+        let create = |(client, bytes)| LoggedResponse {
+            kind: LoggedKind::UnplacedRange { client },
+            bytes,
+            size_bytes,
+        };
+        let mut responses: Vec<_> = clients.into_iter().zip(lengths).map(create).collect();
+        place_responses(&mut responses, |it| it);
+        let LoggedKind::Range { first } = responses[5].kind else { panic!("{responses:?}") };
+        first - (2001 + 2002 + 2003 + 2004)
+    };
+    assert_eq!(sum_gaps([1, 1, 1, 2, 2, 2], 0), 1 << 20);
+    assert_eq!(sum_gaps([1, 1, 1, 2, 2, 2], 10_515), 500, "only that much is unread");
+    assert_eq!(sum_gaps([1; 6], 0), 0);
+    assert_eq!(sum_gaps([1, 2, 1, 2, 2, 1], 0), 0);
+}
+
+#[test]
 fn segments_of_different_clients_do_not_overlap() {
     let lines = [(1, 7001), (1, 9002), (2, 7001), (2, 8003)].map(|(client, bytes)| {
         LOGGED
             .replace("10.0.0.1", &format!("10.0.0.{client}"))
             .replace("200 5000", &format!("206 {bytes}"))
     });
-    assert_eq!(requests(&lines.concat()), [(0, 7001 + 9002 + 8003); 4]);
+    let seek_gap = 1 << 20;
+    assert_eq!(requests(&lines.concat()), [(0, 7001 + 9002 + seek_gap + 8003); 4]);
 }
 
 #[test]
