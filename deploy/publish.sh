@@ -18,7 +18,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export -n REGISTRY_PASSWORD
 
 readonly PROGRAMS=(shoal shoal-operator shoal-loadtest)
-readonly QUERY_SECONDS_MAX=60
 version=$(print_workspace_version)
 chart=$registry/charts/shoal
 skopeo_flags=()
@@ -45,15 +44,9 @@ log_in() {
 }
 
 check_unpublished() {
-    local error
-    if error=$(skopeo --command-timeout "${QUERY_SECONDS_MAX}s" inspect --raw "${skopeo_flags[@]}" \
-        --tls-verify="$registry_tls" "docker://$chart:$version" 2>&1 >/dev/null); then
+    if is_in_registry "charts/shoal:$version" "${skopeo_flags[@]}"; then
         fail 73 "$chart:$version is already published: raise the version in Cargo.toml"
     fi
-    # These are the registry protocol's error codes. Some registries deny access to a repository that
-    # does not exist yet. Any other failure does not show that the version is free.
-    [[ ${error,,} =~ (manifest|name)\ unknown|not\ found|denied|unauthorized ]] ||
-        fail 69 "cannot query $registry: check REGISTRY, and set PLAIN_HTTP=1 if it has no TLS: $error"
 }
 
 # The published chart names its own registry, so that it installs without values.
@@ -99,7 +92,9 @@ trap 'rm -rf "$work"' EXIT
     push_images
     (cd "$work/files" && sha256sum -- *) >"$out/SHA256SUMS"
     cp "$work"/files/* "$out"
-    "$helm" push "$work/files/shoal-$version.tgz" "oci://${chart%/*}" "${helm_flags[@]}"
+    "$helm" push "$work/files/shoal-$version.tgz" "oci://${chart%/*}" "${helm_flags[@]}" ||
+        fail 1 "the images are pushed, but the chart is not: check \`$helm registry login ${registry%%/*}\`," \
+            "and repeat this command"
 } >&2
 if [ "${2:-}" = --json ]; then
     jq -Rn --arg version "$version" --arg chart "oci://$chart" --arg folder "$out" \

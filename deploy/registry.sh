@@ -4,6 +4,8 @@
 #   REGISTRY       a host and an optional path, such as registry.example.com/team
 #   PLAIN_HTTP=1   the registry has no TLS
 
+readonly QUERY_SECONDS_MAX=60
+
 # Image names are in lower case, but the name of a Git repository need not be.
 registry=${REGISTRY:-}
 registry=${registry,,}
@@ -27,8 +29,27 @@ check_registry() {
     command -v skopeo >/dev/null || fail 69 "skopeo is missing: install it to push images"
 }
 
+# is_in_registry NAME:TAG [SKOPEO_FLAG...]: exits if the registry is unreachable, or a login is missing.
+is_in_registry() {
+    local error
+    if error=$(skopeo --command-timeout "${QUERY_SECONDS_MAX}s" inspect --raw "${@:2}" \
+        --tls-verify="$registry_tls" "docker://$registry/$1" 2>&1 >/dev/null); then
+        return 0
+    fi
+    if [[ ${error,,} =~ denied|unauthorized|forbidden ]] &&
+        ! skopeo login --get-login "${@:2}" "$registry" >/dev/null 2>&1; then
+        fail 77 "$registry needs a login: run \`skopeo login ${registry%%/*}\`: $error"
+    fi
+    # These are the registry protocol's error codes. Some registries deny access to a repository that
+    # does not exist yet. Any other failure does not show that the name is free.
+    [[ ${error,,} =~ (manifest|name)\ unknown|not\ found|denied|unauthorized ]] ||
+        fail 69 "cannot query $registry: check REGISTRY, and set PLAIN_HTTP=1 if it has no TLS: $error"
+    return 1
+}
+
 # push_image ARCHIVE NAME:TAG [SKOPEO_FLAG...]
 push_image() {
     skopeo copy --retry-times 3 --dest-tls-verify="$registry_tls" "${@:3}" \
-        "docker-archive:$1" "docker://$registry/$2"
+        "docker-archive:$1" "docker://$registry/$2" ||
+        fail 1 "cannot push $registry/$2: check that your login is valid and may write there, and repeat this command"
 }

@@ -21,6 +21,9 @@ fi
 
 . deploy/profile.sh
 readonly START_SECONDS_MAX=300 PROCEEDS='has no program shoal' LOCAL_REGISTRY=127.0.0.1:5000
+readonly PRIVATE_REGISTRY=127.0.0.1:5001
+# shellcheck disable=SC2016 # a bcrypt hash of the password
+readonly PASSWORD=pw PASSWORD_HASH='$2b$04$9oUenI0DKAuBEnCq8wbicOQhEBVqG2IKbFAr5LzgS2GwUhr3L/.wy'
 work=$HOME
 export KUBECONFIG=$work/kubeconfig BINARIES=$work/empty
 try=deploy/try/run.sh
@@ -40,6 +43,16 @@ expect() {
     fi
 }
 
+# expect_text NAME TEXT OUTPUT: the output contains TEXT.
+expect_text() {
+    if [[ $3 == *"$2"* ]]; then
+        printf 'ok    %s\n' "$1"
+    else
+        printf 'FAULT %s: expected "%s", got:\n%s\n' "$@"
+        failures=$((failures + 1))
+    fi
+}
+
 start_servers() {
     local token
     ip link set lo up
@@ -48,6 +61,10 @@ start_servers() {
     openssl genrsa -out "$work/key" 2048
     jq -n --arg addr "$LOCAL_REGISTRY" '{version: 0.1, http: {$addr}, storage: {inmemory: {}}}' >"$work/registry.yml"
     docker-registry serve "$work/registry.yml" &
+    printf 'user:%s\n' "$PASSWORD_HASH" >"$work/users"
+    jq --arg addr "$PRIVATE_REGISTRY" --arg path "$work/users" \
+        '.http = {$addr} | .auth.htpasswd = {realm: "test", $path}' "$work/registry.yml" >"$work/private.yml"
+    docker-registry serve "$work/private.yml" &
     etcd --data-dir "$work/etcd" --unsafe-no-fsync &
     kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir="$work/api" --bind-address=127.0.0.1 \
         --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --token-auth-file="$work/tokens" \
@@ -57,7 +74,7 @@ start_servers() {
     kubectl config set-credentials admin --token="$token"
     # The name must not make the cluster count as kind.
     kubectl config set-context kind-test --cluster=test --user=admin
-    until kubectl --context kind-test get --raw /readyz; do
+    until kubectl --context kind-test get --raw /readyz && curl -s "$LOCAL_REGISTRY" && curl -s "$PRIVATE_REGISTRY"; do
         ((SECONDS < START_SECONDS_MAX)) || return
         sleep 1
     done
@@ -77,6 +94,8 @@ replace_nodes() {
 
 test_contexts() {
     expect "no context" "no current context" "$try"
+    # Root can read every file, but not a folder as a file.
+    expect "unreadable configuration" "cannot read its configuration" KUBECONFIG="$work" "$try"
     kubectl config use-context kind-test >/dev/null
     expect "unknown context" 'no context "other"' CONTEXT=other "$try"
     add_node .
@@ -93,7 +112,42 @@ test_consent() {
     expect "empty answer" "nothing was installed" "${terminal[@]}"
     expect "refusals create nothing" NotFound kubectl get namespace shoal-try
     ANSWER=y expect "consent at a terminal" "$PROCEEDS" "${terminal[@]}"
-    expect "consent by name" "$PROCEEDS" REGISTRY="$LOCAL_REGISTRY" CONFIRM=kind-test "$try"
+    expect "consent by name" "$PROCEEDS" REGISTRY="$LOCAL_REGISTRY" PLAIN_HTTP=1 CONFIRM=kind-test "$try"
+}
+
+test_registries() {
+    expect "trial: registry without TLS" "set PLAIN_HTTP=1" REGISTRY="$LOCAL_REGISTRY" CONFIRM=kind-test "$try"
+    local -x REGISTRY=$PRIVATE_REGISTRY/team PLAIN_HTTP=1
+    expect "trial: no login" "needs a login" CONFIRM=kind-test "$try"
+    expect "no login" "needs a login" "${publish[@]}"
+    expect "wrong password" "cannot log in" REGISTRY_USER=user REGISTRY_PASSWORD=wrong "${publish[@]}"
+    expect "login for one run" "$PROCEEDS" REGISTRY_USER=user REGISTRY_PASSWORD="$PASSWORD" "${publish[@]}"
+    skopeo login --tls-verify=false --username user --password "$PASSWORD" "$PRIVATE_REGISTRY" >/dev/null
+    expect "stored login" "$PROCEEDS" "${publish[@]}"
+}
+
+# render_trial REGISTRY: prints the cluster that a trial would install on the current Kubernetes nodes.
+render_trial() {
+    kubectl get nodes --output json | jq --arg registry "$1" --from-file deploy/try/values.jq |
+        helm template "$work/chart" --kube-version 1.33.0 --values deploy/try/values.yaml --values - \
+            --show-only templates/cluster.yaml
+}
+
+# list_problems IMAGE REASON: prints what a trial with the tag `new` concludes from a waiting container.
+list_problems() {
+    jq -n --arg image "$1" --arg reason "$2" \
+        '{items: [{status: {containerStatuses: [{$image, state: {waiting: {$reason}}}]}}]}' |
+        jq -c --arg tag new --from-file deploy/try/problems.jq
+}
+
+test_pods() {
+    expect_text "loaded images are never pulled" "pullPolicy: Never" "$(render_trial '')"
+    expect_text "pushed images are pulled" "pullPolicy: IfNotPresent" "$(render_trial "$LOCAL_REGISTRY")"
+    replace_nodes '.metadata.labels["minikube.k8s.io/primary"] = "true"'
+    expect_text "volumes on minikube" 'minikube.k8s.io/primary: "true"' "$(render_trial '')"
+    expect_text "missing image" '"fatal":true' "$(list_problems shoal:new ErrImageNeverPull)"
+    expect_text "missing image of an earlier run" '[]' "$(list_problems shoal:old ErrImageNeverPull)"
+    expect_text "failed pull" image.pullSecrets "$(list_problems shoal:new ImagePullBackOff)"
 }
 
 test_clusters() {
@@ -132,9 +186,13 @@ test_publishing() {
 }
 
 start_servers >"$work/servers.log" 2>&1 || { tail -n 30 "$work/servers.log" && exit 1; }
+# For skopeo only: a registry would read this variable as its own configuration.
+export REGISTRY_AUTH_FILE=$work/logins.json
 cp -RL deploy/helm/shoal "$work/chart"
 test_contexts
 test_consent
+test_registries
+test_pods
 test_clusters
 test_publishing
 for kind in images packages; do

@@ -21,6 +21,10 @@ readonly NAME=shoal-try
 readonly PROGRAMS=(shoal shoal-operator)
 readonly OBJECT=o/1000000/hello
 readonly READY_SECONDS_MAX=600 REQUEST_SECONDS_MAX=20 HIT_ATTEMPTS_MAX=20
+# A pod of an earlier run reports a missing image until its kubelet checks again.
+readonly IMAGE_SECONDS_MAX=45
+readonly K3S_REMEDY='With k3s, run:
+  (umask 077; sudo cat /etc/rancher/k3s/k3s.yaml >~/k3s.yaml) && export KUBECONFIG=~/k3s.yaml'
 
 get() {
     "${kubectl[@]}" --request-timeout="${REQUEST_SECONDS_MAX}s" get "$@"
@@ -29,6 +33,8 @@ get() {
 # Every later command names the context, because the current one may change during the build.
 select_context() {
     command -v kubectl >/dev/null || fail 69 "kubectl is missing: install it"
+    kubectl config view >/dev/null ||
+        fail 66 "kubectl cannot read its configuration: set KUBECONFIG to a file that you can read. $K3S_REMEDY"
     context=${CONTEXT:-$(kubectl config current-context 2>/dev/null)} ||
         fail 64 "kubectl has no current context: start a cluster, or set KUBECONFIG or CONTEXT"
     kubectl=(kubectl --context "$context" -n "$NAME")
@@ -67,6 +73,8 @@ select_delivery() {
     if [ -n "$registry" ]; then
         [ "${#loader[@]}" -eq 0 ] || fail 64 "both REGISTRY and LOAD are set: unset one"
         check_registry
+        # Only the errors of this query matter: they would otherwise appear after the build.
+        is_in_registry "shoal:$(print_workspace_version)" || true
         delivery="pushed to $registry"
         return
     fi
@@ -89,7 +97,7 @@ check_cluster() {
     [ -z "$found" ] || fail 64 "Shoal's operator already runs in the namespace $found, and a trial would" \
         "replace its CRDs: use another cluster, or add a release as in docs/kubernetes.md"
     "$helm" --kube-context "$context" list --namespace "$NAME" >/dev/null ||
-        fail 69 "Helm cannot use the context \"$context\": set KUBECONFIG, with k3s to /etc/rancher/k3s/k3s.yaml"
+        fail 69 "Helm cannot use the context \"$context\": set KUBECONFIG. $K3S_REMEDY"
     found=$(get --raw /version | jq -r .gitVersion)
     "$helm" template "$NAME" "${chart[@]}" --kube-version "$found" --show-only templates/cluster.yaml \
         >"$work/cluster.yaml"
@@ -142,14 +150,16 @@ list_unready() {
 }
 
 wait_until_ready() {
-    local started=$SECONDS unready reported=''
+    local started=$SECONDS unready problems reported=''
     while ((SECONDS - started < READY_SECONDS_MAX)); do
         unready=$(list_unready) || unready="the API server"
         [ -n "$unready" ] || return 0
-        unready+=$(get pods --output json | jq -r '[.items[].status
-            | .containerStatuses[]?.state.waiting.reason, .conditions[]?.reason
-            | strings | select(test("Err|BackOff|Unschedulable"))] | unique | map("; a pod reports \(.)") | join("")') ||
-            true
+        problems=$(get pods --output json | jq --arg tag "$tag" --from-file deploy/try/problems.jq) || problems='[]'
+        if ((SECONDS - started >= IMAGE_SECONDS_MAX)) && jq -e 'any(.fatal)' <<<"$problems" >/dev/null; then
+            fail 1 "a Kubernetes node lacks the images that were $delivery:" \
+                "check that command and the node's free disk space, or set REGISTRY. To remove the trial: $removal"
+        fi
+        unready+=$(jq -r 'map("\n       \(.text)") | join("")' <<<"$problems")
         [ "$unready" = "$reported" ] || printf '%3d s: waiting for %s\n' "$((SECONDS - started))" "$unready"
         reported=$unready
         sleep 3
@@ -180,7 +190,8 @@ request_until_hit() {
         cache_status=$(sed -n 's/^cache-status: //Ip' <<<"$response")
         printf 'request %d: %s\n' "$attempt" "${cache_status:-failed}"
         if [[ $response == 'HTTP/1.1 200'* && $cache_status == *'; hit'* ]]; then
-            request="curl -sD- -o /dev/null -H 'Host: $host' http://127.0.0.1:8080/$OBJECT"
+            # When both commands are pasted, curl starts before kubectl listens.
+            request="curl -sD- -o /dev/null --retry 5 --retry-connrefused -H 'Host: $host' http://127.0.0.1:8080/$OBJECT"
             return
         fi
         sleep 1
@@ -225,11 +236,13 @@ forwarder=''
 trap 'rm -rf "$work"; [ -z "$forwarder" ] || kill "$forwarder" 2>/dev/null || true' EXIT
 # Helm would log every symbolic link of the chart's folder.
 cp -RL deploy/helm/shoal "$work/chart"
-chart=("$work/chart" --values deploy/try/values.yaml ${VALUES:+--values "$VALUES"} --set-string "registry=$registry")
+chart=("$work/chart" --values deploy/try/values.yaml --values "$work/values.json" ${VALUES:+--values "$VALUES"}
+    --set-string "registry=$registry")
 {
     command -v curl >/dev/null || fail 69 "curl is missing: install it"
     select_context
     select_delivery
+    jq --arg registry "$registry" --from-file deploy/try/values.jq <<<"$nodes" >"$work/values.json"
     check_cluster
     ask_for_consent
     deliver_images

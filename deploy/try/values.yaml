@@ -1,6 +1,5 @@
 # What `make try-kubernetes` installs: a cluster that fits on one small Kubernetes node.
-image:
-  pullPolicy: IfNotPresent
+# values.jq adds the values that depend on the Kubernetes cluster.
 operator:
   replicas: 1
 cluster:
