@@ -20,15 +20,15 @@ jobs:
   publish:
     needs: checks
     runs-on: ${{ vars.RUNNER || 'ubuntu-24.04' }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     # The images contain this system's libraries, and the packages need at least its glibc.
     container: rust:1.95.0-bookworm
     permissions:
       contents: read
       packages: write
     env:
-      # Linking one program takes 6 GB of memory.
-      CARGO_BUILD_JOBS: "2"
+      # Linking one program takes 6 GB of memory. The standard runner has 16 GB, but 8 GB in a private repository.
+      CARGO_BUILD_JOBS: ${{ github.event.repository.private && !vars.RUNNER && '1' || '2' }}
       # The checkout belongs to the runner's user, not to root.
       GIT_CONFIG_COUNT: "1"
       GIT_CONFIG_KEY_0: safe.directory
