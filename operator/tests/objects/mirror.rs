@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::{Value, json};
+use shoal_operator::resources::placement::Machine;
 use shoal_operator::resources::platform::Platform;
 use shoal_operator::resources::{mirror, pods};
 
@@ -116,4 +117,23 @@ fn sidecar_error_is_reported_with_its_kubernetes_node() {
         Some("registryMirror on m1: shoal: /a/hosts.toml was not written")
     );
     assert_eq!(mirror::report(&[pod(0, "done"), pod(137, "")]), None);
+}
+
+#[test]
+fn the_manuals_mirror_covers_tainted_machines_and_has_a_priority() {
+    let manual = include_str!("../../../docs/kubernetes-content.md");
+    let mut blocks = manual.split("```").filter_map(|block| block.strip_prefix("yaml"));
+    let example = blocks.find(|block| block.contains("registryMirror:")).unwrap();
+    let values: Value = serde_saphyr::from_str(example).unwrap();
+    let mut spec = values["pools"]["nodes"].clone();
+    spec["clusterRef"] = json!({ "name": "demo" });
+    let options = pool(spec).spec.pod;
+    let taint = json!({ "key": "example.com/gpu", "effect": "NoSchedule" });
+    let machine = Machine {
+        labels: [("kubernetes.io/os".to_owned(), "linux".to_owned())].into(),
+        taints: vec![serde_json::from_value(taint).unwrap()],
+        ..Machine::default()
+    };
+    assert!(machine.accepts(&options));
+    assert!(options.priority_class_name.is_some());
 }
