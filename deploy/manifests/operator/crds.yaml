@@ -1427,7 +1427,9 @@ spec:
                         type: string
                       size:
                         default: 10Gi
-                        description: Its size. It can grow if the storage class allows that, and never shrink.
+                        description: >-
+                          Its size. Existing volumes grow if their storage class allows that, and never
+                          shrink.
                         maxLength: 24
                         pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)?$
                         type: string
@@ -1435,21 +1437,14 @@ spec:
                         - message: must be above zero, as in 10Gi
                           rule: quantity(self).isGreaterThan(quantity('0'))
                       storageClassName:
-                        description: >-
-                          The storage class; defaults to the Kubernetes cluster's default class. It
-                          cannot change.
+                        description: |-
+                          The storage class; defaults to the Kubernetes cluster's default class. Existing volumes keep
+                          their class.
                         maxLength: 253
                         minLength: 1
                         nullable: true
                         type: string
                     type: object
-                    x-kubernetes-validations:
-                    - message: "superNodes.storage.size can only grow: volumes cannot shrink; keep the old size, or make a new cluster"
-                      rule: quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0
-                    - message: "superNodes.storage.storageClassName cannot change: volumes do not move; make a new cluster"
-                      rule: >-
-                        has(self.storageClassName) == has(oldSelf.storageClassName) &&
-                        (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
                 type: object
               telemetry:
                 description: What the members export, in addition to metrics and logs.
@@ -1636,7 +1631,9 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: Ready, Available, Progressing, Degraded, QuorumAtRisk, Paused, RecoveryRequired.
+                description: >-
+                  Ready, Available, Progressing, Degraded, QuorumAtRisk, Paused,
+                  RecoveryRequired, VolumesDiffer.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -3637,7 +3634,9 @@ spec:
                     type: boolean
                   size:
                     default: 20Gi
-                    description: Its size. The store uses up to nine tenths of it, and a smaller part below 1Gi.
+                    description: |-
+                      Its size. The store uses up to nine tenths of it, and a smaller part below 1Gi. Existing
+                      volumes grow if their storage class allows that, and never shrink.
                     maxLength: 24
                     pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|Pi|k|M|G|T|P)?$
                     type: string
@@ -3646,8 +3645,8 @@ spec:
                       rule: quantity(self).compareTo(quantity('20Mi')) >= 0
                   storageClassName:
                     description: |-
-                      The storage class of volumes; defaults to the Kubernetes cluster's default class. It cannot
-                      change.
+                      The storage class of volumes; defaults to the Kubernetes cluster's default class. Existing
+                      volumes keep their class.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -3663,14 +3662,6 @@ spec:
                 x-kubernetes-validations:
                 - message: "storage.type cannot change: make a new pool, and delete this one when it is ready"
                   rule: self.type == oldSelf.type
-                - message: storage.size of volumes can only grow; make a new pool for smaller ones
-                  rule: >-
-                    self.type != 'Volume' || quantity(self.size).compareTo(quantity(oldSelf.size))
-                    >= 0
-                - message: "storage.storageClassName cannot change: volumes do not move; make a new pool, and delete this one when it is ready"
-                  rule: >-
-                    has(self.storageClassName) == has(oldSelf.storageClassName) &&
-                    (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
               updateStrategy:
                 default:
                   maxSurge: 1
@@ -3737,8 +3728,18 @@ spec:
                     description: The number of nodes.
                     format: int32
                     type: integer
+                  ignoredReplicas:
+                    description: The value of `spec.replicas`, which has no effect once autoscaling has begun.
+                    format: int32
+                    nullable: true
+                    type: integer
+                  pendingReplicas:
+                    description: The number of nodes after the running delay, if the load stays as it is.
+                    format: int32
+                    nullable: true
+                    type: integer
                   reason:
-                    description: The reason.
+                    description: The latest load, and its target. Events have the reasons for earlier changes.
                     type: string
                 required:
                 - changedAt
@@ -3746,7 +3747,7 @@ spec:
                 - reason
                 type: object
               conditions:
-                description: Ready, Progressing, Degraded, ScalingActive, ScalingLimited.
+                description: Ready, Progressing, Degraded, ScalingActive, ScalingLimited, VolumesDiffer.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -5285,7 +5286,9 @@ spec:
                           type: array
                       type: object
                     deny:
-                      description: Refuse these paths with 403 (`true`), or exempt them from later deny rules (`false`).
+                      description: >-
+                        Refuse these paths with 403 (`true`), or exempt them from later deny rules
+                        (`false`).
                       nullable: true
                       type: boolean
                     error_pages:
