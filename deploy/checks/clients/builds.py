@@ -50,6 +50,7 @@ COPY_BY_PYARROW = """
 import pathlib, sys, pyarrow.fs
 store = pyarrow.fs.S3FileSystem(endpoint_override=sys.argv[1])
 assert store.get_file_info("bucket").type == pyarrow.fs.FileType.Directory
+assert store.get_file_info("bucket/models").type == pyarrow.fs.FileType.Directory
 for entry in store.get_file_info(pyarrow.fs.FileSelector("bucket/models")):
     pathlib.Path(entry.base_name).write_bytes(store.open_input_file(entry.path).read())
 """
@@ -155,7 +156,7 @@ def varying_index(bench: Bench) -> Case:
 def index_with_password(bench: Bench) -> Case:
     case = pip_behind(bench, f"location / {{ {pins.ASKS_FOR_PASSWORD} add_header Cache-Control private; }}")
     keys = list_site_flags('credentials.scheme="basic"', "ttl.forced_s=9",
-                           'path=[{glob="*.whl", ttl={forced_s=31536000}}]')
+                           'path=[{extensions=["whl", "metadata", "gz"], ttl={forced_s=31536000}}]')
     return dataclasses.replace(case, flags=(*case.flags, *write_secret(bench, USER), *keys))
 
 
@@ -183,7 +184,8 @@ def private_bucket(client: Client) -> Prepare:
     def prepare(bench: Bench) -> Case:
         origin, contents = buckets.bucket(bench)
         keys = list_site_flags('credentials.scheme="s3"', "credentials.listings=true",
-                               'credentials.paths=["/bucket/*"]', "ttl.default_s=5", "ttl.stale_if_error_s=600")
+                               'credentials.paths=["/bucket/*"]', "ttl.default_s=5", "ttl.stale_if_error_s=600",
+                               "ttl.negative_s={404=5}")
         return public(origin, client, originals(*contents.values()), (*write_secret(bench, pins.KEY), *keys))
     return prepare
 

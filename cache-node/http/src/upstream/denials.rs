@@ -9,10 +9,12 @@
 
 use http::{HeaderMap, StatusCode};
 
-use super::packages::ScopedPackage;
+use super::packages::{ScopedPackage, list_file_aliases};
 use super::registry::{self, is_docker_hub};
 use super::targets::decode_leniently;
-use super::{describe_error, hub, link_routes, ping_headers, resource};
+use super::{
+    UpstreamKind, describe_error, find_kind, hub, link_routes, ping_headers, resource, s3,
+};
 use crate::config::deny_rules::DenyRule;
 use crate::config::registry_routes::{DOCKER_HUB, PORT_MARK, replace_prefix};
 use crate::message::digest::read_prefixed;
@@ -42,6 +44,17 @@ impl ResourceNames {
         let package = ScopedPackage::parse(site, linked.as_deref().unwrap_or(path));
         names.certain.extend(package.map(|package| package.spell("/")));
         names.certain.extend(linked);
+        names.possible.extend(names.certain.iter().flat_map(|it| list_file_aliases(site, it)));
+        if site.preset.as_deref() == Some("npm") && !path.contains("/-/") {
+            // A package's document belongs to the folder of its files.
+            let folders: Vec<_> = names.certain.iter().map(|it| format!("{it}/")).collect();
+            names.certain.extend(folders);
+        }
+        if site.model_hub {
+            // A hub also serves its repositories by git, and as a registry.
+            names.possible.push(path.replacen(".git/", "/", 1));
+            names.possible.extend(path.strip_prefix("/v2/").map(|rest| format!("/{rest}")));
+        }
         if site.model_hub
             && let Some(path) = hub::remove_api_prefix(path)
         {
@@ -158,6 +171,9 @@ pub fn describe_denial(site: &Site, message: &str) -> (&'static str, String) {
     let has_error_member = site.model_hub || site.preset.as_deref() == Some("npm");
     match describe_error(site, StatusCode::FORBIDDEN, message) {
         Some(document) => ("application/json", document),
+        None if matches!(find_kind(site), UpstreamKind::ObjectStore) => {
+            ("application/xml", s3::describe_denial(message))
+        }
         None if has_error_member => ("application/json", format!("{{\"error\":{message:?}}}\n")),
         None => ("text/plain; charset=utf-8", format!("{}: {message}\n", StatusCode::FORBIDDEN)),
     }

@@ -142,7 +142,10 @@ pub fn target_by_digest(policy: &RequestPolicy, target: &str, digest: &Sha256) -
 pub fn resource(site: &Site, target: &str) -> ResourceKind {
     let sent = site.routing.map_to_origin(target);
     let (target, lower) = (target::normalize(&sent), decode_leniently(&sent));
-    if registry::is_token_request(&lower) || hub::is_token_request(&lower) {
+    if registry::is_token_request(&lower)
+        || hub::is_token_request(&lower)
+        || packages::is_account_request(site, &sent)
+    {
         return ResourceKind::Control;
     }
     match select(site).resource(site, &target) {

@@ -18,6 +18,7 @@ use http::{HeaderMap, HeaderValue};
 use super::link_routes;
 use super::targets::split_query;
 use crate::site::Site;
+use crate::uri::readings::PathReadings;
 use crate::uri::target;
 
 /// The type by which Helm's index is recognised.
@@ -92,10 +93,55 @@ pub(crate) fn unify_accept(site: &Site, target: &str, headers: &mut Cow<'_, Head
     let is_equivalent = match sent.split([',', ';']).next().unwrap_or_default().trim() {
         PYTHON_JSON => types == PIP_TYPES,
         NPM_FULL | NPM_ABBREVIATED => types == NPM_FULL && sent.contains(NPM_FULL),
+        // Yarn sends no `Accept`.
+        "" => types == NPM_FULL && !headers.contains_key(ACCEPT),
         _ => false,
     };
     if is_equivalent && sent != types {
         headers.to_mut().insert(ACCEPT, HeaderValue::from_static(types));
+    }
+}
+
+/// Whether an npm registry may answer a target with its caller's account, tokens or teams.
+pub(super) fn is_account_request(site: &Site, target: &str) -> bool {
+    if site.preset.as_deref() != Some("npm") {
+        return false;
+    }
+    let readings = PathReadings::new(target);
+    readings.others().is_none() || readings.list_all().any(is_account_path)
+}
+
+fn is_account_path(path: &[u8]) -> bool {
+    let path = String::from_utf8_lossy(path).to_ascii_lowercase();
+    let segments: Vec<_> = path.split('/').filter(|it| !it.is_empty()).collect();
+    // The registry may be below any path.
+    (0..segments.len()).any(|at| match &segments[at..] {
+        ["-", "npm", _, "attestations" | "keys" | "security", ..] | ["-", "v1", "search"] => false,
+        ["-", "package", .., last] => *last != "dist-tags",
+        ["-", "npm" | "org" | "team" | "user" | "v1" | "whoami", ..] => true,
+        _ => false,
+    })
+}
+
+/// Other paths by which people or registries may name the file of a package's version.
+pub(super) fn list_file_aliases(site: &Site, path: &str) -> Vec<String> {
+    let Some((folder, file)) = path.rsplit_once('/') else { return Vec::new() };
+    match site.preset.as_deref() {
+        // Some registries repeat the scope before the file's name.
+        Some("npm") => Vec::from_iter(
+            folder.rsplit_once("/-/@").map(|(package, _)| format!("{package}/-/{file}")),
+        ),
+        // Python treats these separators in a name alike, and files have `_`.
+        Some("pypi") => {
+            let is_version = |pair: &[u8]| pair[0] == b'-' && pair[1].is_ascii_digit();
+            let (name, rest) =
+                file.split_at(file.as_bytes().windows(2).position(is_version).unwrap_or(0));
+            let spell = |separator: &str| {
+                format!("{folder}/{}{rest}", name.replace(['-', '_', '.'], separator))
+            };
+            Vec::from(["-", "_", "."].map(spell))
+        }
+        _ => Vec::new(),
     }
 }
 

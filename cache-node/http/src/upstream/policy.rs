@@ -122,6 +122,8 @@ pub struct RequestPolicy {
     pub is_optional: bool,
     /// A guest's `HEAD` is fetched by `GET`, so that its response is stored for outages.
     pub fills_for_head: bool,
+    /// The same, but only after the origin has answered the `HEAD` with `404`.
+    pub fills_for_missing_head: bool,
     /// Clients send their token also for public content, and can use a guest's response instead.
     pub has_optional_token: bool,
     /// Changes the request and its response.
@@ -148,6 +150,7 @@ impl Default for RequestPolicy {
             client_has_fallback: false,
             is_optional: false,
             fills_for_head: false,
+            fills_for_missing_head: false,
             has_optional_token: false,
             adapter: None,
         }

@@ -7,8 +7,8 @@
 use std::borrow::Cow;
 
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, RANGE};
-use percent_encoding::percent_decode_str;
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, RANGE};
+use percent_encoding::{percent_decode_str, percent_encode_byte};
 
 use super::cloud_stores;
 use super::kind::{Upstream, UpstreamKind};
@@ -46,6 +46,8 @@ const SCHEMES: [&str; 5] = ["AWS4-", "AWS ", "GOOG", "OSS", "SharedKey"];
 /// The headers that make up a signature of version 4.
 const SIGNATURE_HEADERS: [&str; 4] =
     ["authorization", "x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
+/// The characters of a key that SDKs encode, and other clients do not. A plain `+` may be a space.
+const OPTIONALLY_ENCODED: &str = "!$&'(),:=@[]";
 
 /// An object store.
 pub(super) struct ObjectStore;
@@ -86,10 +88,13 @@ impl Upstream for ObjectStore {
     }
 
     fn refine(&self, site: &Site, _: &str, policy: &mut RequestPolicy) {
-        // SDKs test by `HEAD` whether the bucket exists.
-        policy.fills_for_head = policy.resource == ResourceKind::Listing
-            && site.credentials.listings
-            && site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0);
+        // SDKs test by `HEAD` whether the bucket exists, and whether a name is an object or a folder.
+        let serves_stale = site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0);
+        policy.fills_for_head =
+            serves_stale && policy.resource == ResourceKind::Listing && site.credentials.listings;
+        policy.fills_for_missing_head = serves_stale
+            && !site.origin_authorizes()
+            && site.rules.negative_ttl_s.contains_key("404");
         policy.tags_all_content = true;
     }
 
@@ -151,10 +156,35 @@ pub(super) fn toggle_operation_name(site: &Site, target: &str) -> Option<String>
         .or_else(|| Some(format!("{target}{separator}{OPERATION_NAME}")))
 }
 
+/// The other spellings of a normalised target's key: as SDKs encode it, and as people write it.
+pub(super) fn respell_key(site: &Site, target: &str) -> Vec<String> {
+    if !ObjectStore.serves(site) {
+        return Vec::new();
+    }
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    let mut encoded = path.to_owned();
+    let mut plain = path.to_owned();
+    for byte in OPTIONALLY_ENCODED.bytes() {
+        let character = char::from(byte).to_string();
+        encoded = encoded.replace(&character, percent_encode_byte(byte));
+        plain = plain.replace(percent_encode_byte(byte), &character);
+    }
+    [encoded, plain].into_iter().filter(|it| it != path).map(|it| it + query).collect()
+}
+
+/// The store's document for a `403`.
+pub(super) fn describe_denial(message: &str) -> String {
+    let text = message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    format!("<Error><Code>AccessDenied</Code><Message>{text}</Message></Error>\n")
+}
+
 /// Lets the SDKs of S3 read a bucket that the site's credentials open to everybody.
 ///
 /// They list `/BUCKET`, whereas `credentials.paths` names `/BUCKET/*`. They also sign with any key that
 /// they find. That signature covers `authority`, so it is void if the store gets another `Host`.
+///
+/// Some SDKs accept gzip and others do not, which would keep their copies apart. Only Google's store
+/// changes an object for that header.
 pub fn settle_open_read(
     site: &Site,
     authority: &str,
@@ -178,6 +208,11 @@ pub fn settle_open_read(
         && !site.host_for(authority).eq_ignore_ascii_case(authority);
     if is_void && is_open(target) {
         SIGNATURE_HEADERS.iter().for_each(|name| drop(headers.to_mut().remove(*name)));
+    }
+    let is_from_sdk = is_void || target.contains(OPERATION_NAME);
+    let has_signature = headers.contains_key(AUTHORIZATION) || site.identity.is_signed(target);
+    if is_from_sdk && !has_signature && !site.authority().host().ends_with(".googleapis.com") {
+        headers.to_mut().remove(ACCEPT_ENCODING);
     }
 }
 

@@ -172,3 +172,28 @@ fn a_download_path_keeps_the_token_of_the_repository_that_redirected_to_it() {
     policy.follow_redirect(&site, "/downloads/1", "/v2/_catalog");
     assert_eq!(policy.resource, ResourceKind::Listing);
 }
+
+#[test]
+fn the_account_at_an_npm_registry_is_not_content() {
+    let npm = site("preset = \"npm\"");
+    for target in [
+        "/-/whoami",
+        "/-/npm/v1/tokens?page=1",
+        "/repository/a/-/npm/v1/user",
+        "/%2D//WhoAmI/",
+        "/-/npm/v1/keys/../tokens",
+        "/-/package/a/collaborators",
+    ] {
+        assert_eq!(resource(&npm, target), ResourceKind::Control, "{target}");
+    }
+    for target in [
+        "/whoami",
+        "/npm/-/npm-1.tgz",
+        "/@a%2fb",
+        "/-/npm/v1/keys",
+        "/-/v1/search?text=a",
+        "/-/package/@a%2fb/dist-tags",
+    ] {
+        assert_eq!(resource(&npm, target), ResourceKind::Content, "{target}");
+    }
+}

@@ -91,6 +91,9 @@ fn package_managers_share_an_index_that_varies_by_accept() {
         index.set(503);
         index.expect(1, target, &[("accept", second)], b"content");
         index.expect(1, &pinned, &[("accept", first)], b"content");
+        if preset == "npm" {
+            index.expect(1, target, &[], b"content");
+        }
         assert_eq!(index.send(1, "GET", target, &[("accept", "text/html")]).head.status, 503);
     }
 }
@@ -105,6 +108,46 @@ fn a_pinned_object_is_found_with_the_name_of_the_operation() {
         bucket.set(503);
         bucket.expect(1, "/bucket/a?x-id=GetObject", &[], b"content");
     }
+}
+
+#[test]
+fn purges_and_pins_of_an_object_cover_both_encodings_of_its_key() {
+    let cluster = share_cluster(2);
+    let site = json!({ "preset": "s3", "access": "shared", "ttl": { "default_s": 600 } });
+    let bucket = start_index(&cluster, site);
+    for (kind, named, read) in [
+        ("url", "/bucket/y=1/f", "/bucket/y%3D1/f"),
+        ("prefix", "/bucket/y=2/", "/bucket/y%3d2/f"),
+        ("prefix", "/bucket/y%3D3", "/bucket/y=3/f"),
+    ] {
+        for state in [WORKS, CHANGED] {
+            bucket.set(state);
+            assert_eq!(bucket.read_status(read), 200);
+        }
+        let purge = json!({ "purges": [{ kind: bucket.site.url(named) }] });
+        cluster.call("node-0", "POST", "/v1/purge", &purge);
+        assert_eq!(bucket.read_status(read), 404, "{purge}");
+    }
+    bucket.set(WORKS);
+    bucket.pin(&cluster, json!({ "name": bucket.site.url("/bucket/y%3D4/f") }));
+    bucket.set(503);
+    bucket.expect(1, "/bucket/y=4/f", &[], b"content");
+}
+
+#[test]
+fn the_head_of_a_missing_object_outlasts_an_outage() {
+    let cluster = share_cluster(2);
+    let ttl = json!({ "stale_if_error_s": 600, "negative_s": { "404": 5 } });
+    let bucket = start_index(&cluster, json!({ "preset": "s3", "access": "shared", "ttl": ttl }));
+    let missing = "/bucket/a.jar";
+    assert_eq!(bucket.send(0, "HEAD", "/bucket/large", &[]).head.status, 200);
+    until("the 404 is stored", DEADLINE, || {
+        let reply = bucket.send(0, "HEAD", missing, &[]);
+        reply.head.header("cache-status").contains("; hit").then_some(())
+    });
+    bucket.set(503);
+    bucket.wait_for(1, "HEAD", missing, &[], 404);
+    assert_eq!(bucket.origin.requests_for("/bucket/large").len(), 1);
 }
 
 #[test]

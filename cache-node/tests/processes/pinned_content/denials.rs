@@ -235,3 +235,32 @@ fn the_rules_for_versions_work_as_documented() {
         assert_eq!(index.read_status(&target.replace("1.0.1", "1.0.10")), 200, "{target}");
     }
 }
+
+#[test]
+fn a_rule_covers_the_other_names_that_its_upstream_has() {
+    let cluster = share_cluster(2);
+    for (preset, glob, target, text) in [
+        ("pypi", "*/my-tool-1.0-*", "/p/my_tool-1.0-py3-none-any.whl", "a < b"),
+        ("npm", "/@a/b/-/b-1.tgz", "/@a%2fb/-/@a/b-1.tgz", "a < b"),
+        ("huggingface", "/org/m/*", "/org/m.git/info/refs", "a < b"),
+        ("huggingface", "/org/m/*", "/v2/org/m/manifests/latest", "a < b"),
+        ("s3", "/bucket/y=1/*", "/bucket/y%3D1/f", "<Message>a &lt; b</Message>"),
+    ] {
+        let path = json!([{ "glob": glob, "deny": true, "message": "a < b" }]);
+        let index = start_index(&cluster, json!({ "preset": preset, "follow": [], "path": path }));
+        let reply = index.send(0, "GET", target, &[]);
+        assert!(reply.head.status == 403 && contains_bytes(&reply.body, text), "{target}");
+    }
+}
+
+#[test]
+fn an_exception_for_a_package_covers_its_document() {
+    let cluster = share_cluster(2);
+    let npm = start_index(&cluster, json!({ "preset": "npm" }));
+    npm.change_site(
+        &cluster,
+        "path=[{prefix='/@team/tool/', deny=false}, {prefix='/', deny=true}]",
+    );
+    let targets = ["/@team%2ftool", TARBALLS[0], "/@team%2ftool-other"];
+    assert_eq!(targets.map(|it| npm.read_status(it)), [200, 200, 403]);
+}

@@ -16,6 +16,7 @@ use shoal_http::rights::pinned::OriginLapse;
 use shoal_http::rights::public::outage_period_ms;
 use shoal_http::upstream::hub_pins::find_equivalent;
 use shoal_http::upstream::pinned::is_missing_entry;
+use shoal_http::upstream::spellings;
 use shoal_proto::Header;
 
 use super::challenges::BASIC_CHALLENGE;
@@ -131,10 +132,11 @@ impl Fetcher {
     ) -> Option<Fetched> {
         let (inner, site) = (&self.inner, &request.site);
         match fallback {
-            Fallback::Pin => {
-                let route = inner.route_to_pin(request).filter(|_| inner.uses_pins(request))?;
-                on_heap(|| self.read_pinned(request, &route, lapse)).await
-            }
+            Fallback::Pin if !inner.uses_pins(request) => None,
+            Fallback::Pin => match inner.route_to_pin(request) {
+                Some(route) => on_heap(|| self.read_pinned(request, &route, lapse)).await,
+                None => on_heap(|| self.read_respelled_pin(request, lapse)).await,
+            },
             Fallback::StaleCopy if site.origin_authorizes() => {
                 on_heap(|| self.read_with_held_permission(request)).await
             }
@@ -161,6 +163,30 @@ impl Fetcher {
                 Some(respond(request, StatusCode::OK, inner.find_ping_headers(request)?))
             }
         }
+    }
+
+    /// Reads what a guest would get from a pin if it spelled its target differently.
+    async fn read_respelled_pin(
+        &self,
+        request: &FetchRequest,
+        lapse: OriginLapse,
+    ) -> Option<Fetched> {
+        let targets = spellings::list_separate(&request.site, &request.target);
+        // A slow refusal of this spelling would not close the pin.
+        if targets.is_empty()
+            || lapse != OriginLapse::Outage
+            || request.policy.is_signed
+            || request.user().is_some()
+        {
+            return None;
+        }
+        for target in targets {
+            let other = self.inner.retarget(request, target);
+            if let Some(route) = self.inner.route_to_pin(&other) {
+                return on_heap(|| self.read_pinned(&other, &route, lapse)).await;
+            }
+        }
+        None
     }
 
     /// Reads what the origin has shown before. Origins that compress on the fly send weak

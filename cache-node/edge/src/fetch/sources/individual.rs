@@ -150,6 +150,14 @@ impl Fetcher {
         let (method, conditions) = (request.method.clone(), request.conditions.clone());
         let response = self.inner.send_as_client(method, request, conditions).await?;
         self.inner.note_status(request, response.status).await;
+        if request.policy.fills_for_missing_head
+            && request.method == Method::HEAD
+            && response.status == StatusCode::NOT_FOUND
+            && request.user().is_none()
+        {
+            let fill = request.clone().without_client().with_method(Method::GET);
+            self.inner.start_flight("missing", FetchRequest { miss_gate: None, ..fill });
+        }
         Ok(response)
     }
 }
