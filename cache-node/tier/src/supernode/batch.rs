@@ -125,7 +125,17 @@ async fn gather(
 
 async fn propose_and_reply(mut batch: Vec<QueuedCommand>, propose: &Propose) {
     let commands = batch.iter_mut().map(|item| std::mem::take(&mut item.command)).collect();
-    let proposed = propose(v1::CommandBatch { commands }).await;
+    let abandoned = async {
+        for item in &mut batch {
+            item.done.closed().await;
+        }
+    };
+    let proposed = tokio::select! {
+        biased;
+        proposed = propose(v1::CommandBatch { commands }) => proposed,
+        // A further attempt could undo the commands that these callers have sent since.
+        () = abandoned => return,
+    };
     let outcome = |at: usize| {
         let Proposed { position, replies } = proposed.as_ref().map_err(RpcError::clone)?;
         let missing = || RpcError::bug("a command without a reply");
@@ -207,6 +217,26 @@ mod tests {
         for outcome in join_all((0..10).map(|n| batcher.submit(down(n)))).await {
             assert_eq!(outcome.unwrap_err().message, "no leader");
         }
+    }
+
+    #[tokio::test]
+    async fn a_batch_is_proposed_only_while_one_of_its_callers_waits() {
+        let tasks = Tasks::new();
+        let (begun, mut proposals) = mpsc::channel(1);
+        let batcher = Batcher::start(&tasks, move |_| {
+            let (proposal, result) = oneshot::channel::<Result<Proposed, RpcError>>();
+            begun.try_send(proposal).unwrap();
+            async move { result.await.unwrap() }
+        });
+        let [mut first, mut second] = [1, 2].map(|node| batcher.submit(down(node)).boxed());
+        assert!(
+            futures::poll!(&mut first).is_pending() && futures::poll!(&mut second).is_pending()
+        );
+        let mut proposal = proposals.recv().await.unwrap();
+        drop(first);
+        assert!(tokio::time::timeout(ms(50), proposal.closed()).await.is_err());
+        drop(second);
+        tokio::time::timeout(ms(30_000), proposal.closed()).await.unwrap();
     }
 
     #[tokio::test]

@@ -86,9 +86,18 @@ pub(super) async fn write(world: Arc<SimWorld>, number: u64) {
 
 async fn submit(world: &Arc<SimWorld>, me: u64, rng: &mut SimRng, command: Command) -> Option<()> {
     let route = random_route(world, me, rng)?;
+    let (_waiting, caller) = tokio::sync::watch::channel(());
     let call = move |node: Arc<SimSuperNode>| {
         let command = command.clone();
-        async move { node.submit(command).await }
+        let mut caller = caller.clone();
+        // Like the batcher, which stops repeating a command when its caller has given up.
+        async move {
+            tokio::select! {
+                biased;
+                outcome = node.submit(command) => outcome,
+                _ = caller.changed() => None,
+            }
+        }
     };
     let (_, reply) = world.call_super_node(route, CALL_TIMEOUT_MS, call).await?;
     if reply.refused {
