@@ -21,7 +21,11 @@ fn start_application() -> ScriptedOrigin {
     ScriptedOrigin::start(|request, out| {
         let is_refused = request.target.starts_with("/orders") && !request.head.contains("sid=");
         let status = if is_refused { 401 } else { 200 };
-        let kind = if request.target == "/feed" { "application/rss+xml" } else { "text/html" };
+        let kind = match request.target.as_str() {
+            "/feed" => "application/rss+xml".to_owned(),
+            "/now" => format!("application/json\r\nETag: W/\"{}\"", request.earlier_requests),
+            _ => "text/html".to_owned(),
+        };
         let head = format!("Content-Type: {kind}\r\nVary: X-Lang\r\nConnection: close");
         write!(out, "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{status}")?;
         Ok(AfterReply::Close)
@@ -39,6 +43,7 @@ fn a_popular_page_costs_one_request_and_an_unknown_name_one_more() {
         ("/analytics", "cookie", 1),
         ("/unknown", "x-acme-edge", 2),
         ("/feed", "x-acme-edge", 2),
+        ("/now", "x-acme-edge", 2),
         ("/campaign?utm_id=1", "x-acme-edge", 2),
         ("/login", "cf-access-jwt-assertion", 8),
     ] {
@@ -76,12 +81,12 @@ fn a_redirect_keeps_the_parameters_of_each_campaign_link() {
     });
     let keys = json!({ "ttl": { "default_s": 600 }, "key": { "ignore": ["gclid"] } });
     let site = cluster.add_site_with(origin.url(), keys);
-    for click in 0..4 {
-        let target = format!("/offer?gclid={click}");
-        let reply = site.edge(click % 2).get(&target).unwrap();
-        assert_eq!(reply.head.header("location"), format!("/new{target}"));
+    let queries = ["?gclid=0", "?gclid=1", "", "?gclid=2", "?gclid=3", ""];
+    for (click, query) in queries.into_iter().enumerate() {
+        let reply = site.edge(click % 2).get(&format!("/offer{query}")).unwrap();
+        assert_eq!(reply.head.header("location"), format!("/new/offer{query}"));
     }
-    assert_eq!(origin.requests(), 4);
+    assert_eq!(origin.requests(), 5, "only the plain link is a hit");
 }
 
 #[test]

@@ -18,6 +18,7 @@ use super::flights::flight::{FlightOutcome, wait_for_outcome};
 use super::flights::job::FlightJob;
 use super::gate::audience::AccessEvidence;
 use super::heap::on_heap;
+use super::request::own_url::is_redirect;
 use super::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
 use super::response::found::{FoundObject, LookupResult};
 use super::sources::from_store::LocalLookup;
@@ -61,6 +62,11 @@ fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
         && !found.is_stale()
         && !AccessEvidence::Lifetime(&request.headers).allows(&request.site, found.head())
     {
+        return ReadState::Pass;
+    }
+    let may_ask_origin =
+        request.fallback.is_none() && !request.client.only_if_cached && !request.is_from_node;
+    if may_ask_origin && is_redirect(found.head().status) && request.usable_own_url().is_some() {
         return ReadState::Pass;
     }
     if serve::is_accepted(found.head(), &request.client, &request.conditions, clock::unix_ms()) {

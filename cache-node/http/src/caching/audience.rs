@@ -73,6 +73,10 @@ impl ClientCredentials {
         self.0.contains(&AUTHORIZATION)
     }
 
+    pub(super) fn has_cookie(&self) -> bool {
+        self.0.contains(&COOKIE)
+    }
+
     /// The credentials that do not select the response by `Vary`. The others are part of the key
     /// of its variant.
     #[must_use]

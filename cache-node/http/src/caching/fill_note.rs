@@ -58,20 +58,17 @@ impl FillNote {
         let is_html = has_content && headers.is_html();
         let length = find_whole_length(own);
         // A visitor's page may differ a little from a guest's, but a download with a login may not.
-        let has_login = has_login_header(site, credentials);
-        let is_exact = length > Some(PAGE_BYTES_MAX)
-            || has_login
-            || (!is_html && credentials.list_headers().next().is_some());
+        let is_exact = length > Some(PAGE_BYTES_MAX) || has_login_header(site, credentials);
         let has = |name: &str| headers.contains_key(name);
         let compared = [
             (IS_HTML, has_content),
             (LOCATION, has("location")),
-            (TAG, has("etag") && (is_exact || !is_html)),
+            (TAG, has("etag") && (is_exact || (!is_html && credentials.has_cookie()))),
             (MODIFIED, is_exact && has("last-modified") && !has("etag")),
             (LENGTH, is_exact && length.is_some()),
         ];
         let fields = compared.iter().filter(|it| it.1).fold(STATUS, |all, (field, _)| all | field);
-        if has_login && fields & (TAG | MODIFIED | LENGTH) == 0 {
+        if is_exact && fields & (TAG | MODIFIED | LENGTH) == 0 {
             return Self::NONE;
         }
         Self::describe(secret, fields, own)
@@ -118,11 +115,6 @@ pub fn is_declared_public(site: &Site, target: &str, credentials: &ClientCredent
         && matches!(site.rule, MatchedRule::Pattern(_))
         && !target.contains('?')
         && !has_login_header(site, credentials)
-}
-
-/// Whether a redirect may pass the request's parameters on. The key's URL would lose them.
-pub fn may_forward_query((status, headers, _): ResponseHead<'_>) -> bool {
-    status.is_redirection() && headers.value("location").is_some_and(|it| it.contains(&b'?'))
 }
 
 fn has_login_header(site: &Site, credentials: &ClientCredentials) -> bool {

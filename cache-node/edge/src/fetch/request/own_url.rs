@@ -3,6 +3,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+/// Whether a response is a redirect. Those pass parameters on, so the one for the key's URL does not
+/// answer a client's own URL.
+pub(crate) fn is_redirect(status: u16) -> bool {
+    matches!(status, 301..=303 | 307 | 308)
+}
+
 /// A client's path and query, if they differ from those in the cache key.
 #[derive(Debug)]
 pub(crate) struct OwnUrl {

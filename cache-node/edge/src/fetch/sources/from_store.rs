@@ -23,6 +23,7 @@ use super::from_owner::is_sent_inline;
 use crate::clock;
 use crate::fetch::gate::audience::AccessEvidence;
 use crate::fetch::gate::verdict::CopyVerdict;
+use crate::fetch::request::own_url::is_redirect;
 use crate::fetch::request::types::{BaseRequest, FetchRequest, HitQuery, Lookup, StaleReason};
 use crate::fetch::response::found::FoundObject;
 use crate::fetch::{FetchParts, Fetcher, FetcherState, Hit};
@@ -153,12 +154,14 @@ impl FetcherState {
         // A pin may replace a cached error.
         let may_be_replaced =
             head.status >= StatusCode::BAD_REQUEST.as_u16() && self.directory.has_pins();
+        let may_lose_parameters = is_redirect(head.status) && site.key.changes_query();
         facts.judge(client, now_ms) == CopyVerdict::Serve
             && facts.site == SiteVerdict::Usable(head.freshness)
             && is_accepted(head, client, headers, now_ms)
             && parts::total(head).is_none()
             && AccessEvidence::Lifetime(headers).allows(site, head)
             && !may_be_replaced
+            && !may_lose_parameters
     }
 
     /// Whether the request selects a response, by `Vary`.

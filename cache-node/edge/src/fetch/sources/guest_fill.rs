@@ -15,7 +15,7 @@ use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
 use http::{HeaderMap, StatusCode};
 use shoal_http::caching::audience::{ClientCredentials, has_site_lifetime};
 use shoal_http::caching::conditional::allows_not_modified;
-use shoal_http::caching::fill_note::{FillNote, is_declared_public, may_forward_query};
+use shoal_http::caching::fill_note::{FillNote, is_declared_public};
 use shoal_http::caching::freshness::freshness;
 use shoal_http::caching::serve::is_ever_fresh;
 use shoal_http::message::resume::is_transient;
@@ -28,6 +28,7 @@ use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::job::FlightStep;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
+use crate::fetch::request::own_url::is_redirect;
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::FetchError;
 use crate::origin::OriginError;
@@ -175,7 +176,7 @@ impl OriginFill<'_> {
             // Waiting requests then join one more flight, and no further one if the home keeps no notes.
             own.sharing = None;
         }
-        if may_forward_query(own.response.head()) {
+        if is_redirect(status.as_u16()) {
             self.replace_note(FillNote::NONE);
         }
         pass_response(
