@@ -241,7 +241,9 @@ impl ResponseCase<'_> {
     fn was_public(&self) -> bool {
         let (path, guest) = (self.request.path(), strip_credentials(&self.request));
         let in_registry = self.site.is_registry() && repository_in(path).is_some();
-        if !self.site.keeps_public(path) || (guest != self.request && !in_registry) {
+        let is_guest = guest == self.request;
+        let counts_as_guest = is_guest || in_registry || self.may_lose_hub_token();
+        if !self.site.keeps_public(path) || !counts_as_guest {
             return false;
         }
         let recent = read_seconds(&self.site.ttl(path)["min_s"]).unwrap_or_default();
@@ -250,11 +252,21 @@ impl ResponseCase<'_> {
         let is_shown = |past: &PastState<'_>| {
             let mut endings = self.matching_outcomes(past.state, &guest).into_iter();
             endings.any(|ending| {
-                let is_missing = ending.whole.response.status == 404 && !in_registry;
+                // Without a commit, a 404 may hide a repository that the token opens.
+                let is_missing = ending.whole.response.status == 404
+                    && !in_registry
+                    && (is_guest || ending.whole.response.headers.has("x-repo-commit"));
                 is_missing || (ending.whole.edition.is_some() && !ending.whole.damaged)
             })
         };
         self.past_states().iter().any(|past| self.is_within(past, window) && is_shown(past))
+    }
+
+    /// In an outage, a hub's client whose only credential is a token gets what guests get.
+    fn may_lose_hub_token(&self) -> bool {
+        let mut bare = self.request.clone();
+        bare.headers.remove(&["authorization"]);
+        self.site.is_hub() && self.had_outage() && bare == strip_credentials(&self.request)
     }
 
     /// Whether a pin may answer in an outage: with pinned content that the origin has shown to a

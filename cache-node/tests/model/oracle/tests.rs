@@ -196,3 +196,36 @@ fn a_cache_that_stores_nothing_fails() {
         ["stored content leaves the origin again", "a repeated request reaches the origin"];
     assert_eq!(written.broken_rules(), expected);
 }
+
+#[test]
+fn only_a_failing_hub_serves_public_content_to_a_client_with_a_token() {
+    for (is_hub, is_public, fails) in
+        [(true, true, true), (false, true, true), (true, false, true), (true, true, false)]
+    {
+        let hub = format!("model_hub = {is_hub}");
+        let settings = [
+            BY_ORIGIN,
+            "rights.unreachable = \"public\"",
+            "rights.remember_s = 1",
+            "ttl.stale_if_error_s = 600",
+            &hub,
+        ];
+        let mut scenario = HistoryBuilder::new(&settings, "", &[]).history.world.scenario.clone();
+        scenario.readers[0].extend(is_public.then_some(Anonymous));
+        let mut written = HistoryBuilder::from_scenario(scenario);
+        let file = written.fetch(Alice);
+        written.change(if fails {
+            UpstreamChange::Begin(Trouble::Unreachable)
+        } else {
+            UpstreamChange::Overwrite(0)
+        });
+        written.advance(5_000);
+        written.serve(Alice, &file);
+        let broken = written.broken_rules();
+        assert_eq!(
+            broken.is_empty(),
+            is_hub && is_public && fails,
+            "{hub}, {is_public}, {fails}: {broken:?}"
+        );
+    }
+}
