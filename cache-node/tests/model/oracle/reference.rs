@@ -212,6 +212,12 @@ impl UpstreamOutcome {
         if !((chunked || plain.body.is_empty()) && client.response.status == 200) {
             derived = derived.apply_range(wanted);
         }
+        // It may also send that range without the length (RFC 9110 section 14.4).
+        let sent_range = client.response.headers.get("content-range").unwrap_or_default();
+        let completed = sent_range.replace("/*", &format!("/{}", plain.body.len()));
+        if chunked && derived.headers.get("content-range") == Some(completed.as_str()) {
+            derived.headers.set("content-range", sent_range.to_owned());
+        }
         // Shoal fetches digest-addressed content whole, and replaces `If-None-Match` to validate
         // its own copy. If Shoal may not store the 200, it forwards the response unchanged.
         let fetched_whole = ends_in_digest(client.request.path()) || derived.status == 304;
