@@ -8,7 +8,8 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::common::{
-    Cluster, ClusterSetup, Process, Reply, ScriptedOrigin, Site, answer, until, wide_turn,
+    Cluster, ClusterSetup, Process, Reply, ScriptedOrigin, Site, answer, share_cluster, until,
+    wide_turn,
 };
 
 const LIFETIME_S: u64 = 2;
@@ -172,4 +173,54 @@ fn every_node_bridges_an_outage_after_a_soft_purge_and_validates_afterwards() {
     until("node 2 serves the new version", Duration::from_secs(60), || {
         (read_all(&site, 2) == "B".repeat(OBJECTS)).then_some(())
     });
+}
+
+#[test]
+fn a_304_about_another_version_costs_one_more_request() {
+    let cluster = share_cluster(2);
+    // Like MinIO, which answers by the date although the tag has changed.
+    let origin = ScriptedOrigin::start(|request, out| {
+        let (age, tag) = if request.earlier_requests == 0 { (LIFETIME_S, "A") } else { (600, "B") };
+        let lines = format!("Cache-Control: max-age={age}\r\nETag: \"{tag}\"");
+        if request.header("if-none-match").is_empty() {
+            answer(request, out, 200, &lines, tag.as_bytes())
+        } else {
+            answer(request, out, 304, &lines, b"")
+        }
+    });
+    let site = cluster.add_site(origin.url());
+    assert_eq!(site.edge(0).get("/file").unwrap().body, b"A");
+    wait_until_stale();
+    assert_eq!(site.edge(0).get("/file").unwrap().body, b"B");
+    assert_eq!(origin.requests(), 3);
+}
+
+#[test]
+fn a_nodes_first_request_in_an_outage_finds_the_second_variant() {
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = ScriptedOrigin::start(|request, out| {
+        if request.header("x-request-id") == "outage" {
+            return answer(request, out, 503, "", b"");
+        }
+        let lines = format!("Cache-Control: max-age={LIFETIME_S}\r\nVary: Accept-Language");
+        answer(request, out, 200, &lines, request.header("accept-language").as_bytes())
+    });
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let site = cluster.add_site_with(origin.url(), json!({ "ttl": { "stale_if_error_s": 600 } }));
+    let read_all_in = |language: &str, node: usize, id: &str| {
+        let headers = [("accept-language", language), ("x-request-id", id)];
+        for object in 0..OBJECTS {
+            let reply = site.edge(node).request("GET", &format!("/{object}"), &headers).unwrap();
+            assert_eq!(reply.body, language.as_bytes(), "/{object}");
+        }
+    };
+    for (language, heads) in [("en", OBJECTS), ("de", 2 * OBJECTS)] {
+        read_all_in(language, 0, "ordinary");
+        until("the index lists all objects", Duration::from_secs(30), || {
+            (cluster.metric("super-0", "shoal_index_heads") >= heads as f64).then_some(())
+        });
+    }
+    wait_until_stale();
+    read_all_in("de", 2, "outage");
 }

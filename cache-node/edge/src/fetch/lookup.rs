@@ -69,7 +69,12 @@ fn check_selected(found: FoundObject, request: &FetchRequest) -> ReadState {
     if may_ask_origin && is_redirect(found.head().status) && request.usable_own_url().is_some() {
         return ReadState::Pass;
     }
-    if serve::is_accepted(found.head(), &request.client, &request.conditions, clock::unix_ms()) {
+    // Registries share content under its digest, but each has its own validators for it.
+    let has_own_validators = request.policy.digest.is_some() && !request.conditions.is_empty();
+    let grant = if has_own_validators { request.grant() } else { None };
+    let own_head = grant.map(|it| it.permission.head(&request.policy, found.head(), it.once));
+    let head = own_head.as_ref().unwrap_or_else(|| found.head());
+    if serve::is_accepted(head, &request.client, &request.conditions, clock::unix_ms()) {
         ReadState::Answered(LookupResult::Object(found))
     } else {
         ReadState::Pass

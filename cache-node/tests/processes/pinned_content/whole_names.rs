@@ -320,7 +320,11 @@ fn the_list_of_pins_shows_names_that_have_moved_or_could_not_be_compared() {
     let failed = list(503, &[]);
     let expected = "could not compare model:org/m with the upstream: the origin answers 503";
     assert!(failed.contains(expected), "{failed}");
-    let before = hub.origin.requests();
-    assert!(!list(CHANGED, &["--no-compare"]).contains("moved"));
-    assert_eq!(hub.origin.requests(), before);
+    let count_requests = || {
+        let before = hub.origin.requests();
+        assert!(!list(CHANGED, &["--no-compare"]).contains("moved"));
+        hub.origin.requests() - before
+    };
+    // The node probes its pins once a minute, whatever is listed.
+    until("a listing sends no request", DEADLINE, || (count_requests() == 0).then_some(()));
 }

@@ -29,6 +29,7 @@ use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::holders::ObjectHolders;
 use crate::fetch::flights::job::{FlightJob, FlightStep};
 use crate::fetch::gate::commit::NewObject;
+use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::types::FetchRequest;
 use crate::store::Store;
@@ -213,7 +214,15 @@ impl PeerPull<'_> {
             return FlightStep::NextSource;
         };
         let now_ms = clock::unix_ms();
-        let has_recent_copy = self.job.inner.store.get(&self.job.key()).await.is_some_and(|own| {
+        let own = self.job.inner.store.get(&self.job.key()).await;
+        // The owner has just sent another variant, which leads the request to its own key.
+        let head_of_own = own.as_ref().map(|own| own.manifest().head());
+        if head_of_own
+            .is_some_and(|it| !self.job.selects(it) && self.job.judge(it) != CopyVerdict::Gone)
+        {
+            return FlightEnd::new(FlightOutcome::StoredStale).into_step();
+        }
+        let has_recent_copy = own.is_some_and(|own| {
             let own_head = own.manifest().head();
             own_head.freshness.fresh_until_ms() >= head.fresh_until_ms
                 || (own.object_id() == holders.object && is_usable_in_outage(own_head, now_ms))

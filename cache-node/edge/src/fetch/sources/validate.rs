@@ -338,7 +338,7 @@ impl FlightJob {
         let head = manifest.head();
         let headers = self.request.merge_update(head, &classified);
         let Some(headers) = headers else {
-            return self.continue_without_stale("the origin validated another version");
+            return self.continue_without_stale(&stale, "the origin validated another version");
         };
         if let Err(reason) = self.request.may_store_renewed(head, &headers, &classified) {
             return on_heap(|| self.confirm_once(stale, reason)).await;
@@ -365,7 +365,7 @@ impl FlightJob {
             Err(error) if error.leaves_body_readable() => {
                 FlightEnd::found(FoundObject::renewed(stale, &manifest)).into_step()
             }
-            Err(error) => self.continue_without_stale(&error.to_string()),
+            Err(error) => self.continue_without_stale(&stale, &error.to_string()),
         }
     }
 
@@ -381,9 +381,10 @@ impl FlightJob {
         FlightEnd::found(found).into_step()
     }
 
-    fn continue_without_stale(&mut self, reason: &str) -> FlightStep {
+    fn continue_without_stale(&mut self, stale: &StoredObject, reason: &str) -> FlightStep {
         tracing::info!(reason, "the stale object is unusable; fetching it again");
-        self.stale = None;
+        // The next source would otherwise find the object, and validate it again.
+        self.request.avoid = Some(stale.manifest_id());
         self.known.stale = None;
         FlightStep::NextSource
     }
