@@ -97,6 +97,11 @@ async fn default_limits_count_against_the_quota() {
     };
     set_default("1").await;
     fixture.kubectl(&plane, "create quota cpu --hard=limits.cpu=2").unwrap();
+    // A pod that is created before the first count may stay uncounted for five minutes.
+    eventually("a quota with a status", || async {
+        fixture.api::<ResourceQuota>().get("cpu").await.ok()?.status?.used?.remove("limits.cpu")
+    })
+    .await;
     let volume = json!({ "replicas": 1, "storage": { "type": "Volume" } });
     fixture.create_cluster_and_pool(1, volume).await;
     fixture.wait_for_status("a ready pool", is_ready).await;
