@@ -76,7 +76,10 @@ pub(crate) fn decode_response(mut response: WireResponse) -> WireResponse {
         response.headers.set("etag", etag.clone());
     }
     response.headers.set(RECEIVED_ETAG, etag);
-    if let Some(body) = decode_body(&coding, &response.body) {
+    // The response to a `HEAD` has no body, which the decoder of zstd accepts.
+    if !response.body.is_empty()
+        && let Some(body) = decode_body(&coding, &response.body)
+    {
         response.headers.set(RECEIVED_DIGEST, sha256_hex(&response.body));
         response.body = body.into();
     }
