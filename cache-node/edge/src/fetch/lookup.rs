@@ -147,9 +147,7 @@ impl Fetcher {
                     LocalLookup::Nothing => ReadState::Join,
                 },
                 ReadState::Join => {
-                    if !self.inner.flights.has(&request.key) {
-                        request.charge_miss()?;
-                    }
+                    self.admit_miss(request)?;
                     let is_first = joined.replace(request.key) != Some(request.key);
                     let seeks_stale = is_first && request.wants_stale_copies(&self.inner.store);
                     self.join(request, seeks_stale).await?
@@ -185,6 +183,22 @@ impl Fetcher {
                 ReadState::Answered(answer) => return Ok(answer),
             };
         }
+    }
+
+    /// Checks that the request may join or start its key's flight.
+    fn admit_miss(&self, request: &FetchRequest) -> Result<()> {
+        // The origin may redirect each variant to another place, which only a new probe finds.
+        if request.variant_of.is_some()
+            && request.locator.is_some()
+            && request.part().is_none()
+            && request.grant().is_some_and(|it| it.basis == PermissionBasis::Remembered)
+        {
+            return Err(FetchError::OtherVersion { origin: request.site.origin() });
+        }
+        if !self.inner.flights.has(&request.key) {
+            request.charge_miss()?;
+        }
+        Ok(())
     }
 
     /// A lent object counts as stored for the requests that start no download, and so does the

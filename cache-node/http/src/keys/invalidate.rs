@@ -48,7 +48,9 @@ pub fn targets(
     }
     let ClientWrite { method, client_authority, target } = write;
     let mut targets = vec![target.to_owned()];
-    targets.extend(list_object_urls(target, headers));
+    if upstream::shared_digest(site, target).is_none() {
+        targets.extend(list_object_urls(target, headers));
+    }
     for name in [LOCATION, CONTENT_LOCATION] {
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
         let Some(value) = site.map_reference(client_authority, value) else { continue };
