@@ -202,5 +202,40 @@ pub fn check_node_info(info: &v1::NodeInfo) -> Result<(), WireError> {
     Ok(())
 }
 
+/// Separates the build's version from the node's capacity in `NodeInfo.version`.
+const CAPACITY_MARK: &str = "+mib.";
+
+/// A node's capacity travels as a suffix of its version, as in `0.4.0+mib.4096`. Super-nodes of release
+/// 0.3 would drop a new field from the replicated record, and their replicas would then differ.
+impl v1::NodeInfo {
+    /// The version of the member's build.
+    pub fn build_version(&self) -> &str {
+        self.split_capacity().map_or(&self.version, |(version, _)| version)
+    }
+
+    /// The size of the member's store in MiB; 0 if it reports none.
+    pub fn capacity_mib(&self) -> u32 {
+        self.split_capacity().map_or(0, |(_, capacity_mib)| capacity_mib)
+    }
+
+    /// Adds a capacity to a record that has none. 0 adds nothing.
+    #[must_use]
+    pub fn with_capacity(self, capacity_mib: u32) -> Self {
+        if capacity_mib == 0 {
+            return self;
+        }
+        Self { version: format!("{}{CAPACITY_MARK}{capacity_mib}", self.version), ..self }
+    }
+
+    /// Accepts only what `with_capacity` writes, so that every record is stored unchanged.
+    fn split_capacity(&self) -> Option<(&str, u32)> {
+        let (version, digits) = self.version.rsplit_once(CAPACITY_MARK)?;
+        if digits.starts_with(['0', '+']) {
+            return None;
+        }
+        Some((version, digits.parse().ok()?))
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use futures::{StreamExt, stream};
 use shoal_base::backoff::Backoff;
+use shoal_edge::copies::{CALLER_SENDS_MAX, CopyReply};
 use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
 use shoal_proto::wire::v1::KeepPurpose;
 use shoal_proto::{NodeId, ObjectKey};
@@ -18,9 +20,7 @@ use shoal_tier::pins::mirror::{PinDemand, PinMirror};
 
 use super::{PinKeeper, StoredVersion, TICK};
 use crate::clock;
-use crate::copies::placing::{CopyWait, WantedCopy, request_copies};
-use crate::fetch::HandoffResult;
-use crate::membership::owners::CopyTarget;
+use crate::copies::wait::{CopyWait, estimate_transfer_time};
 
 /// Interval between two passes over all kept objects while the nodes do not change.
 const PASS_INTERVAL: Duration = Duration::from_secs(600);
@@ -32,8 +32,6 @@ const PASS_PAUSE_FACTOR: u32 = 20;
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// How long targets may make no progress before others replace them, besides the transfer's time.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(30);
-/// Slowest expected transfer, in bytes per second.
-pub(super) const SLOWEST_BYTES_S: u64 = 2 * 1024 * 1024;
 /// A request for a copy is repeated after this time. The target ignores it while it still copies.
 const REQUEST_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
@@ -209,15 +207,19 @@ impl PinKeeper {
             for node in &outcome.wanted_by {
                 let last = requested.get(&(pinned.key, *node));
                 if last.is_none_or(|at| clock::since(*at) >= REQUEST_AGAIN_AFTER) {
-                    let target = CopyTarget::required(*node);
-                    due.push(WantedCopy { key: pinned.key, object: pinned.object, target });
+                    due.push((*pinned, *node));
                 }
             }
         }
         // A node whose queue is full is asked again after the next survey.
-        for (copy, result) in request_copies(&self.parts.fetcher, due).await {
-            if result != HandoffResult::Refused {
-                requested.insert((copy.key, copy.target.node), clock::monotonic());
+        let copies = self.parts.fetcher.copies();
+        let calls = stream::iter(due).map(|(pinned, node)| async move {
+            (pinned.key, node, copies.require_copy(pinned.key, pinned.object, node).await)
+        });
+        let replies: Vec<_> = calls.buffer_unordered(CALLER_SENDS_MAX).collect().await;
+        for (key, node, reply) in replies {
+            if matches!(reply, CopyReply::Taken(_) | CopyReply::Gone) {
+                requested.insert((key, node), clock::monotonic());
             }
         }
     }
@@ -227,5 +229,5 @@ impl PinKeeper {
 fn estimate_stall_timeout(open: &[SurveyedObject]) -> Duration {
     let transfers =
         open.iter().map(|(it, outcome)| it.pinned.bytes * outcome.wanted_by.len() as u64);
-    STALLED_AFTER + Duration::from_secs(transfers.sum::<u64>() / SLOWEST_BYTES_S)
+    STALLED_AFTER + estimate_transfer_time(transfers.sum())
 }

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use shoal_base::backoff::Backoff;
 use shoal_proto::limits::PIN_PAGE_OBJECTS_MAX;
@@ -16,10 +15,10 @@ use shoal_tier::pins::{PinnedObject, encode_page};
 
 use super::build::BuildRegistration;
 use super::failure::{PinBuildFailure, quota_error};
-use super::place::{SLOWEST_BYTES_S, STALLED_AFTER};
+use super::place::STALLED_AFTER;
 use super::{PinKeeper, TICK, open_description, sealing_key};
 use crate::admin::ControlError;
-use crate::copies::placing::CopyWait;
+use crate::copies::wait::{CopyWait, estimate_transfer_time};
 
 /// A replacement whose record is in the index.
 pub(super) struct PinRelisting {
@@ -228,7 +227,7 @@ impl PinKeeper {
                 }
                 let open_bytes: u64 =
                     counts.iter().filter(|it| it.1 < needed).map(|it| it.0.bytes).sum();
-                let patience = STALLED_AFTER + Duration::from_secs(open_bytes / SLOWEST_BYTES_S);
+                let patience = STALLED_AFTER + estimate_transfer_time(open_bytes);
                 if wait.is_stalled(patience) {
                     return Err(PinBuildFailure::too_few_copies(present, copies));
                 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use shoal_proto::NodeId;
-use shoal_tier::pins::copies::KeeperCandidate;
+use shoal_tier::pins::copies::{KeeperCandidate, describe_candidates};
 use shoal_tier::pins::knows_pins;
 
 use crate::membership::ClusterView;
@@ -29,7 +29,7 @@ impl KeeperRoster {
     /// Returns the candidates of a view. `now` is the time since a fixed moment.
     pub(super) fn update(&mut self, now: Duration, view: &ClusterView) -> Vec<KeeperCandidate> {
         self.down_since.retain(|id, _| view.member(*id).is_some_and(|member| !member.up));
-        let (mut zones, mut candidates) = (HashMap::new(), Vec::new());
+        let mut nodes = Vec::new();
         for node in view.members.iter() {
             if !node.caches() || node.draining || !knows_pins(&node.version) {
                 continue;
@@ -37,12 +37,10 @@ impl KeeperRoster {
             let down_since =
                 if node.up { now } else { *self.down_since.entry(node.id).or_insert(now) };
             if now.saturating_sub(down_since) < self.repair_after {
-                let next_zone = zones.len() as u32;
-                let zone = *zones.entry(&node.zone).or_insert(next_zone);
-                candidates.push(KeeperCandidate { id: node.id, zone, is_up: node.up });
+                nodes.push(node);
             }
         }
-        candidates
+        describe_candidates(nodes.into_iter(), view)
     }
 }
 
@@ -62,8 +60,8 @@ mod tests {
         ];
         let view = ClusterView { members: members.into(), ..Default::default() };
         let mut roster = KeeperRoster::new(Duration::from_secs(10));
-        let up = KeeperCandidate { id: NodeId(1), zone: 0, is_up: true };
-        let down = KeeperCandidate { id: NodeId(2), zone: 1, is_up: false };
+        let up = KeeperCandidate { id: NodeId(1), zone: 0, is_up: true, weight: None };
+        let down = KeeperCandidate { id: NodeId(2), zone: 1, is_up: false, weight: None };
         assert_eq!(roster.update(Duration::from_secs(5), &view), [up, down]);
         assert_eq!(roster.update(Duration::from_secs(14), &view), [up, down]);
         assert_eq!(roster.update(Duration::from_secs(15), &view), [up]);

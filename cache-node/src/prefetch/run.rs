@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use serde::Deserialize;
 use shoal_base::backoff::Backoff;
+use shoal_edge::copies::CopyReply;
 use shoal_http::names::{CallerLogin, NamedRequest, redact_message, redact_name};
 use shoal_proto::ObjectKey;
 use shoal_proto::units::format_size;
@@ -18,10 +19,10 @@ use super::PrefetchCalls;
 use crate::admin::ControlError;
 use crate::admin::prefetches::PrefetchFailure;
 use crate::content::names::format_url;
-use crate::copies::placing::CopyWait;
-use crate::fetch::{HandoffResult, NamedObject};
-use crate::membership::owners::CopyTarget;
-use crate::membership::{ClusterView, Member, placement};
+use crate::copies::wait::CopyWait;
+use crate::fetch::NamedObject;
+use crate::membership::owners::NodeRank;
+use crate::membership::{ClusterView, Member};
 
 /// Most objects per prefetch that are fetched at the same time.
 const CONCURRENT_OBJECTS_MAX: usize = 16;
@@ -76,7 +77,9 @@ impl PrefetchTargets {
         }
         match self.count {
             None => Ok(nodes),
-            Some(count) if (1..=nodes.len()).contains(&count) => Ok(spread(&nodes, key, count)),
+            Some(count) if (1..=nodes.len()).contains(&count) => {
+                Ok(spread(nodes, NodeRank::new(view), key, count))
+            }
             Some(count) => Err(ControlError::invalid(
                 format!("to.count is {count}, and {} such nodes are up", nodes.len()),
                 format!("give a count of 1 to {}", nodes.len()),
@@ -86,12 +89,18 @@ impl PrefetchTargets {
 }
 
 /// Takes `count` nodes in the order of `key`, from each zone in turn. Draining nodes come last.
-fn spread(nodes: &[Member], key: &ObjectKey, count: usize) -> Vec<Member> {
-    let by_id: HashMap<_, _> = nodes.iter().map(|node| (node.id, node)).collect();
-    let (mut taken, mut ranked) = (HashMap::<&str, usize>::new(), Vec::new());
-    for node in placement::rank(key, by_id.keys().copied()).iter().filter_map(|id| by_id.get(id)) {
+fn spread(
+    mut nodes: Vec<Member>,
+    rank: NodeRank<'_>,
+    key: &ObjectKey,
+    count: usize,
+) -> Vec<Member> {
+    nodes.sort_by_cached_key(|node| rank.measure(key, node));
+    let mut taken = HashMap::<&str, usize>::new();
+    let mut ranked = Vec::new();
+    for node in &nodes {
         let round = taken.entry(node.zone.as_str()).or_default();
-        ranked.push(((node.draining, *round), *node));
+        ranked.push(((node.draining, *round), node));
         *round += usize::from(!node.draining);
     }
     ranked.sort_by_key(|(order, _)| *order);
@@ -280,16 +289,11 @@ impl PrefetchCalls {
                 }
                 Some((_, _, true)) => {}
                 // A node refuses the copy of an object that it has.
-                _ => match self
-                    .content
-                    .fetcher
-                    .hand_off_copy(key, object, CopyTarget::required(node.id))
-                    .await
-                {
-                    HandoffResult::Taken(length) => bytes = length,
-                    HandoffResult::Gone => return Err(gone()),
-                    HandoffResult::Refused if self.is_complete(key, chunks) => return Ok(bytes),
-                    HandoffResult::Refused => {}
+                _ => match self.content.fetcher.copies().require_copy(key, object, node.id).await {
+                    CopyReply::Taken(length) => bytes = length,
+                    CopyReply::Gone => return Err(gone()),
+                    _ if self.is_complete(key, chunks) => return Ok(bytes),
+                    _ => {}
                 },
             }
             wait.pause().await;

@@ -2,7 +2,6 @@
 //! keys. This module does not know how the view arrives or how members are reached.
 
 pub mod changes;
-pub mod handoff;
 pub mod losses;
 pub mod mode;
 pub mod owners;
@@ -94,6 +93,8 @@ pub struct Member {
     pub auto: bool,
     /// The node is about to leave: it hands its copies over and receives none.
     pub draining: bool,
+    /// The size of its store in MiB, rounded; 0 without a store, and up to release 0.3.
+    pub capacity_mib: u32,
 }
 
 impl Member {
@@ -190,12 +191,13 @@ impl TryFrom<v1::Member> for Member {
         Ok(Self {
             id: NodeId(info.node_id),
             role: if info.role() == v1::Role::Super { Role::Super } else { Role::Node },
+            version: info.build_version().to_owned(),
+            capacity_mib: info.capacity_mib(),
             name: info.name,
             cluster_address: info.cluster_address,
             edge_address: info.edge_address,
             admin_address: info.admin_address,
             zone: info.zone,
-            version: info.version,
             up,
             voter: wire.voter,
             auto: info.auto,
@@ -226,6 +228,7 @@ impl From<&Member> for v1::NodeInfo {
             auto: member.auto,
             draining: member.draining,
         }
+        .with_capacity(member.capacity_mib)
     }
 }
 
@@ -254,6 +257,25 @@ mod tests {
         assert_eq!(view.member(NodeId(2)), Some(&member(2)));
         assert_eq!(view.leader, None);
         assert_eq!(ClusterView::try_from(v1::View::from(&view)), Ok(view));
+    }
+
+    /// Replicas of release 0.3 store the version as they receive it.
+    #[test]
+    fn every_version_is_written_as_it_was_read() {
+        for (version, capacity_mib) in [
+            ("0.4.0+1a2b+mib.96", 96),
+            ("0.3.0", 0),
+            ("0.4.0+mib.0", 0),
+            ("0.4.0+mib.07", 0),
+            ("0.4.0+mib.+7", 0),
+            ("0.4.0+mib.99999999999", 0),
+            ("0.4.0+mib.1+mib.2", 2),
+        ] {
+            let wire = v1::Member::from(&Member { version: version.into(), ..member(1) });
+            let read = Member::try_from(wire.clone()).unwrap();
+            assert_eq!(read.capacity_mib, capacity_mib, "{version}");
+            assert_eq!(v1::Member::from(&read), wire);
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! PURE. Rendezvous hashing (Thaler and Ravishankar, 1998): each key ranks all candidates. If one
 //! is lost, only its own keys move, each to its next candidate.
+//!
+//! This hash chooses homes and spreads work. Copies follow the rank in [`super::owners`].
 
 use shoal_proto::{NodeId, ObjectKey};
 

@@ -17,7 +17,7 @@ impl Directory {
         if labels.hashes.len() <= PORTABLE_LABELS_MAX {
             return labels;
         }
-        fit_to_members(labels, &self.view().members, &self.config.me.version)
+        fit_to_members(labels, &self.view().members, self.config.me.build_version())
     }
 }
 

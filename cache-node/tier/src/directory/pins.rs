@@ -19,7 +19,7 @@ use super::homes::{Deadline, SuperNodeClient};
 use super::saved_pins::PinsFile;
 use super::{Directory, FenceTable};
 use crate::membership::Member;
-use crate::pins::copies::{KeeperCandidate, select_targets};
+use crate::pins::copies::{describe_candidates, select_targets};
 use crate::pins::decode_page;
 use crate::pins::mirror::{PinMirror, PinnedMatch};
 use crate::{ms, support};
@@ -105,12 +105,7 @@ impl Directory {
     pub fn guess_keepers(&self, key: &ObjectKey) -> Vec<Member> {
         let (mut nodes, has_lease) = (self.list_known_nodes(), self.has_session_lease());
         nodes.retain(|node| node.up || !has_lease);
-        let (mut zones, mut candidates) = (HashMap::new(), Vec::new());
-        for node in &nodes {
-            let next_zone = zones.len() as u32;
-            let zone = *zones.entry(&node.zone).or_insert(next_zone);
-            candidates.push(KeeperCandidate { id: node.id, zone, is_up: true });
-        }
+        let candidates = describe_candidates(nodes.iter(), &self.view());
         let targets = select_targets(key, GUESSED_KEEPERS_MAX, candidates.iter());
         let others = targets.iter().filter(|target| target.id != self.node_id());
         others.filter_map(|it| nodes.iter().find(|node| node.id == it.id).cloned()).collect()
@@ -221,7 +216,7 @@ impl Directory {
             return Ok(());
         }
         let members = self.view().members;
-        support::check_pin_support(&self.channels, &members, &self.config.me.version).await
+        support::check_pin_support(&self.channels, &members, self.config.me.build_version()).await
     }
 
     /// Changes a pin; returns the reason if the index refuses. The mirror is not updated.

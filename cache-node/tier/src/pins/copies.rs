@@ -7,6 +7,10 @@
 //! Invariant: the last keeper never releases, however the nodes' views differ and their messages
 //! are delayed. A node releases only on confirmations that it received after it last confirmed its
 //! own copy to anyone ([`ReleaseLedger`]), so two nodes cannot rely on each other.
+//!
+//! Keepers follow the rank of all other copies, so the first is the key's owner. Release 0.3 has a
+//! separate hash for pins. It applies until the last such node is upgraded, since the two releases
+//! would otherwise pass copies back and forth.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -15,6 +19,8 @@ use shoal_proto::wire::v1::KeepAnswer;
 use shoal_proto::{NodeId, ObjectKey};
 
 use super::{hash_pair, key_prefix};
+use crate::membership::owners::{KeyDistance, NodeRank};
+use crate::membership::{ClusterView, Member};
 
 /// A node that may keep objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,10 +31,30 @@ pub struct KeeperCandidate {
     pub zone: u32,
     /// False for a node that is down, but is expected to return with its copies.
     pub is_up: bool,
+    /// Its weight in the rank; `None` for all candidates while some node runs an earlier release.
+    pub weight: Option<u32>,
+}
+
+/// Describes the nodes that may keep objects.
+pub fn describe_candidates<'a>(
+    nodes: impl Iterator<Item = &'a Member> + Clone,
+    view: &ClusterView,
+) -> Vec<KeeperCandidate> {
+    let is_weighted =
+        NodeRank::new(view).is_weighted() && nodes.clone().all(|node| node.capacity_mib > 0);
+    let mut zones = HashMap::new();
+    let mut candidates = Vec::new();
+    for node in nodes {
+        let next_zone = zones.len() as u32;
+        let zone = *zones.entry(&node.zone).or_insert(next_zone);
+        let weight = is_weighted.then_some(node.capacity_mib);
+        candidates.push(KeeperCandidate { id: node.id, zone, is_up: node.up, weight });
+    }
+    candidates
 }
 
 /// Selects up to `copies` nodes for a key: each in the zone with the fewest copies so far, and
-/// within those zones by rendezvous hashing.
+/// within those zones by rank.
 pub fn select_targets<'a>(
     key: &ObjectKey,
     copies: usize,
@@ -39,7 +65,8 @@ pub fn select_targets<'a>(
         let others = candidates.clone().filter(|node| !targets.contains(node));
         let best = others.min_by_key(|node| {
             let in_zone = targets.iter().filter(|target| target.zone == node.zone).count();
-            (in_zone, Reverse(hash_pair(key_prefix(key), node.id.0)), node.id)
+            let distance = node.weight.map(|weight| KeyDistance::measure(key, node.id, weight));
+            (in_zone, distance, Reverse(hash_pair(key_prefix(key), node.id.0)), node.id)
         });
         let Some(best) = best else { break };
         targets.push(*best);

@@ -7,10 +7,14 @@ use shoal_proto::wire::v1::change_pin::Change;
 use shoal_proto::wire::v1::{self, KeepAnswer, PinPhase, PinRecord};
 use shoal_proto::{NodeId, ObjectId, ObjectKey};
 
-use super::copies::{CopySurvey, KeeperCandidate, ReleaseLedger, select_targets};
+use super::copies::{
+    CopySurvey, KeeperCandidate, ReleaseLedger, describe_candidates, select_targets,
+};
 use super::mirror::{GuestAccess, PinMirror};
 use super::records::{PinRecords, PinRefusal};
 use super::{PinnedObject, decode_page, encode_page};
+use crate::membership::owners::find_owner;
+use crate::membership::{ClusterView, Member};
 
 const QUOTA_BYTES: u64 = 1_000;
 
@@ -174,7 +178,9 @@ fn only_a_consistent_mirror_reports_objects_as_unpinned() {
 /// Nodes 0 to 8. Zone 0 has six of them, zone 1 two, and zone 2 one.
 fn nodes() -> Vec<KeeperCandidate> {
     let zones = (0..).zip([0, 0, 0, 0, 0, 0, 1, 1, 2]);
-    zones.map(|(id, zone)| KeeperCandidate { id: NodeId(id), zone, is_up: true }).collect()
+    zones
+        .map(|(id, zone)| KeeperCandidate { id: NodeId(id), zone, is_up: true, weight: Some(1) })
+        .collect()
 }
 
 #[test]
@@ -190,6 +196,23 @@ fn copies_are_spread_over_zones_and_evenly_within_them() {
     }
     assert!(kept[..6].iter().all(|count| (400..600).contains(count)), "{kept:?}");
     assert_eq!(select_targets(&pinned(1).key, 16, nodes.iter()).len(), 9);
+}
+
+#[test]
+fn the_first_keeper_is_the_owner_once_all_nodes_are_upgraded() {
+    let build_view = |capacities: [u32; 3]| {
+        let describe =
+            |(id, capacity_mib)| Member { capacity_mib, ..Member::node(NodeId(id), "a") };
+        ClusterView { members: (1..).zip(capacities).map(describe).collect(), ..Default::default() }
+    };
+    let [released, mixed, upgraded] = [[0, 0, 0], [16, 0, 96], [16, 16, 96]].map(build_view);
+    for key in (0..200).map(|number| pinned(number).key) {
+        let select = |view: &ClusterView| {
+            select_targets(&key, 2, describe_candidates(view.members.iter(), view).iter())
+        };
+        assert_eq!(select(&mixed), select(&released));
+        assert_eq!(select(&upgraded)[0].id, find_owner(&upgraded, &key).unwrap().id);
+    }
 }
 
 #[test]

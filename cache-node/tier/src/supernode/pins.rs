@@ -56,7 +56,7 @@ impl SuperNode {
             return Err(RpcError::retry(format!("super-node {id} has not reported its version")));
         }
         let members = self.index.members().0;
-        support::check_pin_support(&self.channels, &members, &self.info.version).await
+        support::check_pin_support(&self.channels, &members, self.info.build_version()).await
     }
 
     /// Lists changed records, linearizably.

@@ -55,8 +55,13 @@ impl SuperNode {
         let mut revision = change.base;
         if !(change.put.is_empty() && change.drop.is_empty()) {
             let members = self.index.members().0;
-            support::check_members(&self.channels, &members, &self.info.version, &change.put)
-                .await?;
+            support::check_members(
+                &self.channels,
+                &members,
+                self.info.build_version(),
+                &change.put,
+            )
+            .await?;
             let id = change.id;
             let outcome = self.submit(Command::ChangeSites(change)).await?;
             self.raft.wait_applied(outcome.position, ms(WRITE_DEADLINE_MS)).await?;

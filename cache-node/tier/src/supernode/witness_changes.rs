@@ -75,7 +75,7 @@ fn select(
     down: &mut Since<NodeId>,
 ) -> Option<Vec<v1::NodeInfo>> {
     let (members, _) = env.index().members();
-    let version = &env.info().version;
+    let version = env.info().build_version();
     // A build may report any version, so the first list waits until all have the same.
     let is_mixed = list_versions(&members).any(|other| other != version);
     if is_mixed && (current.is_empty() || has_earlier_release(&members, version)) {

@@ -60,7 +60,9 @@ pub(crate) fn select_witnesses<'a>(candidates: impl Iterator<Item = &'a Member>)
         ranked.push((*turn, member));
     }
     ranked.sort_by_key(|(turn, _)| *turn);
-    ranked.into_iter().take(WITNESSES_MAX).map(|(_, member)| member.into()).collect()
+    // A new capacity is no reason to change the list.
+    let describe = |member: &Member| NodeInfo { version: member.version.clone(), ..member.into() };
+    ranked.into_iter().take(WITNESSES_MAX).map(|(_, member)| describe(member)).collect()
 }
 
 /// Returns the witnesses that are silent, if they are enough to grant a peer lease.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use shoal_proto::ObjectId;
 use shoal_proto::wire::v1::follow_failed::Reason;
-use shoal_swarm::{CopyRequest, Source};
+use shoal_swarm::CopyRequest;
 
 use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
@@ -62,22 +62,8 @@ impl FlightJob {
         let key = self.key();
         self.flight.mark_decided();
         self.entry.ended(Reason::Gone, "this node pulls a pinned object");
-        let site = self.request.site.name().to_owned();
-        let (authority, target) = (String::new(), String::new());
-        let source = Source { site, authority, target, part: None, secure: false };
         let holder = self.inner.directory.node_id();
-        let copy = CopyRequest {
-            key,
-            object: Some(object),
-            holder,
-            lease: None,
-            source,
-            is_spare: false,
-            is_popular: false,
-            is_last: false,
-            filled_bytes: 0,
-            room: None,
-        };
+        let copy = CopyRequest::for_stored(key, object, holder, self.request.site.name());
         self.purpose = FlightPurpose::Copy(Box::new(copy));
         self.vouch_for(object).await;
         let indexed = self.inner.directory.find_chunk_holders(&key, &object).await;

@@ -26,7 +26,7 @@ impl Directory {
         let request = v1::AcquireRequest { only_look: true, ..request };
         let mut nodes = self.home_nodes(&key);
         nodes.truncate(HOMES_NOTIFIED);
-        let ranked = owners::rank(&key, self.view().nodes_staying().map(|node| node.id));
+        let ranked = owners::NodeRank::new(&self.view()).list_nodes(&key);
         for owner in ranked.into_iter().take(OWNERS_QUERIED) {
             if !nodes.contains(&owner) {
                 nodes.push(owner);

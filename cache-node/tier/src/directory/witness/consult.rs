@@ -130,7 +130,7 @@ impl Directory {
     /// releases answer no query.
     pub(super) fn may_rely_on_peers(&self) -> bool {
         self.check_not_refused().is_ok()
-            && !has_earlier_release(&self.view().members, &self.config.me.version)
+            && !has_earlier_release(&self.view().members, self.config.me.build_version())
     }
 
     /// The other witnesses at their latest addresses, and further nodes if the list is short.

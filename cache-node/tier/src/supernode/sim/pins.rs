@@ -126,8 +126,13 @@ impl KeeperWorld {
 
     fn live_nodes(&self) -> Vec<KeeperCandidate> {
         let live = (0..).zip(&self.nodes).filter(|(_, node)| !node.is_destroyed);
-        live.map(|(id, node)| KeeperCandidate { id: NodeId(id), zone: node.zone, is_up: true })
-            .collect()
+        live.map(|(id, node)| KeeperCandidate {
+            id: NodeId(id),
+            zone: node.zone,
+            is_up: true,
+            weight: Some(1 + id as u32 % 3),
+        })
+        .collect()
     }
 
     fn take_random_step(&mut self) {
