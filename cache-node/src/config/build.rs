@@ -277,6 +277,9 @@ impl SettingsReader<'_> {
             idle_timeout: self.value("edge.idle_timeout", "a duration of 1s to 1h", |text| {
                 duration(text, 1..=3_600)
             }),
+            connection_age: self.value("edge.connection_age", "a duration of 0s to 24h", |text| {
+                duration(text, 0..=86_400)
+            }),
             buffer_bytes: self
                 .read_memory_size("edge.buffer_memory", limit_bytes, memory::BUFFER_PART)
                 .unwrap_or_default(),

@@ -108,6 +108,9 @@ keys! {
     /// How long a client's connection stays open without a request, 1s to 1h; keep it longer than
     /// the load balancer's
     "edge.idle_timeout", "idle-timeout", "SHOAL_IDLE_TIMEOUT", "DURATION", "75s";
+    /// A client is told to reconnect when its connection has between half of this age and all of it,
+    /// so that load reaches new nodes; up to 24h, or 0s for never
+    "edge.connection_age", "connection-age", "SHOAL_CONNECTION_AGE", "DURATION", "3m";
     /// Memory for buffering the uploads and uncached responses of slow clients, for all sites; by
     /// default at most 1/16 of the memory limit
     "edge.buffer_memory", "buffer-memory", "SHOAL_BUFFER_MEMORY", "SIZE", "64MiB";

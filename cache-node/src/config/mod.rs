@@ -188,6 +188,8 @@ pub struct EdgeConfig {
     pub connections_max: usize,
     /// How long a client's connection stays open without a request.
     pub idle_timeout: Duration,
+    /// Highest age at which a client is told to reconnect; zero for never.
+    pub connection_age: Duration,
     /// Memory for all buffered uploads and uncached responses together, in bytes.
     pub buffer_bytes: u64,
     /// How long the node keeps serving after a stop signal.

@@ -471,6 +471,7 @@ async fn open_edge(
         unknown_host: cache.edge.unknown_host,
         connections_max: cache.edge.connections_max,
         idle_ms: u64::try_from(cache.edge.idle_timeout.as_millis()).unwrap_or(u64::MAX),
+        connection_age_ms: cache.edge.connection_age.as_millis() as u64,
         buffer_bytes: cache.edge.buffer_bytes,
         proxy_protocol_from: cache.edge.proxy_protocol_from.clone(),
         drain_ms: u64::try_from(cache.edge.finish_within.as_millis()).unwrap_or(u64::MAX),

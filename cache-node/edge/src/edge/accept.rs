@@ -3,6 +3,10 @@
 //! Invariants: every connection is a task of one group, which ends before [`serve`] returns.
 //! Requests in flight when the edge stops may finish until the drain deadline; after it, their
 //! connections are closed.
+//!
+//! Decided: a connection is *retired* at a random age, so that a load balancer can move its client
+//! to a new node. Only a response announces that, by `Connection: close` or `GOAWAY`. A timer
+//! could close the connection just when the client sends a request.
 
 use std::future::poll_fn;
 use std::io;
@@ -30,6 +34,7 @@ use super::transport::proxy_protocol::{ConnectionSource, read_proxy_header};
 use super::transport::stream::{ClientStream, ParkedConnection};
 use super::transport::upload::{ClientUpload, discard_rest};
 use super::{Edge, EdgeTls, pipeline};
+use crate::clock;
 use crate::origin::ClientConnectionId;
 use crate::refusals::LoggedRefusals;
 use crate::socket::Socket;
@@ -129,7 +134,7 @@ async fn wait_for_close(stop: &CancellationToken, close_requested: &Notify) {
 }
 
 /// Drives a connection to its end. It closes gracefully when the server stops or the
-/// connection has been idle too long, and immediately when connections are aborted. `$poll` polls
+/// connection is retired or idle, and immediately when connections are aborted. `$poll` polls
 /// it. This is a macro because the two connection types share no trait. The connection is boxed to
 /// keep a parked connection's task small.
 macro_rules! drive {
@@ -183,8 +188,11 @@ impl ConnectionServer {
     ) -> io::Result<ConnectionSource> {
         static ACCEPTED: AtomicU64 = AtomicU64::new(0);
         let id = Some(ClientConnectionId(ACCEPTED.fetch_add(1, Ordering::Relaxed)));
+        let random = clock::random_u64().unwrap_or_default();
+        let age = choose_age(self.edge.config.connection_age_ms, random);
+        let retires_at = age.map(|age| clock::monotonic() + age);
         if !self.edge.config.proxy_protocol_from.iter().any(|range| range.contains(peer)) {
-            return Ok(ConnectionSource { address: Some(peer), had_tls: false, id });
+            return Ok(ConnectionSource { address: Some(peer), had_tls: false, id, retires_at });
         }
         let source = read_proxy_header(stream).await.inspect_err(|error| {
             if error.kind() == io::ErrorKind::InvalidData && self.proxy_refusals.is_first(peer, ())
@@ -196,7 +204,7 @@ impl ConnectionServer {
                 );
             }
         })?;
-        Ok(ConnectionSource { address: source.address.or(Some(peer)), id, ..source })
+        Ok(ConnectionSource { address: source.address.or(Some(peer)), id, retires_at, ..source })
     }
 
     /// Serves a client until its connection ends.
@@ -263,6 +271,12 @@ impl ConnectionServer {
             tracing::debug!(%error, "a client's connection ended early");
         }
     }
+}
+
+/// The age at which a connection is retired: from half of `max_ms` to all of it, so that clients that
+/// connected together do not reconnect together. `None` if `max_ms` is 0.
+pub(super) fn choose_age(max_ms: u64, random: u64) -> Option<Duration> {
+    (max_ms > 0).then(|| Duration::from_millis(max_ms - random % (max_ms / 2 + 1)))
 }
 
 /// Performs the TLS handshake, if any.

@@ -154,7 +154,7 @@ impl PlainClient {
     /// Builds the response to the next request; `None` if the request needs hyper.
     fn prepare_response(&mut self, edge: &Edge) -> Option<PlainResponse> {
         let start = clock::monotonic();
-        if edge.leaving.load(Ordering::Relaxed) {
+        if edge.leaving.load(Ordering::Relaxed) || self.client.is_retired(start) {
             return None;
         }
         let (target, end) = find_target(&self.read)?;

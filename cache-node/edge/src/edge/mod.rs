@@ -77,6 +77,8 @@ pub struct EdgeConfig {
     /// Longest wait for a connection's next request. While all connection slots are taken, HTTP/1
     /// connections are closed after `head_ms` instead.
     pub idle_ms: u64,
+    /// Highest age at which a connection's next response tells its client to reconnect; 0 for never.
+    pub connection_age_ms: u64,
     /// Idle time after which an HTTP/1 connection is parked to save memory.
     pub park_ms: u64,
     /// Idle timeout while reading a request body.
@@ -98,6 +100,7 @@ impl Default for EdgeConfig {
             connections_max: 16_384,
             head_ms: 10_000,
             idle_ms: 75_000,
+            connection_age_ms: 180_000,
             park_ms: 100,
             upload_silence_ms: 30_000,
             stall_ms: 60_000,

@@ -152,6 +152,10 @@ impl ResponseFinisher {
         if version < Version::HTTP_2 {
             connection.next_body.set(request.body().size_hint().exact());
         }
+        let is_retired = connection.client.is_retired(start);
+        if is_retired && connection.is_http2 {
+            connection.close_requested.notify_one();
+        }
         let log = edge.access.as_ref().and_then(|_| {
             let head = RequestHead::new(request, &edge.mark);
             PendingAccessEntry::begin(edge, start, &head, connection.client.address)
@@ -164,7 +168,8 @@ impl ResponseFinisher {
                 && request.headers().is_grpc(),
             is_from_child: chain::is_from_child(request.headers()),
             version,
-            closes: request.headers().contains_key(TRANSFER_ENCODING),
+            closes: (is_retired && !connection.is_http2)
+                || request.headers().contains_key(TRANSFER_ENCODING),
             request_trace: RequestTrace::new(edge, trace::client_request_id(request.headers())),
             log,
             in_flight: connection.begin_request(),

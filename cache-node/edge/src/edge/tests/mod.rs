@@ -27,6 +27,7 @@ mod probes;
 mod proxies;
 mod purge;
 mod responses;
+mod retirement;
 mod rig;
 mod routing;
 mod secure;

@@ -79,7 +79,7 @@ async fn send_to_fast_path(edge: &Edge, request: &str) -> RawResponse {
     client.write_all(request.as_bytes()).await.unwrap();
     client.shutdown().await.unwrap();
     let socket = Socket::Left(listener.accept().await.unwrap().0);
-    let source = ConnectionSource { address: Some(address.ip()), had_tls: false, id: None };
+    let source = ConnectionSource { address: Some(address.ip()), ..Default::default() };
     let opened = ParkedConnection::open(socket, source, Duration::from_secs(30));
     let plain = PlainClient::new(opened.await.unwrap().0, &edge.config);
     let (never, mut text) = (CancellationToken::new(), String::new());

@@ -37,7 +37,7 @@ pub(crate) struct ClientConnection {
     pub(crate) parked: Mutex<Option<ParkedConnection>>,
     /// The socket, if hyper has closed its own side while the client may still be sending.
     pub(crate) lingering: Mutex<Option<Socket>>,
-    /// Notified when the connection was idle for too long and should end gracefully.
+    /// Notified when the connection is retired or was idle for too long, and should end gracefully.
     pub(crate) close_requested: Notify,
     created: Instant,
     begun: AtomicU32,

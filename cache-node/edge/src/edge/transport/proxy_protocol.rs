@@ -10,6 +10,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Instant;
 
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -40,6 +41,14 @@ pub(crate) struct ConnectionSource {
     pub(crate) had_tls: bool,
     /// Assigned once the connection is accepted, and kept while it is parked.
     pub(crate) id: Option<ClientConnectionId>,
+    /// From when a response tells the client to reconnect. Assigned and kept like `id`.
+    pub(crate) retires_at: Option<Instant>,
+}
+
+impl ConnectionSource {
+    pub(crate) fn is_retired(&self, now: Instant) -> bool {
+        self.retires_at.is_some_and(|at| at <= now)
+    }
 }
 
 /// The result of parsing the first bytes of a connection.
@@ -77,7 +86,7 @@ pub(crate) async fn read_proxy_header(stream: &mut TcpStream) -> io::Result<Conn
             ParsedProxyHeader::Valid { length, extensions_at, source } => {
                 skip(stream, extensions_at - consumed).await?;
                 let had_tls = read_extensions(stream, length - extensions_at).await?;
-                return Ok(ConnectionSource { address: source, had_tls, id: None });
+                return Ok(ConnectionSource { address: source, had_tls, ..Default::default() });
             }
         }
     }
@@ -228,7 +237,7 @@ mod tests {
                 let mut rest = String::new();
                 server.read_to_string(&mut rest).await.unwrap();
                 let had_tls = header.ends_with(&TLS_EXTENSION);
-                let expected = ConnectionSource { address: source, had_tls, id: None };
+                let expected = ConnectionSource { address: source, had_tls, ..Default::default() };
                 assert_eq!((found.unwrap(), &*rest), (expected, "GET /"), "{header:?} at {split}");
             }
         }

@@ -184,6 +184,13 @@ impl ClientStream {
         Pin::new(&mut self.socket).poll_write_vectored(cx, &pieces[..before])
     }
 
+    /// Whether the rest of a request, or a pipelined one, may still arrive. A closed socket would answer
+    /// it with a reset, which discards the unsent part of the last response.
+    fn may_receive_more(&mut self) -> bool {
+        !self.heads.is_between_requests(&self.connection.next_body)
+            || self.connection.client.is_retired(clock::monotonic())
+    }
+
     fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         self.stall.poll(cx).map(|()| ErrorKind::TimedOut.into())
     }
@@ -267,7 +274,7 @@ impl Drop for ClientStream {
             // With a linger time of zero, closing the socket resets the connection.
             let _ = tcp(socket).set_zero_linger();
         } else if self.is_shut_down
-            && !self.heads.is_between_requests(&self.connection.next_body)
+            && self.may_receive_more()
             && let Either::Left(socket) =
                 std::mem::replace(&mut self.socket, Either::Right(tokio::io::empty()))
         {
