@@ -49,6 +49,7 @@ mod frequent_names;
 mod index;
 mod labels;
 mod machine;
+mod miss_curve;
 mod pins;
 mod registry;
 mod sites;
@@ -66,6 +67,7 @@ pub use labels::{
     AdminRefusal, ClientLimit, PerRefusal, PerSource, ResponseSource, StaleReason, StatusClass,
 };
 pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
+pub use miss_curve::{CURVE_PERCENTS, MissCurveMetrics};
 pub use pins::PinMetrics;
 pub use registry::Metrics;
 pub use sites::{SiteCounters, SiteMetrics};

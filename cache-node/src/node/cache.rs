@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use super::auto::AutoRole;
 use super::figures::NodeCounters;
 use super::routes::{self, CacheNodeCalls};
-use super::{NodeError, RunningMember, certificates, disk, mode, ready};
+use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, ready};
 use crate::calls::may_stop::MayStopCall;
 use crate::calls::members::MemberCalls;
 use crate::calls::tier::{TierAccess, TierCalls};
@@ -91,6 +91,7 @@ pub(super) async fn run(
     node.enable_admin(running, cache, prefetches.clone(), &groups);
     node.serve_members(running, cache, service, prefetches, cluster, &groups);
     node.keep_copies(running, &groups.session)?;
+    miss_curve::export(&node.counters.store, &node.directory, &running.metrics)?;
     let refusals = disk::report_refusals(running.ready.clone(), node.counters.store.refusal());
     groups.session.spawn_until_stopped("disk-refusals", refusals);
     groups.session.spawn_until_stopped("site-monitor", node.counters.sites.clone().run());

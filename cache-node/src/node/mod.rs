@@ -10,6 +10,7 @@
 //! | `routes` | the table of all control calls |
 //! | `certificates` | reloads certificates |
 //! | `disk`, `open_files` | free space; the limit of open files |
+//! | `miss_curve` | exports the misses that other sizes of the store would have |
 //! | `capability`, `selection` | the measurements for choosing super-nodes; the choice, for the status |
 //! | `figures`, `ready`, `mode` | counters, the readiness of a caching node, and the member's mode |
 //!
@@ -23,6 +24,7 @@ mod capability;
 mod certificates;
 mod disk;
 mod figures;
+mod miss_curve;
 mod mode;
 mod open_files;
 mod ready;

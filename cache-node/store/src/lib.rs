@@ -13,6 +13,7 @@
 //! | [`object`], [`cached_read`] | an object in use by a reader; reads that need no waiting |
 //! | [`shared`], [`removal`], [`room`] | commits, removals, evictions |
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
+//! | [`miss_curve`] | estimates the misses of smaller and larger stores |
 //! | [`finish_queue`] | finishes small objects in batches |
 //! | [`file_ids`] | numbers the bodies |
 //! | [`bulky`] | objects that are too large for a second copy in a full cluster |
@@ -68,6 +69,7 @@ mod free_blocks;
 mod full_start;
 mod health;
 mod memory;
+pub mod miss_curve;
 mod object;
 mod pack;
 mod pages;
