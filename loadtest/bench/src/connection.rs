@@ -1,7 +1,7 @@
 //! HTTP/1.1 connections for the benchmarks' own clients: one request at a time, no pool and no
 //! retries.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{io, net::SocketAddr, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
@@ -49,6 +49,16 @@ impl BenchConnection {
     /// Requests `path`, and returns the response with its body unread.
     pub(super) async fn get(&mut self, path: &str) -> io::Result<Response<Incoming>> {
         self.send(Request::get(path), Bytes::new()).await
+    }
+
+    /// Like [`Self::get`], for a range that is not empty.
+    pub(super) async fn get_range(
+        &mut self,
+        path: &str,
+        range: &Range<u64>,
+    ) -> io::Result<Response<Incoming>> {
+        let value = format!("bytes={}-{}", range.start, range.end - 1);
+        self.send(Request::get(path).header(header::RANGE, value), Bytes::new()).await
     }
 
     async fn send(

@@ -22,6 +22,10 @@ const OFFLOAD_COLUMNS: [&str; 7] = [
     "rss_peak_bytes",
     "disk_mean_bytes",
 ];
+/// The CSV columns that only `--content events` fills.
+const EVENT_COLUMNS: [&str; 2] = ["event", "cpu_us_per_event"];
+/// The CSV columns that only `--only large-file` fills.
+const LARGE_FILE_COLUMNS: [&str; 3] = ["source", "mb_per_s", "cpu_s_per_gb"];
 
 /// Whether this machine can run the benchmark; if not, the test is skipped.
 fn can_run_with(programs: &[&str]) -> bool {
@@ -79,9 +83,10 @@ async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
 
     let mut found = BTreeSet::new();
     collect_keys(&report, "", &mut found);
-    found.extend(OFFLOAD_COLUMNS.map(|column| format!("results.offload[].{column}")));
-    let lines =
-        files.check(&found, &["results.runs[]", "results.workload_runs[]", "results.offload[]"]);
+    // The tests of the other parts check their columns.
+    let others = OFFLOAD_COLUMNS.iter().chain(&EVENT_COLUMNS).chain(&LARGE_FILE_COLUMNS);
+    found.extend(others.map(|column| format!("other_parts.{column}")));
+    let lines = files.check(&found, &["results.runs[]", "results.workload_runs[]", "other_parts"]);
     assert_eq!(lines, runs.len() + workloads.len(), "one round of each");
 
     // Saved for inspection: ci/artefacts.sh collects it.
@@ -142,6 +147,57 @@ async fn sharded_nginx_evicts_during_a_short_run_at_length() {
     let run = &output.json()["results"]["offload"][0];
     // Without eviction, the caches would hold about 140 MiB.
     assert!((24 << 20..80 << 20).contains(&run["disk_peak_bytes"].as_u64().unwrap()), "{run}");
+}
+
+#[tokio::test]
+async fn nginx_with_tls_fetches_films_in_slices_at_length() {
+    if !can_run_with(&["nginx"]) {
+        return;
+    }
+    let line =
+        "http --only offload --content films --servers 2 --systems nginx-tls --shrink 5 --json";
+    let output = loadtest(line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let run = &output.json()["results"]["offload"][0];
+    let figure = |key: &str| run[key].as_f64().unwrap();
+    let slices = figure("origin_pct") * figure("requests") / 100.0;
+    let fetched_mib = figure("origin_bytes_pct") * figure("served_bytes") / 100.0 / 1_048_576.0;
+    assert!(slices > 0.0 && (fetched_mib - slices).abs() < 0.5, "{run}");
+}
+
+#[tokio::test]
+async fn events_are_measured_separately_at_length() {
+    if !can_run_with(&[]) {
+        return;
+    }
+    let line =
+        "http --only offload --content events --servers 2 --systems shoal --shrink 20 --json";
+    let output = loadtest(line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let rows = &output.json()["results"]["events"];
+    for (number, event) in ["idle-second", "fill", "peer-read", "hit"].into_iter().enumerate() {
+        assert_eq!(rows[number]["event"], event, "{rows}");
+        assert!(EVENT_COLUMNS.iter().all(|column| !rows[number][column].is_null()), "{rows}");
+    }
+    assert!(rows[1]["origin_pct"].as_f64().unwrap() >= 100.0, "{rows}");
+    assert!(rows[2]["peer_pct"].as_f64().unwrap() > 0.0, "{rows}");
+}
+
+#[tokio::test]
+async fn large_file_is_measured_from_three_sources_at_length() {
+    if !can_run_with(&["nginx", "curl"]) {
+        return;
+    }
+    let output = loadtest("http --only large-file --size 12MiB --rounds 1 --json").await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
+    let rows = report["results"]["large_file"].as_array().unwrap();
+    assert_eq!(rows.len(), 3 * 2, "three sources, two kinds of server: {report}");
+    for row in rows {
+        assert!(LARGE_FILE_COLUMNS.iter().all(|column| !row[column].is_null()), "{row}");
+    }
+    let targets = report["targets"].as_array().unwrap();
+    assert!(targets.iter().all(|target| target["value"].as_f64().unwrap() > 0.0), "{report}");
 }
 
 /// Processes whose command line names the folder.

@@ -96,6 +96,15 @@ pub(super) fn cache(folder: &Path, addresses: &ServerAddresses, options: &CacheO
     nginx(folder, *workers, &server)
 }
 
+/// The directives for TLS between servers of nginx, with `cert.pem` and `key.pem` from `folder`.
+pub(super) fn format_internal_tls(folder: &Path) -> String {
+    let at = folder.display();
+    format!(
+        "ssl_certificate {at}/cert.pem; ssl_certificate_key {at}/key.pem;\n\
+         ssl_protocols TLSv1.3; proxy_ssl_protocols TLSv1.3;"
+    )
+}
+
 /// A whole configuration file, with `servers` in its `http` block.
 pub(super) fn nginx(folder: &Path, workers: usize, servers: &str) -> String {
     let at = folder.display();

@@ -9,12 +9,14 @@
 //! | `first_download` | first downloads of a large object |
 //! | `workloads` | many objects, access logs, disk and misses, against nginx |
 //! | `offload` | a cluster with full disks, against sharded nginx |
+//! | `large_file` | one large file from the origin, from disk and from a peer, against nginx |
 //! | `results` | the measured figures |
 //! | `targets` | the performance targets |
 
 mod clients;
 mod configs;
 mod first_download;
+pub mod large_file;
 pub mod offload;
 mod pace;
 mod parse;
@@ -75,7 +77,10 @@ pub async fn bench(scenario: &HttpScenario, stop: &CancellationToken) -> Result<
 async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResults) -> Result<()> {
     raise_open_files();
     if scenario.only == Some(HttpPart::Offload) {
-        return offload::measure(scenario, folder, &mut results.offload).await;
+        return offload::measure(scenario, folder, results).await;
+    }
+    if scenario.only == Some(HttpPart::LargeFile) {
+        return large_file::measure(scenario, folder, &mut results.large_file_runs).await;
     }
     let hashes = write_files(scenario, &folder.join("files"))?;
     write_certificate(folder)?;

@@ -15,7 +15,9 @@ use shoal_load::units::{show_bytes, show_duration, show_number};
 use shoal_proto::limits::OBJECT_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
 
-use super::offload::{self, flags::OffloadFlags};
+use super::large_file::{self, DEFAULT_FILE_BYTES};
+use super::offload;
+use super::offload::flags::{OffloadFlags, OffloadSystem};
 use super::results::{HttpResults, HttpRun, Protocol, Server};
 use super::workloads::results::WorkloadMedians;
 use super::workloads::{self, Workload};
@@ -34,6 +36,8 @@ pub enum HttpPart {
     Workloads,
     /// A cluster with more content than disk, against sharded nginx.
     Offload,
+    /// One large file from the origin, from disk and from a peer, against two chained nginx caches.
+    LargeFile,
 }
 
 /// Flags of `http`.
@@ -45,7 +49,10 @@ nginx-light, varnish, wrk, nghttp2-client, util-linux; `ci/deps.sh http` install
 for meaningful figures. The mixed workload needs 10 GB in the temporary directory.
 
 --only offload compares whole clusters instead, once each and on all processors. It needs only nginx, and uses
-the flags marked Offload, --shrink, --shoal and --enforce.")]
+the flags marked Offload, --shrink, --shoal and --enforce.
+
+--only large-file also runs on all processors. It needs nginx, curl, and three times --size in the temporary
+directory. It uses --size, --rounds, --systems, --shoal and --enforce.")]
 pub struct HttpScenario {
     /// Servers to compare with.
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',', default_value = "nginx,varnish")]
@@ -90,6 +97,9 @@ pub struct HttpScenario {
     /// Also measure the first download of the largest object, with and without a copy on a second node.
     #[arg(long)]
     pub first_download: bool,
+    /// Large-file: the size of the file [default: 1GiB].
+    #[arg(long = "size", value_name = "SIZE", value_parser = size(1..=OBJECT_BYTES_MAX))]
+    pub file_bytes: Option<u64>,
     /// The flags of `--only offload`.
     #[command(flatten)]
     pub offload: OffloadFlags,
@@ -133,12 +143,30 @@ pub struct HttpRatio {
     pub p99: Option<f64>,
 }
 
+impl HttpScenario {
+    fn check_large_file(&mut self) -> Result<(), UsageError> {
+        let others = OffloadFlags { systems: Vec::new(), ..self.offload.clone() };
+        if others != OffloadFlags::default() || !self.workloads.is_empty() {
+            return Err(UsageError::new(
+                "--only large-file excludes --workloads and the flags of offload; use --size, \
+                 --rounds and --systems",
+            ));
+        }
+        self.file_bytes.get_or_insert(DEFAULT_FILE_BYTES);
+        if self.offload.systems.is_empty() {
+            self.offload.systems = vec![OffloadSystem::Nginx, OffloadSystem::Shoal];
+        }
+        Ok(())
+    }
+}
+
 impl Benchmark for HttpScenario {
     type Measurements = HttpComparison;
 
     const COLUMNS: &'static str = "server,protocol,object_bytes,requests_per_s,gb_per_s,p50_us,p99_us,busy_cores,\
          cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes,workload,origin_pct,logged_pct,\
-         content,servers,system,origin_bytes_pct,written_per_byte,rss_peak_bytes,disk_mean_bytes";
+         content,servers,system,origin_bytes_pct,written_per_byte,rss_peak_bytes,disk_mean_bytes,\
+         event,cpu_us_per_event,source,mb_per_s,cpu_s_per_gb";
 
     fn enforces_targets(&self) -> bool {
         self.enforce
@@ -147,6 +175,12 @@ impl Benchmark for HttpScenario {
     fn check(&mut self) -> Result<(), UsageError> {
         self.against.sort_unstable();
         self.against.dedup();
+        if self.only == Some(HttpPart::LargeFile) {
+            return self.check_large_file();
+        }
+        if self.file_bytes.is_some() {
+            return Err(UsageError::new("--size applies to one part; add --only large-file"));
+        }
         if self.only == Some(HttpPart::Offload) {
             if !self.workloads.is_empty() {
                 return Err(UsageError::new("--only offload excludes --workloads; use --content"));
@@ -155,8 +189,8 @@ impl Benchmark for HttpScenario {
         }
         if self.offload != OffloadFlags::default() {
             return Err(UsageError::new(
-                "--content, --systems, --servers, --disk, --requests, --seed and --trace apply to \
-                 one part; add --only offload",
+                "--content, --patterns, --systems, --servers, --disk, --requests, --seed and \
+                 --trace apply to one part; add --only offload",
             ));
         }
         match (self.only, self.workloads.is_empty()) {
@@ -194,6 +228,9 @@ impl Benchmark for HttpScenario {
         if self.only == Some(HttpPart::Offload) {
             targets.extend(offload::results::evaluate(&results.offload_ratios));
         }
+        if self.only == Some(HttpPart::LargeFile) {
+            targets.extend(large_file::results::evaluate(&results.large_file));
+        }
         let results = HttpComparison { ratios: ratios(&results), results };
         Ok(BenchOutcome { results, targets, interrupted, failed: false })
     }
@@ -202,6 +239,9 @@ impl Benchmark for HttpScenario {
         let (scenario, found) = (&report.scenario, &report.found);
         if scenario.only == Some(HttpPart::Offload) {
             return build_offload_sheet(report);
+        }
+        if scenario.only == Some(HttpPart::LargeFile) {
+            return build_large_file_sheet(report);
         }
         let setting = format!(
             "{} connections, {} per object, median of {} rounds; servers on {} of {} processors, clients \
@@ -223,18 +263,39 @@ impl Benchmark for HttpScenario {
     }
 
     fn csv_rows(found: &HttpComparison) -> Vec<Value> {
-        let HttpResults { runs, workload_runs, offload, .. } = &found.results;
-        [to_json_rows(runs), to_json_rows(workload_runs), to_json_rows(offload)].concat()
+        let HttpResults { runs, workload_runs, offload, events, large_file_runs, .. } =
+            &found.results;
+        [
+            to_json_rows(runs),
+            to_json_rows(workload_runs),
+            to_json_rows(offload),
+            to_json_rows(events),
+            to_json_rows(large_file_runs),
+        ]
+        .concat()
     }
 }
 
 fn build_offload_sheet(report: &BenchReport<HttpScenario, HttpComparison>) -> Sheet<'_> {
-    let HttpResults { offload: runs, offload_ratios, .. } = &report.found.results;
+    let HttpResults { offload: runs, offload_ratios, events, .. } = &report.found.results;
     let (seed, cores) = (report.scenario.offload.seed.unwrap_or_default(), report.cores);
     let setting = format!("seed {seed}; servers, clients and origin share {cores} processors");
     let mut sheet = report.base_sheet("A cluster compared with sharded nginx", setting);
     sheet.problems.extend(offload::results::list_warnings(runs));
     sheet.sections.extend(offload::results::build_sections(runs, offload_ratios));
+    sheet.sections.push(offload::events::build_section(events));
+    sheet
+}
+
+fn build_large_file_sheet(report: &BenchReport<HttpScenario, HttpComparison>) -> Sheet<'_> {
+    let setting = format!(
+        "{}, median of {} rounds; servers, client and origin share {} processors",
+        show_bytes(report.scenario.file_bytes.unwrap_or(DEFAULT_FILE_BYTES)),
+        report.scenario.rounds,
+        report.cores,
+    );
+    let mut sheet = report.base_sheet("A large file, compared with two nginx caches", setting);
+    sheet.sections.extend(large_file::results::build_sections(&report.found.results.large_file));
     sheet
 }
 
@@ -351,6 +412,9 @@ mod tests {
             ("--only hot-objects --workloads disk", "--workloads"),
             ("--only workloads --against varnish", "--against"),
             ("--servers 3", "--only offload"),
+            ("--size 1GiB", "--only large-file"),
+            ("--only large-file --servers 3", "--size"),
+            ("--only offload --patterns --content web", "--patterns"),
             ("--only offload --workloads disk", "--content"),
             ("--only offload --servers 3,51", "--servers"),
             ("--only offload --disk 100MiB", "--disk"),

@@ -6,6 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::Display;
 
+use super::large_file::{self, results::FileDownload};
+use super::offload::events::EventCost;
 use super::offload::results::{OffloadRatio, OffloadRun, compute_ratios};
 use super::workloads::results::{WorkloadMedians, WorkloadRun, summarize};
 use crate::runner::medians;
@@ -162,6 +164,12 @@ pub struct HttpResults {
     pub offload: Vec<OffloadRun>,
     /// Shoal's runs in `offload` relative to nginx's.
     pub offload_ratios: Vec<OffloadRatio>,
+    /// With `--content events`: the CPU time of each kind of event.
+    pub events: Vec<EventCost>,
+    /// With `--only large-file`: medians of each source and kind of server.
+    pub large_file: Vec<FileDownload>,
+    /// Every download of the large file, in order.
+    pub large_file_runs: Vec<FileDownload>,
     /// True when a signal ended it early.
     pub interrupted: bool,
 }
@@ -177,6 +185,7 @@ impl HttpResults {
         self.medians = all.filter_map(medians).collect();
         self.workloads = summarize(&self.workload_runs);
         self.offload_ratios = compute_ratios(&self.offload);
+        self.large_file = large_file::results::summarize(&self.large_file_runs);
     }
 
     /// The median run of a server.

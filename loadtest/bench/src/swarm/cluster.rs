@@ -59,7 +59,7 @@ pub(super) fn create_lab(scenario: &SwarmScenario, super_nodes: u16) -> Result<N
     let nodes = (0..scenario.nodes).map(|at| in_zone("node", at));
     let super_nodes = (0..super_nodes).map(|at| in_zone("super", at));
     let hosts = nodes.chain(super_nodes).chain([(ORIGIN.to_owned(), None)]);
-    NetworkLab::new(hosts, scenario.zones, Some(scenario.rate_bits_per_s))
+    NetworkLab::new(hosts, scenario.zones, scenario.link_limit())
 }
 
 impl SwarmCluster {

@@ -128,7 +128,7 @@ async fn run_round(
                 Some(get) => get,
                 None => break,
             },
-            _ = samples.tick() => {
+            _ = samples.tick(), if scenario.link_limit().is_some() => {
                 carried.push((clock.now(), cluster.lab.host_traffic("node-")));
                 continue;
             }

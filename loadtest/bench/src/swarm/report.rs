@@ -24,6 +24,10 @@ use crate::runner::{
 const ZONES_MAX: u16 = 16;
 /// Allowed link rates, in bits per second.
 const RATES_BITS_PER_S: std::ops::RangeInclusive<u64> = 1_000_000..=100_000_000_000;
+/// Without a limit on the links, the ideal time is that of this rate.
+const UNLIMITED_IDEAL_BITS_PER_S: u64 = 10_000_000_000;
+/// Without a limit on the links, a round may take this many times the ideal time per node.
+const UNLIMITED_FACTOR_PER_NODE: u32 = 100;
 /// A round may take `LIMIT_FACTOR` times the ideal time, plus `LIMIT_SLACK`.
 const LIMIT_FACTOR: u32 = 20;
 const LIMIT_SLACK: Duration = Duration::from_secs(60);
@@ -55,7 +59,8 @@ pub struct SwarmScenario {
     #[arg(long = "size", value_name = "BYTES", default_value = "256MiB")]
     #[arg(value_parser = size(1..=64 << 30))]
     pub size_bytes: u64,
-    /// The rate of each link in each direction, such as 100Mbit.
+    /// The rate of each link in each direction, such as 100Mbit. With unlimited, reports show 0,
+    /// and the ideal time is that of 10Gbit.
     #[arg(long = "rate", value_name = "BITS_PER_S", default_value = "100Mbit", value_parser = parse_link_rate)]
     pub rate_bits_per_s: u64,
     /// Zones over which nodes and super-nodes are spread.
@@ -99,22 +104,35 @@ pub struct SwarmScenario {
 }
 
 impl SwarmScenario {
+    /// The rate of each link in bits per second, unless it is unlimited.
+    pub fn link_limit(&self) -> Option<u64> {
+        (self.rate_bits_per_s > 0).then_some(self.rate_bits_per_s)
+    }
+
     /// The ideal time: one download over a dedicated link, without any overhead.
     pub fn ideal(&self) -> Duration {
-        Duration::from_secs_f64(self.size_bytes as f64 * 8.0 / self.rate_bits_per_s as f64)
+        let bits_per_s = self.link_limit().unwrap_or(UNLIMITED_IDEAL_BITS_PER_S);
+        Duration::from_secs_f64(self.size_bytes as f64 * 8.0 / bits_per_s as f64)
     }
 
     /// How long a round may take.
     pub fn limit(&self) -> Duration {
-        self.ideal() * LIMIT_FACTOR + LIMIT_SLACK
+        let factor = match self.link_limit() {
+            Some(_) => LIMIT_FACTOR,
+            None => UNLIMITED_FACTOR_PER_NODE * u32::from(self.nodes),
+        };
+        self.ideal() * factor + LIMIT_SLACK
     }
 }
 
-/// Parses `100Mbit`, `1Gbit`, `500000kbit`, or plain bits per second.
+/// Parses `100Mbit`, `1Gbit`, `500000kbit`, or plain bits per second. `unlimited` is 0.
 fn parse_link_rate(text: &str) -> Result<u64, String> {
+    if text == "unlimited" {
+        return Ok(0);
+    }
     let units = [("kbit", 1_000), ("mbit", 1_000_000), ("gbit", 1_000_000_000), ("", 1)];
     let found = parse_scaled(&text.to_ascii_lowercase(), &units, RATES_BITS_PER_S);
-    found.ok_or_else(|| "write 1Mbit to 100Gbit, for example 100Mbit".to_owned())
+    found.ok_or_else(|| "write 1Mbit to 100Gbit, for example 100Mbit, or unlimited".to_owned())
 }
 
 impl Benchmark for SwarmScenario {
@@ -139,7 +157,7 @@ impl Benchmark for SwarmScenario {
         stop: &CancellationToken,
     ) -> anyhow::Result<BenchOutcome<Self::Measurements>> {
         let results = super::bench(self, stop).await?;
-        let targets = super::targets::evaluate(&results);
+        let targets = super::targets::evaluate(&results, self.link_limit().is_some());
         let (interrupted, failed) = (results.interrupted, results.failed > 0);
         Ok(BenchOutcome { results: Results { results }, targets, interrupted, failed })
     }
@@ -147,13 +165,16 @@ impl Benchmark for SwarmScenario {
     fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
         let (scenario, results) = (&report.scenario, &report.found.results);
         let security = if scenario.insecure { "plain text" } else { "mutual TLS" };
+        let links = match scenario.link_limit() {
+            Some(bits_per_s) => format!("at {} Mbit/s each way", bits_per_s as f64 / 1e6),
+            None => "on unlimited links".to_owned(),
+        };
         let setting = format!(
-            "{} nodes in {} zones, {} at {} Mbit/s each way, {} rounds, {security}; {} cores, {:.2} of them \
+            "{} nodes in {} zones, {} {links}, {} rounds, {security}; {} cores, {:.2} of them \
              busy",
             scenario.nodes,
             scenario.zones,
             show_bytes(scenario.size_bytes),
-            scenario.rate_bits_per_s as f64 / 1e6,
             scenario.rounds,
             report.cores,
             results.busy_cores,
@@ -190,7 +211,12 @@ fn summary_sentences(scenario: &SwarmScenario, results: &SwarmResults) -> Vec<St
         let relative = one.p99_by_shoal?;
         Some(format!("{} took {relative:.2} times as long as Shoal until 99 % had it.", one.name))
     });
-    std::iter::once(first).chain(others).collect()
+    let last_s = results.times.max * scenario.ideal().as_secs_f64();
+    let speed = format!(
+        "The slowest client took {last_s:.2} s, at {:.1} MB/s.",
+        scenario.size_bytes as f64 / 1e6 / last_s
+    );
+    [first, speed].into_iter().chain(others).collect()
 }
 
 fn problems(results: &SwarmResults) -> Vec<String> {
@@ -282,6 +308,13 @@ mod tests {
             parse_flags::<SwarmScenario>("--rate 2000000").unwrap().rate_bits_per_s,
             2_000_000
         );
+    }
+
+    #[test]
+    fn unlimited_links_are_compared_with_10_gbit() {
+        let scenario = parse_flags::<SwarmScenario>("--size 1250MB --rate unlimited").unwrap();
+        assert_eq!(scenario.link_limit(), None);
+        assert_eq!(scenario.ideal(), Duration::from_secs(1));
     }
 
     #[test]

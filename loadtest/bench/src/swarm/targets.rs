@@ -3,9 +3,9 @@
 use super::results::SwarmResults;
 use crate::target::{Better, Target};
 
-/// Evaluates all targets.
-pub fn evaluate(results: &SwarmResults) -> Vec<Target> {
-    let timed = |value: f64| (results.times.count > 0).then_some(value);
+/// Evaluates all targets. Times have a target only on limited links.
+pub fn evaluate(results: &SwarmResults, has_link_limit: bool) -> Vec<Target> {
+    let timed = |value: f64| (has_link_limit && results.times.count > 0).then_some(value);
     let (least, aim) = if results.killed.is_empty() { (1.01, 1.0) } else { (1.2, 1.05) };
     let all = [
         ("clients that failed", Some(results.failed as f64), 0.0, 0.0),
@@ -32,7 +32,7 @@ mod tests {
         let results =
             SwarmResults { times, origin_bytes_per_object: 1.1, ..SwarmResults::default() };
         let missed = |results: &SwarmResults| {
-            evaluate(results)
+            evaluate(results, true)
                 .into_iter()
                 .filter(|target| !target.met)
                 .map(|target| target.figure)

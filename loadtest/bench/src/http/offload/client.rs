@@ -9,10 +9,11 @@ use anyhow::{Context, Error, Result, ensure};
 use futures::future::try_join_all;
 use http::StatusCode;
 use http_body_util::BodyExt;
-use shoal_load::workload::trace::TraceRequest;
+use shoal_load::clock::Clock;
 use shoal_origin::content::{ContentGenerator, ObjectName};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use super::patterns::OffloadRequest;
 use super::plan::OffloadPlan;
 use crate::connection::BenchConnection;
 use crate::runner::log_progress;
@@ -25,42 +26,61 @@ const COMPARED_BYTES_MAX: usize = 4 << 10;
 /// Lines of progress per list.
 const PROGRESS_LINES: usize = 5;
 
-/// Sends each request once. The first wrong response is an error.
+/// Sends each request once, and logs the progress if the `phase` has a name. The first wrong response
+/// is an error. Returns the requests that a node of Shoal has served from a peer.
 pub(super) async fn send_requests(
     plan: &OffloadPlan,
     edges: &[SocketAddr],
-    requests: &[TraceRequest],
-    phase: &str,
-) -> Result<()> {
-    let (next, content) = (AtomicUsize::new(0), ContentGenerator::new(plan.seed));
-    let run_connection = async |edge: &SocketAddr| -> Result<()> {
+    requests: &[OffloadRequest],
+    phase: Option<&str>,
+) -> Result<Vec<OffloadRequest>> {
+    let next = AtomicUsize::new(0);
+    let content = ContentGenerator::new(plan.seed);
+    let clock = Clock::start();
+    let run_connection = async |edge: &SocketAddr| -> Result<Vec<OffloadRequest>> {
         let mut connection = BenchConnection::open_with_host(*edge, "localhost").await?;
+        let mut from_peers = Vec::new();
         loop {
             let number = next.fetch_add(1, Relaxed);
-            let Some(request) = requests.get(number) else { return Ok(()) };
-            if number.is_multiple_of(requests.len().div_ceil(PROGRESS_LINES)) {
+            let Some(request) = requests.get(number) else { return Ok(from_peers) };
+            if let Some(phase) = phase
+                && number.is_multiple_of(requests.len().div_ceil(PROGRESS_LINES))
+            {
                 log_progress(&format!("  {phase}: {number} of {} requests", requests.len()));
             }
+            if let Some(rate) = plan.content.fixed_requests_per_s() {
+                let due = Duration::from_secs_f64(number as f64 / rate);
+                sleep(due.saturating_sub(clock.now())).await;
+            }
             let path = plan.path(request);
-            let fetched =
-                timeout(RESPONSE_DEADLINE, fetch_checked(&mut connection, &content, &path));
-            let fetched = fetched.await.map_err(Error::from).flatten();
-            fetched.with_context(|| format!("GET http://{edge}{path}"))?;
+            let fetch = fetch_checked(&mut connection, &content, &path, request);
+            let fetched = timeout(RESPONSE_DEADLINE, fetch).await.map_err(Error::from).flatten();
+            if fetched.with_context(|| format!("GET http://{edge}{path}"))? {
+                from_peers.push(*request);
+            }
         }
     };
-    let connections = edges.iter().cycle().take(plan.connections());
-    try_join_all(connections.map(&run_connection)).await.map(drop)
+    let per_edge = plan.connections() / usize::from(plan.servers);
+    let connections = edges.iter().cycle().take(per_edge * edges.len());
+    Ok(try_join_all(connections.map(&run_connection)).await?.concat())
 }
 
+/// Returns whether the response came from a peer.
 async fn fetch_checked(
     connection: &mut BenchConnection,
     content: &ContentGenerator,
     path: &str,
-) -> Result<()> {
+    request: &OffloadRequest,
+) -> Result<bool> {
     let object = ObjectName::parse(path).map_err(Error::msg)?;
-    let mut response = connection.get(path).await?;
-    ensure!(response.status() == StatusCode::OK, "the status is {}", response.status());
-    let (mut offset, mut expected) = (0, [0; COMPARED_BYTES_MAX]);
+    let range = request.range();
+    let (mut response, status) = match request.range_start {
+        Some(_) => (connection.get_range(path, &range).await?, StatusCode::PARTIAL_CONTENT),
+        None => (connection.get(path).await?, StatusCode::OK),
+    };
+    ensure!(response.status() == status, "the status is {}", response.status());
+    let mut offset = range.start;
+    let mut expected = [0; COMPARED_BYTES_MAX];
     while let Some(frame) = response.frame().await {
         let Ok(piece) = frame?.into_data() else { continue };
         let compared = piece.len().min(COMPARED_BYTES_MAX);
@@ -69,7 +89,7 @@ async fn fetch_checked(
         ensure!(is_same, "the bytes after offset {offset} differ from the origin's");
         offset += piece.len() as u64;
     }
-    let size = object.size_bytes();
-    ensure!(offset == size, "the body has {offset} bytes instead of {size}");
-    Ok(())
+    ensure!(offset == range.end, "the body ends at offset {offset} instead of {}", range.end);
+    let cache_status = response.headers().get("cache-status");
+    Ok(cache_status.is_some_and(|value| value.as_bytes().ends_with(b"detail=peer")))
 }

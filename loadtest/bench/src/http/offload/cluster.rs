@@ -11,12 +11,13 @@ use shoal_load::cluster::setup::{self, UpOptions};
 use shoal_load::process::usage::{self, ResourceUsage};
 use shoal_load::process::{ManagedProcess, find_shoal};
 
+use super::flags::{OffloadContent, OffloadSystem};
 use super::plan::OffloadPlan;
 use super::sharded::{MANAGER_INTERVAL, MANAGER_SLEEP, ShardedNginx, TIMER_PREFIX};
 use crate::connection::BenchConnection;
 use crate::disk;
-use crate::http::PROBE_PATH;
 use crate::http::servers::{require_program, wait_for};
+use crate::http::{PROBE_PATH, write_certificate};
 use crate::ports::free_addresses;
 
 const SUPER_NODES: u16 = 3;
@@ -69,13 +70,21 @@ impl OffloadCluster {
         plan: &OffloadPlan,
         folder: &Path,
         origin: SocketAddr,
-        is_lazy: bool,
+        system: OffloadSystem,
     ) -> Result<Self> {
         let program = require_program("nginx")?;
         let addresses = free_addresses(2 * usize::from(plan.servers))?;
         let (fronts, caches) = addresses.split_at(plan.servers.into());
-        let cache_bytes = plan.server_disk_bytes();
-        let sharded = ShardedNginx { origin, fronts, caches, cache_bytes, is_lazy };
+        write_certificate(folder)?;
+        let sharded = ShardedNginx {
+            origin,
+            fronts,
+            caches,
+            cache_bytes: plan.server_disk_bytes(),
+            is_lazy: system == OffloadSystem::NginxLazy,
+            has_slices: plan.content == OffloadContent::Films,
+            tls_folder: (system == OffloadSystem::NginxTls).then_some(folder),
+        };
         let mut cluster = Self { edges: fronts.to_vec(), ..Self::default() };
         for number in 0..fronts.len() {
             let folder = folder.join(format!("nginx-{number}"));

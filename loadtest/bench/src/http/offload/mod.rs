@@ -6,7 +6,9 @@
 
 mod client;
 mod cluster;
+pub mod events;
 pub mod flags;
+mod patterns;
 mod plan;
 pub mod results;
 mod sharded;
@@ -24,27 +26,36 @@ use shoal_load::workload::trace::{self, ParsedTrace, TraceRequest};
 use shoal_origin::origin::stats::OriginCounters;
 use tokio::time::{sleep, timeout};
 
+use super::results::HttpResults;
 use super::{HttpScenario, SETTLE_TIME, log_progress};
 use crate::connection::BenchConnection;
 use client::send_requests;
 use cluster::{OffloadCluster, sum_usage};
-use flags::{OffloadFlags, OffloadSystem};
+use flags::{OffloadContent, OffloadFlags, OffloadSystem};
 use plan::{OffloadPlan, OffloadPlanner};
 use results::OffloadRun;
 
 /// How long the origin may take to start.
 const ORIGIN_DEADLINE: Duration = Duration::from_secs(60);
-/// How long one cluster may take for all its requests. No object expires within this time.
+/// How long one cluster may take for all its requests. This is also the default lifetime.
 const RUN_DEADLINE: Duration = Duration::from_secs(4 * 3_600);
 /// The pause between two measurements of the disk, each of which visits all files.
 const DISK_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Measures each combination of content, number of servers and system once, and adds the results to
-/// `runs`.
+/// A running cluster with its origin.
+#[derive(Clone, Copy)]
+struct OffloadTestbed<'a> {
+    plan: &'a OffloadPlan,
+    system: OffloadSystem,
+    cluster: &'a OffloadCluster,
+    origin: SocketAddr,
+}
+
+/// Measures each combination of content, number of servers and system once.
 pub(super) async fn measure(
     scenario: &HttpScenario,
     folder: &Path,
-    runs: &mut Vec<OffloadRun>,
+    results: &mut HttpResults,
 ) -> Result<()> {
     let flags = &scenario.offload;
     if flags.systems.contains(&OffloadSystem::Shoal) {
@@ -53,14 +64,13 @@ pub(super) async fn measure(
     }
     let planner = OffloadPlanner { flags, shrink: scenario.shrink, trace: &read_trace(flags)? };
     for content in &flags.content {
-        for servers in &flags.servers {
+        for servers in flags.list_servers(*content) {
             let plan = planner.plan(*content, *servers);
             for system in &flags.systems {
                 let name = format!("{content}, {servers} servers, {system}");
                 log_progress(&name);
                 let folder = tempfile::tempdir_in(folder)?;
-                let run = run_system(scenario, &plan, *system, folder.path()).await;
-                runs.push(run.context(name)?);
+                run_system(scenario, &plan, *system, folder.path(), results).await.context(name)?;
             }
         }
     }
@@ -91,44 +101,50 @@ async fn run_system(
     plan: &OffloadPlan,
     system: OffloadSystem,
     folder: &Path,
-) -> Result<OffloadRun> {
-    let (_origin_process, origin) = start_origin(plan.seed, folder).await?;
+    results: &mut HttpResults,
+) -> Result<()> {
+    let (_origin_process, origin) = start_origin(plan, folder).await?;
     let cluster = if system == OffloadSystem::Shoal {
         OffloadCluster::start_shoal(plan, folder, origin, scenario.shoal.as_deref()).await?
     } else {
-        OffloadCluster::start_nginx(plan, folder, origin, system == OffloadSystem::NginxLazy)
-            .await?
+        OffloadCluster::start_nginx(plan, folder, origin, system).await?
     };
     let pids = [&cluster.server_pids[..], &cluster.super_node_pids].concat();
     log_progress(&format!("  first edge {}, processes {pids:?}", cluster.edges[0]));
+    let testbed = OffloadTestbed { plan, system, cluster: &cluster, origin };
+    let wakes_managers = matches!(system, OffloadSystem::Nginx | OffloadSystem::NginxTls);
+    let load = async {
+        if wakes_managers {
+            log_progress("  waiting for nginx's cache manager");
+            sleep(sharded::MANAGER_SLEEP).await;
+        }
+        if plan.content == OffloadContent::Events {
+            results.events.extend(testbed.measure_events(scenario.shrink).await?);
+        } else {
+            results.offload.push(load_cluster(testbed).await?);
+        }
+        anyhow::Ok(())
+    };
     let run = tokio::select! {
-        run = timeout(RUN_DEADLINE, load_cluster(plan, system, &cluster, origin)) => {
+        run = timeout(RUN_DEADLINE, load) => {
             run.context("the run takes too long; lower --requests").flatten()
         }
-        Err(error) = cluster.keep_managers_awake(), if system == OffloadSystem::Nginx => Err(error),
+        Err(error) = cluster.keep_managers_awake(), if wakes_managers => Err(error),
     };
     cluster.stop().await?;
     run
 }
 
-async fn load_cluster(
-    plan: &OffloadPlan,
-    system: OffloadSystem,
-    cluster: &OffloadCluster,
-    origin: SocketAddr,
-) -> Result<OffloadRun> {
-    if system == OffloadSystem::Nginx {
-        log_progress("  waiting for nginx's cache manager");
-        sleep(sharded::MANAGER_SLEEP).await;
-    }
-    send_requests(plan, &cluster.edges, &plan.warm_up, "warming up").await?;
+async fn load_cluster(testbed: OffloadTestbed<'_>) -> Result<OffloadRun> {
+    let OffloadTestbed { plan, system, cluster, origin } = testbed;
+    send_requests(plan, &cluster.edges, &plan.warm_up, Some("warming up")).await?;
     sleep(SETTLE_TIME).await;
     let origin_before = fetch_origin_totals(origin).await?;
     let servers_before = sum_usage(&cluster.server_pids)?;
     let tier_before = sum_usage(&cluster.super_node_pids)?;
     let (clock, mut disk_samples) = (Clock::start(), Vec::new());
     tokio::select! {
-        sent = send_requests(plan, &cluster.edges, &plan.measured, "measuring") => sent?,
+        sent = send_requests(plan, &cluster.edges, &plan.measured, Some("measuring")) => drop(sent?),
         Err(error) = sample_disk(cluster, &mut disk_samples) => return Err(error),
     }
     let elapsed_s = clock.now().as_secs_f64();
@@ -138,7 +154,7 @@ async fn load_cluster(
     let fetched = fetch_origin_totals(origin).await?;
 
     let requests = plan.measured.len() as f64;
-    let served_bytes = plan.measured.iter().map(|request| request.bytes).sum::<u64>();
+    let served_bytes = plan.measured.iter().map(|request| request.body_bytes()).sum::<u64>();
     let per_byte =
         |after: u64, before| after.saturating_sub(before) as f64 / served_bytes.max(1) as f64;
     let servers_us = servers.cpu.saturating_sub(servers_before.cpu).as_micros() as f64 / requests;
@@ -176,9 +192,10 @@ async fn sample_disk(cluster: &OffloadCluster, samples: &mut Vec<u64>) -> Result
     }
 }
 
-async fn start_origin(seed: u64, folder: &Path) -> Result<(ManagedProcess, SocketAddr)> {
-    let (seed, max_age) =
-        (format!("--seed={seed}"), format!("--max-age={}", RUN_DEADLINE.as_secs()));
+async fn start_origin(plan: &OffloadPlan, folder: &Path) -> Result<(ManagedProcess, SocketAddr)> {
+    let seed = format!("--seed={}", plan.seed);
+    let lifetime_s = plan.content.lifetime_s().unwrap_or(RUN_DEADLINE.as_secs());
+    let max_age = format!("--max-age={lifetime_s}");
     let args = ["origin", "--listen=127.0.0.1:0", "--json", "--exit-with-parent", &seed, &max_age];
     let (program, log) = (std::env::current_exe()?, folder.join("origin.log"));
     let mut process = ManagedProcess::start("the origin", &program, &args, &log, true)?;

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use shoal_load::workload::trace::TraceRequest;
-use shoal_load::workload::zipf::Zipf;
+use shoal_node::store::BUDGET_BYTES_MIN;
 use shoal_origin::content::OBJECT_PREFIX;
-use shoal_origin::rng::Xoshiro256;
 
 use super::flags::{OffloadContent, OffloadFlags};
-use crate::http::workloads::plan::{WEB_SIZES, ZIPF_EXPONENT, pick_size};
+use super::patterns::{OffloadRequest, PatternGenerator, RequestPhases};
+use crate::http::workloads::plan::{WEB_SIZES, pick_size};
 
 const WEB_OBJECTS: usize = 40_000;
 const WEB_REQUESTS: usize = 90_000;
@@ -20,6 +20,10 @@ const LAYER_SIZES_MIB: &[(u64, usize)] =
 const LAYER_DISK_BYTES_PER_SERVER: u64 = 600 << 20;
 /// With fewer measured requests, single misses would decide the result.
 const LAYER_REQUESTS_MIN: usize = 600;
+/// Room for a thousand web objects.
+const PATTERN_DISK_BYTES_PER_SERVER: u64 = 24 << 20;
+/// Room for 40 expiring files, or three films.
+const FILE_DISK_BYTES_PER_SERVER: u64 = 80 << 20;
 /// Connections to the whole cluster, rounded up so that each server gets the same number.
 const CONNECTIONS_MIN: usize = 12;
 
@@ -31,8 +35,8 @@ pub(super) struct OffloadPlan {
     pub(super) seed: u64,
     /// The disk of the whole cluster.
     pub(super) disk_bytes: u64,
-    pub(super) warm_up: Vec<TraceRequest>,
-    pub(super) measured: Vec<TraceRequest>,
+    pub(super) warm_up: Vec<OffloadRequest>,
+    pub(super) measured: Vec<OffloadRequest>,
 }
 
 /// The settings shared by all plans of a run.
@@ -46,36 +50,54 @@ pub(super) struct OffloadPlanner<'a> {
 
 impl OffloadPlanner<'_> {
     pub(super) fn plan(&self, content: OffloadContent, servers: u16) -> OffloadPlan {
-        let default_bytes = self.default_disk_bytes(content, servers);
         let disk_bytes =
-            self.flags.disk_bytes.unwrap_or(default_bytes.max(self.flags.disk_bytes_min()));
-        let mut warm_up = match content {
+            self.flags.disk_bytes.unwrap_or_else(|| self.default_disk_bytes(content, servers));
+        let seed = self.flags.seed.unwrap_or_default();
+        let generator = PatternGenerator { seed, disk_bytes, requests: self.flags.requests };
+        let (warm_up, measured) = match content {
             OffloadContent::Web => {
                 let sizes = (0..WEB_OBJECTS / self.shrink).map(|it| pick_size(WEB_SIZES, it));
-                self.draw_requests(&sizes.collect::<Vec<_>>(), WEB_REQUESTS / self.shrink)
+                draw_requests(&generator, &sizes.collect::<Vec<_>>(), WEB_REQUESTS / self.shrink)
             }
             OffloadContent::Layers => {
                 let sizes = self.list_layer_sizes(2 * disk_bytes);
                 // This number of requests covers about half of the objects, which fills the disks.
-                self.draw_requests(&sizes, LAYER_REQUESTS_MIN.max(sizes.len() * 3 / 2))
+                draw_requests(&generator, &sizes, LAYER_REQUESTS_MIN.max(sizes.len() * 3 / 2))
             }
-            OffloadContent::Trace => self.trace.to_vec(),
+            OffloadContent::Trace => split_in_half(
+                self.trace.iter().map(|it| OffloadRequest::for_whole(it.object as usize, it.bytes)),
+            ),
+            OffloadContent::Steady => generator.draw_steady(),
+            OffloadContent::Crawler => generator.draw_crawler(),
+            OffloadContent::News => generator.draw_news(),
+            OffloadContent::Shift => generator.draw_shift(),
+            OffloadContent::Expiring => generator.draw_expiring(),
+            OffloadContent::Films => generator.draw_films(),
+            // These requests depend on the cluster's responses.
+            OffloadContent::Events => RequestPhases::default(),
         };
-        let measured = warm_up.split_off(warm_up.len() / 2);
-        let seed = self.flags.seed.unwrap_or_default();
         OffloadPlan { content, servers, seed, disk_bytes, warm_up, measured }
     }
 
     fn default_disk_bytes(&self, content: OffloadContent, servers: u16) -> u64 {
         let shrink = self.shrink as u64;
+        let per_server = |bytes: u64| BUDGET_BYTES_MIN.max(bytes / shrink) * u64::from(servers);
         match content {
-            OffloadContent::Web => WEB_DISK_BYTES / shrink,
-            OffloadContent::Layers => LAYER_DISK_BYTES_PER_SERVER * u64::from(servers) / shrink,
+            OffloadContent::Web => self.flags.disk_bytes_min().max(WEB_DISK_BYTES / shrink),
+            OffloadContent::Layers => per_server(LAYER_DISK_BYTES_PER_SERVER),
             OffloadContent::Trace => {
                 let mut seen = HashSet::new();
                 let distinct = self.trace.iter().filter(|it| seen.insert((it.object, it.bytes)));
-                distinct.map(|request| request.bytes).sum::<u64>() / 4
+                self.flags.disk_bytes_min().max(distinct.map(|it| it.bytes).sum::<u64>() / 4)
             }
+            OffloadContent::Expiring | OffloadContent::Films => {
+                per_server(FILE_DISK_BYTES_PER_SERVER)
+            }
+            OffloadContent::Steady
+            | OffloadContent::Crawler
+            | OffloadContent::News
+            | OffloadContent::Shift
+            | OffloadContent::Events => per_server(PATTERN_DISK_BYTES_PER_SERVER),
         }
     }
 
@@ -88,17 +110,23 @@ impl OffloadPlanner<'_> {
         }
         sizes
     }
+}
 
-    /// Draws the requests of both the warm-up and the measurement.
-    fn draw_requests(&self, sizes: &[u64], default_requests: usize) -> Vec<TraceRequest> {
-        let zipf = Zipf::new(sizes.len(), ZIPF_EXPONENT);
-        let mut rng = Xoshiro256::new(self.flags.seed.unwrap_or_default(), 0);
-        let draw = |_| {
-            let object = zipf.pick(rng.unit());
-            TraceRequest { object: object as u32, bytes: sizes[object] }
-        };
-        (0..2 * self.flags.requests.unwrap_or(default_requests)).map(draw).collect()
-    }
+/// Draws requests for objects of these sizes: as many for the warm-up as for the measurement.
+fn draw_requests(
+    generator: &PatternGenerator,
+    sizes: &[u64],
+    default_count: usize,
+) -> RequestPhases {
+    let count = 2 * generator.requests.unwrap_or(default_count);
+    let objects = generator.draw_ranks(sizes.len(), 0).take(count);
+    split_in_half(objects.map(|object| OffloadRequest::for_whole(object, sizes[object])))
+}
+
+fn split_in_half(requests: impl Iterator<Item = OffloadRequest>) -> RequestPhases {
+    let mut warm_up: Vec<_> = requests.collect();
+    let measured = warm_up.split_off(warm_up.len() / 2);
+    (warm_up, measured)
 }
 
 impl OffloadPlan {
@@ -111,21 +139,22 @@ impl OffloadPlan {
     }
 
     /// The path contains the size, so a trace's object that changes its size is a new object.
-    pub(super) fn path(&self, request: &TraceRequest) -> String {
+    pub(super) fn path(&self, request: &OffloadRequest) -> String {
         format!("{OBJECT_PREFIX}{}/{}-{}.bin", request.bytes, self.seed, request.object)
     }
 
     /// The percentage of measured requests that one LRU cache of the cluster's size would miss.
+    /// Nothing expires in it, and each range is an object.
     pub(super) fn simulate_lru_pct(&self) -> f64 {
         let (mut last_use, mut by_age) = (HashMap::new(), BTreeMap::new());
         let (mut used_bytes, mut misses) = (0, 0);
         for (now, request) in self.warm_up.iter().chain(&self.measured).enumerate() {
-            let previous = last_use.insert((request.object, request.bytes), now);
+            let previous = last_use.insert(request, now);
             if previous.and_then(|time| by_age.remove(&time)).is_none() {
-                used_bytes += request.bytes;
+                used_bytes += request.body_bytes();
                 misses += usize::from(now >= self.warm_up.len());
             }
-            by_age.insert(now, request.bytes);
+            by_age.insert(now, request.body_bytes());
             while used_bytes > self.disk_bytes {
                 let Some((_, bytes)) = by_age.pop_first() else { break };
                 used_bytes -= bytes;
@@ -138,6 +167,7 @@ impl OffloadPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::offload::flags::PATTERNS;
 
     fn planner(flags: &OffloadFlags) -> OffloadPlanner<'_> {
         OffloadPlanner { flags, shrink: 1, trace: &[] }
@@ -166,6 +196,27 @@ mod tests {
             assert!((0.85..2.0).contains(&filled), "{servers} servers: {filled}");
             assert_eq!(sizes.values().max(), Some(&(200 << 20)));
         }
+    }
+
+    #[test]
+    fn warm_up_of_each_pattern_overfills_the_disks() {
+        for (content, ..) in PATTERNS {
+            let plan = planner(&OffloadFlags::default()).plan(content, 3);
+            let distinct: HashSet<_> = plan.warm_up.iter().collect();
+            let bytes: u64 = distinct.iter().map(|request| request.body_bytes()).sum();
+            assert!(bytes > plan.disk_bytes * 6 / 5, "{content}: {bytes}");
+            assert!((5.0..60.0).contains(&plan.simulate_lru_pct()), "{content}");
+        }
+    }
+
+    #[test]
+    fn lru_suffers_from_a_crawler_and_follows_news_and_a_shift() {
+        let missed_pct =
+            |content| planner(&OffloadFlags::default()).plan(content, 3).simulate_lru_pct();
+        let steady = missed_pct(OffloadContent::Steady);
+        assert!(missed_pct(OffloadContent::Crawler) > 1.5 * steady);
+        assert!((missed_pct(OffloadContent::Shift) - steady).abs() < 3.0);
+        assert!((18.0..25.0).contains(&missed_pct(OffloadContent::News)), "one read in five");
     }
 
     #[test]

@@ -5,12 +5,14 @@ use serde::Serialize;
 use shoal_load::report::sheet::ReportSection;
 use shoal_load::units::show_number;
 
-use super::flags::{OffloadContent, OffloadSystem};
+use super::flags::{OffloadContent, OffloadSystem, PATTERNS};
 use crate::runner::bar;
 use crate::target::{Better, Target};
 
 /// A cluster that uses more of its disk size than this, on average, gets a warning.
 const DISK_USE_PCT_MAX: u64 = 110;
+/// A cluster that reaches less than this share of a fixed rate gets a warning.
+const RATE_SHARE_MIN: f64 = 0.95;
 
 /// One cluster's figures for the requests after the warm-up.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
@@ -93,21 +95,32 @@ pub fn compute_ratios(runs: &[OffloadRun]) -> Vec<OffloadRatio> {
     runs.iter().filter(|run| run.system != OffloadSystem::Shoal).filter_map(relate).collect()
 }
 
-/// Compares the worst ratios of the web content, over all numbers of servers, with their targets.
+/// Compares the worst ratios of each content, over all numbers of servers, with their targets.
 pub fn evaluate(ratios: &[OffloadRatio]) -> Vec<Target> {
-    let target = |name, figure: fn(&OffloadRatio) -> Option<f64>, limit| {
-        let wanted = (OffloadContent::Web, OffloadSystem::Nginx);
-        let web = ratios.iter().filter(|ratio| (ratio.content, ratio.against) == wanted);
-        Target::from((name, "", Better::Lower, web.filter_map(figure).reduce(f64::max), limit, 1.0))
-    };
-    vec![
-        target("web, origin requests relative to nginx", |it| it.origin_requests, 1.05),
-        target("web, CPU time relative to nginx", |it| it.cpu, 2.0),
-        target("web, disk writes relative to nginx", |it| it.writes, 1.5),
-    ]
+    let target =
+        |content: OffloadContent, name, figure: fn(&OffloadRatio) -> Option<f64>, limit: f64| {
+            let own = ratios
+                .iter()
+                .filter(|it| it.content == content && it.against == OffloadSystem::Nginx);
+            let worst = own.filter_map(figure).reduce(f64::max);
+            Target::from((name, "", Better::Lower, worst, limit, limit.min(1.0)))
+        };
+    let web = OffloadContent::Web;
+    let mut targets = vec![
+        target(web, "web, origin requests relative to nginx", |it| it.origin_requests, 1.05),
+        target(web, "web, CPU time relative to nginx", |it| it.cpu, 2.0),
+        target(web, "web, disk writes relative to nginx", |it| it.writes, 1.5),
+    ];
+    for (content, [requests, bytes], limit) in PATTERNS {
+        if ratios.iter().any(|ratio| ratio.content == content) {
+            targets.push(target(content, requests, |it| it.origin_requests, limit));
+            targets.push(target(content, bytes, |it| it.origin_traffic, limit));
+        }
+    }
+    targets
 }
 
-/// A warning for each cluster that gained an advantage by exceeding its disk size.
+/// A warning for each cluster that exceeded its disk size, or fell behind a fixed rate.
 pub(in crate::http) fn list_warnings(runs: &[OffloadRun]) -> Vec<String> {
     let warn = |run: &OffloadRun| {
         let OffloadRun { content, servers, system, .. } = run;
@@ -116,7 +129,17 @@ pub(in crate::http) fn list_warnings(runs: &[OffloadRun]) -> Vec<String> {
             format!("{content}, {servers} servers: {system} used {pct} % of its disk size.")
         })
     };
-    runs.iter().filter_map(warn).collect()
+    let warn_of_rate = |run: &OffloadRun| {
+        let OffloadRun { content, servers, system, requests_per_s, .. } = run;
+        let wanted = content.fixed_requests_per_s()?;
+        (*requests_per_s < RATE_SHARE_MIN * wanted).then(|| {
+            format!(
+                "{content}, {servers} servers: {system} served {requests_per_s:.1} requests per \
+                 second instead of {wanted}, so more of its content expired."
+            )
+        })
+    };
+    runs.iter().filter_map(warn).chain(runs.iter().filter_map(warn_of_rate)).collect()
 }
 
 pub(in crate::http) fn build_sections(
@@ -187,6 +210,18 @@ mod tests {
         let targets = evaluate(&ratios);
         assert_eq!((targets[0].value, targets[0].verdict), (Some(1.5), Verdict::Missed));
         assert_eq!(targets[2].verdict, Verdict::Unmeasured, "nginx wrote nothing");
+    }
+
+    #[test]
+    fn pattern_has_targets_for_requests_and_bytes_and_a_slow_run_gets_a_warning() {
+        let content = OffloadContent::Expiring;
+        let nginx = OffloadRun { content, requests_per_s: 20.0, ..run(Nginx, 3, 10.0) };
+        let shoal = OffloadRun { content, origin_bytes_pct: 1.2, ..run(Shoal, 3, 10.5) };
+        let targets = evaluate(&compute_ratios(&[nginx, shoal]));
+        let verdicts: Vec<_> = targets[3..].iter().map(|target| target.verdict).collect();
+        assert_eq!(verdicts, [Verdict::Met, Verdict::Missed]);
+        let warnings = list_warnings(&[nginx, shoal]);
+        assert!(warnings.len() == 1 && warnings[0].contains("shoal served 1.0"), "{warnings:?}");
     }
 
     #[test]
