@@ -76,9 +76,14 @@ pub const RENEW_LEASES_MAX: usize = 4_096;
 pub const PUBLISH_HEADS_MAX: usize = 128;
 /// Most requests of one `Leases` stream that are queued, and that are answered at the same time.
 pub const LEASE_CALLS_AT_ONCE_MAX: usize = 256;
-/// Maximum number of fences that are kept and sent; older ones are merged into one fence for their
-/// site.
+/// Fences that super-nodes and witnesses keep for absent nodes. A URL's purge has two, so these last
+/// for 100 minutes of ten purges per second.
+pub const FENCES_KEPT_MAX: usize = 120_000;
+/// Fences in the part of the index that replicas compare, and in one page of a longer list. Replicas
+/// of all releases must use the same number.
 pub const FENCES_MAX: usize = 8_192;
+/// Most pages of missed fences before a welcome or a vote.
+pub const FENCE_PAGES_MAX: usize = 2 * FENCES_KEPT_MAX / FENCES_MAX;
 
 /// Maximum number of sites of a cluster.
 pub const SITES_MAX: usize = 256;

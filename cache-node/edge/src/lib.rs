@@ -7,6 +7,7 @@
 //! | [`history`] | sends purges and changes to the cluster's history |
 //! | [`origin`] | the HTTP client for origins |
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
+//! | [`sweeper`] | removes purged objects from the store |
 //! | [`usage`] | records the names that sites serve, if they opt in |
 //! | `splice` | zero-copy sending of bodies |
 //! | `locks` | per-key locks |
@@ -17,6 +18,7 @@ pub mod fetch;
 pub mod history;
 pub mod origin;
 pub mod signed_url;
+pub mod sweeper;
 pub mod usage;
 
 mod idle_timer;

@@ -213,7 +213,7 @@ impl CacheNode {
         let fetcher = Fetcher::new(parts, groups.flights.clone());
         let (flights, session) = (&groups.flights, &groups.session);
         flights.spawn_until_stopped("prefetches", fetcher.clone().take_prefetches(prefetch_jobs));
-        flights.spawn_until_stopped("fences", fetcher.clone().apply_fences());
+        flights.spawn_until_stopped("fences", fetcher.sweeper().run());
         flights.spawn_until_stopped("copies", fetcher.clone().take_copies(copies));
         let edge = open_edge(running, cache, &sites, &fetcher, &counters, session).await?;
         let pins = start_pins(running, cache, store, &directory, &fetcher, session)?;

@@ -118,7 +118,7 @@ impl PinKeeper {
     async fn publish_heads(&self) {
         let publish = |(key, _)| async move {
             // This node may have missed a purge of the lost index.
-            self.parts.fetcher.remove_fenced(vec![key]).await;
+            self.parts.fetcher.sweeper().remove_purged(vec![key]).await;
             let Some(stored) = self.parts.store.get(&key).await else { return };
             if let Err(error) = self.parts.directory.publish(None, None, stored.manifest()).await {
                 tracing::debug!(%error, "a pinned object was not published");

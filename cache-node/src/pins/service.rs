@@ -97,7 +97,7 @@ impl PinKeeper {
             let keys: Vec<_> = keys.collect();
             if !keys.is_empty()
                 && (directory.may_lack_pin_marks()
-                    || self.parts.fetcher.remove_fenced(keys).await.is_none())
+                    || self.parts.fetcher.sweeper().remove_purged(keys).await.is_none())
             {
                 return vec![KeepAnswer::Pending; objects.len()];
             }

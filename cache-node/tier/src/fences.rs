@@ -8,16 +8,20 @@
 //! path or tags is covered by every prefix or tag fence of its site. The caller decides when a
 //! fence is forgotten, and must make sure that this is safe.
 
+mod pace;
 pub(crate) mod table;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher};
 
-use shoal_proto::limits::NAME_BYTES_MAX;
+use shoal_proto::id::HASH_BYTES;
+use shoal_proto::limits::{FENCES_MAX, NAME_BYTES_MAX};
 use shoal_proto::wire::v1::{self, fence_matcher::Matcher as Wire};
 use shoal_proto::wire::{WireError, id_from};
 use shoal_proto::{Labels, ObjectHead, ObjectKey};
+
+pub use self::pace::SweepPace;
 
 /// What a fence matches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -72,6 +76,25 @@ impl From<&FenceRule> for v1::FenceMatcher {
         };
         Self { matcher: Some(matcher), soft: *soft }
     }
+}
+
+/// Converts an entry of [`Fences`] for a message.
+pub(crate) fn encode_fence((position, rule): &(u64, FenceRule)) -> v1::Fence {
+    v1::Fence { position: *position, matcher: Some(rule.into()) }
+}
+
+/// Takes about [`FENCES_MAX`] of the ordered `fences`. Those of one position stay together.
+///
+/// A page lacks the fences that later ones have replaced, so it must not be applied without the rest.
+pub(crate) fn take_page<'a>(fences: impl Iterator<Item = &'a (u64, FenceRule)>) -> Vec<v1::Fence> {
+    let mut page: Vec<v1::Fence> = Vec::new();
+    for fence in fences {
+        if page.len() >= FENCES_MAX && page.last().is_some_and(|last| last.position < fence.0) {
+            break;
+        }
+        page.push(encode_fence(fence));
+    }
+    page
 }
 
 /// The effect of the fences on an object.
@@ -162,19 +185,18 @@ impl Hasher for LabelHasher {
 struct LabelFences {
     by_label: HashMap<u64, NewestPositions, BuildHasherDefault<LabelHasher>>,
     newest: NewestPositions,
+    /// The numbers of hard and of soft fences.
+    counts: [usize; 2],
 }
 
 impl LabelFences {
+    /// Fences are removed oldest first, so the newest position stays until the last one is removed.
     fn set(&mut self, label: u64, soft: bool, position: u64) {
-        set(&mut self.by_label, label, soft, position);
+        let previous = set(&mut self.by_label, label, soft, position);
+        let count = &mut self.counts[usize::from(soft)];
+        *count = *count + usize::from(position > 0) - usize::from(previous > 0);
         let newest = self.newest.position_mut(soft);
-        if position >= *newest {
-            *newest = position;
-            return;
-        }
-        // The previous newest may have been removed.
-        let all = self.by_label.values().copied();
-        self.newest = all.fold(NewestPositions::default(), NewestPositions::merge);
+        *newest = if *count == 0 { 0 } else { position.max(*newest) };
     }
 
     fn find_newest(&self, labels: &[u64]) -> NewestPositions {
@@ -194,22 +216,23 @@ struct SiteFences {
     tags: LabelFences,
 }
 
-/// Sets the position at `key`, or removes it with position 0.
+/// Sets the position at `key`, or removes it with position 0. Returns the previous position.
 fn set<K: Eq + Hash>(
     map: &mut HashMap<K, NewestPositions, impl BuildHasher>,
     key: K,
     soft: bool,
     position: u64,
-) {
+) -> u64 {
     let mut entry = match map.entry(key) {
         Entry::Occupied(entry) => entry,
-        Entry::Vacant(_) if position == 0 => return,
+        Entry::Vacant(_) if position == 0 => return 0,
         Entry::Vacant(entry) => entry.insert_entry(NewestPositions::default()),
     };
-    *entry.get_mut().position_mut(soft) = position;
+    let previous = std::mem::replace(entry.get_mut().position_mut(soft), position);
     if *entry.get() == NewestPositions::default() {
         entry.remove();
     }
+    previous
 }
 
 /// A set of fences, indexed by matcher.
@@ -218,27 +241,28 @@ pub struct Fences {
     keys: HashMap<ObjectKey, NewestPositions>,
     sites: HashMap<String, SiteFences>,
     in_order: BTreeSet<(u64, FenceRule)>,
-    positions: HashMap<FenceRule, u64>,
 }
 
 impl Fences {
     /// Adds a fence. Does nothing if a newer one with the same matcher is known.
     pub fn add(&mut self, position: u64, fenced: FenceRule) {
-        let known = self.positions.get(&fenced).copied();
-        if known.is_some_and(|known| known >= position) {
+        let known = self.find_position(&fenced);
+        if known.unwrap_or(0) >= position {
             return;
         }
         if let Some(known) = known {
             self.in_order.remove(&(known, fenced.clone()));
         }
         self.set(&fenced, position);
-        self.positions.insert(fenced.clone(), position);
         self.in_order.insert((position, fenced));
     }
 
     fn set(&mut self, FenceRule { matcher, soft }: &FenceRule, position: u64) {
         let (site, soft) = match matcher {
-            Matcher::Key(key) => return set(&mut self.keys, *key, *soft, position),
+            Matcher::Key(key) => {
+                set(&mut self.keys, *key, *soft, position);
+                return;
+            }
             Matcher::Site(site) | Matcher::Prefix(site, _) | Matcher::Tag(site, _) => (site, *soft),
         };
         let site_fences = self.sites.entry(site.clone()).or_default();
@@ -255,13 +279,6 @@ impl Fences {
         }
     }
 
-    /// Forgets a fence.
-    fn remove(&mut self, (position, fenced): &(u64, FenceRule)) {
-        self.set(fenced, 0);
-        self.positions.remove(fenced);
-        self.in_order.remove(&(*position, fenced.clone()));
-    }
-
     /// Forgets the fences up to `position`.
     pub fn forget_upto(&mut self, position: u64) {
         while self.in_order.first().is_some_and(|(oldest, _)| *oldest <= position) {
@@ -271,8 +288,8 @@ impl Fences {
 
     /// Forgets the oldest fence.
     pub fn forget_oldest(&mut self) -> Option<(u64, FenceRule)> {
-        let oldest = self.in_order.first().cloned()?;
-        self.remove(&oldest);
+        let oldest = self.in_order.pop_first()?;
+        self.set(&oldest.1, 0);
         Some(oldest)
     }
 
@@ -293,15 +310,21 @@ impl Fences {
 
     /// The newest position of a matcher; `None` if it has no fence.
     pub fn find_position(&self, fenced: &FenceRule) -> Option<u64> {
-        self.positions.get(fenced).copied()
+        let mut newest = *match &fenced.matcher {
+            Matcher::Key(key) => self.keys.get(key)?,
+            Matcher::Site(site) => &self.sites.get(site)?.whole,
+            Matcher::Prefix(site, label) => self.sites.get(site)?.prefixes.by_label.get(label)?,
+            Matcher::Tag(site, label) => self.sites.get(site)?.tags.by_label.get(label)?,
+        };
+        let position = *newest.position_mut(fenced.soft);
+        (position > 0).then_some(position)
     }
 
     /// Fences that came after `position`, oldest first.
     pub fn after(&self, position: u64) -> impl Iterator<Item = &(u64, FenceRule)> {
-        let kept = self.in_order.iter().rev().take_while(move |(at, _)| *at > position);
-        let mut kept: Vec<_> = kept.collect();
-        kept.reverse();
-        kept.into_iter()
+        let lowest =
+            FenceRule { matcher: Matcher::Key(ObjectKey::new([0; HASH_BYTES])), soft: false };
+        self.in_order.range((position.saturating_add(1), lowest)..)
     }
 
     /// Returns the effect of the fences on an object.

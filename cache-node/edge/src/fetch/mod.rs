@@ -22,7 +22,7 @@
 //! | `lookup` | the states of a request |
 //! | `flight_steps` | moves a flight from source to source |
 //! | `sources` | the store, peers and the origin; each takes a flight one step further |
-//! | `purges` | requests purges, and removes purged objects from the store |
+//! | `purges` | requests purges, and invalidates written URLs |
 //! | `flights` | one flight per key and node, and its state |
 //! | `gate` | decides whether and to whom a copy is served, and commits objects to the store |
 //! | `response` | the result of a read, and its body |
@@ -63,7 +63,6 @@ use shoal_http::rights::PermissionKey;
 use shoal_http::site::{Site, Sites};
 use shoal_proto::ObjectId;
 use shoal_swarm::{ExchangeClient, Fills, Gatherer, Peers};
-use tokio::sync::RwLock;
 
 pub use crate::store::Hit;
 pub use named::NamedDocument;
@@ -85,6 +84,7 @@ use crate::locks::Locks;
 use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
 use crate::store::Store;
+use crate::sweeper::PurgeSweeper;
 use crate::tasks::Tasks;
 use crate::usage::NameRecords;
 use compressed::obtain::PendingCopies;
@@ -150,8 +150,7 @@ pub(crate) struct FetcherState {
     pending_copies: PendingCopies,
     names: Arc<NameRecords>,
     tasks: Tasks,
-    /// Locked for reading while an object enters the store.
-    admission_lock: RwLock<()>,
+    sweeper: Arc<PurgeSweeper>,
     validation_pauses: Mutex<ValidationPauses>,
 }
 
@@ -171,6 +170,7 @@ impl Fetcher {
             exchange: ExchangeClient::new(parts.peers.clone(), me, view.clone()),
             relay_locks: Locks::default(),
             gatherer: Gatherer { peers: parts.peers.clone(), me, view },
+            sweeper: PurgeSweeper::new(parts.store.clone(), parts.directory.clone(), parts.secret),
             parts,
             flights: Arc::default(),
             recent: Mutex::default(),
@@ -185,7 +185,6 @@ impl Fetcher {
             pending_copies: PendingCopies::default(),
             names: Arc::default(),
             tasks,
-            admission_lock: RwLock::default(),
             validation_pauses: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }

@@ -1,12 +1,7 @@
-//! Removes purged objects from the store, and handles clients' purges of a single URL. The directory
-//! knows the fences; the store does not.
-//!
-//! Invariant: the store's mark never advances beyond the purges that the saved mirror of the pins
-//! reflects.
+//! Requests purges, and invalidates the URLs that clients write to.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::try_join_all;
 use http::{HeaderMap, StatusCode};
@@ -24,14 +19,10 @@ use super::heap::on_heap;
 use super::request::types::{BaseRequest, FetchRequest};
 use super::{Fetcher, FetcherState};
 use crate::directory::{
-    FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, PurgePass, ReportedFill, UrlPurge,
+    FenceRule, FenceVerdict, Grantor, Invalidation, Matcher, ReportedFill, UrlPurge,
 };
+use crate::sweeper::PurgeSweeper;
 use crate::tasks::Tasks;
-
-/// Number of keys checked per batch in a pass.
-const PASS_BATCH_KEYS: usize = 256;
-/// How long fences are collected before a pass over the whole store.
-const PASS_PAUSE: Duration = Duration::from_secs(1);
 
 impl FetcherState {
     /// Builds the purge target for a URL and all its variants.
@@ -53,7 +44,7 @@ impl FetcherState {
     }
 
     /// Removes the key's stored object if `should_remove` accepts its head. A pinned object is left
-    /// to [`Fetcher::apply_fences`], which also marks its pins.
+    /// to the [`PurgeSweeper`], which also marks its pins.
     pub(crate) async fn remove(
         &self,
         key: ObjectKey,
@@ -92,114 +83,6 @@ impl FetcherState {
             let fill = ReportedFill { key, site, labels: &labels, requested_ms, began_with_tier };
             on_heap(|| directory.report_fill(fill)).await;
         }
-    }
-}
-
-impl Fetcher {
-    /// Applies new fences to the store for as long as it is polled. Objects named by key are
-    /// removed immediately, others in passes over the whole store.
-    pub async fn apply_fences(self) {
-        let directory = &self.inner.directory;
-        let mut fences = directory.watch_fences();
-        let (mut keys_upto, mut passed_upto) = (0, 0);
-        fences.mark_changed();
-        while fences.changed().await.is_ok() {
-            let position = *fences.borrow_and_update();
-            for key in directory.fences(|fences| fences.keys_after(keys_upto)) {
-                self.remove_fenced(vec![key]).await;
-            }
-            keys_upto = position;
-            if !directory.fences(|fences| fences.wants_pass(passed_upto)) {
-                continue;
-            }
-            tokio::time::sleep(PASS_PAUSE).await;
-            let checked = self.check_pins().await;
-            let pass = {
-                let _admissions_blocked = self.inner.admission_lock.write().await;
-                directory.fences_mut(|fences| {
-                    let checked = checked.filter(|it| !fences.has_gap_after(*it));
-                    checked.map(|checked| (fences.begin_pass(), checked))
-                })
-            };
-            match pass {
-                Some((Some(pass), checked)) => {
-                    passed_upto = pass.upto;
-                    self.run_purge_pass(pass, checked).await;
-                }
-                Some((None, _)) => {}
-                None => fences.mark_changed(),
-            }
-        }
-    }
-
-    /// Returns the position up to which this node knows which pins were purged; `None` if the index
-    /// does not answer.
-    async fn check_pins(&self) -> Option<u64> {
-        let directory = &self.inner.directory;
-        if !directory.has_pins() && self.inner.store.protected_usage().1 == 0 {
-            return Some(u64::MAX);
-        }
-        directory.update_pins().await.ok().map(|()| directory.pins_checked_position())
-    }
-
-    /// `checked` is the result of [`Fetcher::check_pins`].
-    async fn run_purge_pass(&self, pass: PurgePass, checked: u64) {
-        let directory = Arc::clone(&self.inner.directory);
-        let is_fenced =
-            move |head: &ObjectHead| directory.fences(|it| it.should_remove(&head.into()));
-        if self.inner.store.forget_borrowed_where(is_fenced).await.is_err() {
-            return;
-        }
-        let mut after: Option<ObjectKey> = None;
-        let mut removed = 0;
-        loop {
-            let page = self.inner.store.list(after, PASS_BATCH_KEYS);
-            let keys: Vec<_> = page.into_iter().map(|(key, _)| key).collect();
-            let Some(last) = keys.last().copied() else { break };
-            match self.remove_fenced(keys).await {
-                Some(count) => removed += count,
-                // Some objects were not checked: keep the fences, so that the next pass starts
-                // over.
-                None => return,
-            }
-            after = Some(last);
-        }
-        let saved = self.inner.directory.save_pins().await;
-        // Block admissions, so that no object enters the store between computing the mark and
-        // writing it.
-        let _admissions_blocked = self.inner.admission_lock.write().await;
-        let mark = self.inner.directory.fences_mut(|fences| fences.end_pass(pass));
-        if saved.is_ok()
-            && let Err(error) = self.inner.store.set_mark(mark.min(checked)).await
-        {
-            tracing::warn!(%error, "could not save the purge position");
-        }
-        if removed > 0 {
-            tracing::info!(removed, upto = pass.upto, "removed purged objects from the store");
-        }
-    }
-
-    /// Removes the objects under `keys` that a fence covers. Returns how many were removed, or
-    /// `None` if some could not be read or removed.
-    pub async fn remove_fenced(&self, keys: Vec<ObjectKey>) -> Option<u64> {
-        let directory = Arc::clone(&self.inner.directory);
-        // A newer object under the same key is not covered, and stays.
-        let store = Arc::clone(&self.inner.store);
-        let is_purged = move |head: &ObjectHead| {
-            if !directory.fences(|fences| fences.should_remove(&head.into()))
-                && !directory.is_purged(head)
-            {
-                return false;
-            }
-            if !store.locate(&head.key).is_some_and(|it| store.is_protected(&head.key, it)) {
-                return true;
-            }
-            directory.note_purged(head);
-            // A soft purge spares pinned objects: they cannot change, or serve only as a fallback.
-            directory.is_pin_purged(head)
-        };
-        let removed = self.inner.store.remove_where(keys, is_purged).await;
-        removed.inspect_err(|error| tracing::warn!(%error, "purged objects were not removed")).ok()
     }
 }
 
@@ -245,6 +128,11 @@ impl From<PurgeReply> for PurgeResult {
 }
 
 impl Fetcher {
+    /// The sweeper that this read path's writes are coordinated with. The node must run it.
+    pub fn sweeper(&self) -> Arc<PurgeSweeper> {
+        Arc::clone(&self.inner.sweeper)
+    }
+
     /// Purges the URL of that key with all its variants; returns when no node serves it any more.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use prost::Message;
 use shoal_base::backoff::Backoff;
-use shoal_proto::limits::{HEARTBEAT_MS, RPC_DEADLINE_MS, WELCOME_DEADLINE_MS};
+use shoal_proto::limits::{FENCE_PAGES_MAX, HEARTBEAT_MS, RPC_DEADLINE_MS, WELCOME_DEADLINE_MS};
 use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::wire::v1::{self, session_down::Event as Down, session_up::Event as Up};
 use shoal_proto::{ErrorKind, RpcError};
@@ -132,6 +132,7 @@ impl Directory {
             mark: self.find_mark(),
             last_session_id: self.last_session_id.load(Ordering::Relaxed),
             unnamed_since_us: self.config.followed.sites_stored_at_us(),
+            reads_fence_pages: true,
         }
     }
 
@@ -160,11 +161,7 @@ impl Directory {
         let mut down = with_deadline(deadline, client.session(outgoing)).await?;
         let timed_out = |_| RpcError::retry("no welcome in time");
         let deadline = ms(WELCOME_DEADLINE_MS);
-        let first =
-            tokio::time::timeout(deadline, next_event(&mut down)).await.map_err(timed_out)??;
-        let Down::Welcome(welcome) = first else {
-            return Err(RpcError::bug("a session began without a welcome"));
-        };
+        let welcome = receive_welcome(&mut down).await?;
         if let Some(tier) = welcome.tier {
             self.follow(tier.into()).await?;
         }
@@ -369,6 +366,25 @@ fn spread_order<T>(all: &mut [T], node_id: u64) {
 async fn send(up: &mpsc::Sender<v1::SessionUp>, event: Up) -> Result<(), RpcError> {
     let sent = up.send(v1::SessionUp { event: Some(event) }).await;
     sent.map_err(|_| RpcError::retry("the session's stream has ended"))
+}
+
+/// Receives the welcome, and adds the pages of fences that precede it.
+async fn receive_welcome(down: &mut Streaming<v1::SessionDown>) -> Result<v1::Welcome, RpcError> {
+    let mut missed = Vec::new();
+    for _ in 0..=FENCE_PAGES_MAX {
+        let event = tokio::time::timeout(ms(WELCOME_DEADLINE_MS), next_event(down)).await;
+        match event.map_err(|_| RpcError::retry("no welcome in time"))?? {
+            Down::Fences(page) => missed.extend(page.fences),
+            Down::Welcome(mut welcome) => {
+                let batch = welcome.fences.get_or_insert_default();
+                missed.append(&mut batch.fences);
+                batch.fences = missed;
+                return Ok(welcome);
+            }
+            _ => break,
+        }
+    }
+    Err(RpcError::bug("a session began without a welcome"))
 }
 
 async fn next_event(down: &mut Streaming<v1::SessionDown>) -> Result<Down, RpcError> {

@@ -12,16 +12,16 @@
 //! Pinned objects are exempt, because the index records in a pin whether a purge has covered it.
 
 use shoal_proto::ObjectKey;
-use shoal_proto::limits::FENCES_MAX;
+use shoal_proto::limits::{FENCES_KEPT_MAX, FENCES_MAX};
 use shoal_proto::wire::v1;
 
-use super::{FenceRule, FenceSubject, FenceVerdict, Fences, Matcher};
+use super::{FenceRule, FenceSubject, FenceVerdict, Fences, Matcher, encode_fence};
 
 /// Fences that are remembered after they were applied to the store, since older fills may still
 /// arrive.
-const KEPT_MAX: usize = FENCES_MAX / 2;
-/// Most remembered fences.
-const TABLE_MAX: usize = 4 * FENCES_MAX;
+const KEPT_MAX: usize = FENCES_MAX;
+/// Most remembered fences: those that no pass has applied, and those of an absence.
+const TABLE_MAX: usize = 2 * FENCES_KEPT_MAX;
 
 /// The fences of a node.
 #[derive(Debug, Default)]
@@ -85,7 +85,7 @@ impl FenceTable {
     }
 
     /// The number of remembered fences.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.kept.len()
     }
 
@@ -163,7 +163,10 @@ impl FenceTable {
     /// restarted process may resume until a later pass has ended: from a higher one, it would miss
     /// the fence.
     pub fn record_admitted(&mut self, subject: &FenceSubject<'_>) -> u64 {
-        let lowest = subject.fence_position.min(self.lowest_admitted.unwrap_or(u64::MAX));
+        // Nobody may have all fences since an old object's fill, and a restart would then cost the store.
+        let before_fence = self.find_hard_fence(subject).map_or(0, |at| self.floor.min(at - 1));
+        let lowest =
+            subject.fence_position.max(before_fence).min(self.lowest_admitted.unwrap_or(u64::MAX));
         self.lowest_admitted = Some(lowest);
         lowest
     }
@@ -208,6 +211,11 @@ impl FenceTable {
         clear.min(self.lowest_admitted.unwrap_or(u64::MAX))
     }
 
+    /// The remembered fences after `position`, oldest first.
+    pub fn after(&self, position: u64) -> impl Iterator<Item = &(u64, FenceRule)> {
+        self.kept.after(position)
+    }
+
     /// The keys that were purged by hard fences after `position`.
     pub fn keys_after(&self, position: u64) -> Vec<ObjectKey> {
         let key = |fenced: &FenceRule| match fenced {
@@ -220,7 +228,7 @@ impl FenceTable {
     /// The first [`FENCES_MAX`] hard fences after `position`.
     pub fn list_hard_fences(&self, position: u64) -> Vec<v1::Fence> {
         let hard = self.kept.after(position).filter(|(_, fenced)| !fenced.soft).take(FENCES_MAX);
-        hard.map(|(at, fenced)| v1::Fence { position: *at, matcher: Some(fenced.into()) }).collect()
+        hard.map(encode_fence).collect()
     }
 
     /// Whether a pass is useful: there are fences without a key after `position`, too many fences

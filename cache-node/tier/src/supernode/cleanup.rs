@@ -18,12 +18,16 @@ use super::SuperNode;
 use super::environment::SuperNodeEnv;
 use super::index::{CLEAR_HEADS_MAX, Index, MemberEntry, RefsBySlot, ScanPage, VoidSlot};
 use super::since::Since;
-use crate::{clock, gauge, ms};
+use crate::fences::SweepPace;
+use crate::witnesses::has_earlier_release;
+use crate::{as_ms, clock, gauge, ms};
 
 /// Most holder records that are read at once.
 const HOLDERS_PER_SCAN: usize = 128 * 1024;
 /// Most heads that are read at once, each with its holders.
 const HEADS_PER_SCAN: usize = 4 * 1024;
+/// Most such reads in one round, if the pass needs no pause.
+const SCANS_PER_ROUND_MAX: usize = 64;
 /// Most members whose holdings expire at once. The others follow in the next round.
 const EXPIRED_MAX: usize = 256;
 
@@ -69,6 +73,7 @@ struct IndexCleanup {
     /// [`Index::last_removal_position`] at the beginning of that pass, and of the last complete one.
     removals_in_pass: u64,
     removals_cleared: Option<u64>,
+    pace: SweepPace,
     paused_until_ms: u64,
 }
 
@@ -99,7 +104,13 @@ impl IndexCleanup {
             submit(node, v1::Clear { expired, ..Default::default() }).await?;
         }
         self.clear_slots(node).await?;
-        self.clear_heads(node, now_ms).await
+        for _ in 0..SCANS_PER_ROUND_MAX {
+            if node.now_ms() < self.paused_until_ms || !self.begin_pass_if_needed(node) {
+                break;
+            }
+            self.clear_heads(node).await?;
+        }
+        Ok(())
     }
 
     async fn clear_slots(&mut self, node: &SuperNode) -> Result<(), RpcError> {
@@ -133,21 +144,26 @@ impl IndexCleanup {
         Ok(())
     }
 
-    async fn clear_heads(&mut self, node: &SuperNode, now_ms: u64) -> Result<(), RpcError> {
-        if now_ms < self.paused_until_ms {
-            return Ok(());
+    /// Returns whether a pass over the heads is under way. An index that only grows gets none.
+    fn begin_pass_if_needed(&mut self, node: &SuperNode) -> bool {
+        if !self.heads_from.is_empty() {
+            return true;
         }
+        let index = &node.index;
+        self.removals_in_pass = index.last_removal_position();
+        self.checked_position = index.checkable_position();
+        if self.removals_cleared == Some(self.removals_in_pass) && self.checked_position.is_none() {
+            return false;
+        }
+        self.pace = SweepPace::new(index.heads_estimate(), index.count_unchecked_fences());
+        if has_earlier_release(&index.super_nodes(), &node.info.version) {
+            self.pace.limit_to_earlier_releases();
+        }
+        true
+    }
+
+    async fn clear_heads(&mut self, node: &SuperNode) -> Result<(), RpcError> {
         let from = self.heads_from.clone();
-        if from.is_empty() {
-            self.removals_in_pass = node.index.last_removal_position();
-            self.checked_position = node.index.checkable_position();
-            // A pass keeps part of a core busy, so an index that only grows gets none.
-            if self.removals_cleared == Some(self.removals_in_pass)
-                && self.checked_position.is_none()
-            {
-                return Ok(());
-            }
-        }
         let scan = move |index: &Index| {
             index.find_obsolete_heads(&from, HEADS_PER_SCAN).map_err(RpcError::bug)
         };
@@ -162,7 +178,11 @@ impl IndexCleanup {
                 node.submit(Command::HeadsChecked(v1::HeadsChecked { position })).await?;
             }
             self.removals_cleared = Some(self.removals_in_pass);
-            self.paused_until_ms = now_ms + node.timing.in_touch_ms();
+            self.paused_until_ms = node.now_ms() + node.timing.in_touch_ms();
+        } else {
+            let backlog = node.index.count_unchecked_fences();
+            let pause = self.pace.record_batch(HEADS_PER_SCAN as u64, found.len() as u64, backlog);
+            self.paused_until_ms = node.now_ms() + as_ms(pause);
         }
         self.heads_from = next.unwrap_or_default();
         Ok(())

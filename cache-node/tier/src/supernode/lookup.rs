@@ -114,7 +114,7 @@ pub(super) async fn publish(
     env: &impl SuperNodeEnv,
     lease: LeaseClaim,
     known: Option<v1::IndexHead>,
-    head: v1::IndexHead,
+    mut head: v1::IndexHead,
 ) -> Result<v1::PublishReply, RpcError> {
     // A fill without a lease began without knowing the indexed version. If that version stays fresh
     // longer, it is kept.
@@ -124,6 +124,10 @@ pub(super) async fn publish(
     if lease.id == LeaseId(0) && known.is_some_and(is_outdated) {
         let position = env.index().digest().position;
         return Ok(v1::PublishReply { position, current: false, more_current: Vec::new() });
+    }
+    // The index does not know the fences of a lost tier.
+    if env.tier_id().is_some_and(|tier| tier.first_position() <= head.fence_position) {
+        head.fence_position = env.index().renew_position(&lease.key, &head);
     }
     env.leases(|now_ms, leases| leases.publish_begun(now_ms, lease, WRITE_DEADLINE_MS));
     let published = async {

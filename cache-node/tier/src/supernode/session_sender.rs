@@ -3,7 +3,7 @@
 
 use std::future::Future;
 
-use shoal_proto::limits::RPC_DEADLINE_MS;
+use shoal_proto::limits::{FENCE_PAGES_MAX, RPC_DEADLINE_MS};
 use shoal_proto::wire::v1::{self, command::Command, session_down::Event as Down};
 use shoal_proto::{NodeId, RpcError};
 
@@ -31,6 +31,8 @@ pub(super) struct SessionSender<'a, E, O> {
     pub(super) opened: NewSession,
     /// The newest fence that was sent.
     offered: u64,
+    /// The member accepts missed fences before its welcome. A new one has no use for them.
+    wants_fence_pages: bool,
     /// The position of the list of witnesses that was sent last.
     list_position: u64,
     /// The revision of the sites that the member has, or was sent last.
@@ -48,13 +50,27 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
         let is_ours = hello.tier.map(TierId::from) == env.tier_id();
         let members_position = hello.members_position.map(|known| if is_ours { known } else { 0 });
         let sites_revision = hello.sites_revision;
-        Self { env, outbox, opened, offered, list_position: 0, sites_revision, members_position }
+        let wants_fence_pages = hello.reads_fence_pages && hello.tier.is_some();
+        Self {
+            env,
+            outbox,
+            opened,
+            offered,
+            wants_fence_pages,
+            list_position: 0,
+            sites_revision,
+            members_position,
+        }
     }
 
     /// Sends the welcome: the member's lease, the view, and the fences that it has missed.
     /// `announce_all` asks the member to announce everything that it holds.
     pub(super) async fn welcome(&mut self, announce_all: bool) -> Result<(), RpcError> {
-        let (env, session_id) = (self.env, self.opened.session_id);
+        if self.wants_fence_pages {
+            self.send_fence_pages().await?;
+        }
+        let env = self.env;
+        let session_id = self.opened.session_id;
         let now_ms = env.now_ms();
         let witnesses = self.take_new_witnesses();
         // This step is atomic: either the welcome contains a purge's fence, or the purge finds the
@@ -90,6 +106,17 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
         if let Some(known) = self.members_position.filter(|known| *known < members_position) {
             let since = self.env.index().members_snapshot().since(known);
             self.send_change(changes::encode(&since, &self.env.tier_state())).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the missed fences that would not fit into the welcome.
+    async fn send_fence_pages(&mut self) -> Result<(), RpcError> {
+        for _ in 0..FENCE_PAGES_MAX {
+            let fences = self.env.index().read_archived_fences(self.offered);
+            let Some(last) = fences.last() else { break };
+            self.offered = last.position;
+            self.outbox.send(Down::Fences(v1::FenceBatch { fences, ..Default::default() })).await?;
         }
         Ok(())
     }

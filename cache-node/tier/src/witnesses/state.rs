@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use shoal_proto::limits::FENCES_MAX;
+use shoal_proto::limits::FENCES_KEPT_MAX;
 use shoal_proto::wire::v1::{self, Confirmation, KnownPurges, WitnessList};
 
 use super::WITNESSES_MAX;
-use crate::fences::{FenceRule, Fences};
+use crate::fences::{FenceRule, Fences, encode_fence, take_page};
 
 /// A vote binds its giver for this fraction of a lease longer, since clocks run at different rates.
 const SLACK_DIVISOR: u64 = 12;
@@ -24,6 +24,8 @@ pub(crate) struct WitnessState {
     /// Every fence after `complete_after`, up to `position`.
     fences: Fences,
     complete_after: u64,
+    /// The newest fence that was dropped to make room.
+    dropped_upto: u64,
     position: u64,
     list: WitnessList,
     /// False if an earlier process may have confirmed more than this one knows.
@@ -63,7 +65,7 @@ impl WitnessState {
             // Peers that were away need the older fences too.
             let is_continuous = saved.windows(2).all(|it| it[1].after_position <= it[0].position);
             if is_continuous && last.position >= before && self.complete_after == before {
-                self.complete_after = first.after_position;
+                self.complete_after = first.after_position.max(self.dropped_upto);
             }
         }
         self.batch_after(before)
@@ -93,10 +95,11 @@ impl WitnessState {
                 _ => self.complete_after = self.complete_after.max(fence.position),
             }
         }
-        while self.fences.len() > FENCES_MAX
+        while self.fences.len() > FENCES_KEPT_MAX
             && let Some((dropped, _)) = self.fences.forget_oldest()
         {
             self.complete_after = self.complete_after.max(dropped);
+            self.dropped_upto = self.dropped_upto.max(dropped);
         }
         self.position = self.position.max(position);
     }
@@ -111,7 +114,7 @@ impl WitnessState {
     /// Returns whether this node now knows everything that the sender of `known` knew.
     fn learn(&mut self, known: &KnownPurges) -> bool {
         let list = known.witnesses.clone().unwrap_or_default();
-        let is_valid = known.fences.len() <= FENCES_MAX && list.nodes.len() <= WITNESSES_MAX;
+        let is_valid = list.nodes.len() <= WITNESSES_MAX;
         if !is_valid || known.tier != self.tier || known.after_position > self.position {
             return false;
         }
@@ -125,9 +128,7 @@ impl WitnessState {
         if position < self.complete_after {
             fences.push(v1::Fence { position: self.complete_after, matcher: None });
         }
-        let kept = self.fences.after(position);
-        fences
-            .extend(kept.map(|(at, rule)| v1::Fence { position: *at, matcher: Some(rule.into()) }));
+        fences.extend(self.fences.after(position).map(encode_fence));
         v1::FenceBatch { fences, position: self.position, ..Default::default() }
     }
 
@@ -153,20 +154,26 @@ impl WitnessState {
         self.promised_until_ms = now_ms + self.lease_ms + self.lease_ms / SLACK_DIVISOR;
     }
 
-    /// Answers a node that has the fences up to `position`.
+    /// Answers a node that has the fences up to `position`. Only the last page of fences has a vote.
     pub(crate) fn answer(
         &mut self,
         now_ms: u64,
         session_left_ms: u64,
         position: u64,
     ) -> v1::ConsultReply {
-        let is_vote = self.may_vote && self.is_failing(session_left_ms);
+        let mut known = self.describe_after(self.position);
+        // A caller that is too far behind cannot use any fence.
+        if position >= self.complete_after {
+            known.after_position = position;
+            known.fences = take_page(self.fences.after(position));
+        }
+        let has_more =
+            known.fences.last().is_some_and(|last| last.position < self.fences.position());
+        let is_vote = !has_more && self.may_vote && self.is_failing(session_left_ms);
         if is_vote {
             self.promise(now_ms);
         }
-        // A caller that is too far behind cannot use any fence.
-        let after = if position < self.complete_after { self.position } else { position };
-        v1::ConsultReply { known: Some(self.describe_after(after)), is_vote, ..Default::default() }
+        v1::ConsultReply { known: Some(known), is_vote, has_more, ..Default::default() }
     }
 
     /// Records the reply of `peer` to a query that was sent at `sent_ms`. Returns the new fences,
@@ -178,7 +185,7 @@ impl WitnessState {
         reply: &v1::ConsultReply,
     ) -> Option<v1::FenceBatch> {
         let before = self.position;
-        if !self.learn(reply.known.as_ref()?) {
+        if reply.has_more || !self.learn(reply.known.as_ref()?) {
             return None;
         }
         if reply.is_vote && self.is_witness(peer) {
@@ -216,4 +223,27 @@ impl WitnessState {
     pub(crate) fn is_witness(&self, id: u64) -> bool {
         self.list.nodes.iter().any(|witness| witness.node_id == id)
     }
+}
+
+/// Where the page after `reply` begins; `None` if it is complete.
+pub(crate) fn find_next_page(reply: &v1::ConsultReply) -> Option<u64> {
+    let last = reply.known.as_ref()?.fences.last()?;
+    reply.has_more.then_some(last.position)
+}
+
+/// Adds the fences of the `earlier` pages to `reply`, if it continues them.
+pub(crate) fn join_pages(
+    earlier: v1::ConsultReply,
+    mut reply: v1::ConsultReply,
+) -> v1::ConsultReply {
+    let next_page = find_next_page(&earlier);
+    if let Some((mut first, known)) = earlier.known.zip(reply.known.as_mut())
+        && first.tier == known.tier
+        && next_page == Some(known.after_position)
+    {
+        first.fences.append(&mut known.fences);
+        known.fences = first.fences;
+        known.after_position = first.after_position;
+    }
+    reply
 }

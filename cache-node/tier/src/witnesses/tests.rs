@@ -1,9 +1,10 @@
 //! Tests of single rules. The simulation tests them together.
 
+use shoal_proto::limits::{FENCES_KEPT_MAX, FENCES_MAX};
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectKey};
 
-use super::state::WitnessState;
+use super::state::{WitnessState, find_next_page, join_pages};
 use super::writes::{ENTRIES_MAX, UncommittedWrites};
 use super::*;
 use crate::fences::{FenceRule, FenceSubject, Matcher};
@@ -152,4 +153,31 @@ fn a_restart_does_not_repeat_a_write() {
     restarted.record_pending(200, rules.clone(), &writer.list_serials(&rules));
     assert_eq!(peer.merge(210, &restarted.batch_after(0)), []);
     assert_eq!(UncommittedWrites::default().merge(210, &restarted.batch_after(0)), rules);
+}
+
+#[test]
+fn a_node_that_missed_an_hour_of_purges_gets_them_in_pages_and_then_a_vote() {
+    let mut node = joined(1, 2);
+    let mut witness = joined(2, 2);
+    (1..=72_000).for_each(|position| witness.apply_batch(None, &fence_at(position)));
+    let mut reply = witness.answer(0, 0, 0);
+    while let Some(position) = find_next_page(&reply) {
+        assert_eq!(node.record_reply(0, 2, &reply), None);
+        let page = witness.answer(0, 0, position);
+        assert!(page.known.as_ref().unwrap().fences.len() <= FENCES_MAX);
+        reply = join_pages(reply, page);
+    }
+    let missed = node.record_reply(0, 2, &reply).unwrap().fences;
+    assert!(missed.len() == 72_000 && missed.iter().all(|fence| fence.matcher.is_some()));
+    assert_eq!(node.lease_until_ms(0), LEASE_MS);
+}
+
+#[test]
+fn a_witness_does_not_claim_the_fences_that_it_dropped_from_a_long_journal() {
+    let position = FENCES_KEPT_MAX as u64 + 10;
+    let fences = (1..=position).flat_map(|at| fence_at(at).fences).collect();
+    let mut witness = WitnessState::new(1, LEASE_MS, 0, None, position);
+    witness.restore(&[v1::KnownPurges { position, fences, ..Default::default() }]);
+    assert_eq!(witness.answer(0, 0, 9).known.unwrap().after_position, position);
+    assert_eq!(witness.answer(0, 0, 10).known.unwrap().after_position, 10);
 }

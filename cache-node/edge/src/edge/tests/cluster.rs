@@ -85,7 +85,7 @@ impl OneNodeCluster {
             secret: [7; 32],
         };
         let fetcher = Fetcher::new(parts, tasks.clone());
-        tasks.spawn_until_stopped("fences", fetcher.clone().apply_fences());
+        tasks.spawn_until_stopped("fences", fetcher.sweeper().run());
         Self { fetcher, store, directory, fills, tasks, _listener: listener }
     }
 

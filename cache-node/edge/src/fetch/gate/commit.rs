@@ -135,7 +135,7 @@ impl FetcherState {
         head: &ObjectHead,
         checked_position: u64,
     ) -> Option<RwLockReadGuard<'_, ()>> {
-        let admission = self.admission_lock.read().await;
+        let admission = self.sweeper.begin_admission().await;
         if self.directory.verdict(head) != FenceVerdict::Gone {
             return self.directory.admits(head, checked_position).then_some(admission);
         }

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{join, join_all};
-use shoal_proto::limits::HEARTBEAT_MS;
+use shoal_proto::limits::{FENCE_PAGES_MAX, HEARTBEAT_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::{NodeId, RpcError};
 
 use super::super::Directory;
 use crate::rpc::{MESSAGE_BYTES_MAX, with_deadline};
+use crate::witnesses::state::{find_next_page, join_pages};
 use crate::witnesses::writes::UncommittedWrites;
 use crate::witnesses::{WITNESSES_MAX, has_earlier_release};
 use crate::{as_ms, ms};
@@ -159,8 +160,15 @@ impl Directory {
     ) -> Result<PeerExchange, RpcError> {
         let writes = self.witness.writes.read().batch_after(cursors.sent);
         let sent = writes.cursor;
-        let sent_ms = self.witness.now_ms();
-        let reply = self.send_consult(peer, Some(writes), cursors.received).await?;
+        let mut sent_ms = self.witness.now_ms();
+        let mut reply =
+            self.send_consult(peer, self.fence_position(), Some(writes), cursors.received).await?;
+        for _ in 0..FENCE_PAGES_MAX {
+            let Some(position) = find_next_page(&reply) else { break };
+            sent_ms = self.witness.now_ms();
+            let page = self.send_consult(peer, position, None, cursors.received).await?;
+            reply = join_pages(reply, page);
+        }
         self.apply_reply(sent_ms, peer.node_id, &reply);
         let writes = reply.writes.unwrap_or_default();
         self.receive_writes(&writes);
@@ -172,6 +180,7 @@ impl Directory {
     pub(super) async fn send_consult(
         &self,
         peer: &v1::NodeInfo,
+        fence_position: u64,
         writes: Option<v1::WriteBatch>,
         writes_cursor: u64,
     ) -> Result<v1::ConsultReply, RpcError> {
@@ -179,7 +188,7 @@ impl Directory {
         let mut client = HomeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let request = v1::ConsultRequest {
             node: Some(self.describe_self()),
-            fence_position: self.fence_position(),
+            fence_position,
             writes,
             writes_cursor,
             callee_node_id: peer.node_id,

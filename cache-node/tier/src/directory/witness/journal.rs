@@ -18,8 +18,9 @@ use crate::{files, ms, tasks};
 
 /// The file in the data directory.
 const FILE: &str = "fences";
-/// After this many appended bytes, the file is written anew.
-const APPENDED_BYTES_MAX: usize = 1 << 20;
+/// After this many appended bytes, the file is written anew. The fences that a node keeps take about as
+/// much, so rewriting them at most doubles the writes.
+const APPENDED_BYTES_MAX: usize = 8 << 20;
 /// Pause after a failed write, unless there is more to save, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 5_000;
 
@@ -62,7 +63,7 @@ fn write_or_remove(path: &Path, record: &[u8], is_appended: bool) -> io::Result<
 /// What the file holds.
 #[derive(Default)]
 pub(in crate::directory) struct FenceJournal {
-    /// The last record; `None` if there is no valid file.
+    /// The last record, with the last list of witnesses; `None` if there is no valid file.
     last: Option<KnownPurges>,
     appended_bytes: usize,
 }
@@ -78,7 +79,9 @@ impl Directory {
         });
         let mut state = self.witness.state.lock();
         self.apply_fences(&state.restore(&saved));
+        let witnesses = saved.iter().rev().find_map(|record| record.witnesses.clone());
         let last = if state.prepare_confirmation().is_some() { saved.pop() } else { None };
+        let last = last.map(|last| KnownPurges { fences: Vec::new(), witnesses, ..last });
         FenceJournal { last, appended_bytes: file.len() }
     }
 
@@ -110,7 +113,7 @@ impl Directory {
 
     /// Returns what may be confirmed, and when.
     async fn save_fences(&self, journal: &mut FenceJournal) -> Option<(Confirmation, u64)> {
-        let (prepared, record, is_appended) = {
+        let (prepared, mut record, is_appended) = {
             let state = self.witness.state.lock();
             let prepared = state.prepare_confirmation()?;
             let news = state.describe_after(journal.last.as_ref().map_or(0, |last| last.position));
@@ -125,6 +128,11 @@ impl Directory {
                 _ => (prepared, state.describe_after(0), false),
             }
         };
+        // The list is many times larger than a fence, so it is not repeated.
+        let witnesses = record.witnesses.clone();
+        if is_appended && journal.last.as_ref().is_some_and(|last| last.witnesses == witnesses) {
+            record.witnesses = None;
+        }
         let bytes = encode_record(&record);
         journal.last = None;
         journal.appended_bytes = if is_appended { journal.appended_bytes + bytes.len() } else { 0 };
@@ -133,7 +141,7 @@ impl Directory {
             move || path.map_or(Ok(true), |path| write_or_remove(&path, &bytes, is_appended));
         // The store reports a disk that refuses writes.
         if tasks::blocking(FILE, write).await.ok()?.ok()? {
-            journal.last = Some(record);
+            journal.last = Some(KnownPurges { fences: Vec::new(), witnesses, ..record });
             // The next call finds no change, and updates `is_listed`.
             self.witness.state_changed.notify_one();
         }

@@ -72,7 +72,7 @@ impl Directory {
             self.witness.suspects.lock().remove(id);
             return;
         };
-        if let Ok(reply) = self.send_consult(&peer, None, u64::MAX).await {
+        if let Ok(reply) = self.send_consult(&peer, self.fence_position(), None, u64::MAX).await {
             self.witness.suspects.lock().remove(id);
             self.record_returned(Vec::from_iter(reply.node), true);
             return;

@@ -80,10 +80,11 @@ fn many_key_fences_do_not_invalidate_other_objects() {
     let stored = key(0);
     for position in 1..=3 * FENCES_MAX as u64 {
         table.add(&fence(position, Matcher::Key(key(position)), false));
-        if table.wants_pass(0) {
+        if position.is_multiple_of(64) {
+            assert_eq!(table.wants_pass(0), position > KEPT_MAX as u64);
             pass(&mut table);
+            assert!(table.kept.len() <= KEPT_MAX);
         }
-        assert!(table.kept.len() <= KEPT_MAX);
         assert_eq!(table.verdict(&subject(&stored, 0)), FenceVerdict::Clear);
     }
     assert!(!table.admits(&subject(&key(1), 0), 0), "a forgotten fence still blocks admission");
@@ -94,7 +95,7 @@ fn many_key_fences_do_not_invalidate_other_objects() {
 #[test]
 fn a_flood_of_fences_is_bounded_and_safe() {
     let mut table = FenceTable::after_pass(0);
-    for position in 1..=2 * TABLE_MAX as u64 {
+    for position in 1..=TABLE_MAX as u64 + 1 {
         table.add(&fence(position, Matcher::Key(key(position)), false));
         assert!(table.kept.len() <= TABLE_MAX);
     }
@@ -287,4 +288,11 @@ fn a_tier_that_replaces_a_lost_one_loses_neither_objects_nor_purges() {
         "the new tier's purges count"
     );
     assert_eq!(table.position(), 1_001);
+}
+
+#[test]
+fn admitting_an_old_purged_object_needs_no_forgotten_fence_after_a_restart() {
+    let mut table = FenceTable::after_pass(500);
+    table.add(&fence(509, Matcher::Key(key(1)), false));
+    assert_eq!(table.record_admitted(&subject(&key(1), 4)), 500);
 }

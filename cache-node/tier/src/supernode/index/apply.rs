@@ -122,7 +122,14 @@ impl<'a> GroupApplier<'a> {
     }
 
     fn fences(&mut self) -> &mut FenceTable {
-        Arc::make_mut(&mut self.tables.fences)
+        let IndexTables { fences, spare_fences, .. } = &mut self.tables;
+        if Arc::get_mut(fences).is_none() {
+            let spare = spare_fences.lock().replace(Arc::clone(fences));
+            if let Some(spare) = spare.and_then(Arc::into_inner) {
+                *fences = Arc::new(spare.catch_up(fences));
+            }
+        }
+        Arc::make_mut(fences)
     }
 
     /// The index knows nothing of a node without a slot, so the node must announce its holdings.
@@ -257,6 +264,8 @@ impl<'a> GroupApplier<'a> {
             let position = self.tables.fences.entry(&changed).map(u64::to_be_bytes);
             self.staging.write(FENCES, &changed.encode(), position)?;
         }
+        let fences = &self.tables.fences;
+        fences.archive.write().save(&mut self.staging, fences.position())?;
         Ok(DONE)
     }
 
@@ -300,7 +309,7 @@ impl<'a> GroupApplier<'a> {
         let mut candidates = Vec::new();
         for key in keys.iter().map(|key| ObjectKey::new(*key)) {
             let Some(head) = self.staging.head(&key)? else { continue };
-            if self.tables.fences.should_drop(&subject(&key, &head)) {
+            if self.tables.fences.may_drop(&subject(&key, &head)) {
                 self.staging.drop_head(key)?;
             } else if let Ok((_, object)) = check_head(&head) {
                 candidates.push((key, object));
@@ -316,10 +325,10 @@ impl<'a> GroupApplier<'a> {
     }
 }
 
-/// Whether a command only adds heads or holdings, so that it cannot make a head obsolete.
+/// Whether a command only adds records, so that it cannot make a head obsolete.
 fn is_addition(command: &v1::Command) -> bool {
     match &command.command {
-        Some(Command::PutHead(_)) => true,
+        Some(Command::PutHead(_) | Command::HeadsChecked(_) | Command::RecordHistory(_)) => true,
         Some(Command::Holders(holders)) => holders.gone.is_empty() && holders.partial.is_empty(),
         _ => false,
     }

@@ -1,15 +1,24 @@
-//! PURE. The index's fences, and the position up to which it has forgotten older ones.
+//! PURE. The index's newest fences. Older ones move to the `fence_archive`.
 //!
-//! Invariants: deterministic; bounded; forgetting a fence never makes an object current again. A
-//! fill that began before the newest forgotten fence is refused, and a member that missed this
-//! fence must treat everything as purged. Periodic cleanup passes drop the covered heads. A fence
-//! that is forgotten before a pass has checked it hides every older head.
+//! Commands are applied as if those were forgotten, as release 0.3 does: a fill from before them is
+//! refused, and while no cleanup pass has checked them, any older head may be dropped. Lookups, sessions
+//! and the leader's proposals consult the archive, so they affect only the objects that were purged.
+//!
+//! Invariants: deterministic; bounded; forgetting a fence never makes an object current again. A member
+//! that has missed a fence that the archive lacks must treat everything as purged. If no pass has
+//! checked such a fence, it hides every older head.
 
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 use shoal_proto::limits::FENCES_MAX;
 use shoal_proto::wire::v1;
 
+use super::fence_archive::FenceArchive;
 use super::tables::FenceEntry;
-use crate::fences::{FenceRule, FenceSubject, FenceVerdict, Fences, Matcher};
+use crate::fences::{
+    FenceRule, FenceSubject, FenceVerdict, Fences, Matcher, encode_fence, take_page,
+};
 
 /// The number of newest soft fences whose stale heads are kept. Older soft fences will soon be
 /// forgotten, so a pass drops the heads that they cover.
@@ -19,7 +28,11 @@ const SOFT_KEPT: usize = FENCES_MAX / 2;
 #[derive(Clone, Debug, Default)]
 pub(super) struct FenceTable {
     kept: Fences,
-    floor: u64,
+    /// All versions of the table share it.
+    pub(super) archive: Arc<RwLock<FenceArchive>>,
+    /// The newest displaced fence.
+    pub(super) floor: u64,
+    /// The newest displaced fence that may cover a head; 0 if there is none.
     heads_floor: u64,
     /// No fence up to this position covers a head.
     checked: u64,
@@ -42,14 +55,45 @@ impl FenceTable {
                 self.heads_floor = self.heads_floor.max(position);
                 changed.push(FenceEntry::HeadsFloor);
             }
+            let checked = if self.heads_floor == 0 { position } else { self.checked };
+            self.archive.write().add(position, oldest.clone(), checked);
             changed.push(FenceEntry::Fenced(oldest));
         }
         changed
     }
 
-    /// Whether a cleanup pass must drop this head.
+    /// Makes an earlier version of `current` equal to it, which costs far less than a copy.
+    pub(super) fn catch_up(mut self, current: &Self) -> Self {
+        for (position, rule) in current.kept.after(self.position().saturating_sub(1)) {
+            self.kept.add(*position, rule.clone());
+        }
+        while self.kept.len() > current.kept.len() {
+            self.kept.forget_oldest();
+        }
+        Self { kept: self.kept, archive: self.archive, ..*current }
+    }
+
+    /// Whether a cleanup pass must propose to drop this head.
     pub(super) fn should_drop(&self, subject: &FenceSubject<'_>) -> bool {
-        match self.verdict(subject) {
+        self.is_obsolete(subject, self.verdict(subject))
+    }
+
+    /// Whether replicas accept such a proposal. This does not depend on their archives.
+    pub(super) fn may_drop(&self, subject: &FenceSubject<'_>) -> bool {
+        subject.fence_position < self.heads_floor
+            || self.is_obsolete(subject, self.kept.verdict(subject))
+    }
+
+    /// The number of fences that no pass has checked.
+    pub(super) fn count_unchecked(&self) -> usize {
+        let archive = self.archive.read();
+        let archived =
+            if self.heads_floor == 0 { 0 } else { archive.fences.after(self.checked).count() };
+        archived + self.kept.after(self.checked).count()
+    }
+
+    fn is_obsolete(&self, subject: &FenceSubject<'_>, verdict: FenceVerdict) -> bool {
+        match verdict {
             FenceVerdict::Clear => false,
             FenceVerdict::Stale => subject.fence_position < self.aged_position(),
             FenceVerdict::Gone => true,
@@ -112,15 +156,30 @@ impl FenceTable {
     /// Whether a fill must not be published: a later fence covers it, hard or soft, or may cover
     /// it.
     pub(super) fn refuses(&self, subject: &FenceSubject<'_>) -> bool {
-        subject.fence_position < self.floor || self.verdict(subject) != FenceVerdict::Clear
+        subject.fence_position < self.floor || self.kept.verdict(subject) != FenceVerdict::Clear
+    }
+
+    /// The position with which a fill is proposed. One that has outlasted the table would be refused, so
+    /// it gets the newest position if no fence since its start covers it.
+    pub(super) fn renew_position(&self, subject: &FenceSubject<'_>) -> u64 {
+        let archive = self.archive.read();
+        let is_renewed = (archive.complete_after..self.floor).contains(&subject.fence_position)
+            && archive.fences.verdict(subject).max(self.kept.verdict(subject))
+                == FenceVerdict::Clear;
+        if is_renewed { self.position() } else { subject.fence_position }
     }
 
     /// Whether an indexed object is clear, stale or gone under the fences.
     pub(super) fn verdict(&self, subject: &FenceSubject<'_>) -> FenceVerdict {
-        if subject.fence_position < self.heads_floor {
+        let verdict = self.kept.verdict(subject);
+        if subject.fence_position >= self.heads_floor {
+            return verdict;
+        }
+        let archive = self.archive.read();
+        if subject.fence_position.max(self.checked) < archive.unchecked_upto {
             return FenceVerdict::Gone;
         }
-        self.kept.verdict(subject)
+        verdict.max(archive.fences.verdict(subject))
     }
 
     /// The newest fence's position; 0 when there never was one.
@@ -128,15 +187,24 @@ impl FenceTable {
         self.kept.position().max(self.floor)
     }
 
-    /// Returns the fences after `position`, oldest first.
+    /// Returns the fences after `position`, oldest first. One without a matcher replaces the displaced
+    /// ones, if some are lost or they exceed a page.
     pub(super) fn after(&self, position: u64) -> Vec<v1::Fence> {
-        let forgotten = v1::Fence { position: self.floor, matcher: None };
-        let missed = (position < self.floor).then_some(forgotten);
-        let to_wire = |(position, fenced): &(u64, FenceRule)| v1::Fence {
-            position: *position,
-            matcher: Some(fenced.into()),
-        };
-        missed.into_iter().chain(self.kept.after(position).map(to_wire)).collect()
+        let mut fences = self.read_archived_page(position);
+        if fences.last().map_or(position, |last| last.position) < self.floor {
+            fences = vec![v1::Fence { position: self.floor, matcher: None }];
+        }
+        fences.extend(self.kept.after(position).map(encode_fence));
+        fences
+    }
+
+    /// The first displaced fences after `position`; none if some are lost.
+    pub(super) fn read_archived_page(&self, position: u64) -> Vec<v1::Fence> {
+        let archive = self.archive.read();
+        if !(archive.complete_after..self.floor).contains(&position) {
+            return Vec::new();
+        }
+        take_page(archive.fences.after(position))
     }
 }
 
@@ -212,11 +280,45 @@ mod tests {
         assert_eq!(table.kept.len(), FENCES_MAX);
     }
 
+    /// As in the data of release 0.3.
+    fn lose_archive(table: &FenceTable) {
+        *table.archive.write() = FenceArchive::after(table.floor);
+    }
+
+    #[test]
+    fn an_earlier_version_catches_up() {
+        let mut table = FenceTable::default();
+        flood(&mut table, 1);
+        let earlier = table.clone();
+        for rule in [key_fence(7), site_fence("docs"), key_fence(1)] {
+            table.add(9_000, rule);
+        }
+        let caught_up = earlier.catch_up(&table);
+        assert!(caught_up.kept.after(0).eq(table.kept.after(0)));
+        assert_eq!(caught_up.floor, 2);
+    }
+
+    #[test]
+    fn the_archive_drops_only_checked_fences() {
+        let mut table = FenceTable::default();
+        table.add(1, site_fence("docs"));
+        let last = shoal_proto::limits::FENCES_KEPT_MAX as u64 + 1;
+        (2..=last).for_each(|position| drop(table.add(position, key_fence(position))));
+        assert_eq!(table.verdict(&at(&key(0), "docs", 0)), FenceVerdict::Gone);
+        assert_eq!(table.verdict(&at(&key(0), "apt", 0)), FenceVerdict::Clear);
+        table.mark_heads_checked(1);
+        table.add(last + 1, site_fence("docs"));
+        assert_eq!(table.archive.read().complete_after, 2);
+        flood(&mut table, last + 2);
+        assert_eq!(table.verdict(&at(&key(0), "apt", 0)), FenceVerdict::Clear);
+    }
+
     #[test]
     fn forgotten_fences_still_apply_to_old_fills_and_old_members() {
         let mut table = FenceTable::default();
         table.add(1, site_fence("docs"));
         flood(&mut table, 2);
+        lose_archive(&table);
         let k = key(0);
         assert!(table.refuses(&at(&k, "apt", 0)));
         assert_eq!(table.verdict(&at(&k, "docs", 0)), FenceVerdict::Gone, "no pass has checked it");
@@ -239,6 +341,7 @@ mod tests {
         assert!(table.refuses(&at(&k, "apt", 0)), "an earlier fill is still refused");
         table.add(10_000, site_fence("apt"));
         flood(&mut table, 10_001);
+        lose_archive(&table);
         assert_eq!(table.verdict(&at(&k, "x", 0)), FenceVerdict::Gone);
         table.mark_heads_checked(10_000);
         assert_eq!(table.verdict(&at(&k, "x", 0)), FenceVerdict::Clear, "a later pass checked it");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rocksdb::DB;
 
 use super::digest::Digests;
+use super::fence_archive::FenceArchive;
 use super::fences::FenceTable;
 use super::site_receipts::SiteReceipts;
 use super::sites::IndexedSites;
@@ -44,6 +45,7 @@ pub(super) fn load(db: &DB) -> Result<IndexTables, IndexError> {
         let fenced = FenceEntry::decode(&key).ok_or_else(corrupt)?;
         fences.restore(decode_position(tables::FENCES, &value)?, fenced);
     }
+    *fences.archive.write() = FenceArchive::load(db, fences.floor, fences.position())?;
     let mut sites = IndexedSites::default();
     for entry in storage::scan(db, tables::SITES, &[])? {
         let (key, value) = entry?;
@@ -61,6 +63,7 @@ pub(super) fn load(db: &DB) -> Result<IndexTables, IndexError> {
         members: Arc::new(members),
         slots: Arc::new(slots),
         fences: Arc::new(fences),
+        spare_fences: Arc::default(),
         sites: Arc::new(sites),
         site_receipts: SiteReceipts::load(db)?,
         pins: Arc::new(pins),

@@ -11,6 +11,7 @@ mod audit;
 mod cached;
 mod chain;
 mod digest;
+mod fence_archive;
 mod fences;
 mod history;
 mod load;
@@ -125,6 +126,8 @@ struct IndexTables {
     members: Arc<MemberTable>,
     slots: Arc<SlotTable>,
     fences: Arc<FenceTable>,
+    /// The previous version of `fences`, which is reused for the next one.
+    spare_fences: Arc<Mutex<Option<Arc<FenceTable>>>>,
     sites: Arc<IndexedSites>,
     site_receipts: SiteReceipts,
     pins: Arc<PinRecords>,
@@ -411,6 +414,17 @@ impl Index {
     /// are no longer kept.
     pub fn fences_after(&self, position: u64) -> Vec<v1::Fence> {
         self.read(|live| live.tables.fences.after(position))
+    }
+
+    /// The first page of the older fences after `position`, of which [`Index::fences_after`] returns
+    /// only one page.
+    pub(super) fn read_archived_fences(&self, position: u64) -> Vec<v1::Fence> {
+        self.read(|live| live.tables.fences.read_archived_page(position))
+    }
+
+    /// The position with which a head is proposed, also if many unrelated purges followed its fill.
+    pub(super) fn renew_position(&self, key: &ObjectKey, head: &v1::IndexHead) -> u64 {
+        self.read(|live| live.tables.fences.renew_position(&fences::subject(key, head)))
     }
 
     /// The newest fence's position; 0 when there never was one.

@@ -76,7 +76,7 @@ impl Index {
             let corrupt = |_| IndexError::Corrupt { family: HEADS };
             let (key, object) = check_head(&head).map_err(corrupt)?;
             if tables.fences.should_drop(&subject(&key, &head))
-                || storage::read_holdings(&db, &tables.slots, object, None)?.is_empty()
+                || !storage::is_held(&db, &tables.slots, object)?
             {
                 found.push(key);
             }
@@ -94,6 +94,11 @@ impl Index {
     /// against the fences; `None` if no pass is needed.
     pub fn checkable_position(&self) -> Option<u64> {
         self.read(|live| live.tables.fences.checkable_position())
+    }
+
+    /// The number of fences that wait for such a pass.
+    pub fn count_unchecked_fences(&self) -> usize {
+        self.read(|live| live.tables.fences.clone()).count_unchecked()
     }
 
     pub(super) fn scan_page<T: Default>(

@@ -153,6 +153,12 @@ pub(super) fn read_holdings(
     Ok(found)
 }
 
+/// Whether a node holds any part of an object. Most have a complete holder, which needs no iterator.
+pub(super) fn is_held(db: &DB, slots: &SlotTable, object: ObjectRef) -> Result<bool, IndexError> {
+    Ok(read_complete(db, object)?.iter().any(|(slot, _)| slots.node(*slot).is_some())
+        || !read_holdings(db, slots, object, None)?.is_empty())
+}
+
 /// Reads the complete and partial holders of many objects.
 pub(super) fn locate(
     db: &DB,

@@ -16,6 +16,7 @@
 //! | `sites` | `r` and the name of a removed site | the position of its removal |
 //! | `digest` | `running` | a position and the digest at that position, see `digest` |
 //! | `digest` | `h` and a number, `spans`, `extent` | see `history` |
+//! | `digest` | `fence/` and a matcher, `archive-extent` | see `fence_archive` |
 //!
 //! Numbers are big-endian, so that keys sort numerically.
 

@@ -1,5 +1,5 @@
 //! A Bloom filter of the keys and labels of all heads, which answers whether a URL may be cached in any
-//! variant. Each replica builds its own, in memory.
+//! variant. Each replica builds its own, in memory. It grows by layers, so that it stays accurate.
 //!
 //! Invariant: the filter has no false negatives for indexed heads. It also keeps removed heads until it
 //! is rebuilt, since an absent node may still have their objects.
@@ -9,8 +9,12 @@ use shoal_proto::wire::v1;
 use super::tables::HEADS;
 use super::{Index, IndexError, decode};
 
-/// The filter's size in words: 8 MiB. With 2 million hashes, the false positive rate is 1 in 6,000.
-const WORDS: usize = 1 << 20;
+/// The size of the first layer in words: 8 MiB. Each further layer has twice the size of the last.
+const FIRST_WORDS: usize = 1 << 20;
+/// A layer is full with this many hashes per word. It then errs for 1 in 1,200 URLs.
+const HASHES_PER_WORD: usize = 3;
+/// Most layers, which hold 400 million hashes in 1 GiB. The last one takes any number.
+const LAYERS_MAX: usize = 7;
 /// Bits per hash.
 const PROBES: u64 = 4;
 /// A filter with this many hashes is rebuilt, if most of them were added since its last scan.
@@ -32,7 +36,9 @@ pub(super) fn list_head_hashes(head: &v1::IndexHead) -> impl Iterator<Item = u64
 #[derive(Debug, Default)]
 pub struct UrlFilter {
     /// Empty until the first hash is added.
-    words: Vec<u64>,
+    layers: Vec<Vec<u64>>,
+    /// How many more hashes the last layer takes.
+    room: usize,
     count: u64,
     /// The count when the scan ended; `None` until then.
     scanned_count: Option<u64>,
@@ -41,26 +47,39 @@ pub struct UrlFilter {
     resets: u64,
 }
 
-/// The word and the mask of each bit of a keyed hash.
-fn locate_bits(hash: u64) -> impl Iterator<Item = (usize, u64)> {
+/// The word and the mask of each bit of a keyed hash. `words` is a power of two.
+fn locate_bits(hash: u64, words: usize) -> impl Iterator<Item = (usize, u64)> {
     let bits = (0..PROBES).map(move |probe| hash.wrapping_add(probe * (hash >> 32 | 1)));
-    bits.map(|bit| ((bit / 64) as usize % WORDS, 1 << (bit % 64)))
+    bits.map(move |bit| ((bit / 64) as usize & (words - 1), 1 << (bit % 64)))
 }
 
 impl UrlFilter {
     /// Adds keys and labels.
     pub fn insert(&mut self, hashes: impl IntoIterator<Item = u64>) {
         for hash in hashes {
-            if self.words.is_empty() {
-                self.words = vec![0; WORDS];
+            if self.has_bits(hash) {
+                continue;
             }
-            self.count += u64::from(!self.has_bits(hash));
-            locate_bits(hash).for_each(|(word, mask)| self.words[word] |= mask);
+            if self.room == 0 && self.layers.len() < LAYERS_MAX {
+                self.add_layer(self.layers.last().map_or(FIRST_WORDS, |last| 2 * last.len()));
+            }
+            self.count += 1;
+            self.room = self.room.saturating_sub(1);
+            if let Some(words) = self.layers.last_mut() {
+                locate_bits(hash, words.len()).for_each(|(word, mask)| words[word] |= mask);
+            }
         }
     }
 
+    fn add_layer(&mut self, words: usize) {
+        self.layers.push(vec![0; words]);
+        self.room = words * HASHES_PER_WORD;
+    }
+
     fn has_bits(&self, hash: u64) -> bool {
-        locate_bits(hash).all(|(word, mask)| self.words.get(word).is_some_and(|it| it & mask != 0))
+        self.layers
+            .iter()
+            .any(|words| locate_bits(hash, words.len()).all(|(word, mask)| words[word] & mask != 0))
     }
 
     /// Whether an object may have this key or label.
@@ -106,5 +125,25 @@ impl Index {
             filter.scan_from = page.next.unwrap_or_default();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(number: u64) -> u64 {
+        u64::from_le_bytes(*blake3::hash(&number.to_le_bytes()).as_bytes().first_chunk().unwrap())
+    }
+
+    /// 20 million hashes, at a scale of 1 to 1,024. A single layer would err for a quarter of the URLs.
+    #[test]
+    fn the_filter_stays_accurate_as_it_grows() {
+        let mut filter = UrlFilter { scanned_count: Some(0), ..UrlFilter::default() };
+        filter.add_layer(FIRST_WORDS / 1_024);
+        filter.insert((0..20_000).map(hash));
+        assert!((0..20_000).all(|number| filter.may_contain(hash(number))));
+        let errors = (20_000..40_000).filter(|number| filter.may_contain(hash(*number))).count();
+        assert!(errors < 100, "{errors}");
     }
 }
