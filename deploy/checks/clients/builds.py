@@ -155,7 +155,8 @@ def varying_index(bench: Bench) -> Case:
 
 def index_with_password(bench: Bench) -> Case:
     case = pip_behind(bench, f"location / {{ {pins.ASKS_FOR_PASSWORD} add_header Cache-Control private; }}")
-    keys = list_site_flags('credentials.scheme="basic"', "ttl.forced_s=9",
+    keys = list_site_flags('credentials.scheme="basic"', "ttl.forced_s=9", "ttl.negative_s={404=9}",
+                           'credentials.paths=["/simple/*", "/packages/*"]',
                            'path=[{extensions=["whl", "metadata", "gz"], ttl={forced_s=31536000}}]')
     return dataclasses.replace(case, flags=(*case.flags, *write_secret(bench, USER), *keys))
 

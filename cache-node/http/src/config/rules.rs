@@ -81,6 +81,9 @@ pub struct CachingRules {
     pub forced_ttl_s: Option<u64>,
     /// Lifetimes of errors in seconds by status or class, such as `5xx`, if the origin states none.
     pub negative_ttl_s: BTreeMap<String, u64>,
+    /// Whether the lifetime of a `404` applies whatever the origin states. An origin that marks everything
+    /// as private to the site's own account does so for missing content too.
+    pub forces_not_found: bool,
     /// `stale-while-revalidate` in seconds, if the origin does not send it.
     pub stale_while_revalidate_s: Option<u64>,
     /// `stale-if-error` in seconds, if the origin does not send it.
@@ -104,6 +107,7 @@ impl Default for CachingRules {
             default_ttl_s: None,
             forced_ttl_s: None,
             negative_ttl_s: BTreeMap::new(),
+            forces_not_found: false,
             stale_while_revalidate_s: None,
             stale_if_error_s: None,
             stale_despite_s_maxage: false,
@@ -147,7 +151,9 @@ impl CachingRules {
         let class = format!("{}xx", status.as_u16() / 100);
         let class_ttl = || self.negative_ttl_s.get(&class);
         let default_ttl_s = self.negative_ttl_s.get(status.as_str()).or_else(class_ttl).copied();
-        Cow::Owned(Self { default_ttl_s, forced_ttl_s: None, ..self.clone() })
+        let is_forced = self.forces_not_found && status == StatusCode::NOT_FOUND;
+        let forced_ttl_s = if is_forced { default_ttl_s } else { None };
+        Cow::Owned(Self { default_ttl_s, forced_ttl_s, ..self.clone() })
     }
 
     /// Whether `Surrogate-Control` is honoured, which is announced to origins.
@@ -164,6 +170,15 @@ fn is_heuristically_cacheable(status: StatusCode) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_only_error_with_a_forced_lifetime_is_404() {
+        let negative_ttl_s = [("4xx".to_owned(), 5)].into();
+        let rules =
+            CachingRules { negative_ttl_s, forces_not_found: true, ..CachingRules::default() };
+        assert_eq!(rules.for_status(StatusCode::NOT_FOUND).forced_ttl_s, Some(5));
+        assert_eq!(rules.for_status(StatusCode::FORBIDDEN).forced_ttl_s, None);
+    }
 
     #[test]
     fn a_default_lifetime_is_for_heuristically_cacheable_statuses() {

@@ -127,6 +127,7 @@ fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
         default_ttl_s: ttl.default_s,
         forced_ttl_s: ttl.forced_s,
         negative_ttl_s: ttl.negative_s.clone(),
+        forces_not_found: ttl.forced_s > Some(0) && config.credentials.everyone_may_read,
         stale_while_revalidate_s: ttl.stale_while_revalidate_s,
         stale_if_error_s: ttl.stale_if_error_s,
         stale_despite_s_maxage: ttl.stale_despite_s_maxage,

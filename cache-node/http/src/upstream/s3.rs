@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use http::HeaderMap;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, RANGE};
-use percent_encoding::{percent_decode_str, percent_encode_byte};
+use percent_encoding::percent_decode_str;
 
 use super::cloud_stores;
 use super::kind::{Upstream, UpstreamKind};
@@ -46,8 +46,6 @@ const SCHEMES: [&str; 5] = ["AWS4-", "AWS ", "GOOG", "OSS", "SharedKey"];
 /// The headers that make up a signature of version 4.
 const SIGNATURE_HEADERS: [&str; 4] =
     ["authorization", "x-amz-content-sha256", "x-amz-date", "x-amz-security-token"];
-/// The characters of a key that SDKs encode, and other clients do not. A plain `+` may be a space.
-const OPTIONALLY_ENCODED: &str = "!$&'(),:=@[]";
 
 /// An object store.
 pub(super) struct ObjectStore;
@@ -154,22 +152,6 @@ pub(super) fn toggle_operation_name(site: &Site, target: &str) -> Option<String>
     let separator = if target.contains('?') { '&' } else { '?' };
     remove_operation_name(site, target)
         .or_else(|| Some(format!("{target}{separator}{OPERATION_NAME}")))
-}
-
-/// The other spellings of a normalised target's key: as SDKs encode it, and as people write it.
-pub(super) fn respell_key(site: &Site, target: &str) -> Vec<String> {
-    if !ObjectStore.serves(site) {
-        return Vec::new();
-    }
-    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
-    let mut encoded = path.to_owned();
-    let mut plain = path.to_owned();
-    for byte in OPTIONALLY_ENCODED.bytes() {
-        let character = char::from(byte).to_string();
-        encoded = encoded.replace(&character, percent_encode_byte(byte));
-        plain = plain.replace(percent_encode_byte(byte), &character);
-    }
-    [encoded, plain].into_iter().filter(|it| it != path).map(|it| it + query).collect()
 }
 
 /// The store's document for a `403`.

@@ -3,17 +3,24 @@
 //! The cache key has the *usual* spelling, which most clients send, so that what earlier releases stored
 //! for them stays valid. The origin gets the client's spelling, which a signature may cover.
 //!
-//! A store's key keeps a cache key for `y=1` and one for `y%3D1`, because earlier releases have pinned
-//! both. Purges cover both, and a pin of either answers both in an outage.
+//! `y=1` and `y%3D1` keep separate keys: an origin may tell them apart, and earlier releases have pinned
+//! both. Most origins do not, so purges cover both at every site. At an object store, a pin of either
+//! answers both in an outage.
 //!
 //! Invariant: spellings share no key if a path rule may send them to different places.
 
 use std::borrow::Cow;
 
+use percent_encoding::percent_encode_byte;
+
+use super::kind::Upstream;
 use super::packages::ScopedPackage;
-use super::s3;
+use super::s3::{self, ObjectStore};
 use crate::site::{MatchedRule, Site};
 use crate::uri::target;
+
+/// The characters of a path that SDKs encode, and other clients do not.
+const OPTIONALLY_ENCODED: &str = "!$&'(),:=@[]";
 
 /// The normalised target under which a resource is cached.
 pub(crate) fn find_usual<'a>(site: &Site, target: &'a str) -> Cow<'a, str> {
@@ -32,8 +39,12 @@ pub(crate) fn list_all(site: &Site, target: &str) -> Vec<String> {
     let normal = target::normalize(target);
     let others = match ScopedPackage::parse(site, &normal) {
         Some(package) => vec![package.spell("/"), package.spell("%2F")],
+        // All clients write the colon of a digest alike.
+        None if site.digests && normal.starts_with("/v2/") && !ObjectStore.serves(site) => {
+            Vec::new()
+        }
         None => {
-            let keys = s3::respell_key(site, &normal);
+            let keys = respell_path(&normal, list_possible_encodings);
             let all = keys.iter().map(String::as_str).chain([&*normal]);
             let toggled: Vec<_> =
                 all.filter_map(|it| s3::toggle_operation_name(site, it)).collect();
@@ -47,10 +58,47 @@ pub(crate) fn list_all(site: &Site, target: &str) -> Vec<String> {
 
 /// The targets that name the same resource, but have a cache key of their own.
 pub fn list_separate(site: &Site, target: &str) -> Vec<String> {
-    if site.rule == MatchedRule::Uncertain {
+    if site.rule == MatchedRule::Uncertain || !ObjectStore.serves(site) {
         return Vec::new();
     }
-    s3::respell_key(site, &target::normalize(target))
+    respell_path(&target::normalize(target), |path| list_encodings(path).into())
+}
+
+/// The other targets that result from the spellings of a target's path.
+fn respell_path(target: &str, list: impl Fn(&str) -> Vec<String>) -> Vec<String> {
+    let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+    if !path.contains(|it| matches!(it, '%' | '+') || OPTIONALLY_ENCODED.contains(it)) {
+        return Vec::new();
+    }
+    let mut paths = list(path);
+    paths.sort_unstable();
+    paths.dedup();
+    paths.into_iter().filter(|it| it != path).map(|it| it + query).collect()
+}
+
+/// A path as SDKs encode it, and as people write it.
+fn list_encodings(path: &str) -> [String; 2] {
+    let mut encoded = path.to_owned();
+    let mut plain = path.to_owned();
+    for byte in OPTIONALLY_ENCODED.bytes() {
+        let character = char::from(byte).to_string();
+        encoded = encoded.replace(&character, percent_encode_byte(byte));
+        plain = plain.replace(percent_encode_byte(byte), &character);
+    }
+    [encoded, plain]
+}
+
+/// Like [`list_encodings`], with both meanings of `+`. Amazon's store reads it as a space.
+fn list_possible_encodings(path: &str) -> Vec<String> {
+    let [encoded, plain] = list_encodings(path);
+    vec![
+        encoded.replace('+', "%2B"),
+        encoded.replace('+', "%20"),
+        plain.replace('+', "%2B"),
+        plain.replace("%2B", "+"),
+        encoded,
+        plain,
+    ]
 }
 
 /// Whether an upstream may not know this spelling, so that its error says nothing about the resource.

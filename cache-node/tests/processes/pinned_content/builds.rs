@@ -110,15 +110,15 @@ fn a_pinned_object_is_found_with_the_name_of_the_operation() {
     }
 }
 
-#[test]
-fn purges_and_pins_of_an_object_cover_both_encodings_of_its_key() {
-    let cluster = share_cluster(2);
-    let site = json!({ "preset": "s3", "access": "shared", "ttl": { "default_s": 600 } });
-    let bucket = start_index(&cluster, site);
+fn check_purges_of_other_encodings(cluster: &Cluster, bucket: &PinnedUpstream) {
     for (kind, named, read) in [
         ("url", "/bucket/y=1/f", "/bucket/y%3D1/f"),
         ("prefix", "/bucket/y=2/", "/bucket/y%3d2/f"),
         ("prefix", "/bucket/y%3D3", "/bucket/y=3/f"),
+        ("url", "/bucket/y=5/a+b", "/bucket/y%3D5/a%2Bb"),
+        ("url", "/bucket/c+d", "/bucket/c%20d"),
+        ("url", "/bucket/e%2Bf", "/bucket/e+f"),
+        ("prefix", "/bucket/g++/", "/bucket/g%2B%2B/f"),
     ] {
         for state in [WORKS, CHANGED] {
             bucket.set(state);
@@ -128,6 +128,21 @@ fn purges_and_pins_of_an_object_cover_both_encodings_of_its_key() {
         cluster.call("node-0", "POST", "/v1/purge", &purge);
         assert_eq!(bucket.read_status(read), 404, "{purge}");
     }
+}
+
+#[test]
+fn purges_cover_other_encodings_at_a_site_without_a_preset() {
+    let cluster = share_cluster(2);
+    let server = start_index(&cluster, json!({ "ttl": { "default_s": 600 } }));
+    check_purges_of_other_encodings(&cluster, &server);
+}
+
+#[test]
+fn purges_and_pins_of_an_object_cover_both_encodings_of_its_key() {
+    let cluster = share_cluster(2);
+    let site = json!({ "preset": "s3", "access": "shared", "ttl": { "default_s": 600 } });
+    let bucket = start_index(&cluster, site);
+    check_purges_of_other_encodings(&cluster, &bucket);
     bucket.set(WORKS);
     bucket.pin(&cluster, json!({ "name": bucket.site.url("/bucket/y%3D4/f") }));
     bucket.set(503);
