@@ -1,5 +1,5 @@
 //! PURE. Decides how many nodes a pool should have, from its load and from how much origin traffic
-//! one more node would save. The pool grows quickly and shrinks slowly, each after the delay that
+//! its disks save (`disks`). The pool grows quickly and shrinks slowly, each after the delay that
 //! the spec sets. Every decision has a reason that users can check.
 //!
 //! A node that leaves takes its cache with it. The pool therefore shrinks only to the highest need
@@ -7,7 +7,11 @@
 //!
 //! Must not know where the metrics come from.
 
+mod disks;
+
 use std::cmp::Ordering;
+
+pub use disks::{DiskHistory, DiskNeed, PoolCurve};
 
 /// A pool grows at most by this factor at a time, and by at least one node.
 const GROWTH_PERCENT_MAX: usize = 100;
@@ -15,8 +19,6 @@ const GROWTH_PERCENT_MAX: usize = 100;
 const SHRINK_PERCENT_MAX: usize = 50;
 /// Fewer nodes are wanted only if their load would still be this much below the target.
 const SLACK_PERCENT: f64 = 20.0;
-/// Origin traffic below this rate does not justify another node.
-const ORIGIN_FLOOR_BYTES_S: f64 = 1_048_576.0;
 
 /// The per-node load targets, and the limits on the number of nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -37,6 +39,8 @@ pub struct Targets {
     pub up_after_s: i64,
     /// How long fewer nodes must be wanted, in seconds.
     pub down_after_s: i64,
+    /// How long a node stays after its disk was last needed, in seconds.
+    pub keep_cache_s: i64,
 }
 
 /// The recent load of all nodes together.
@@ -44,6 +48,8 @@ pub struct Targets {
 pub struct Load {
     /// The number of nodes that reported metrics.
     pub nodes: usize,
+    /// The time over which the rates were measured.
+    pub seconds: f64,
     /// Requests per second.
     pub requests_s: f64,
     /// Bytes per second to clients.
@@ -52,8 +58,8 @@ pub struct Load {
     pub cpu_percent: f64,
     /// Bytes per second from origins.
     pub origin_bytes_s: f64,
-    /// Bytes per second of misses that would have been hits in a 50% larger store.
-    pub ghost_bytes_s: f64,
+    /// `None` if a node exports no curve, as those of release 0.3.
+    pub curve: Option<PoolCurve>,
 }
 
 /// Since when scaling has been pending. Carried from one decision to the next.
@@ -90,13 +96,14 @@ pub struct ScaleDecision {
 }
 
 /// Decides the size of a pool that has `current` nodes. Nothing changes unless all nodes have
-/// reported their metrics.
+/// reported their metrics. Adds the load to `disks`.
 pub fn decide_size(
     now_s: i64,
     current: usize,
     load: Option<&Load>,
     targets: &Targets,
     pending: &PendingScale,
+    disks: &mut DiskHistory,
 ) -> ScaleDecision {
     let nodes = current.clamp(targets.min, targets.max);
     let keep =
@@ -107,7 +114,8 @@ pub fn decide_size(
     let Some(load) = load.filter(|load| load.nodes > 0) else {
         return keep("not all nodes reported metrics".to_owned());
     };
-    let (wish, reason) = desired_nodes(current, load, targets);
+    let by_disks = disks.update(now_s, current, load, targets);
+    let (wish, reason) = desired_nodes(current, load, targets, by_disks);
     let limited = match wish {
         wish if wish > targets.max => Some(ScaleBound::Max),
         wish if wish < targets.min => Some(ScaleBound::Min),
@@ -147,7 +155,12 @@ fn limit_shrinking(current: usize, wish: usize, pending: &PendingScale) -> usize
 }
 
 /// The number of nodes that the metrics call for, before bounds and delays.
-fn desired_nodes(current: usize, load: &Load, targets: &Targets) -> (usize, String) {
+fn desired_nodes(
+    current: usize,
+    load: &Load,
+    targets: &Targets,
+    by_disks: Option<(usize, String)>,
+) -> (usize, String) {
     let metrics = [
         ("requests per second", load.requests_s, targets.requests_s),
         ("bytes per second to clients", load.egress_bytes_s, targets.egress_bytes_s),
@@ -161,13 +174,11 @@ fn desired_nodes(current: usize, load: &Load, targets: &Targets) -> (usize, Stri
             wish = Some((nodes, format!("{value:.0} {what}, {target:.0} per node")));
         }
     }
-    let mut wish = wish.unwrap_or((0, "no load target is set".to_owned()));
-    if let Some(least_percent) = targets.origin_saved_percent {
-        let by_savings = nodes_by_origin_savings(current, load, least_percent);
-        if by_savings.0 >= wish.0 {
-            wish = by_savings;
-        }
-    }
+    let wish = match (wish, by_disks) {
+        (Some(load), Some(disks)) if load.0 > disks.0 => load,
+        (Some(load), Some(disks)) => (disks.0, format!("{}; {}", load.1, disks.1)),
+        (load, disks) => load.or(disks).unwrap_or((0, "no target is set".to_owned())),
+    };
     let most = current + (current * GROWTH_PERCENT_MAX / 100).max(1);
     (wish.0.clamp(1, most), wish.1)
 }
@@ -191,30 +202,6 @@ fn to_node_count(nodes: f64) -> usize {
     if nodes.is_nan() { 0 } else { nodes.clamp(0.0, 100_000.0) as usize }
 }
 
-/// Asks for one more node if it would save enough origin traffic. `ghost_bytes_s` is what a 50%
-/// larger store would have saved; one node added to `current` contributes its share of that.
-fn nodes_by_origin_savings(current: usize, load: &Load, least_percent: f64) -> (usize, String) {
-    let nodes = current.max(1);
-    #[expect(clippy::cast_precision_loss, reason = "numbers of nodes are small")]
-    let share = (2.0 / nodes as f64).min(1.0);
-    let saved = (load.ghost_bytes_s * share).min(load.origin_bytes_s);
-    if load.origin_bytes_s < ORIGIN_FLOOR_BYTES_S {
-        return (0, "origin traffic is too low to justify another node".to_owned());
-    }
-    let percent = 100.0 * saved / load.origin_bytes_s;
-    let reason = format!(
-        "one more node would save {percent:.0}% of {:.0} bytes per second from origins, worth \
-         it from {least_percent:.0}%",
-        load.origin_bytes_s
-    );
-    if percent >= least_percent {
-        return (nodes + 1, reason);
-    }
-    // One node fewer would lose a little more than one more node would save.
-    let fewer = percent < least_percent / 4.0;
-    (if fewer { nodes - 1 } else { nodes }, reason)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -230,6 +217,17 @@ mod tests {
             down_after_s: 600,
             ..Targets::default()
         }
+    }
+
+    /// Decides for a pool that is not scaled by its disks.
+    fn decide_size(
+        now_s: i64,
+        current: usize,
+        load: Option<&Load>,
+        targets: &Targets,
+        pending: &PendingScale,
+    ) -> ScaleDecision {
+        super::decide_size(now_s, current, load, targets, pending, &mut DiskHistory::default())
     }
 
     fn load(requests_s: f64) -> Load {
@@ -320,30 +318,6 @@ mod tests {
         assert_eq!((blind.nodes, blind.reason.as_str()), (5, "not all nodes reported metrics"));
     }
 
-    #[test]
-    fn pool_grows_only_if_a_node_saves_enough_origin_traffic() {
-        let targets = Targets { requests_s: None, origin_saved_percent: Some(10.0), ..targets() };
-        let thrashing =
-            Load { nodes: 4, origin_bytes_s: 100e6, ghost_bytes_s: 60e6, ..Load::default() };
-        let decision = decide_size(
-            60,
-            4,
-            Some(&thrashing),
-            &targets,
-            &PendingScale { more_since_s: Some(0), ..PendingScale::default() },
-        );
-        assert_eq!(decision.nodes, 5, "{decision:?}");
-        assert!(decision.reason.contains("save 30%"), "{}", decision.reason);
-        let content = Load { ghost_bytes_s: 10e6, ..thrashing };
-        assert_eq!(settle(4, &content, &targets).0, 4);
-        let idle = Load { origin_bytes_s: 10.0, ..content };
-        assert_eq!(
-            settle(4, &idle, &targets).0,
-            2,
-            "without savings the pool shrinks to its minimum"
-        );
-    }
-
     /// Each target works alone. With several targets, the one that needs the most nodes wins.
     #[test]
     fn egress_and_cpu_targets_scale_the_pool() {
@@ -372,18 +346,8 @@ mod tests {
         fn a_steady_load_comes_to_rest_within_bounds(
             start in 1usize..20,
             requests_s in 0.0f64..3_000.0,
-            ghost in 0.0f64..1e9,
-            origin in 0.0f64..1e9,
-            by_cache in any::<bool>(),
         ) {
-            let targets = Targets {
-                origin_saved_percent: by_cache.then_some(10.0),
-                ..targets()
-            };
-            let load = Load {
-                ghost_bytes_s: ghost.min(origin), origin_bytes_s: origin, ..load(requests_s)
-            };
-            let (nodes, changes) = settle(start, &load, &targets);
+            let (nodes, changes) = settle(start, &load(requests_s), &targets());
             prop_assert!((2..=10).contains(&nodes));
             prop_assert!(changes <= 20, "the size never settles: {changes} changes");
         }

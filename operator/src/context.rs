@@ -13,10 +13,11 @@ use kube::{Api, Client, Resource, ResourceExt};
 use parking_lot::Mutex;
 use shoal_base::backoff::Backoff;
 use shoal_base::clock;
+use shoal_base::metrics::CURVE_PERCENTS;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::apply::Writable;
-use crate::autoscale::{PendingScale, ScaleBound};
+use crate::autoscale::{DiskHistory, PendingScale, ScaleBound};
 use crate::control::CallError;
 use crate::crd::{CacheCluster, CachePool};
 use crate::metrics::OperatorMetrics;
@@ -128,13 +129,26 @@ impl<T> KubeResultExt<T> for kube::Result<T> {
     }
 }
 
+/// The metrics of one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct NodeSample {
+    /// Requests, bytes to clients, CPU seconds, and bytes from origins.
+    pub load: [f64; 4],
+    /// The budget of its store.
+    pub store_bytes: Option<f64>,
+    /// The counters of its miss curve.
+    pub miss_bytes: Option<[f64; CURVE_PERCENTS.len()]>,
+}
+
 /// The latest metrics of a pool's nodes, and the state of its autoscaling.
 #[derive(Clone, Debug, Default)]
 pub struct PoolSample {
     /// When the metrics were read, in Unix seconds.
     pub at_s: i64,
     /// The counters of each node that reported all of them.
-    pub counters: HashMap<String, [f64; 5]>,
+    pub counters: HashMap<String, NodeSample>,
+    /// The need for disks.
+    pub disks: DiskHistory,
     /// For how long more or fewer nodes were wanted.
     pub pending: PendingScale,
     /// The bound that overrode the size that the metrics call for.

@@ -14,7 +14,7 @@ pub type Options = BTreeMap<String, Value>;
 type OptionDefinition = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const SUPPORTED_OPTIONS: [OptionDefinition; 19] = [
+pub const SUPPORTED_OPTIONS: [OptionDefinition; 20] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -33,6 +33,9 @@ pub const SUPPORTED_OPTIONS: [OptionDefinition; 19] = [
     }),
     ("edge.idle_timeout", "SHOAL_IDLE_TIMEOUT", || {
         text("^[0-9]+(ms|s|m|h)$", "How long a client's connection stays open without a request")
+    }),
+    ("edge.connection_age", "SHOAL_CONNECTION_AGE", || {
+        text("^[0-9]+(ms|s|m|h)$", "Highest age at which a client is told to reconnect, or 0s")
     }),
     ("edge.buffer_memory", "SHOAL_BUFFER_MEMORY", || {
         text("^[0-9]+(B|KiB|MiB|GiB)$", "Memory for the uploads and responses of slow clients")

@@ -267,7 +267,7 @@ pub struct Autoscaling {
     #[schemars(range(min = 1, max = 12_800))]
     pub cpu_percent: Option<i32>,
     /// Adds a node if that would save at least this percentage of the origin's traffic, according
-    /// to requests that would have been hits in a larger store.
+    /// to the nodes' miss curves. A node stays while it saves half as much.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 100))]
     pub origin_saved_percent: Option<i32>,
@@ -279,6 +279,10 @@ pub struct Autoscaling {
     #[serde(default = "number::<600>")]
     #[schemars(range(min = 30, max = 86_400))]
     pub scale_down_after_seconds: i32,
+    /// With `originSavedPercent`: seconds for which a node stays after its disk was last needed.
+    #[serde(default = "number::<90_000>")]
+    #[schemars(range(min = 60, max = 2_678_400))]
+    pub keep_cache_seconds: i32,
 }
 
 /// The observed state, and what the operator does.
@@ -333,4 +337,17 @@ pub struct AutoscalingStatus {
     /// The value of `spec.replicas`, which has no effect once autoscaling has begun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignored_replicas: Option<i32>,
+    /// The most nodes whose disks were needed within `keepCacheSeconds`, and lower needs since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disk_needs: Vec<DiskNeedStatus>,
+}
+
+/// A number of nodes whose disks were needed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DiskNeedStatus {
+    /// The number of nodes.
+    pub replicas: i32,
+    /// When they were last needed, in Unix seconds.
+    pub needed_at: i64,
 }

@@ -6,14 +6,15 @@ use std::collections::HashMap;
 
 use futures::future::join_all;
 use kube::runtime::events::EventType;
-use shoal_base::text::scraped::sum;
+use shoal_base::metrics::CURVE_PERCENTS;
+use shoal_base::text::scraped::{find_series, sum};
 
 use super::pool::PoolSnapshot;
-use crate::autoscale::{self, Load, ScaleBound, ScaleDecision, Targets};
-use crate::context::{ConditionReason, Context, PoolSample};
+use crate::autoscale::{self, DiskNeed, Load, PoolCurve, ScaleBound, ScaleDecision, Targets};
+use crate::context::{ConditionReason, Context, NodeSample, PoolSample};
 use crate::control::{AdminListener, ControlClient};
 use crate::crd::CachePool;
-use crate::crd::pool::{Autoscaling, AutoscalingStatus};
+use crate::crd::pool::{Autoscaling, AutoscalingStatus, DiskNeedStatus};
 use crate::observe::pods;
 use crate::status::{ConditionUpdate, condition_update, count};
 
@@ -22,15 +23,16 @@ const SAMPLE_EVERY_S: i64 = 15;
 /// Missing metrics are reported only after this many samples, because a new node has none.
 const INCOMPLETE_SAMPLES_REPORTED: u32 = 4;
 const MEBIBYTE: f64 = 1_048_576.0;
-/// Requests, bytes to clients, CPU seconds, bytes from origins, bytes of ghost hits. Nodes export
+/// Requests, bytes to clients, CPU seconds, bytes from origins. Nodes export
 /// each counter from startup, so a missing counter was renamed and must not be read as 0.
-const COUNTERS: [&str; 5] = [
+const COUNTERS: [&str; 4] = [
     "shoal_edge_requests_total",
     "shoal_edge_response_bytes_total",
     "process_cpu_seconds_total",
     "shoal_origin_bytes_total",
-    "shoal_store_ghost_hit_bytes_total",
 ];
+const MISS_CURVE: &str = "shoal_store_estimated_miss_bytes_total";
+const STORE_BUDGET: &str = "shoal_store_budget_bytes";
 
 /// The wanted number of nodes, and what autoscaling reports about it.
 pub(super) struct DesiredSize {
@@ -120,9 +122,12 @@ pub(super) async fn desired_size(
     let figures = old.as_ref().and_then(|old| load_between(old, &sample, &nodes));
     let figures = figures.filter(|figures| figures.nodes > 0);
     let old = old.unwrap_or_default();
+    sample.disks = old.disks;
+    sample.disks.needs = before.as_ref().map(read_disk_needs).unwrap_or_default();
+    let disks = &mut sample.disks;
     let decision =
-        autoscale::decide_size(now_s, now, figures.as_ref(), &targets(spec), &old.pending);
-    let status = build_status(now_s, before.as_ref(), &decision, pool.spec.replicas);
+        autoscale::decide_size(now_s, now, figures.as_ref(), &targets(spec), &old.pending, disks);
+    let status = build_status(now_s, before.as_ref(), &decision, &disks.needs, pool.spec.replicas);
     sample.pending = decision.pending;
     sample.limited = decision.limited;
     sample.incomplete_count =
@@ -141,6 +146,7 @@ fn build_status(
     now_s: i64,
     before: Option<&AutoscalingStatus>,
     decision: &ScaleDecision,
+    needs: &[DiskNeed],
     spec_replicas: i32,
 ) -> AutoscalingStatus {
     let desired_replicas = count(decision.nodes);
@@ -151,7 +157,18 @@ fn build_status(
         changed_at: unchanged.map_or(now_s, |it| it.changed_at),
         pending_replicas: decision.pending.nodes.map(count),
         ignored_replicas: Some(spec_replicas),
+        disk_needs: needs
+            .iter()
+            .map(|it| DiskNeedStatus { replicas: count(it.nodes), needed_at: it.at_s })
+            .collect(),
     }
+}
+
+fn read_disk_needs(status: &AutoscalingStatus) -> Vec<DiskNeed> {
+    let read = |it: &DiskNeedStatus| {
+        Some(DiskNeed { nodes: usize::try_from(it.replicas).ok()?, at_s: it.needed_at })
+    };
+    status.disk_needs.iter().filter_map(read).collect()
 }
 
 fn describe_ignored_replicas(pool: &CachePool) -> String {
@@ -173,6 +190,7 @@ fn targets(spec: &Autoscaling) -> Targets {
         origin_saved_percent: spec.origin_saved_percent.map(f64::from),
         up_after_s: i64::from(spec.scale_up_after_seconds),
         down_after_s: i64::from(spec.scale_down_after_seconds),
+        keep_cache_s: i64::from(spec.keep_cache_seconds),
     }
 }
 
@@ -180,7 +198,7 @@ fn targets(spec: &Autoscaling) -> Targets {
 async fn read_counters(
     caller: &ControlClient,
     nodes: &[(String, AdminListener)],
-) -> (HashMap<String, [f64; 5]>, Option<String>) {
+) -> (HashMap<String, NodeSample>, Option<String>) {
     let requests = nodes.iter().map(|(name, host)| async move {
         let text = caller.text(*host, "/metrics").await;
         let read = text.map_err(|_| "does not answer at /metrics of its admin listener".to_owned());
@@ -199,14 +217,37 @@ async fn read_counters(
 }
 
 /// The counters of a node, or which one is missing.
-fn parse_counters(text: &str) -> Result<[f64; 5], String> {
-    let mut sums = [0.0; 5];
+fn parse_counters(text: &str) -> Result<NodeSample, String> {
+    let mut sums = [0.0; COUNTERS.len()];
     for (own, counter) in sums.iter_mut().zip(COUNTERS) {
         *own = sum(text, counter).ok_or_else(|| {
             format!("exports no {counter} at /metrics: run the same version as the operator")
         })?;
     }
-    Ok(sums)
+    Ok(NodeSample {
+        load: sums,
+        store_bytes: sum(text, STORE_BUDGET),
+        miss_bytes: parse_curve(text),
+    })
+}
+
+fn parse_curve(text: &str) -> Option<[f64; CURVE_PERCENTS.len()]> {
+    let series: Vec<_> = find_series(text, MISS_CURVE).collect();
+    let mut curve = [0.0; CURVE_PERCENTS.len()];
+    for (bytes, percent) in curve.iter_mut().zip(CURVE_PERCENTS.map(|it| it.to_string())) {
+        *bytes = series.iter().find(|it| it.label("size_percent") == Some(percent.as_str()))?.value;
+    }
+    Some(curve)
+}
+
+/// Adds the rates of one node's counters to `sums`.
+fn add_rates(sums: &mut [f64], then: &[f64], now: &[f64], seconds: f64) {
+    // The counters of a restarted process start at zero.
+    let has_restarted = then.iter().zip(now).any(|(then, now)| now < then);
+    for (sum, (then, now)) in sums.iter_mut().zip(then.iter().zip(now)) {
+        let increase = if has_restarted { *now } else { now - then };
+        *sum += increase / seconds;
+    }
 }
 
 /// The load of all nodes between two samples; `None` if one of `nodes` is missing from either
@@ -217,22 +258,28 @@ fn load_between(
     nodes: &[(String, AdminListener)],
 ) -> Option<Load> {
     let seconds = u32::try_from(now.at_s.saturating_sub(before.at_s)).ok().filter(|s| *s > 0)?;
-    let mut increases = [0.0; 5];
+    let seconds = f64::from(seconds);
+    let mut rates = [0.0; COUNTERS.len()];
+    let mut curve = Some(PoolCurve::default());
     for (name, _) in nodes {
-        let (then, now) = (before.counters.get(name)?, now.counters.get(name)?);
-        for (sum, (then, now)) in increases.iter_mut().zip(then.iter().zip(now)) {
-            // The counters of a restarted process start at zero.
-            *sum += if now >= then { now - then } else { *now };
-        }
+        let then = before.counters.get(name)?;
+        let now = now.counters.get(name)?;
+        add_rates(&mut rates, &then.load, &now.load, seconds);
+        curve = curve.and_then(|mut curve| {
+            add_rates(&mut curve.miss_bytes_s, &then.miss_bytes?, &now.miss_bytes?, seconds);
+            curve.store_bytes += now.store_bytes? / nodes.len() as f64;
+            Some(curve)
+        });
     }
-    let [requests, egress, cpu, origin, ghost] = increases.map(|sum| sum / f64::from(seconds));
+    let [requests, egress, cpu, origin] = rates;
     Some(Load {
         nodes: nodes.len(),
         requests_s: requests,
         egress_bytes_s: egress,
         cpu_percent: cpu * 100.0,
         origin_bytes_s: origin,
-        ghost_bytes_s: ghost,
+        seconds,
+        curve,
     })
 }
 
@@ -262,8 +309,11 @@ mod tests {
             (60, 280.0, (3, None, 60)),
         ] {
             let load = Load { nodes: 2, requests_s, ..Load::default() };
-            let decision = autoscale::decide_size(now_s, 2, Some(&load), &targets, &pending);
-            let status = build_status(now_s, before.as_ref(), &decision, 2);
+            let disks = &mut autoscale::DiskHistory::default();
+            let decision = autoscale::decide_size(now_s, 2, Some(&load), &targets, &pending, disks);
+            let needs = [DiskNeed { nodes: 2, at_s: now_s }];
+            let status = build_status(now_s, before.as_ref(), &decision, &needs, 2);
+            assert_eq!(read_disk_needs(&status), needs);
             assert!(status.reason.starts_with(&format!("{requests_s} requests")), "{status:?}");
             assert_eq!(
                 (status.desired_replicas, status.pending_replicas, status.changed_at),
@@ -285,7 +335,7 @@ mod tests {
     #[test]
     fn a_counter_that_is_missing_is_not_0() {
         let whole: String = COUNTERS.iter().map(|counter| format!("{counter} 0\n")).collect();
-        assert_eq!(parse_counters(&whole), Ok([0.0; 5]));
+        assert_eq!(parse_counters(&whole), Ok(NodeSample::default()));
         for counter in COUNTERS {
             let why = parse_counters(&whole.replace(counter, "shoal_renamed")).unwrap_err();
             assert!(why.contains(counter), "{why}");
@@ -297,7 +347,11 @@ mod tests {
         let nodes = [("a".to_owned(), AdminListener { ip: [127, 0, 0, 1].into(), https: false })];
         let at = |at_s, requests| PoolSample {
             at_s,
-            counters: [("a".to_owned(), [requests, 0.0, 0.0, 0.0, 0.0])].into(),
+            counters: [(
+                "a".to_owned(),
+                NodeSample { load: [requests, 0.0, 0.0, 0.0], ..NodeSample::default() },
+            )]
+            .into(),
             ..PoolSample::default()
         };
         let load = load_between(&at(100, 50.0), &at(110, 150.0), &nodes).unwrap();

@@ -76,7 +76,7 @@ async fn operator_manages_a_cluster_from_creation_to_deletion() {
     pools::scale(&fixture).await;
     pools::scale_in_is_cancelled(&fixture).await;
     pools::scale_by_load(&fixture).await;
-    pools::scale_by_ghost_hits(&fixture).await;
+    pools::scale_by_miss_curve(&fixture).await;
     pools::scaled_by_kubernetes(&fixture).await;
     runs::sites_and_runs(&fixture).await;
     plugin::commands_work(&plane, &fixture).await;

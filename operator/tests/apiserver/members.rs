@@ -271,7 +271,7 @@ impl FakeTier {
                 self.requests += 1_000;
                 let requests = self.requests;
                 let origin = if self.thrashes { requests << 20 } else { 0 };
-                let ghosts = origin / 2;
+                let curve = format_miss_curve(origin);
                 let begins_s = self.certificates.get(name).copied().unwrap_or_default();
                 (
                     200,
@@ -281,7 +281,7 @@ impl FakeTier {
                          shoal_edge_response_bytes_total{{}} {requests}\n\
                          process_cpu_seconds_total 0\n\
                          shoal_origin_bytes_total {origin}\n\
-                         shoal_store_ghost_hit_bytes_total {ghosts}\n\
+                         shoal_store_budget_bytes 1000000\n{curve}\
                          shoal_certificate_not_before_timestamp_seconds{{certificate=\"member\"}} \
                          {begins_s}\n{}",
                         self.more_metrics
@@ -357,4 +357,13 @@ pub(crate) async fn serve(
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = StatusCode::from_u16(status).unwrap();
     Ok(response)
+}
+
+/// The curve of a node whose misses are inversely proportional to its size.
+fn format_miss_curve(origin_bytes: u64) -> String {
+    let line = |size: u32| {
+        let bytes = origin_bytes * 100 / u64::from(size);
+        format!("shoal_store_estimated_miss_bytes_total{{size_percent=\"{size}\"}} {bytes}\n")
+    };
+    shoal_base::metrics::CURVE_PERCENTS.map(line).concat()
 }

@@ -92,7 +92,7 @@ pub(crate) async fn scale_by_load(fixture: &OperatorFixture) {
 }
 
 /// Origin traffic that a larger store would avoid adds a node.
-pub(crate) async fn scale_by_ghost_hits(fixture: &OperatorFixture) {
+pub(crate) async fn scale_by_miss_curve(fixture: &OperatorFixture) {
     locked(&fixture.tier).thrashes = true;
     let target = json!({ "autoscaling": {
         "minReplicas": 2, "maxReplicas": 3, "originSavedPercent": 20, "scaleUpAfterSeconds": 0,
@@ -100,6 +100,10 @@ pub(crate) async fn scale_by_ghost_hits(fixture: &OperatorFixture) {
     let on = Patch::Merge(json!({ "spec": target }));
     let pools = fixture.api::<CachePool>();
     pools.patch("edge", &PatchParams::default(), &on).await.unwrap();
+    eventually("a need in the status", || async {
+        pools.get("edge").await.unwrap().status?.autoscaling?.disk_needs.pop()
+    })
+    .await;
     eventually("one more node", || async {
         let reported = pools.get("edge").await.unwrap().status?.autoscaling?;
         (reported.desired_replicas == 3 && reported.reason.contains("would save")).then_some(())
