@@ -8,7 +8,6 @@ use std::time::Duration;
 use http::StatusCode;
 use serde_json::Value;
 use shoal_proto::NodeId;
-use shoal_tier::pins::knows_pins;
 use tokio::sync::watch;
 
 use super::CallResult;
@@ -73,11 +72,11 @@ impl Relay {
     }
 
     /// Finds a node whose admin listener answers. Draining nodes have low priority, since they stop
-    /// soon. Nodes of release 0.1 are tried last, since they lack some calls.
+    /// soon.
     async fn find_node(&self) -> Result<Member, ControlError> {
         let view = self.view.borrow().clone();
         let mut nodes: Vec<_> = view.members.iter().filter(|it| self.may_call(it)).collect();
-        nodes.sort_by_key(|node| (!knows_pins(&node.version), node.draining));
+        nodes.sort_by_key(|node| node.draining);
         let mut why = if self.is_secure {
             "no node with an HTTPS admin listener is up".to_owned()
         } else {

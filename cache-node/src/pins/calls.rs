@@ -71,7 +71,6 @@ impl PinCalls {
         check_body(&body)?;
         let PinBody { name, site, platforms, include, exclude, id, copies, outage_readers, login } =
             body;
-        self.content.directory.check_pin_support().await?;
         let mut login = login;
         let spec = NameSpec { name, site, platforms, include, exclude };
         let expander = self.content.check_name(&spec, login.as_ref())?;
@@ -228,12 +227,7 @@ impl PinCalls {
     }
 
     async fn update_mirror(&self) -> Result<(), ControlError> {
-        let updated = self.content.directory.update_pins().await;
-        if updated.is_err() {
-            // Returns a more specific error if a super-node does not support pins.
-            self.content.directory.check_pin_support().await?;
-        }
-        Ok(updated?)
+        Ok(self.content.directory.update_pins().await?)
     }
 
     fn hash_id(&self, id: &str) -> [u8; 32] {

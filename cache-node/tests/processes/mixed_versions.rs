@@ -103,15 +103,9 @@ fn no_member_gets_a_setting_that_it_cannot_read() {
             assert!(refused.errors.contains(&expected), "{}", refused.errors);
         }
     };
-    assert_eq!(set("node-0", "http2=true").code, Some(0));
     let refused = join(&runtime, &cluster, "old", "0.1.0", None).unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Denied);
-    assert!(refused.message.contains("cannot read http2"), "{refused}");
-    assert_eq!(set("node-0", "http2=false").code, Some(0));
-
-    join(&runtime, &cluster, "old", "0.1.0", None).unwrap();
-    assert_refused("access=origin", "old");
-    assert_refused("ttl.stale_after_ms=500", "old");
+    assert!(refused.message.contains("upgrade old, which keeps its data"), "{refused}");
 
     let lacks_bypass: facts::FindUnreadable = |site| {
         let has_it = String::from_utf8_lossy(&site.definition).contains("bypass");
@@ -140,7 +134,8 @@ fn a_listing_names_the_members_that_do_not_know_listings() {
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
     let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
     Client::for_host(cluster.edge_url(0), HOST).get("/a").unwrap();
-    join(&runtime, &cluster, "old", "0.1.0", None).unwrap();
+    let lacks_names: facts::FindUnreadable = |_| ["record_names".to_owned()].into_iter().collect();
+    join(&runtime, &cluster, "old", "0.2.0", Some(lacks_names)).unwrap();
     let listing = until("the old member is missing from the listing", DEADLINE, || {
         let listing = cluster.call("node-0", "POST", "/v1/content", &json!({ "site": SITE }));
         (listing["unanswered"] == json!(["old"])).then_some(listing)

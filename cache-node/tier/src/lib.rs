@@ -12,7 +12,7 @@
 //! | [`pins`] | PURE: pins, and the placement of their copies |
 //! | [`facts`] | what every member reports about its own process |
 //! | [`history_journal`] | keeps a member's events on disk until they are committed |
-//! | `support` | whether members of other versions can read a site, or support pins |
+//! | `support` | whether members of other versions may join, and can read a site |
 //! | `reminder` | PURE: rate-limits log lines about a lasting failure |
 //!
 //! `supernode` and `directory` do not import each other. A super-node queries its own index through

@@ -19,10 +19,10 @@ use super::homes::{Deadline, SuperNodeClient};
 use super::saved_pins::PinsFile;
 use super::{Directory, FenceTable};
 use crate::membership::Member;
+use crate::ms;
 use crate::pins::copies::{describe_candidates, select_targets};
 use crate::pins::decode_page;
 use crate::pins::mirror::{PinMirror, PinnedMatch};
-use crate::{ms, support};
 
 /// Most reads of records in one update: enough to read two records per pin twice.
 const UPDATE_READS_MAX: usize = 4 * PINS_MAX / PIN_RECORDS_PER_READ_MAX + 8;
@@ -204,19 +204,6 @@ impl Directory {
     pub fn may_lack_pin_marks(&self) -> bool {
         let checked = self.pins_checked_position();
         self.fences(|fences| fences.has_gap_after(checked))
-    }
-
-    /// Checks that all members that may apply the tier's log support pins. The super-node checks this
-    /// too, but it may be of an earlier version.
-    ///
-    /// # Errors
-    /// `Invalid` when a member does not.
-    pub async fn check_pin_support(&self) -> Result<(), RpcError> {
-        if self.has_pins() {
-            return Ok(());
-        }
-        let members = self.view().members;
-        support::check_pin_support(&self.channels, &members, self.config.me.build_version()).await
     }
 
     /// Changes a pin; returns the reason if the index refuses. The mirror is not updated.

@@ -27,7 +27,6 @@ use shoal_proto::wire::{WireError, v1};
 use shoal_proto::{ObjectId, ObjectKey};
 
 use crate::membership::tier::TierId;
-pub use crate::support::knows_pins;
 
 /// Length of an encoded entry, in bytes.
 const ENTRY_BYTES: usize = 3 * HASH_BYTES + 8;

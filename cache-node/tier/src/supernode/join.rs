@@ -253,7 +253,7 @@ impl SuperNode {
         self.raft.expect_tier(tier.map(TierId::from))?;
         self.raft.expect_generation(*generation)?;
         // Checked first, so that every super-node logs this reason rather than a transient error.
-        crate::support::check_joining_tier(&info, self.index.has_used_pins())?;
+        crate::support::check_joining(&info)?;
         self.raft.join(info, ms(self.timing.lease_ms()), ms(WRITE_DEADLINE_MS)).await
     }
 }

@@ -17,10 +17,10 @@ use super::SuperNode;
 use super::environment::SuperNodeEnv;
 use super::index::Index;
 use crate::fences::{FenceRule, Matcher};
+use crate::ms;
 use crate::pins::decode_page;
 use crate::pins::records::PinRefusal;
 use crate::pins::targets::PinTargets;
-use crate::{ms, support};
 
 /// Most heads that were missing earlier, and are searched again in one update of the targets.
 const HEAD_RETRIES_MAX: usize = 1_024;
@@ -32,10 +32,6 @@ impl SuperNode {
         change: v1::ChangePin,
     ) -> Result<v1::ChangePinReply, RpcError> {
         self.raft.read_barrier(ms(RPC_DEADLINE_MS)).await?;
-        // Once pins are in use, members that do not support pins cannot join.
-        if !self.index.has_used_pins() {
-            self.check_pin_support().await?;
-        }
         // A change that is bound to be refused does not enter the log.
         if let Err(refusal) = self.index.pins().decide(&change) {
             return Ok(v1::ChangePinReply { refusal: refusal.to_string() });
@@ -47,16 +43,6 @@ impl SuperNode {
         self.raft.wait_applied(outcome.position, ms(WRITE_DEADLINE_MS)).await?;
         let refusal = self.index.pins().decide(&change).err().unwrap_or(PinRefusal::Obsolete);
         Ok(v1::ChangePinReply { refusal: refusal.to_string() })
-    }
-
-    async fn check_pin_support(&self) -> Result<(), RpcError> {
-        let state = self.raft.state();
-        let mut tier = state.voters.union(&state.learners);
-        if let Some(id) = tier.find(|id| self.index.member(**id).is_none()) {
-            return Err(RpcError::retry(format!("super-node {id} has not reported its version")));
-        }
-        let members = self.index.members().0;
-        support::check_pin_support(&self.channels, &members, self.info.build_version()).await
     }
 
     /// Lists changed records, linearizably.

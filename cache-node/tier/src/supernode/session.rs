@@ -175,6 +175,7 @@ async fn receive_hello(
     checks::check_cluster(&node.cluster_id, &hello.cluster_id)?;
     let info = checks::check_member(hello.node.clone())?;
     rpc::check_caller(node.channels.security(), caller, &info.name)?;
+    support::check_joining(&info)?;
     let id = NodeId(info.node_id);
     let check_tier = || {
         let is_member = node.index.member(id).is_some();
@@ -200,10 +201,6 @@ async fn receive_hello(
         tracing::error!(name = info.name, "a node has seen entries that the log lacks");
         node.raft.stop_permanently(StopReason::Restored);
         return Err(RpcError::denied(StopReason::Restored));
-    }
-    support::check_joining(&info, &hello, || node.index.sites().sites)?;
-    if info.auto {
-        support::check_joining_tier(&info, node.index.has_used_pins())?;
     }
     clones::check_hello(node, &hello).await?;
     let opened = NewSession {

@@ -5,13 +5,13 @@ mod decoders;
 mod ended;
 mod join_refusals;
 mod keys;
-mod pins;
 mod purges;
 mod recovery;
 mod rig;
 mod sessions;
 mod sites;
 mod tiers;
+mod versions;
 
 use std::time::Duration;
 

@@ -3,12 +3,10 @@
 //!
 //! The index has the version of every member. One member of each other version checks the
 //! definitions before they are proposed, so a new setting does not have to be listed anywhere.
-//! Release 0.1 cannot be queried: `earlier_releases` lists the settings that it can read.
+//! Release 0.1 cannot be queried, and lacks pins, so its members are refused. Their data still opens.
 //!
 //! Member records do not list the supported settings, since a new field there would make the
 //! replicas of two versions differ. Members that are down are not checked.
-
-mod earlier_releases;
 
 use std::collections::BTreeMap;
 
@@ -16,11 +14,7 @@ use shoal_proto::RpcError;
 use shoal_proto::limits::RPC_DEADLINE_MS;
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::facts_client::FactsClient;
-use tonic::{Code, Response, Status};
 
-pub use self::earlier_releases::knows_pins;
-use self::earlier_releases::{RELEASED, check_released};
-pub(crate) use self::earlier_releases::{check_joining, check_joining_tier, check_pin_support};
 use crate::membership::Member;
 use crate::ms;
 use crate::rpc::{Channels, with_deadline};
@@ -29,6 +23,26 @@ use crate::rpc::{Channels, with_deadline};
 const QUERIED_MAX: usize = 3;
 /// Most members that a message names.
 const NAMED_MAX: usize = 5;
+
+/// PURE.
+fn is_supported(version: &str) -> bool {
+    !version.starts_with("0.1.")
+}
+
+/// PURE. Checks a member that opens a session or joins the tier.
+///
+/// # Errors
+/// `Denied` when it runs release 0.1.
+pub(crate) fn check_joining(info: &v1::NodeInfo) -> Result<(), RpcError> {
+    let v1::NodeInfo { name, version, .. } = info;
+    if is_supported(version) {
+        return Ok(());
+    }
+    Err(RpcError::denied(format!(
+        "{name} is refused: its version {version} cannot share a cluster with 0.4 or later; \
+         upgrade {name}, which keeps its data"
+    )))
+}
 
 /// Checks that all members that are up can read `sites`. Members with the caller's own `version`
 /// are skipped.
@@ -45,57 +59,38 @@ pub(crate) async fn check_members(
     for member in members.iter().filter(|it| it.up && it.version != version && !sites.is_empty()) {
         by_version.entry(&member.version).or_default().push(member.clone());
     }
-    for (version, members) in by_version {
-        let reply = if version.starts_with(RELEASED) {
-            None
-        } else {
-            query_any(channels, &members, sites).await?
-        };
-        match reply.map(|reply| reply.unreadable.into_iter().next()) {
-            Some(Some(setting)) => return Err(refuse_setting(&setting, &members)),
-            Some(None) => {}
-            None => check_released(channels, members, sites).await?,
+    // The data of release 0.1 lists its members as up until they have returned with a later version.
+    by_version.retain(|version, _| is_supported(version));
+    for members in by_version.values() {
+        if let Some(setting) = query_any(channels, members, sites).await?.unreadable.first() {
+            return Err(refuse_setting(setting, members));
         }
     }
     Ok(())
 }
 
-/// Asks one of `members` to check the sites; `None` if they run release 0.1.
+/// Asks one of `members` to check the sites.
 async fn query_any(
     channels: &Channels,
     members: &[Member],
     sites: &[v1::SiteDefinition],
-) -> Result<Option<v1::CheckSitesReply>, RpcError> {
+) -> Result<v1::CheckSitesReply, RpcError> {
     let mut last_error = RpcError::retry("no member was queried");
     for member in members.iter().take(QUERIED_MAX) {
         let mut client =
             FactsClient::new(channels.channel_to(&member.cluster_address, &member.name)?);
         let request = v1::CheckSitesRequest { sites: sites.to_vec() };
-        match call_if_known(member, client.check_sites(request)).await {
+        match with_deadline(ms(RPC_DEADLINE_MS), client.check_sites(request)).await {
             Ok(reply) => return Ok(reply),
-            Err(error) => last_error = error,
+            Err(error) => {
+                last_error = RpcError::retry(format!(
+                    "{} runs version {}, and does not report whether it can read the site: {}",
+                    member.name, member.version, error.message
+                ));
+            }
         }
     }
     Err(last_error)
-}
-
-/// Runs a call to `member`; `None` if its version does not have the method.
-async fn call_if_known<T>(
-    member: &Member,
-    call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Result<Option<T>, RpcError> {
-    let call = async {
-        match call.await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-            called => called.map(|response| response.map(Some)),
-        }
-    };
-    with_deadline(ms(RPC_DEADLINE_MS), call).await.map_err(|error| {
-        let (Member { name, version, .. }, cause) = (member, error.message);
-        RpcError::retry(format!(
-            "{name} runs version {version}, and does not report whether it can read the site: {cause}"
-        ))
-    })
 }
 
 /// Builds the error for a setting that `members` cannot read. They must all have the same version.

@@ -55,7 +55,7 @@ impl Index {
         self.read(|live| Arc::clone(&live.tables.pins))
     }
 
-    /// Whether the log has ever had a command about pins, which release 0.1 cannot apply.
+    /// Whether the log has ever had a command about pins.
     pub fn has_used_pins(&self) -> bool {
         self.read(|live| live.tables.has_used_pins)
     }

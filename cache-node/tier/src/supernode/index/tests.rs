@@ -1,6 +1,7 @@
 //! Tests of the index over a real RocksDB.
 
 mod cached_reads;
+mod purges;
 
 use std::path::Path;
 
@@ -236,17 +237,6 @@ fn only_publications_and_new_copies_need_no_pass_over_the_heads() {
         run(&index, &[at(position, [command])]);
         assert_eq!(index.last_removal_position(), position);
     }
-}
-
-#[test]
-fn heads_that_a_fence_covers_are_cleared() {
-    let dir = tempfile::tempdir().unwrap();
-    let index = open(dir.path());
-    run(&index, &[at(1, [join(5), head(2, 9, 0, 5), head(3, 8, 0, 5), fence_site("docs")])]);
-    assert_eq!(index.find_obsolete_heads(&[], 10).unwrap().found, [key(2)]);
-    run(&index, &[at(2, cleanup_commands(&index))]);
-    assert!(storage::read_head(&index.db(), &key(2)).unwrap().is_none());
-    assert!(index.head(&key(3)).unwrap().is_some());
 }
 
 #[test]

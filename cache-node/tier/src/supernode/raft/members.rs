@@ -304,7 +304,7 @@ impl Raft {
     /// Checks that the id does not belong to a super-node of another name, and that the candidate
     /// can apply the log.
     pub(super) fn check_candidate(&self, info: &v1::NodeInfo) -> Result<(), RpcError> {
-        crate::support::check_joining_tier(info, self.state.index.has_used_pins())?;
+        crate::support::check_joining(info)?;
         let id = NodeId(info.node_id);
         let other = self.member(id).filter(|member| member.name != info.name);
         other.map_or(Ok(()), |other| {
