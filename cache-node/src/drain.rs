@@ -3,6 +3,8 @@
 //!
 //! After a stop signal, a node drains for `edge.stop_wait`, and then stops whether it has finished
 //! or not. It may return with its disk, so other nodes take its objects only into spare room.
+//! Pins and the popular objects in peers' memory still move, since they are worth more than the cold
+//! objects that they evict. A requested drain also evicts duplicates on any node, and then last copies.
 //!
 //! Meanwhile it answers with `Connection: close`: load balancers notice a stop only seconds later,
 //! and a `preStop` sleep cannot inform clients. A connection that stays idle is simply closed at
@@ -30,6 +32,7 @@ use crate::calls::{CallResult, json};
 use crate::copies::handoff::{HandoffProgress, HandoffRunner, POLL_INTERVAL};
 use crate::membership::ClusterView;
 use crate::metrics::DrainMetrics;
+use crate::store::Priority;
 use crate::supernode::SuperNode;
 use crate::tasks::Tasks;
 
@@ -178,7 +181,9 @@ impl DrainWorker {
     }
 
     fn begin(&mut self) {
-        self.parts.handoff.is_spare = self.is_stopping.load(Ordering::Relaxed);
+        let may_return = self.is_stopping.load(Ordering::Relaxed);
+        self.parts.handoff.priority =
+            if may_return { Priority::SpareRoom } else { Priority::EvictAnything };
         self.parts.handoff.begin();
         self.parts.handoff.directory.set_draining(true);
         self.parts.leaving.store(true, Ordering::Relaxed);

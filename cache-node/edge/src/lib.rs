@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`edge`] | the HTTP server for clients |
 //! | [`fetch`] | the read path: store, peers, origin; start at `fetch/read.rs` |
+//! | [`copies`] | plans and sends copies to other nodes |
 //! | [`history`] | sends purges and changes to the cluster's history |
 //! | [`origin`] | the HTTP client for origins |
 //! | [`signed_url`] | creates and verifies the signatures of URLs |
@@ -13,6 +14,7 @@
 //! | `locks` | per-key locks |
 //! | `idle_timer`, `socket` | an idle timeout; TCP connections with or without TLS |
 
+pub mod copies;
 pub mod edge;
 pub mod fetch;
 pub mod history;

@@ -3,18 +3,21 @@
 //!
 //! The index is queried only for objects that this node does not own, which are few in a full cluster.
 //!
-//! Invariant: a copy stops being a duplicate as soon as its other holder is down or drains.
+//! Invariant: a copy stops being a duplicate as soon as its other holder is down, drains, or no longer
+//! outranks this node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_proto::{NodeId, ObjectId, ObjectKey, RpcError};
+use shoal_edge::copies::{CopyGoal, CopyPlan, plan_copies};
+use shoal_proto::{NodeId, RpcError};
 use tokio::sync::mpsc;
 
+use super::scan::{KeyedObject, StoreScan};
 use crate::clock;
-use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
-use crate::membership::owners::{find_better_holder, find_owner};
-use crate::store::{LIST_MAX, Store};
+use crate::directory::Directory;
+use crate::membership::owners::NodeRank;
+use crate::store::Store;
 
 /// Interval at which the store and the view are checked for changes.
 const TICK: Duration = Duration::from_millis(100);
@@ -30,24 +33,24 @@ const IDLE_PAUSE_MIN: Duration = Duration::from_secs(10);
 const DUPLICATES_MAX: usize = 65_536;
 
 /// An object with the other holder that makes it a duplicate.
-type Duplicate = ((ObjectKey, ObjectId), NodeId);
+type Duplicate = (KeyedObject, NodeId);
 
 struct DuplicateSearch {
     store: Arc<Store>,
     directory: Arc<Directory>,
-    /// The key after which to resume, if the last search ended early.
-    after: Option<ObjectKey>,
+    /// Where to resume, if the last search ended early.
+    unfinished: Option<StoreScan>,
 }
 
 /// Keeps the store's list of duplicates up to date; never returns.
 pub(crate) async fn mark_duplicates(store: Arc<Store>, directory: Arc<Directory>) {
     let (sender, found) = mpsc::channel(1);
     let search =
-        DuplicateSearch { store: store.clone(), directory: directory.clone(), after: None };
+        DuplicateSearch { store: store.clone(), directory: directory.clone(), unfinished: None };
     tokio::join!(search.repeat(sender), apply_views(&store, &directory, found));
 }
 
-/// Gives the store each found list without the duplicates whose other holder does not stay. A change
+/// Gives the store each found list without the duplicates that the current view has outdated. A change
 /// of the view applies at once, also during a search.
 async fn apply_views(
     store: &Store,
@@ -63,7 +66,11 @@ async fn apply_views(
         }
         let view = directory.view();
         if epoch.replace(view.epoch) != Some(view.epoch) {
-            known.retain(|(_, holder)| view.is_staying(*holder));
+            let rank = NodeRank::new(&view);
+            let me = directory.node_id();
+            known.retain(|((key, _), holder)| {
+                plan_copies(rank, key, me, &[*holder], CopyGoal::Once) != CopyPlan::Keep
+            });
             store.set_duplicates(known.iter().map(|(object, _)| *object).collect());
         }
     }
@@ -82,7 +89,8 @@ impl DuplicateSearch {
             let has_changed = new_bytes > 0 || epoch != view.epoch;
             let pause_min = if has_changed { BUSY_PAUSE_MIN } else { IDLE_PAUSE_MIN };
             let is_due = new_bytes >= budget_bytes / SEARCH_BUDGET_DIVISOR
-                || (self.after.is_some() && store.evicted() - evicted >= DUPLICATES_MAX as u64 / 2)
+                || (self.unfinished.is_some()
+                    && store.evicted() - evicted >= DUPLICATES_MAX as u64 / 2)
                 || clock::since(searched_at) >= pause.max(pause_min);
             if is_due
                 && !store.has_spare_room(budget_bytes / 2)
@@ -102,28 +110,28 @@ impl DuplicateSearch {
     }
 
     async fn run(&mut self) -> Result<Vec<Duplicate>, RpcError> {
-        let (view, me) = (self.directory.view(), self.directory.node_id());
-        let (mut found, mut foreign) = (Vec::new(), Vec::new());
-        loop {
-            let page = self.store.list(self.after, LIST_MAX);
-            self.after = page.last().map(|(key, _)| *key);
-            foreign.extend(page.into_iter().filter(|(key, object)| {
-                find_owner(&view, key).is_some_and(|owner| owner.id != me)
-                    && !self.store.is_protected(key, *object)
-            }));
-            while foreign.len() >= OTHERS_OBJECTS_MAX
-                || (self.after.is_none() && !foreign.is_empty())
-            {
-                let objects = foreign.split_off(foreign.len().saturating_sub(OTHERS_OBJECTS_MAX));
-                let holders = self.directory.find_other_holders(&objects).await?;
-                found.extend(objects.into_iter().zip(holders).filter_map(|(object, holders)| {
-                    Some((object, find_better_holder(&view, &object.0, me, &holders)?))
-                }));
+        let view = self.directory.view();
+        let rank = NodeRank::new(&view);
+        let me = self.directory.node_id();
+        let store = &self.store;
+        let may_be_duplicate = |(key, object): &KeyedObject| {
+            rank.find_owner(key).is_some_and(|owner| owner.id != me)
+                && !store.is_protected(key, *object)
+        };
+        let mut scan = self.unfinished.take().unwrap_or_default();
+        let mut found = Vec::new();
+        while !scan.is_finished() && found.len() < DUPLICATES_MAX {
+            let batch = scan.next_batch(store, may_be_duplicate).await;
+            let holders = self.directory.find_other_holders(&batch).await?;
+            for (object, holders) in batch.into_iter().zip(holders) {
+                if let CopyPlan::Duplicate(holder) =
+                    plan_copies(rank, &object.0, me, &holders, CopyGoal::Once)
+                {
+                    found.push((object, holder));
+                }
             }
-            if self.after.is_none() || found.len() >= DUPLICATES_MAX {
-                return Ok(found);
-            }
-            tokio::task::yield_now().await;
         }
+        self.unfinished = (!scan.is_finished()).then_some(scan);
+        Ok(found)
     }
 }

@@ -1,38 +1,36 @@
-//! Copies stored objects to other nodes until each object is on another node that is not draining.
-//! Used for drains, and for repairs after another node was lost.
+//! Offers the stored objects to other nodes until each is on one that stays. Used for drains, and for
+//! repairs after another node was lost.
 //!
-//! Objects of which this node has only some chunks are not copied: they are fetched again when
-//! needed.
+//! A window of objects slides over the store, so memory does not grow with the store, and a slow copy
+//! delays no other. Objects of which this node has only some chunks are not copied.
+//!
+//! Invariant: an object is safe only once the index names its other holder.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use shoal_base::backoff::Backoff;
+use futures::{StreamExt, stream};
+use shoal_edge::copies::{
+    CALLER_SENDS_MAX, CopyGoal, CopyPlan, CopyRefusals, CopyReply, CopySender, plan_copies,
+};
 use shoal_proto::{NodeId, ObjectId, ObjectKey, RpcError};
 
-use super::holdings::pages;
-use super::placing::{CopyWait, WantedCopy, offer_copies, request_copies, split_off_replaced};
+use super::scan::StoreScan;
+use super::wait::estimate_transfer_time;
 use crate::clock;
 use crate::directory::{Directory, OTHERS_OBJECTS_MAX};
-use crate::fetch::{Fetcher, HandoffResult};
-use crate::membership::handoff::{HandOff, HandOffStep};
-use crate::membership::owners::CopyTarget;
-use crate::store::Store;
+use crate::fetch::PULLED_COPIES_MAX;
+use crate::membership::owners::NodeRank;
+use crate::store::{Priority, Store};
 
 /// Interval between two checks of requested copies.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Pause after the tier did not answer.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pass ends after this many consecutive pages from which no node took a copy. The other nodes
-/// are then probably full, and a large store has thousands of pages.
-const REFUSED_PAGES_MAX: u32 = 4;
-/// After this long without progress, a drain stops waiting for nodes with spare room.
-const SPARE_ROOM_WAIT: Duration = Duration::from_secs(10);
-
-/// An object in the store.
-type KeyedObject = (ObjectKey, ObjectId);
+/// Most objects that are not yet safe when the scan pauses.
+const WINDOW_OBJECTS_MAX: usize = 4 * OTHERS_OBJECTS_MAX;
+/// Time for a copy to appear in the index, besides its transfer. A node may also be busy for this long.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Progress of a pass over the store.
 #[derive(Clone, Copy, Debug)]
@@ -43,32 +41,28 @@ pub(crate) enum HandoffProgress {
     At { safe: usize, why: &'static str },
 }
 
-/// The outcome of a page of the store.
-#[derive(Clone, Copy)]
-enum PageOutcome {
-    /// Other nodes took some of the page's objects.
-    Taken,
-    /// Other nodes were asked until the timeout, and took nothing.
-    Refused,
-    /// There was nothing to hand off, or no node to ask; this does not count as a refusal.
-    Inconclusive,
+/// An object that is not known to be on another node.
+struct PendingObject {
+    key: ObjectKey,
+    object: ObjectId,
+    is_popular: bool,
+    /// Attempts that led to no copy.
+    failures: usize,
+    /// The length and the deadline of a copy that a node has accepted.
+    accepted: Option<(u64, Instant)>,
 }
 
-/// PURE. Counts consecutive refused pages, to decide when to end the pass.
-#[derive(Debug, Default)]
-struct RefusedPages {
-    in_a_row: u32,
-}
+impl PendingObject {
+    fn record_acceptance(&mut self, length: u64, now: Instant) {
+        // The copy shares the link with the others that its node pulls.
+        let transfer = estimate_transfer_time(length.saturating_mul(PULLED_COPIES_MAX as u64));
+        self.accepted = Some((length, now + COPY_TIMEOUT + transfer));
+    }
 
-impl RefusedPages {
-    /// Records the outcome of a page; returns true if the pass should end.
-    fn record(&mut self, outcome: PageOutcome) -> bool {
-        self.in_a_row = match outcome {
-            PageOutcome::Taken => 0,
-            PageOutcome::Refused => self.in_a_row + 1,
-            PageOutcome::Inconclusive => self.in_a_row,
-        };
-        self.in_a_row >= REFUSED_PAGES_MAX
+    fn expire_acceptance(&mut self, now: Instant) {
+        if self.accepted.take_if(|(_, deadline)| *deadline <= now).is_some() {
+            self.failures += 1;
+        }
     }
 }
 
@@ -76,18 +70,26 @@ impl RefusedPages {
 pub(crate) struct HandoffRunner {
     pub(crate) store: Arc<Store>,
     pub(crate) directory: Arc<Directory>,
-    fetcher: Fetcher,
+    sender: Arc<CopySender>,
     /// When an object last became safe; initially the start.
     progress: Instant,
-    /// Objects taken by others.
-    taken: u64,
-    /// Other nodes take the copies only if they have spare room.
-    pub(crate) is_spare: bool,
+    /// What other nodes may evict for the copies.
+    pub(crate) priority: Priority,
 }
 
 impl HandoffRunner {
-    pub(crate) fn new(store: Arc<Store>, directory: Arc<Directory>, fetcher: Fetcher) -> Self {
-        Self { store, directory, fetcher, progress: clock::monotonic(), taken: 0, is_spare: false }
+    pub(crate) fn new(
+        store: Arc<Store>,
+        directory: Arc<Directory>,
+        sender: Arc<CopySender>,
+    ) -> Self {
+        Self {
+            store,
+            directory,
+            sender,
+            progress: clock::monotonic(),
+            priority: Priority::SpareRoom,
+        }
     }
 
     /// Resets the idle timer.
@@ -100,158 +102,154 @@ impl HandoffRunner {
         clock::since(self.progress)
     }
 
-    /// Goes through the whole store once. A page without progress for `timeout` is skipped. After
-    /// several such pages in a row, the rest of the store is skipped too.
+    /// Goes through the whole store once. Gives up after `timeout` without progress, unless a first
+    /// attempt is still within its deadline.
     pub(crate) async fn pass(
         &mut self,
         timeout: Duration,
         mut report: impl FnMut(&Self, HandoffProgress),
     ) {
-        let (mut looked_at, mut refusals) = (0, RefusedPages::default());
-        let store = self.store.clone();
-        for page in pages(&store, OTHERS_OBJECTS_MAX) {
-            let count = page.len();
-            let outcome = self.hand_off_page(page, looked_at, timeout, &mut report).await;
-            looked_at += count;
-            if refusals.record(outcome) {
-                let objects = store.usage().objects;
+        let mut scan = StoreScan::default();
+        let mut window = Vec::new();
+        let mut scanned = 0;
+        let can_advance = |scan: &StoreScan, pending: usize| {
+            !scan.is_finished() && pending + OTHERS_OBJECTS_MAX <= WINDOW_OBJECTS_MAX
+        };
+        loop {
+            while can_advance(&scan, window.len()) {
+                for (key, object) in scan.next_batch(&self.store, |_| true).await {
+                    // Read now, since the transfer of a copy counts as a use.
+                    let is_popular =
+                        self.priority != Priority::SpareRoom && self.store.is_popular(&key);
+                    window.push(PendingObject {
+                        key,
+                        object,
+                        is_popular,
+                        failures: 0,
+                        accepted: None,
+                    });
+                    scanned += 1;
+                }
+            }
+            window.retain(|it| self.store.holding(&it.key) == Some((it.object, None)));
+            let checked = self.remove_safe(&mut window, &mut report).await;
+            if window.is_empty() && scan.is_finished() {
+                return;
+            }
+            let why = self.describe_wait(checked.as_ref().err());
+            report(self, HandoffProgress::At { safe: scanned - window.len(), why });
+            let is_copying = window.iter().any(|it| it.failures == 0 && it.accepted.is_some());
+            if checked.is_ok() && self.idle() >= timeout && !is_copying {
                 tracing::warn!(
-                    looked_at,
-                    objects,
+                    scanned,
                     "no other node takes copies, most likely because all are full: giving up; \
                      some objects remain only on this node"
                 );
                 return;
             }
+            // The pause includes the offers.
+            let pause = tokio::time::sleep(POLL_INTERVAL);
+            if checked.is_ok() {
+                window = self.send_offers(window).await;
+            }
+            if !can_advance(&scan, window.len()) {
+                pause.await;
+            }
         }
     }
 
-    /// A drain uses any node's spare room and duplicates before it makes a target evict last copies.
-    /// The keys in `sent` were accepted but have not arrived, so they go straight to their next target.
-    async fn send_requests(
-        &self,
-        requests: Vec<WantedCopy>,
-        sent: &mut HashSet<ObjectKey>,
-        wait: &CopyWait,
-    ) -> Vec<(WantedCopy, HandoffResult)> {
-        // A node that has the successor would accept the request, and keep its own version.
-        let (replaced, requests) = split_off_replaced(&self.fetcher, requests).await;
-        let seeks_room = !self.is_spare && !wait.is_stalled(SPARE_ROOM_WAIT);
-        let (offered, direct): (Vec<_>, Vec<_>) =
-            requests.into_iter().partition(|copy| seeks_room && !sent.contains(&copy.key));
-        let (view, me) = (self.directory.view(), self.directory.node_id());
-        let nodes = view.nodes_staying().map(|node| node.id).filter(|id| *id != me).collect();
-        let mut answers = offer_copies(&self.fetcher, offered, nodes).await;
-        answers.extend(request_copies(&self.fetcher, direct).await);
-        answers.extend(replaced.into_iter().map(|copy| (copy, HandoffResult::Gone)));
-        let taken = answers.iter().filter(|(_, it)| matches!(it, HandoffResult::Taken(_)));
-        sent.extend(taken.map(|(copy, _)| copy.key));
-        answers
+    fn describe_wait(&self, error: Option<&RpcError>) -> &'static str {
+        let me = self.directory.node_id();
+        if let Some(error) = error {
+            tracing::debug!(%error, "cannot query other holders");
+            "no super-node answers queries for other holders"
+        } else if self.directory.view().nodes_staying().all(|node| node.id == me) {
+            "there is nobody to give copies to: all other nodes are down or draining"
+        } else {
+            "copies are being given away"
+        }
     }
 
-    /// The other holders of each object. Holders of `popular` objects are told so, since the drain's
+    fn plan(&self, rank: NodeRank<'_>, pending: &PendingObject, holders: &[NodeId]) -> CopyPlan {
+        let goal = CopyGoal::Elsewhere { priority: self.priority, failures: pending.failures };
+        plan_copies(rank, &pending.key, self.directory.node_id(), holders, goal)
+    }
+
+    /// Reports and removes the objects that another node holds.
+    async fn remove_safe(
+        &mut self,
+        window: &mut Vec<PendingObject>,
+        report: &mut impl FnMut(&Self, HandoffProgress),
+    ) -> Result<(), RpcError> {
+        let mut holders = Vec::new();
+        for batch in window.chunks(OTHERS_OBJECTS_MAX) {
+            holders.extend(self.find_holders(batch).await?);
+        }
+        let view = self.directory.view();
+        let rank = NodeRank::new(&view);
+        let now = clock::monotonic();
+        for (mut pending, holders) in std::mem::take(window).into_iter().zip(holders) {
+            if holders.is_empty()
+                || matches!(self.plan(rank, &pending, &holders), CopyPlan::SendToOne(_))
+            {
+                pending.expire_acceptance(now);
+                window.push(pending);
+            } else {
+                self.progress = now;
+                let copied_bytes = pending.accepted.map(|(length, _)| length);
+                report(self, HandoffProgress::Safe { copied_bytes });
+            }
+        }
+        Ok(())
+    }
+
+    /// The other holders of each object. Holders learn which objects are popular, since the drain's
     /// further copies would evict a copy that they have not read yet. Those that have lost theirs are
     /// left out.
-    async fn find_holders(
-        &self,
-        page: &[KeyedObject],
-        popular: &HashSet<ObjectKey>,
-    ) -> Result<Vec<Vec<NodeId>>, RpcError> {
-        let (mut others, view) =
-            (self.directory.find_other_holders(page).await?, self.directory.view());
+    async fn find_holders(&self, batch: &[PendingObject]) -> Result<Vec<Vec<NodeId>>, RpcError> {
+        let objects: Vec<_> = batch.iter().map(|it| (it.key, it.object)).collect();
+        let mut others = self.directory.find_other_holders(&objects).await?;
+        let view = self.directory.view();
         let reports = view.nodes_staying().map(|node| {
-            let held = page.iter().zip(&others).filter(|(_, holders)| holders.contains(&node.id));
-            let keys = held.map(|((key, _), _)| *key).filter(|key| popular.contains(key)).collect();
+            let held = batch.iter().zip(&others).filter(|(_, holders)| holders.contains(&node.id));
+            let keys = held.filter(|(it, _)| it.is_popular).map(|(it, _)| it.key).collect();
             async move {
-                let lost = self.fetcher.report_popular(node, keys).await;
+                let lost = self.sender.report_popular(node, keys).await;
                 lost.into_iter().map(|key| (key, node.id)).collect::<Vec<_>>()
             }
         });
         let lost: HashSet<_> = join_all(reports).await.into_iter().flatten().collect();
-        for ((key, _), holders) in page.iter().zip(&mut others) {
-            holders.retain(|node| !lost.contains(&(*key, *node)));
+        for (pending, holders) in batch.iter().zip(&mut others) {
+            holders.retain(|node| !lost.contains(&(pending.key, *node)));
         }
         Ok(others)
     }
 
-    /// Returns when all of `page` is on other nodes or no longer complete here, or after `timeout`
-    /// without progress; `checked` objects were done before it.
-    async fn hand_off_page(
-        &mut self,
-        mut page: Vec<KeyedObject>,
-        checked: usize,
-        timeout: Duration,
-        report: &mut impl FnMut(&Self, HandoffProgress),
-    ) -> PageOutcome {
-        let (count, begun, taken) = (page.len(), clock::monotonic(), self.taken);
-        let (mut hand_off, mut requested, mut sent) = (HandOff::default(), false, HashSet::new());
-        let mut wait = CopyWait::begin(Backoff::new(POLL_INTERVAL, POLL_INTERVAL));
-        // Selected first, since the transfer of a copy counts as a use.
-        let keys = page.iter().map(|(key, _)| *key);
-        let popular = keys.filter(|key| !self.is_spare && self.store.is_popular(key)).collect();
-        loop {
-            page.retain(|(key, object)| self.store.holding(key) == Some((*object, None)));
-            if page.is_empty() || wait.is_stalled(timeout) {
-                return match self.taken > taken {
-                    true => PageOutcome::Taken,
-                    false if requested && !page.is_empty() => PageOutcome::Refused,
-                    false => PageOutcome::Inconclusive,
-                };
-            }
-            let safe = |page: &[KeyedObject]| checked + count - page.len();
-            let others = match self.find_holders(&page, &popular).await {
-                Ok(others) => others,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot query other holders");
-                    let why = "no super-node answers queries for other holders";
-                    report(self, HandoffProgress::At { safe: safe(&page), why });
-                    requested = false;
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                    continue;
-                }
-            };
-            let (now, view, me) =
-                (clock::since(begun), self.directory.view(), self.directory.node_id());
-            let (mut requests, mut no_target) = (Vec::new(), false);
-            for ((key, object), holders) in std::mem::take(&mut page).into_iter().zip(&others) {
-                match hand_off.next_step(now, &key, holders, me, &view) {
-                    HandOffStep::Safe { copied_bytes } => {
-                        self.progress = clock::monotonic();
-                        wait.record_progress();
-                        self.taken += u64::from(copied_bytes.is_some());
-                        report(self, HandoffProgress::Safe { copied_bytes });
-                        continue;
-                    }
-                    HandOffStep::RequestCopy(node) => {
-                        let target = CopyTarget { node, is_spare: self.is_spare };
-                        requests.push(WantedCopy { key, object, target });
-                    }
-                    HandOffStep::Wait => {}
-                    HandOffStep::NoTarget => no_target = true,
-                }
-                page.push((key, object));
-            }
-            requested = !no_target;
-            let why = if no_target {
-                "there is nobody to give copies to: all other nodes are down or draining"
-            } else {
-                "copies are being given away"
-            };
-            report(self, HandoffProgress::At { safe: safe(&page), why });
-            let answers = self.send_requests(requests, &mut sent, &wait).await;
-            let now = clock::since(begun);
-            for (WantedCopy { key, .. }, answer) in answers {
-                match answer {
-                    HandoffResult::Taken(length) => hand_off.record_request(now, key, Some(length)),
-                    HandoffResult::Refused => hand_off.record_request(now, key, None),
-                    // The object was purged or replaced, and needs no copy.
-                    HandoffResult::Gone => page.retain(|(own, _)| *own != key),
-                }
-            }
-            if !page.is_empty() {
-                wait.pause().await;
-            }
+    /// Offers the objects that no node has accepted. Returns the window without those that need no copy.
+    async fn send_offers(&self, window: Vec<PendingObject>) -> Vec<PendingObject> {
+        let refusals = CopyRefusals::default();
+        let offers = stream::iter(window).map(|pending| self.offer(pending, &refusals));
+        let offered: Vec<_> = offers.buffer_unordered(CALLER_SENDS_MAX).collect().await;
+        offered.into_iter().flatten().collect()
+    }
+
+    async fn offer(
+        &self,
+        mut pending: PendingObject,
+        refusals: &CopyRefusals,
+    ) -> Option<PendingObject> {
+        if pending.accepted.is_some() {
+            return Some(pending);
         }
+        let plan = self.plan(NodeRank::new(&self.directory.view()), &pending, &[]);
+        let CopyPlan::SendToOne(targets) = plan else { return Some(pending) };
+        match self.sender.hand_off(pending.key, pending.object, targets, refusals).await {
+            CopyReply::Taken(length) => pending.record_acceptance(length, clock::monotonic()),
+            CopyReply::Gone => return None,
+            CopyReply::Busy if self.idle() >= COPY_TIMEOUT => pending.failures += 1,
+            CopyReply::Busy | CopyReply::Refused | CopyReply::Unreachable => {}
+        }
+        Some(pending)
     }
 }
 
@@ -260,16 +258,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pass_ends_after_consecutive_refused_pages() {
-        let mut refusals = RefusedPages::default();
-        for _ in 1..REFUSED_PAGES_MAX {
-            assert!(!refusals.record(PageOutcome::Refused));
+    fn an_accepted_copy_fails_once_after_a_deadline_that_grows_with_its_length() {
+        let key = ObjectKey::new([7; 32]);
+        let object = ObjectId::new([7; 32]);
+        let mut pending =
+            PendingObject { key, object, is_popular: false, failures: 0, accepted: None };
+        let start = clock::monotonic();
+        pending.record_acceptance(256 * 1024, start);
+        for (after_ms, failures) in [(999, 0), (1_000, 1), (9_000, 1)] {
+            pending.expire_acceptance(start + COPY_TIMEOUT + Duration::from_millis(after_ms));
+            assert_eq!((pending.failures, pending.accepted.is_some()), (failures, failures == 0));
         }
-        assert!(!refusals.record(PageOutcome::Taken), "a node has room");
-        for _ in 1..REFUSED_PAGES_MAX {
-            assert!(!refusals.record(PageOutcome::Refused));
-            assert!(!refusals.record(PageOutcome::Inconclusive), "an empty page is not a refusal");
-        }
-        assert!(refusals.record(PageOutcome::Refused));
     }
 }

@@ -2,8 +2,8 @@
 //! as lost. Every other node then searches its store for objects that only it still has, and gives
 //! a copy of each to another node, so that the next loss costs no second fetch.
 //!
-//! One pass covers all losses before its start. Objects that no node takes within [`PAGE_TIMEOUT`]
-//! keep a single copy, and the pass ends early if no node takes anything.
+//! One pass covers all losses before its start. It ends early if no node takes a copy for
+//! [`IDLE_TIMEOUT`]; the remaining objects then keep a single copy.
 //!
 //! In a cluster of N nodes, a loss copies about 2/N of the bytes. Partly held objects are not
 //! copied.
@@ -17,12 +17,13 @@ use crate::directory::Directory;
 use crate::membership::ClusterView;
 use crate::membership::losses::LossDetector;
 use crate::metrics::RepairMetrics;
+use crate::store::Priority;
 
 /// Interval between two checks for lost nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait for another node to take any object of a page; after that, all nodes are
+/// How long to wait for another node to take any object; after that, all nodes are
 /// probably full.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Re-creates the copies of nodes that are unreachable for longer than `after`; never returns.
 pub(crate) async fn repair(
@@ -32,7 +33,7 @@ pub(crate) async fn repair(
     metrics: RepairMetrics,
 ) {
     // In a full cluster, a second copy would evict the only copy of another object.
-    handoff.is_spare = true;
+    handoff.priority = Priority::SpareRoom;
     let me = directory.node_id();
     let leaves = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);
     let (begun, mut losses, mut due) = (clock::monotonic(), LossDetector::new(after), false);
@@ -61,7 +62,7 @@ pub(crate) async fn repair(
         };
         let mut watched = directory.watch_view();
         due = tokio::select! {
-            () = handoff.pass(PAGE_TIMEOUT, count) => false,
+            () = handoff.pass(IDLE_TIMEOUT, count) => false,
             // The drain takes over; if it is cancelled, another pass is due.
             _ = watched.wait_for(leaves) => true,
         };

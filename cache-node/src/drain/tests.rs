@@ -68,7 +68,7 @@ async fn parts(dir: &Path, tasks: &Tasks) -> DrainParts {
     let fetcher = Fetcher::new(parts, tasks.clone());
     let metrics = DrainMetrics::new(&m).unwrap();
     DrainParts {
-        handoff: HandoffRunner::new(store, directory, fetcher),
+        handoff: HandoffRunner::new(store, directory, fetcher.copies().clone()),
         leaving: Arc::default(),
         are_pins_placed: Box::new(|| true),
         metrics,

@@ -82,11 +82,13 @@ impl AutoRole {
     pub(super) async fn prepare(
         running: &RunningMember,
         channels: &Channels,
+        capacity_mib: u32,
     ) -> Result<Option<Arc<Self>>, NodeError> {
         if running.config.node.role != ConfiguredRole::Auto {
             return Ok(None);
         }
         let mut config = running.super_config();
+        config.me = config.me.with_capacity(capacity_mib);
         let mark = config.dir.join(MARK_FILE);
         let marked = mark.exists();
         config.bootstrap &= !config.dir.join(RAFT_FOLDER).exists();

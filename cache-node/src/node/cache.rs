@@ -26,7 +26,7 @@ use crate::copies::repair::repair;
 use crate::directory::{Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint};
 use crate::drain::{self, DrainHandle};
 use crate::edge::{self, AccessLog, ClientListener, Edge, HealthCheck};
-use crate::fetch::{COPY_QUEUE_MAX, FetchParts, Fetcher, PREFETCH_QUEUE_MAX};
+use crate::fetch::{COPY_QUEUE_MAX, FetchParts, Fetcher, PREFETCH_QUEUE_MAX, pull_copies};
 use crate::identity::IdentityError;
 use crate::listing::ListingService;
 use crate::membership::Role;
@@ -161,7 +161,6 @@ impl CacheNode {
     ) -> Result<(Self, PeerService), NodeError> {
         let (config, m) = (&running.config, &running.metrics);
         let channels = Channels::new(config.cluster.security.clone());
-        let auto = AutoRole::prepare(running, &channels).await?;
         let by_site = SiteMetrics::new(m)?;
         let sites =
             SiteKeeper::open(&config.node.data_dir, cache.sites.clone(), by_site.clone()).await;
@@ -174,6 +173,7 @@ impl CacheNode {
             transfer: TransferMetrics::new(m)?,
         };
         let (store, transfer) = (&counters.store, &counters.transfer);
+        let auto = AutoRole::prepare(running, &channels, counters.capacity_mib()).await?;
         let following =
             follow_tier(running, cache, &channels, &sites, &counters, auto.clone(), groups);
         let directory = following.await?;
@@ -214,10 +214,11 @@ impl CacheNode {
         let (flights, session) = (&groups.flights, &groups.session);
         flights.spawn_until_stopped("prefetches", fetcher.clone().take_prefetches(prefetch_jobs));
         flights.spawn_until_stopped("fences", fetcher.sweeper().run());
-        flights.spawn_until_stopped("copies", fetcher.clone().take_copies(copies));
+        flights.spawn_until_stopped("copies", pull_copies(fetcher.clone(), copies));
         let edge = open_edge(running, cache, &sites, &fetcher, &counters, session).await?;
         let pins = start_pins(running, cache, store, &directory, &fetcher, session)?;
-        let handoff = HandoffRunner::new(store.clone(), directory.clone(), fetcher.clone());
+        let handoff =
+            HandoffRunner::new(store.clone(), directory.clone(), fetcher.copies().clone());
         let drain = start_drain(running, handoff, &edge, &pins, auto.clone(), session)?;
         let edge = Arc::new(edge);
         let node =
@@ -299,7 +300,7 @@ impl CacheNode {
         let directory = Arc::clone(&self.directory);
         let service =
             service.with_fence_check(move |head| directory.fences(|it| it.vouch_for(&head.into())));
-        let (peers, lanes) = service.into_servers();
+        let (peers, lanes) = service.with_room(self.fetcher.copy_room()).into_servers();
         let view = self.directory.watch_view();
         let lanes = ExchangeService::new(self.fetcher.clone(), lanes, self.peers.clone(), view);
         let mut server = rpc::server(running.refusals.clone());
@@ -333,7 +334,8 @@ impl CacheNode {
             .spawn_until_stopped("duplicates", mark_duplicates(store.clone(), directory.clone()));
         session.spawn_until_stopped("borrowed-uses", self.fetcher.clone().report_borrowed_uses());
         session.spawn_until_stopped("idle-lanes", self.fetcher.clone().close_idle_lanes());
-        let handoff = HandoffRunner::new(store.clone(), directory.clone(), self.fetcher.clone());
+        let handoff =
+            HandoffRunner::new(store.clone(), directory.clone(), self.fetcher.copies().clone());
         let metrics = RepairMetrics::new(&running.metrics)?;
         let cluster = &running.config.cluster;
         if cluster.copies >= 2 && !cluster.repair_after.is_zero() {
@@ -429,7 +431,7 @@ async fn follow_tier(
     let followed = FollowedTier::open(&config.node.data_dir, sites.stored_us().await);
     let following = DirectoryConfig {
         cluster: config.cluster.id.clone(),
-        me: running.info.clone(),
+        me: running.info.clone().with_capacity(counters.capacity_mib()),
         instance: running.instance,
         seeds,
         fence_position: counters.store.mark().await?,

@@ -6,6 +6,7 @@ use shoal_proto::wire::v1;
 
 use crate::admin::waits::Waits;
 use crate::admin::{Figures, Hits};
+use crate::membership::owners::round_capacity;
 use crate::metrics::{EdgeMetrics, OriginMetrics, ResponseSource, TransferMetrics};
 use crate::site_monitor::SiteMonitor;
 use crate::store::Store;
@@ -25,6 +26,11 @@ impl NodeCounters {
     pub(super) fn moved_bytes(&self) -> u64 {
         let Self { origin, transfer, .. } = self;
         transfer.bytes_in.get() + transfer.bytes_out.get() + origin.bytes.get()
+    }
+
+    /// This node's weight in the placement of copies.
+    pub(super) fn capacity_mib(&self) -> u32 {
+        round_capacity(self.store.usage().budget_bytes)
     }
 
     /// The contents of a heartbeat.

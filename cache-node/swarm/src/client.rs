@@ -19,16 +19,17 @@ use shoal_proto::{
 };
 use tokio::sync::Semaphore;
 
+use super::copy_request::CopyRequest;
 use super::lane::Lanes;
 use super::live::FillPiece;
 use super::members::{Follower, OtherFollowers};
 use super::sealed::{Sealer, Source};
-use super::server::CopyRequest;
 use super::skew::Skew;
 use super::swarm::ZonePosition;
 use crate::membership::Member;
 use crate::metrics::TransferMetrics;
 use crate::rpc::{Channel, Channels, MESSAGE_BYTES_MAX, with_deadline};
+use crate::store::Priority;
 
 /// Deadline of most calls.
 const DEADLINE: Duration = Duration::from_millis(RPC_DEADLINE_MS);
@@ -360,9 +361,8 @@ impl Peers {
             holder,
             lease,
             source,
-            is_spare,
+            priority,
             is_popular,
-            is_last,
             filled_bytes,
             ..
         } = copy;
@@ -370,9 +370,9 @@ impl Peers {
             key: key.to_wire(),
             object_id: object.map(ObjectId::to_wire).unwrap_or_default(),
             holder_node_id: holder.0,
-            is_spare,
+            is_spare: priority != Priority::EvictAnything,
             is_popular,
-            is_last,
+            is_last: priority == Priority::EvictDuplicates,
             filled_bytes,
             lease_id: lease.map_or(0, |lease| lease.0),
             sealed_source: self.sealer.seal(&key, source)?,

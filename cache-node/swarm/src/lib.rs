@@ -18,11 +18,13 @@
 //! | `loans` | objects that a node reads without storing them |
 //! | `live` | a growing object with one writer and many readers |
 //! | `registry` | this node's running fills and transfers |
+//! | `copy_request` | a request to take a copy, and its priority |
 //! | `promised` | the room for copies that were accepted but have not begun |
 //! | `sealed` | encrypts the origin request for copies |
 
 mod availability;
 mod client;
+mod copy_request;
 mod exchange;
 mod follow;
 mod gather;
@@ -46,6 +48,7 @@ use shoal_base::{clock, membership, metrics, rpc, tasks, tls, trace};
 use shoal_store as store;
 
 pub use client::{ChunkTarget, FillEvent, InlineBody, Peers};
+pub use copy_request::{CopyRequest, decode_priority, encode_priority};
 pub use exchange::{ExchangeClient, ExchangeService, ObjectOwner, SmallObject};
 pub use follow::FOLLOWED_WHOLE_CHUNKS;
 pub use gather::{FillEventStream, GatherError, Gatherer};
@@ -54,10 +57,10 @@ pub use live::{FillPiece, Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
 pub use loans::{LentObjects, Loan};
 pub use members::{Follower, OtherFollowers};
 pub use pace::Pace;
-pub use promised::PromisedRoom;
+pub use promised::{CopyRoom, PromisedRoom};
 pub use registry::{FillEntry, FillState, Fills};
 pub use sealed::{Sealer, Source, SourcePart};
-pub use server::{CopyQueues, CopyRequest, PeerService, PrefetchJob};
+pub use server::{CopyQueues, PeerService, PrefetchJob};
 
 /// Whether `bytes` begin with a valid frame header; for fuzzing.
 pub fn is_frame(bytes: &[u8]) -> bool {

@@ -1,8 +1,36 @@
-//! Counts the bytes of copies that this node has accepted, until the store has reserved them.
-//! Otherwise all queued copies would be granted the same spare room.
+//! Decides whether this node has room for a copy, whether that is sent or pulled.
+//!
+//! The bytes of accepted copies are counted until the store has reserved them. Otherwise all queued
+//! copies would be granted the same spare room.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::store::{Priority, Store};
+
+/// What an object takes in the store besides its body: its headers and the rest of its last block.
+const OVERHEAD_BYTES: u64 = 8 * 1024;
+
+/// A store's room for copies. Clones share their promises.
+#[derive(Clone)]
+pub struct CopyRoom {
+    store: Arc<Store>,
+    promised_bytes: Arc<AtomicU64>,
+}
+
+impl CopyRoom {
+    /// Begins without promises.
+    pub fn new(store: Arc<Store>) -> Self {
+        Self { store, promised_bytes: Arc::default() }
+    }
+
+    /// Promises the room for a body of `length` bytes; `None` if `priority` does not suffice for that.
+    pub async fn promise(&self, length: u64, priority: Priority) -> Option<PromisedRoom> {
+        let bytes = length.saturating_add(OVERHEAD_BYTES);
+        let (room, total_bytes) = PromisedRoom::claim(&self.promised_bytes, bytes)?;
+        self.store.admit(total_bytes, priority).await.then_some(room)
+    }
+}
 
 /// One copy's share of the promised bytes, which is released on drop.
 #[derive(Debug)]
@@ -12,15 +40,12 @@ pub struct PromisedRoom {
 }
 
 impl PromisedRoom {
-    /// Adds `bytes` to the total, if `fits` accepts the sum.
-    pub(crate) fn claim(
-        total_bytes: &Arc<AtomicU64>,
-        bytes: u64,
-        fits: impl Fn(u64) -> bool,
-    ) -> Option<Self> {
-        let add = |total: u64| total.checked_add(bytes).filter(|sum| fits(*sum));
-        total_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
-        Some(Self { total_bytes: Arc::clone(total_bytes), bytes: AtomicU64::new(bytes) })
+    /// Adds `bytes` to the total, and also returns the sum; `None` if it overflows.
+    fn claim(total_bytes: &Arc<AtomicU64>, bytes: u64) -> Option<(Self, u64)> {
+        let add = |total: u64| total.checked_add(bytes);
+        let before = total_bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, add).ok()?;
+        let room = Self { total_bytes: Arc::clone(total_bytes), bytes: AtomicU64::new(bytes) };
+        Some((room, before + bytes))
     }
 
     /// Subtracts the bytes from the total. Further calls have no effect.
@@ -42,8 +67,8 @@ mod tests {
     #[test]
     fn room_is_promised_and_released_once() {
         let total = Arc::new(AtomicU64::new(0));
-        let claim = |bytes: u64| PromisedRoom::claim(&total, bytes, |sum| sum <= 10);
-        let first = claim(6).unwrap();
+        let claim = |bytes: u64| PromisedRoom::claim(&total, bytes).filter(|(_, sum)| *sum <= 10);
+        let (first, _) = claim(6).unwrap();
         assert!(claim(6).is_none());
         first.release();
         let second = claim(6).unwrap();

@@ -2,7 +2,6 @@
 //! members, as ensured by mutual TLS on the cluster listener, and identify objects by hashes only.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -15,12 +14,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
 use super::availability;
+use super::copy_request::{CopyRequest, read_priority};
 use super::follow::{self, FollowTarget, FollowerNeeds};
 use super::lane::LaneService;
 use super::live::LiveEnd;
 use super::loans::LentObjects;
 use super::members::{Follower, Swarms};
-use super::promised::PromisedRoom;
+use super::promised::CopyRoom;
 use super::registry::Fills;
 use super::sealed::{Sealer, Source as CopySource};
 use super::skew::timestamped;
@@ -29,38 +29,11 @@ use super::source::ChunkSource;
 use super::survey;
 use crate::metrics::TransferMetrics;
 use crate::rpc::MESSAGE_BYTES_MAX;
-use crate::store::{Store, StoredObject};
+use crate::store::{Priority, Store, StoredObject};
 
 /// Most concurrent streams to peers; further requests are refused, so that the caller tries another
 /// holder.
 const UPLOADS_MAX: usize = 256;
-/// What an object takes in the store besides its body: its headers and the rest of its last block.
-const OVERHEAD_BYTES: u64 = 8 * 1024;
-
-/// Another node's request to take a copy.
-#[derive(Clone, Debug)]
-pub struct CopyRequest {
-    /// The key.
-    pub key: ObjectKey,
-    /// The object; `None` while it is being filled.
-    pub object: Option<ObjectId>,
-    /// The node that has the object.
-    pub holder: NodeId,
-    /// The lease of the running fill.
-    pub lease: Option<LeaseId>,
-    /// The request for the origin if the filling node is lost.
-    pub source: CopySource,
-    /// The copy is taken only if there is spare room.
-    pub is_spare: bool,
-    /// The object was used repeatedly, or prefetched.
-    pub is_popular: bool,
-    /// The length of the holder's fill or of a spare copy; 0 if it is unknown, and for other copies.
-    pub filled_bytes: u64,
-    /// The holder leaves with the last copy, so a spare copy may also displace duplicates.
-    pub is_last: bool,
-    /// Set by the node that accepts the request.
-    pub room: Option<Arc<PromisedRoom>>,
-}
 
 /// Another node's request to fetch an object, and a channel for the result: the received bytes, or
 /// why it failed.
@@ -99,7 +72,7 @@ pub struct PeerService {
     pub(super) slots: Arc<UploadSlots>,
     swarms: Arc<Swarms>,
     lent: Arc<LentObjects>,
-    promised_bytes: Arc<AtomicU64>,
+    room: CopyRoom,
     check_fences: FenceCheck,
     pub(super) metrics: TransferMetrics,
 }
@@ -127,17 +100,10 @@ impl ChunkUpload {
 }
 
 impl PeerService {
-    /// Promises the room for a copy; `None` if this node does not take it.
-    async fn promise_room(&self, request: &v1::TakeCopyRequest) -> Option<PromisedRoom> {
-        let (store, promised, bytes) = (&self.store, &self.promised_bytes, request.filled_bytes);
-        if request.is_last {
-            let room =
-                PromisedRoom::claim(promised, bytes.saturating_add(OVERHEAD_BYTES), |_| true);
-            let fits = store.displace_duplicates(promised.load(Ordering::Acquire)).await;
-            return room.filter(|_| fits);
-        }
-        let fits = |total: u64| !request.is_spare || store.has_spare_room(total);
-        PromisedRoom::claim(promised, bytes, fits).filter(|_| !store.should_decline_copy(bytes))
+    /// Shares the room for copies with the receiver of small objects.
+    #[must_use]
+    pub fn with_room(self, room: CopyRoom) -> Self {
+        Self { room, ..self }
     }
 
     /// Sends the result of `check` with each manifest: the position up to which no fence covers the
@@ -162,6 +128,7 @@ impl PeerService {
         let (slots, swarms) = (UploadSlots::with_gauge(metrics.waiting.clone()), Arc::default());
         Self {
             me,
+            room: CopyRoom::new(Arc::clone(&store)),
             store,
             fills,
             copies,
@@ -169,7 +136,6 @@ impl PeerService {
             slots,
             swarms,
             lent: Arc::default(),
-            promised_bytes: Arc::default(),
             check_fences: Box::new(|_| None),
             metrics,
         }
@@ -374,21 +340,29 @@ impl Peer for PeerService {
         let lease = Some(LeaseId(request.lease_id)).filter(|lease| lease.0 != 0);
         let holder = NodeId(request.holder_node_id);
         let source = self.copies.sealer.open(&key, &request.sealed_source)?;
-        let room = if held { None } else { self.promise_room(&request).await };
+        let priority = read_priority(&request);
+        let length = request.filled_bytes;
+        let mut room = if held { None } else { self.room.promise(length, priority).await };
+        // A bulky fill may stay where it is, but the last copy of a draining node cannot.
+        if room.is_some()
+            && priority != Priority::EvictDuplicates
+            && self.store.should_decline_copy(length)
+        {
+            room = None;
+        }
         let copy = CopyRequest {
             key,
             object,
             holder,
             lease,
             source,
-            is_spare: request.is_spare,
-            is_last: request.is_last,
+            priority,
             is_popular: request.is_popular,
             filled_bytes: request.filled_bytes,
             room: room.map(Arc::new),
         };
-        // A refusal of a last copy would tell the caller that this node is full.
-        let taken = copy.room.is_some() || (held && request.is_last);
+        // The refusal of a copy that needs room would tell the caller that this node is full.
+        let taken = copy.room.is_some() || (held && priority != Priority::EvictAnything);
         if copy.room.is_some() {
             let busy = |_| RpcError::new(ErrorKind::Busy, "too many copies are queued here");
             self.copies.queue.try_send(copy).map_err(busy)?;

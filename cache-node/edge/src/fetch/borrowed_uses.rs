@@ -9,12 +9,10 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures::StreamExt;
-use shoal_proto::ObjectKey;
 
+use super::Fetcher;
 use super::heap::on_heap;
-use super::{Fetcher, FetcherState};
 use crate::clock;
-use crate::membership::Member;
 use crate::membership::owners::find_owner;
 
 /// Interval at which the store is checked.
@@ -29,8 +27,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Likewise for the pause between two checks of unused objects.
 const CHECK_PAUSE_FACTOR: u32 = 500;
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Most keys per call.
-const KEYS_PER_CALL_MAX: usize = 4_096;
 const OWNERS_AT_ONCE: usize = 8;
 const RETURNS_AT_ONCE: usize = 32;
 
@@ -65,7 +61,9 @@ impl Fetcher {
             }
             let reports: Vec<_> = by_owner
                 .into_iter()
-                .filter_map(|(owner, uses)| Some(inner.report_uses(view.member(owner)?, uses)))
+                .filter_map(|(owner, uses)| {
+                    Some(inner.copies.report_uses(view.member(owner)?, uses))
+                })
                 .collect();
             let orphans =
                 futures::stream::iter(reports).buffer_unordered(OWNERS_AT_ONCE).concat().await;
@@ -84,27 +82,5 @@ impl Fetcher {
             };
             futures::stream::iter(orphans).for_each_concurrent(RETURNS_AT_ONCE, settle).await;
         }
-    }
-
-    /// Makes another node's copies outlast new objects. Returns the keys that its disk lacks.
-    pub async fn report_popular(&self, holder: &Member, keys: Vec<ObjectKey>) -> Vec<ObjectKey> {
-        self.inner.report_uses(holder, keys.into_iter().map(|key| (key, u8::MAX)).collect()).await
-    }
-}
-
-impl FetcherState {
-    /// Returns the keys that the owner's disk lacks.
-    async fn report_uses(&self, owner: &Member, uses: Vec<(ObjectKey, u8)>) -> Vec<ObjectKey> {
-        if owner.id == self.directory.node_id() {
-            return uses.into_iter().map(|(key, _)| key).collect();
-        }
-        let mut orphans = Vec::new();
-        for uses in uses.chunks(KEYS_PER_CALL_MAX) {
-            let Ok(are_stored) = self.exchange.report_uses(owner, uses).await else { break };
-            orphans.extend(
-                uses.iter().zip(are_stored).filter(|(_, is)| !is).map(|((key, _), _)| *key),
-            );
-        }
-        orphans
     }
 }

@@ -7,6 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `borrowed_uses` | tells owners what this node serves from its memory |
+//! | `copy_receiver` | pulls the copies that other nodes request |
 //! | `owner` | serves and stores small objects for other nodes |
 //! | `prefetch` | fetches objects that nobody has requested yet |
 //! | `pin_capture` | turns the response to a URL into the answer of a pin |
@@ -35,6 +36,7 @@
 mod borrowed_uses;
 mod by_key;
 mod compressed;
+mod copy_receiver;
 mod flight_steps;
 mod flights;
 mod gate;
@@ -62,9 +64,10 @@ use parking_lot::Mutex;
 use shoal_http::rights::PermissionKey;
 use shoal_http::site::{Site, Sites};
 use shoal_proto::ObjectId;
-use shoal_swarm::{ExchangeClient, Fills, Gatherer, Peers};
+use shoal_swarm::{CopyRoom, ExchangeClient, Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
+pub use copy_receiver::{PULLED_COPIES_MAX, pull_copies};
 pub use named::NamedDocument;
 pub use pin_capture::CapturedRequest;
 pub use prefetch::{NamedObject, PREFETCH_QUEUE_MAX};
@@ -76,8 +79,8 @@ pub use request::types::{
     Result, StaleReason, Trailers, UpgradeOutcome,
 };
 pub use response::fetched::{Fetched, FetchedObject};
-pub use sources::copies::HandoffResult;
 
+use crate::copies::CopySender;
 use crate::current::Current;
 use crate::directory::Directory;
 use crate::locks::Locks;
@@ -130,7 +133,9 @@ pub struct Fetcher {
 pub(crate) struct FetcherState {
     parts: FetchParts,
     gatherer: Gatherer,
-    exchange: ExchangeClient,
+    exchange: Arc<ExchangeClient>,
+    copies: Arc<CopySender>,
+    copy_room: CopyRoom,
     /// Locks that allow one cross-zone read per key on behalf of other nodes.
     relay_locks: Locks<shoal_proto::ObjectKey>,
     flights: Arc<Flights>,
@@ -166,8 +171,19 @@ impl Fetcher {
     /// Creates a read path whose flights run in `tasks`.
     pub fn new(parts: FetchParts, tasks: Tasks) -> Self {
         let (me, view) = (parts.directory.node_id(), parts.directory.watch_view());
+        let exchange = Arc::new(ExchangeClient::new(parts.peers.clone(), me, view.clone()));
+        let copies = CopySender::new(
+            Arc::clone(&parts.store),
+            Arc::clone(&parts.directory),
+            parts.peers.clone(),
+            Arc::clone(&exchange),
+            parts.copies,
+            tasks.clone(),
+        );
         let inner = FetcherState {
-            exchange: ExchangeClient::new(parts.peers.clone(), me, view.clone()),
+            exchange,
+            copies: Arc::new(copies),
+            copy_room: CopyRoom::new(Arc::clone(&parts.store)),
             relay_locks: Locks::default(),
             gatherer: Gatherer { peers: parts.peers.clone(), me, view },
             sweeper: PurgeSweeper::new(parts.store.clone(), parts.directory.clone(), parts.secret),
@@ -188,6 +204,16 @@ impl Fetcher {
             validation_pauses: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// Sends this node's objects to other nodes.
+    pub fn copies(&self) -> &Arc<CopySender> {
+        &self.inner.copies
+    }
+
+    /// This node's room for the copies of other nodes.
+    pub fn copy_room(&self) -> CopyRoom {
+        self.inner.copy_room.clone()
     }
 
     /// The names that sites with `record_names` have served or prefetched on this node.

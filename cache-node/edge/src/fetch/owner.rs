@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1::ExchangeKind;
-use shoal_swarm::{ObjectOwner, SmallObject};
+use shoal_swarm::{ObjectOwner, SmallObject, decode_priority};
 use tokio::sync::oneshot;
 
 use super::gate::commit::NewObject;
@@ -18,7 +18,7 @@ use super::heap::on_heap;
 use super::sources::failure::is_failure;
 use super::{Fetcher, FetcherState};
 use crate::membership::owners::find_owner;
-use crate::store::StoredObject;
+use crate::store::{Priority, StoredObject};
 
 /// How long a client's write waits for the owner of its URL.
 const OWNER_WAIT: Duration = Duration::from_millis(100);
@@ -34,7 +34,7 @@ impl ObjectOwner for Fetcher {
                 // invalidate an object whose owner was lost.
                 inner.store.get(&key).await.filter(|it| !it.is_borrowed())
             };
-            inner.pack(&*stored?).await
+            inner.copies.pack(&*stored?).await
         };
         read.boxed()
     }
@@ -93,15 +93,8 @@ impl FetcherState {
 
     async fn store_offered(&self, object: SmallObject, kind: ExchangeKind) -> Option<()> {
         let (head, id) = (object.manifest.head(), object.manifest.object_id());
-        let own = match self.store.locate(&head.key) {
-            Some(_) => self.store.get(&head.key).await,
-            None if kind == ExchangeKind::SpareCopy
-                && !self.store.has_spare_room(object.manifest.length()) =>
-            {
-                return None;
-            }
-            None => None,
-        };
+        let is_known = self.store.locate(&head.key).is_some();
+        let own = if is_known { self.store.get(&head.key).await } else { None };
         let own = own.filter(|own| !self.directory.is_purged(own.manifest().head()));
         let is_same = own.as_ref().is_some_and(|own| own.object_id() == id && own.is_whole());
         if let Some(own) = own.as_ref().map(|own| own.manifest().head())
@@ -119,7 +112,11 @@ impl FetcherState {
             self.publish_without_tier(&object);
             return Some(());
         }
+        // A new version takes the room of the old one.
+        let priority = if is_known { Priority::EvictAnything } else { decode_priority(kind) };
+        let room = self.copy_room.promise(object.manifest.length(), priority).await?;
         self.commit_sent(&object, NewObject::OnDisk).await?;
+        drop(room);
         self.peers.metrics().copies_taken.inc();
         if kind != ExchangeKind::FirstCopy {
             self.announce(head.key, id).await;

@@ -158,7 +158,7 @@ impl FetcherState {
                 if self.borrows_copies_of(original)
                     && let Some(owner) = self.find_other_owner(&request.key)
                 {
-                    self.send_object(&owner, copy, ExchangeKind::Copy).await;
+                    self.copies.send_object(&owner, copy, ExchangeKind::Copy).await;
                 }
                 return Ok(());
             }

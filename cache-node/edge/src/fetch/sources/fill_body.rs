@@ -19,8 +19,8 @@ use shoal_proto::ChunkHash;
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 use shoal_swarm::{Live, Tail};
 
-use super::from_owner::is_sent_inline;
 use super::to_owner::ObjectPublisher;
+use crate::copies::is_sent_inline;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::gate::commit::CommitError;

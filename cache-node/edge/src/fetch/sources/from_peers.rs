@@ -8,10 +8,10 @@ use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::{ChunkHash, Manifest, NodeId, ObjectHead, ObjectId};
 use shoal_swarm::{GatherError, Live, LiveEnd, Loan};
 
-use super::from_owner::is_sent_inline;
 use super::receive::{continue_or_begin, handle_gather_error};
 use super::stale_copies::OPTIONAL_MANIFEST_WAIT;
 use crate::clock;
+use crate::copies::is_sent_inline;
 use crate::directory::{AcquireOutcome, FenceVerdict};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
@@ -446,9 +446,7 @@ impl<'a> PeerPull<'a> {
             && self.state.pulled_object.is_some()
             && is_sent_inline(stored.manifest().head())
         {
-            let mut targets = self.job.inner.select_copy_targets(&self.job.key());
-            targets.retain(|target| !target.is_spare);
-            self.job.inner.send_copies(stored, targets);
+            self.job.inner.copies.supply_owner(stored);
         }
     }
 

@@ -19,8 +19,8 @@ use shoal_http::message::hop;
 use shoal_http::rights;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
-use super::from_owner::is_sent_inline;
 use crate::clock;
+use crate::copies::is_sent_inline;
 use crate::fetch::gate::audience::AccessEvidence;
 use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::request::own_url::is_redirect;

@@ -14,7 +14,7 @@
 //! | `receive` | the growing object of a pull or a followed fill |
 //! | `stale_copies` | stale objects on other nodes, for validations and outages |
 //! | `slow_peers` | leaves holders that are silent or slow |
-//! | `copies` | requests, takes and hands off copies |
+//! | `copies` | when a fill is copied, and how a flight takes a copy |
 //! | `to_owner` | publishes objects, and stores small ones on other nodes |
 //! | `from_origin` | the origin |
 //! | `guest_fill` | requests without the client's credentials, for the site's lifetimes |

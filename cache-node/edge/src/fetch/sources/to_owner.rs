@@ -11,14 +11,14 @@ use std::sync::Arc;
 use shoal_proto::wire::v1::ExchangeKind;
 use shoal_proto::{Manifest, NodeId, ObjectHead, ObjectKey};
 
-use super::from_owner::is_sent_inline;
+use crate::copies::is_sent_inline;
 use crate::directory::{FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::gate::commit::NewObject;
 use crate::fetch::heap::on_heap;
 use crate::membership::Member;
-use crate::membership::owners::{CopyTarget, find_owner};
+use crate::membership::owners::find_owner;
 use crate::store::StoredObject;
 
 /// Maximum attempts to publish an object. If all fail, the tier does not learn of it.
@@ -57,50 +57,15 @@ impl FetcherState {
             .filter(|it| it.is_borrowed() && self.is_current(it.manifest().head()))?;
         let owner = self.find_other_owner(&key);
         match &owner {
-            Some(owner) => {
-                self.send_object(owner, &stored, ExchangeKind::FirstCopy).await.then_some(())?
-            }
+            Some(owner) => self
+                .copies
+                .send_object(owner, &stored, ExchangeKind::FirstCopy)
+                .await
+                .then_some(())?,
             None => drop(self.keep_on_disk(Arc::clone(&stored)).await?),
         }
         let published = self.directory.publish(owner.map(|it| it.id), None, stored.manifest());
         published.await.ok()?.then_some(())
-    }
-
-    /// Returns whether the node has stored the object.
-    pub(crate) async fn send_object(
-        &self,
-        node: &Member,
-        stored: &StoredObject,
-        kind: ExchangeKind,
-    ) -> bool {
-        let Some(object) = self.pack(stored).await else { return false };
-        self.exchange.store(node, object, kind).await == Ok(true)
-    }
-
-    /// Returns whether the node has the same body, and has taken its new manifest.
-    async fn send_manifest(&self, node: &Member, stored: &StoredObject) -> bool {
-        let Some(object) = self.pack_manifest(stored) else { return false };
-        self.exchange.store(node, object, ExchangeKind::Copy).await == Ok(true)
-    }
-
-    async fn send_copy(&self, stored: &StoredObject, target: CopyTarget) {
-        let Some(node) = self.directory.view().member(target.node).cloned() else { return };
-        let kind = if target.is_spare { ExchangeKind::SpareCopy } else { ExchangeKind::Copy };
-        // A node of an earlier release, or with another clock, pulls its copy.
-        if !self.send_object(&node, stored, kind).await {
-            self.request_copy(stored, target).await;
-        }
-    }
-
-    pub(super) fn send_copies(
-        self: &Arc<Self>,
-        stored: &Arc<StoredObject>,
-        targets: Vec<CopyTarget>,
-    ) {
-        for target in targets {
-            let (inner, stored) = (Arc::clone(self), Arc::clone(stored));
-            self.tasks.spawn("send-copy", async move { inner.send_copy(&stored, target).await });
-        }
     }
 }
 
@@ -122,7 +87,7 @@ impl<'a> ObjectPublisher<'a> {
             return self.publish_borrowed(stored).await;
         }
         if is_sent_inline(announced) && self.lease.is_some() {
-            self.inner.send_copies(stored, self.inner.select_copy_targets(&self.key));
+            self.inner.copies.replicate(stored);
         }
         self.publish(stored.manifest()).await;
     }
@@ -131,7 +96,7 @@ impl<'a> ObjectPublisher<'a> {
     pub(super) async fn place_validated(&self, stored: &Arc<StoredObject>) {
         let renew = async {
             let owner = self.inner.find_other_owner(&self.key)?;
-            self.inner.send_manifest(&owner, stored).await.then_some(owner.id)
+            self.inner.copies.send_manifest(&owner, stored).await.then_some(owner.id)
         };
         if !stored.is_borrowed() {
             tokio::join!(renew, self.publish(stored.manifest()));
@@ -153,7 +118,11 @@ impl<'a> ObjectPublisher<'a> {
 
     async fn store_at_owner(&self, stored: &StoredObject) -> Option<NodeId> {
         let owner = self.inner.find_other_owner(&self.key)?;
-        self.inner.send_object(&owner, stored, ExchangeKind::FirstCopy).await.then_some(owner.id)
+        self.inner
+            .copies
+            .send_object(&owner, stored, ExchangeKind::FirstCopy)
+            .await
+            .then_some(owner.id)
     }
 
     /// Publishes a stored object to the tier, which ends the lease. Removes the object again if a

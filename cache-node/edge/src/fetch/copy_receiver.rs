@@ -1,0 +1,51 @@
+//! Pulls the copies that this node has accepted. Each is a flight, so that clients can join it.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use shoal_http::caching::parts::ObjectPart;
+use shoal_http::upstream;
+use shoal_swarm::{CopyRequest, Source, SourcePart};
+use tokio::sync::{Semaphore, mpsc};
+
+use super::Fetcher;
+use super::flights::job::{FlightJob, FlightPurpose};
+use super::request::types::{Extent, FetchRequest};
+
+/// Most copies that a node pulls at the same time.
+pub const PULLED_COPIES_MAX: usize = 8;
+
+/// Pulls the copies that other nodes request, for as long as it is polled.
+pub async fn pull_copies(fetcher: Fetcher, mut requests: mpsc::Receiver<CopyRequest>) {
+    let inner = fetcher.inner;
+    let slots = Arc::new(Semaphore::new(PULLED_COPIES_MAX));
+    while let Some(copy) = requests.recv().await {
+        let Ok(slot) = slots.clone().acquire_owned().await else { return };
+        let (_, Some(flight)) = inner.flights.join(copy.key, true) else { continue };
+        let site = inner.sites.with(|sites| sites.get(&copy.source.site));
+        let Some(site) = site.map(|site| site.for_target(&copy.source.target)) else {
+            continue;
+        };
+        let Source { authority, target, part, .. } = copy.source.clone();
+        let policy = upstream::classify(&site, &target, &HeaderMap::new());
+        let mut request = FetchRequest::new(site, policy.into(), copy.key, target, authority);
+        if let Some(SourcePart { number, total, tag, modified }) = part {
+            let part = Arc::new(ObjectPart { number, total, tag, modified, cut: None });
+            request.extent = Extent::Part { part, reads: None };
+        }
+        let mut job = FlightJob::new(&inner, request.in_background(), flight);
+        let store = Arc::clone(&inner.store);
+        let key = copy.key;
+        let is_popular = copy.is_popular;
+        job.purpose = FlightPurpose::Copy(Box::new(copy));
+        inner.tasks.spawn("copy", async move {
+            store.forget_borrowed(&key);
+            job.prepare_pinned_copy().await;
+            job.run().await;
+            if is_popular {
+                store.mark_popular(&key);
+            }
+            drop(slot);
+        });
+    }
+}
