@@ -4,34 +4,32 @@
 
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use crate::read_mostly::ReadMostly;
 
 /// The current value.
 #[derive(Debug, Default)]
-pub struct Current<T>(RwLock<Arc<T>>);
+pub struct Current<T>(ReadMostly<Arc<T>>);
 
 impl<T> Current<T> {
     /// Creates the holder of `value`.
     pub fn new(value: T) -> Self {
-        Self(RwLock::new(Arc::new(value)))
+        Self(ReadMostly::new(Arc::new(value)))
     }
 
     /// Returns the current value.
     pub fn get(&self) -> Arc<T> {
-        Arc::clone(&self.0.read())
+        self.0.read(Arc::clone)
     }
 
     /// Runs `read` on the current value. `read` must be quick, since it blocks writers.
     pub fn with<R>(&self, read: impl FnOnce(&T) -> R) -> R {
-        read(&self.0.read())
+        self.0.read(|value| read(value))
     }
 
     /// Replaces the value for all later reads.
     pub fn set(&self, value: T) {
         let value = Arc::new(value);
-        let mut current = self.0.write();
-        let before = std::mem::replace(&mut *current, value);
-        drop(current);
+        let before = self.0.write(|current| std::mem::replace(current, value));
         // Drop the old value after the lock is released.
         drop(before);
     }

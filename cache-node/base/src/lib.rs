@@ -6,6 +6,7 @@
 //! | [`tasks`] | the only place that spawns |
 //! | [`backoff`] | PURE: pauses between retries |
 //! | [`generations`] | PURE: a bounded map |
+//! | [`read_mostly`] | a lock for values that every request reads |
 //! | [`files`], [`text`] | small files; sizes, durations and tables as text |
 //! | [`input`] | text files that people write, however they were saved |
 //! | [`secrets`], [`tls`], [`rpc`] | files with secrets, mutual TLS, gRPC between members |
@@ -53,6 +54,7 @@ pub mod input;
 pub mod listeners;
 pub mod membership;
 pub mod metrics;
+pub mod read_mostly;
 pub mod refusals;
 pub mod rpc;
 pub mod secrets;

@@ -2,11 +2,14 @@
 //! A task that panics stops its whole group, so that no work is silently missing.
 
 use std::future::Future;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+use crate::clock;
 
 /// A group of tasks that are stopped together. Clones belong to the same group.
 #[derive(Clone, Debug, Default)]
@@ -84,6 +87,14 @@ impl Tasks {
         self.tracker.close();
         tokio::time::timeout(deadline, self.tracker.wait()).await.is_ok()
     }
+}
+
+/// Waits for the next multiple of `period`, counted from the first call in this process. Polling loops
+/// then wake their thread together, and wake-ups are most of an idle member's CPU time.
+pub async fn next_tick(period: Duration) {
+    static START: LazyLock<Instant> = LazyLock::new(clock::monotonic);
+    let past_ns = clock::since(*START).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    tokio::time::sleep(period.saturating_sub(Duration::from_nanos(past_ns as u64))).await;
 }
 
 /// Runs blocking work (disk, RocksDB) on the runtime's bounded blocking pool.
