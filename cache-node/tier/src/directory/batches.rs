@@ -131,7 +131,7 @@ mod tests {
                     id: LeaseId(1),
                     fence_position: 0,
                     grantor: Grantor::Tier,
-                    stale_bytes: 0,
+                    stale: None,
                     note: 0,
                 },
                 request: v1::PublishRequest { head, ..Default::default() },

@@ -58,7 +58,7 @@ mod tests {
         };
 
         assert!(!is_found(&other, &first), "the node has no session lease");
-        *directory.lease_until.write() = clock::monotonic() + ms(3_600_000);
+        directory.lease_until.write(|until| *until = clock::monotonic() + ms(3_600_000));
         let found = directory.acquire(other, "docs", &first).now_or_never();
         assert!(matches!(found, Some(Ok(AcquireOutcome::Have { .. }))), "{found:?}");
         assert!(!is_found(&own, &first), "the local home answers");

@@ -65,6 +65,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use shoal_base::read_mostly::ReadMostly;
 use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
@@ -80,7 +81,7 @@ pub use local_replica::LocalReplica;
 pub use tierless::HomeService;
 pub use types::{
     AcquireHints, AcquireOutcome, DirectoryConfig, GrantedLease, Grantor, LocalHome, NodeHooks,
-    SecretFingerprint, SitesHook, StoredObjectLookup,
+    SecretFingerprint, SitesHook, StaleHint, StoredObjectLookup,
 };
 
 use homes::{RecentFailures, SuperNodeClient};
@@ -122,11 +123,11 @@ pub struct Directory {
     changes_known: Mutex<ViewChanges>,
     /// The voters of the view. Each request needs them, and there may be thousands of members.
     voters: RwLock<Arc<[Member]>>,
-    fences: RwLock<FenceTable>,
+    fences: ReadMostly<FenceTable>,
     /// The position up to which every fence is known.
     fences_known_upto: watch::Sender<u64>,
     /// When the session lease expires, or expired.
-    lease_until: RwLock<Instant>,
+    lease_until: ReadMostly<Instant>,
     /// A super-node has accepted a session of this node.
     is_accepted: watch::Sender<bool>,
     /// Why a super-node refuses this node; empty while none does.
@@ -207,9 +208,9 @@ impl Directory {
             view: watch::Sender::default(),
             changes_known: Mutex::default(),
             voters: RwLock::default(),
-            fences: RwLock::new(fences),
+            fences: ReadMostly::new(fences),
             fences_known_upto: watch::Sender::new(position),
-            lease_until: RwLock::new(clock::monotonic()),
+            lease_until: ReadMostly::new(clock::monotonic()),
             is_accepted: watch::Sender::default(),
             refusal_reason: watch::Sender::default(),
             inventories: watch::Sender::new(1),
@@ -289,19 +290,26 @@ impl Directory {
     /// Whether this node has a session lease, so that it can call the tier.
     pub fn has_session_lease(&self) -> bool {
         let holds = !self.lease_left().is_zero();
-        self.metrics.session.set(i64::from(holds));
+        // Every hit comes here, and a write would move the gauge's cache line between the cores.
+        if self.metrics.session.get() != i64::from(holds) {
+            self.metrics.session.set(i64::from(holds));
+        }
         holds
     }
 
+    fn lease_end(&self) -> Instant {
+        self.lease_until.read(|until| *until)
+    }
+
     fn lease_left(&self) -> Duration {
-        self.lease_until.read().saturating_duration_since(clock::monotonic())
+        self.lease_end().saturating_duration_since(clock::monotonic())
     }
 
     /// Whether this node must work without the tier: the tier is silent, or the session lease has
     /// expired and was not renewed within a moment.
     pub async fn is_tierless(&self) -> bool {
         while !self.has_session_lease() && !self.contact.is_silent() {
-            let tierless_at = *self.lease_until.read() + ms(TIERLESS_AFTER_MS);
+            let tierless_at = self.lease_end() + ms(TIERLESS_AFTER_MS);
             let left = tierless_at.saturating_duration_since(clock::monotonic());
             if left.is_zero() {
                 return true;

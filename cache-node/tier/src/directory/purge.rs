@@ -69,25 +69,26 @@ impl Directory {
     /// up to which it knows every fence, which it may acknowledge.
     pub(super) fn apply_fences(&self, batch: &v1::FenceBatch) -> u64 {
         self.record_mark(batch.mark);
-        let mut fences = self.fences.write();
-        batch.fences.iter().for_each(|fence| fences.add(fence));
-        fences.advance(batch.position);
-        let position = fences.position();
-        self.metrics.fence_position.set(gauge(position));
-        self.metrics.fences.set(gauge(fences.count()));
-        self.fences_known_upto
-            .send_if_modified(|last| std::mem::replace(last, position) != position);
-        position
+        self.fences_mut(|fences| {
+            batch.fences.iter().for_each(|fence| fences.add(fence));
+            fences.advance(batch.position);
+            let position = fences.position();
+            self.metrics.fence_position.set(gauge(position));
+            self.metrics.fences.set(gauge(fences.count()));
+            self.fences_known_upto
+                .send_if_modified(|last| std::mem::replace(last, position) != position);
+            position
+        })
     }
 
     /// Reads the fences that this node knows.
     pub fn fences<T>(&self, read: impl FnOnce(&FenceTable) -> T) -> T {
-        read(&self.fences.read())
+        self.fences.read(read)
     }
 
     /// Modifies this node's fence table.
     pub fn fences_mut<T>(&self, change: impl FnOnce(&mut FenceTable) -> T) -> T {
-        change(&mut self.fences.write())
+        self.fences.write(change)
     }
 
     /// The position up to which this node knows every fence.

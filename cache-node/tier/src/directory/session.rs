@@ -181,7 +181,7 @@ impl Directory {
         fences.witnesses.get_or_insert_default();
         self.receive_fences(&fences);
         let lease = ms(welcome.lease_ms.into());
-        let is_forgotten = clock::since(*self.lease_until.read()) >= FORGOTTEN_AFTER;
+        let is_forgotten = clock::since(self.lease_end()) >= FORGOTTEN_AFTER;
         self.extend_lease(sent_at + lease);
         self.metrics.sessions.inc();
         self.last_session_id.store(welcome.session_id, Ordering::Relaxed);
@@ -283,8 +283,7 @@ impl Directory {
 
     fn extend_lease(&self, until: Instant) {
         self.contact.record_answer();
-        let mut lease = self.lease_until.write();
-        *lease = (*lease).max(until);
+        self.lease_until.write(|lease| *lease = until.max(*lease));
     }
 
     /// Accepts the tier of the super-node that answered: from now on, positions belong to this
@@ -301,7 +300,7 @@ impl Directory {
         self.config.followed.set(tier).await?;
         if tier.replaces_lost && known.is_some_and(|known| !known.is_same(&tier)) {
             tracing::warn!(%tier, "this node follows the tier that replaces the lost one");
-            self.fences.write().begin_tier(tier.first_position());
+            self.fences_mut(|fences| fences.begin_tier(tier.first_position()));
         }
         // Positions of changes belong to the tier's log.
         self.changes_known.lock().reset();

@@ -75,6 +75,8 @@ pub enum AcquireOutcome {
         lease: LeaseId,
         /// The node that fills it.
         filler: Member,
+        /// The key's stale object on other nodes. Homes of release 0.3 do not report it.
+        stale: Option<StaleHint>,
     },
     /// This node must fetch the object from the origin.
     Fill(GrantedLease),
@@ -92,10 +94,26 @@ pub struct GrantedLease {
     pub fence_position: u64,
     /// The home that granted the lease, and must be notified when it ends.
     pub grantor: Grantor,
-    /// The length of the key's stale object on other nodes; 0 if they have none.
-    pub stale_bytes: u64,
+    /// The key's stale object on other nodes.
+    pub stale: Option<StaleHint>,
     /// The previous filler's note; 0 for none. The holder may change it, and a release passes it on.
     pub note: u64,
+}
+
+/// What a home knows about a stale object that other nodes hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StaleHint {
+    /// The object.
+    pub object: ObjectId,
+    /// When its newest manifest expired, in Unix milliseconds.
+    pub fresh_until_ms: u64,
+}
+
+impl StaleHint {
+    fn from_head(head: &v1::IndexHead) -> Option<Self> {
+        let object = ObjectId::try_from(head.object_id.as_ref()).ok()?;
+        Some(Self { object, fresh_until_ms: head.fresh_until_ms })
+    }
 }
 
 /// The kind of home that granted a lease.
@@ -187,13 +205,17 @@ pub(crate) fn parse_acquire_reply(
         }
         Answer::Follow(follow) => {
             let filler = follow.filler.ok_or_else(|| missing("a filler"))?;
-            Ok(AcquireOutcome::Follow { lease: LeaseId(follow.lease_id), filler: member(filler)? })
+            Ok(AcquireOutcome::Follow {
+                lease: LeaseId(follow.lease_id),
+                filler: member(filler)?,
+                stale: follow.head.as_ref().and_then(StaleHint::from_head),
+            })
         }
         Answer::Fill(fill) => Ok(AcquireOutcome::Fill(GrantedLease {
             id: LeaseId(fill.lease_id),
             fence_position: fill.fence_position,
             grantor,
-            stale_bytes: fill.head.map_or(0, |head| head.length),
+            stale: fill.head.as_ref().and_then(StaleHint::from_head),
             note: fill.note,
         })),
         Answer::Pass(_) => Ok(AcquireOutcome::Pass),

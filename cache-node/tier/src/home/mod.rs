@@ -172,7 +172,11 @@ fn build_reply(
         LeaseAnswer::Follow(lease) | LeaseAnswer::Probe(lease) => {
             let left = || RpcError::new(ErrorKind::Retry, "the filler has just left, ask again");
             let filler = home.find_member(lease.node).ok_or_else(left)?;
-            Wire::Follow(v1::FollowFill { lease_id: lease.id.0, filler: Some((&filler).into()) })
+            Wire::Follow(v1::FollowFill {
+                lease_id: lease.id.0,
+                filler: Some((&filler).into()),
+                head,
+            })
         }
         LeaseAnswer::Pass => Wire::Pass(v1::Pass {}),
     };

@@ -142,7 +142,7 @@ impl SimNode {
                 None => return self.fill(key, None, rng).await,
                 Some(_) if !self.lease_holds() => return self.fill(key, None, rng).await,
                 Some(AcquireOutcome::Pass) => return None,
-                Some(AcquireOutcome::Follow { lease, filler }) => {
+                Some(AcquireOutcome::Follow { lease, filler, .. }) => {
                     let Some(object) = self.pull(key, filler.id, Some(lease)).await else {
                         ask.suspect = Some((filler.id, lease));
                         continue;
