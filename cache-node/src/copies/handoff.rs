@@ -4,7 +4,8 @@
 //! A window of objects slides over the store, so memory does not grow with the store, and a slow copy
 //! delays no other. Objects of which this node has only some chunks are not copied.
 //!
-//! Invariant: an object is safe only once the index names its other holder.
+//! Invariant: an object is safe only once the index names its other holder, or that node has
+//! confirmed the write. A full node may evict a copy before the index lists it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -29,7 +30,9 @@ use crate::store::{Priority, Store};
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Most objects that are not yet safe when the scan pauses.
 const WINDOW_OBJECTS_MAX: usize = 4 * OTHERS_OBJECTS_MAX;
-/// Time for a copy to appear in the index, besides its transfer. A node may also be busy for this long.
+/// Time for a written copy to appear in the index.
+const ANNOUNCE_WAIT: Duration = Duration::from_secs(3);
+/// Likewise for a pulled copy, besides its transfer. A node may also be busy for this long.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Progress of a pass over the store.
@@ -48,21 +51,37 @@ struct PendingObject {
     is_popular: bool,
     /// Attempts that led to no copy.
     failures: usize,
-    /// The length and the deadline of a copy that a node has accepted.
-    accepted: Option<(u64, Instant)>,
+    accepted: Option<AcceptedCopy>,
+}
+
+/// A copy that a node has accepted, and that the index does not list yet.
+#[derive(Clone, Copy)]
+struct AcceptedCopy {
+    length: u64,
+    deadline: Instant,
+    is_written: bool,
+}
+
+impl AcceptedCopy {
+    fn written(length: u64, now: Instant) -> Self {
+        Self { length, deadline: now + ANNOUNCE_WAIT, is_written: true }
+    }
+
+    fn pulled(length: u64, now: Instant) -> Self {
+        // The copy shares the link with the others that its node pulls.
+        let transfer = estimate_transfer_time(length.saturating_mul(PULLED_COPIES_MAX as u64));
+        Self { length, deadline: now + COPY_TIMEOUT + transfer, is_written: false }
+    }
 }
 
 impl PendingObject {
-    fn record_acceptance(&mut self, length: u64, now: Instant) {
-        // The copy shares the link with the others that its node pulls.
-        let transfer = estimate_transfer_time(length.saturating_mul(PULLED_COPIES_MAX as u64));
-        self.accepted = Some((length, now + COPY_TIMEOUT + transfer));
-    }
-
-    fn expire_acceptance(&mut self, now: Instant) {
-        if self.accepted.take_if(|(_, deadline)| *deadline <= now).is_some() {
-            self.failures += 1;
-        }
+    /// Ends the wait for an overdue copy. Returns true if that copy was written; otherwise it has failed.
+    fn settle_overdue(&mut self, now: Instant) -> bool {
+        let Some(overdue) = self.accepted.take_if(|copy| copy.deadline <= now) else {
+            return false;
+        };
+        self.failures += usize::from(!overdue.is_written);
+        overdue.is_written
     }
 }
 
@@ -189,15 +208,14 @@ impl HandoffRunner {
         let rank = NodeRank::new(&view);
         let now = clock::monotonic();
         for (mut pending, holders) in std::mem::take(window).into_iter().zip(holders) {
-            if holders.is_empty()
-                || matches!(self.plan(rank, &pending, &holders), CopyPlan::SendToOne(_))
-            {
-                pending.expire_acceptance(now);
-                window.push(pending);
-            } else {
+            let copied_bytes = pending.accepted.map(|copy| copy.length);
+            let is_listed = !holders.is_empty()
+                && !matches!(self.plan(rank, &pending, &holders), CopyPlan::SendToOne(_));
+            if is_listed || pending.settle_overdue(now) {
                 self.progress = now;
-                let copied_bytes = pending.accepted.map(|(length, _)| length);
                 report(self, HandoffProgress::Safe { copied_bytes });
+            } else {
+                window.push(pending);
             }
         }
         Ok(())
@@ -243,8 +261,13 @@ impl HandoffRunner {
         }
         let plan = self.plan(NodeRank::new(&self.directory.view()), &pending, &[]);
         let CopyPlan::SendToOne(targets) = plan else { return Some(pending) };
-        match self.sender.hand_off(pending.key, pending.object, targets, refusals).await {
-            CopyReply::Taken(length) => pending.record_acceptance(length, clock::monotonic()),
+        let reply = self.sender.hand_off(pending.key, pending.object, targets, refusals).await;
+        let now = clock::monotonic();
+        match reply {
+            CopyReply::Stored(length) => {
+                pending.accepted = Some(AcceptedCopy::written(length, now))
+            }
+            CopyReply::Taken(length) => pending.accepted = Some(AcceptedCopy::pulled(length, now)),
             CopyReply::Gone => return None,
             CopyReply::Busy if self.idle() >= COPY_TIMEOUT => pending.failures += 1,
             CopyReply::Busy | CopyReply::Refused | CopyReply::Unreachable => {}
@@ -258,15 +281,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_accepted_copy_fails_once_after_a_deadline_that_grows_with_its_length() {
+    fn an_unlisted_copy_fails_at_its_deadline_unless_it_was_written() {
         let key = ObjectKey::new([7; 32]);
         let object = ObjectId::new([7; 32]);
         let mut pending =
             PendingObject { key, object, is_popular: false, failures: 0, accepted: None };
         let start = clock::monotonic();
-        pending.record_acceptance(256 * 1024, start);
+        pending.accepted = Some(AcceptedCopy::written(7, start));
+        assert!(!pending.settle_overdue(start));
+        assert!(pending.settle_overdue(start + ANNOUNCE_WAIT));
+        pending.accepted = Some(AcceptedCopy::pulled(256 * 1024, start));
         for (after_ms, failures) in [(999, 0), (1_000, 1), (9_000, 1)] {
-            pending.expire_acceptance(start + COPY_TIMEOUT + Duration::from_millis(after_ms));
+            assert!(
+                !pending.settle_overdue(start + COPY_TIMEOUT + Duration::from_millis(after_ms))
+            );
             assert_eq!((pending.failures, pending.accepted.is_some()), (failures, failures == 0));
         }
     }

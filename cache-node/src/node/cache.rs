@@ -13,16 +13,14 @@ use tokio::sync::{mpsc, watch};
 use super::auto::AutoRole;
 use super::figures::NodeCounters;
 use super::routes::{self, CacheNodeCalls};
+use super::upkeep::keep_copies;
 use super::{NodeError, RunningMember, certificates, disk, miss_curve, mode, ready};
 use crate::calls::may_stop::MayStopCall;
 use crate::calls::members::MemberCalls;
 use crate::calls::tier::{TierAccess, TierCalls};
 use crate::config::{AccessLogConfig, CacheConfig, machine, memory};
 use crate::content::ContentCalls;
-use crate::copies::duplicates::mark_duplicates;
 use crate::copies::handoff::HandoffRunner;
-use crate::copies::holdings;
-use crate::copies::repair::repair;
 use crate::directory::{Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint};
 use crate::drain::{self, DrainHandle};
 use crate::edge::{self, AccessLog, ClientListener, Edge, HealthCheck};
@@ -31,8 +29,8 @@ use crate::identity::IdentityError;
 use crate::listing::ListingService;
 use crate::membership::Role;
 use crate::metrics::{
-    DirectoryMetrics, DrainMetrics, EdgeMetrics, OriginMetrics, PinMetrics, RepairMetrics,
-    SiteMetrics, StoreMetrics, TransferMetrics,
+    DirectoryMetrics, DrainMetrics, EdgeMetrics, OriginMetrics, PinMetrics, SiteMetrics,
+    StoreMetrics, TransferMetrics,
 };
 use crate::origin::OriginClient;
 use crate::pins::{PinCalls, PinKeeper, PinKeeperParts};
@@ -90,7 +88,7 @@ pub(super) async fn run(
     let prefetches = Arc::<PrefetchJobs>::default();
     node.enable_admin(running, cache, prefetches.clone(), &groups);
     node.serve_members(running, cache, service, prefetches, cluster, &groups);
-    node.keep_copies(running, &groups.session)?;
+    keep_copies(running, &node.counters.store, &node.directory, &node.fetcher, &groups.session)?;
     miss_curve::export(&node.counters.store, &node.directory, &running.metrics)?;
     let refusals = disk::report_refusals(running.ready.clone(), node.counters.store.refusal());
     groups.session.spawn_until_stopped("disk-refusals", refusals);
@@ -324,25 +322,6 @@ impl CacheNode {
         let directory = self.directory.clone();
         let is_alone = move || !directory.has_session_lease();
         running.serve_members(router, listener, Some(Arc::new(lanes)), is_alone, &groups.session);
-    }
-
-    /// Reports to others what is stored here, and re-creates lost copies.
-    fn keep_copies(&self, running: &RunningMember, session: &Tasks) -> Result<(), NodeError> {
-        let (store, directory) = (&self.counters.store, &self.directory);
-        holdings::report(store, directory, session);
-        session
-            .spawn_until_stopped("duplicates", mark_duplicates(store.clone(), directory.clone()));
-        session.spawn_until_stopped("borrowed-uses", self.fetcher.clone().report_borrowed_uses());
-        session.spawn_until_stopped("idle-lanes", self.fetcher.clone().close_idle_lanes());
-        let handoff =
-            HandoffRunner::new(store.clone(), directory.clone(), self.fetcher.copies().clone());
-        let metrics = RepairMetrics::new(&running.metrics)?;
-        let cluster = &running.config.cluster;
-        if cluster.copies >= 2 && !cluster.repair_after.is_zero() {
-            let repairing = repair(handoff, directory.clone(), cluster.repair_after, metrics);
-            session.spawn_until_stopped("repair", repairing);
-        }
-        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `mod` | [`run`]: what both roles share |
 //! | `cache` | a caching node, with its edge |
+//! | `upkeep` | starts the tasks that look after a node's copies |
 //! | `tier` | a super-node |
 //! | `auto` | the super-node inside a node whose role the tier chooses |
 //! | `routes` | the table of all control calls |
@@ -31,6 +32,7 @@ mod ready;
 mod routes;
 mod selection;
 mod tier;
+mod upkeep;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};

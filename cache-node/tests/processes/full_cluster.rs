@@ -17,7 +17,7 @@ fn start(folder: &TempDir, origin: &Origin, budget: &str) -> Cluster {
 }
 
 /// Reads `count` objects, each through the next of `nodes`. Returns how many the origin had to send.
-fn count_misses(
+pub(crate) fn count_misses(
     cluster: &Cluster,
     origin: &Origin,
     nodes: &[usize],
@@ -49,7 +49,7 @@ fn count_head_misses(
 
 /// Every node reads all objects. Returns the misses of the last round, after duplicate copies have been
 /// evicted.
-fn read_everywhere(cluster: &Cluster, origin: &Origin, objects: (usize, usize)) -> u64 {
+pub(crate) fn read_everywhere(cluster: &Cluster, origin: &Origin, objects: (usize, usize)) -> u64 {
     [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 1, 2]]
         .map(|nodes| count_misses(cluster, origin, &nodes, objects))[3]
 }
@@ -71,6 +71,30 @@ fn small_objects_that_fit_once_stay_and_a_lost_node_costs_its_share() {
     cluster.kill("node-2");
     let missed = count_misses(&cluster, &origin, &[0, 1], (120, OBJECTS.1));
     assert!(missed <= 60, "the loss of a third of the nodes cost {missed} of 120 objects");
+}
+
+/// Changes a node's budget for its next start.
+pub(crate) fn set_budget(cluster: &Cluster, node: &str, budget: &str) {
+    let file = cluster.config_file(node);
+    let text = std::fs::read_to_string(&file).unwrap();
+    let old = text.lines().find(|line| line.starts_with("budget")).unwrap();
+    std::fs::write(file, text.replace(old, &format!("budget = {budget:?}"))).unwrap();
+}
+
+/// With equal shares, the small nodes would each own 22 MiB.
+#[test]
+fn a_larger_disk_holds_a_larger_share() {
+    const OBJECTS: (usize, usize) = (230, 300_000);
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = start(&folder, &origin, "16MiB");
+    cluster.stop_member("node-2");
+    set_budget(&cluster, "node-2", "160MiB");
+    let _large = cluster.revive("node-2");
+    count_misses(&cluster, &origin, &[0, 1, 2], OBJECTS);
+    let missed = count_misses(&cluster, &origin, &[1, 2, 0], OBJECTS);
+    assert!(missed <= 11, "{missed} misses for content that takes a third of the disks");
 }
 
 #[test]

@@ -11,7 +11,9 @@ use crate::store::Priority;
 /// The result of an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyReply {
-    /// The node has stored this many bytes, or has begun to copy them.
+    /// The node has written this many bytes to its disk.
+    Stored(u64),
+    /// The node will pull this many bytes.
     Taken(u64),
     /// The node lacks room. If it may evict anything, it already has the object.
     Refused,

@@ -109,7 +109,7 @@ impl CopySender {
             let Some(node) = view.member(target.node) else { continue };
             let reply = self.offer(node, stored, self.describe(stored, target.priority)).await;
             refusals.record(target, length, reply);
-            if matches!(reply, CopyReply::Taken(_) | CopyReply::Busy) {
+            if matches!(reply, CopyReply::Stored(_) | CopyReply::Taken(_) | CopyReply::Busy) {
                 return reply;
             }
         }
@@ -244,7 +244,7 @@ impl CopySender {
             if copy.is_popular {
                 self.report_popular(node, vec![copy.key]).await;
             }
-            return CopyReply::Taken(length);
+            return CopyReply::Stored(length);
         }
         if self.directory.is_purged(stored.manifest().head()) {
             return CopyReply::Gone;

@@ -13,6 +13,7 @@ use crate::common::{
     Client, Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, until, whole_turn,
     wide_turn,
 };
+use crate::full_cluster::{count_misses, read_everywhere, set_budget};
 use crate::hardware::await_purge;
 
 const NODES: usize = 3;
@@ -98,7 +99,10 @@ fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
 fn list_upgraded(cluster: &Cluster) -> BTreeSet<String> {
     let status = cluster.status("node-0");
     let members = status["members"].as_array().unwrap().iter();
-    let upgraded = members.filter(|member| member["version"] == env!("CARGO_PKG_VERSION"));
+    // The release shows the capacity that a node appends to its version.
+    let upgraded = members.filter(|member| {
+        member["version"].as_str().unwrap().split("+mib.").next() == Some(env!("CARGO_PKG_VERSION"))
+    });
     let names = upgraded.map(|member| member["name"].as_str().unwrap().to_owned());
     names
         .filter(|name| {
@@ -165,6 +169,53 @@ fn super_nodes_first() {
 #[ignore = "needs the last release: make upgrade"]
 fn nodes_first() {
     upgrade(["node-0", "node-1", "node-2", "super-2", "super-1", "super-0"]);
+}
+
+/// Upgrades a cluster whose content does not fit twice, and reads all content after each node. The first
+/// upgraded node gets `first_budget`.
+fn measure_origin_cost(first_budget: &str) {
+    const CONTENT: (usize, usize) = (290, 100_000);
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
+    let setup = setup.flags(&["--store-budget", "16MiB", "--store-memory", "1MiB"]);
+    let cluster = setup.program(&find_release()).start();
+    read_everywhere(&cluster, &origin, CONTENT);
+    set_budget(&cluster, "node-0", first_budget);
+    let before = origin.requests();
+    let mut processes = Vec::new();
+    let mut readers = [0, 1, 2];
+    for member in ["super-0", "node-0", "super-1", "node-1", "super-2", "node-2"] {
+        cluster.stop_member(member);
+        processes.push(cluster.revive(member));
+        until(&format!("{member} is upgraded"), DEADLINE, || {
+            list_upgraded(&cluster).contains(member).then_some(())
+        });
+        if member.starts_with("node-") {
+            readers.rotate_left(1);
+            count_misses(&cluster, &origin, &readers, CONTENT);
+        }
+    }
+    // The last reads may have moved objects to new owners.
+    count_misses(&cluster, &origin, &readers, CONTENT);
+    let percent = (origin.requests() - before) as f64 * 100.0 / CONTENT.0 as f64;
+    println!(
+        "disks of {first_budget}, 16MiB and 16MiB: the origin sent {percent:.1} % of the content"
+    );
+    assert!(percent < 5.0);
+}
+
+#[test]
+#[ignore = "needs the last release: make upgrade"]
+fn a_full_cluster_keeps_its_content() {
+    measure_origin_cost("16MiB");
+}
+
+#[test]
+#[ignore = "needs the last release: make upgrade"]
+fn a_full_cluster_keeps_its_content_when_the_weights_begin_to_apply() {
+    measure_origin_cost("24MiB");
 }
 
 /// The release applies the log without the history, and must still agree with the others.

@@ -1,0 +1,36 @@
+//! Starts the tasks that look after a node's copies.
+
+use std::sync::Arc;
+
+use super::{NodeError, RunningMember};
+use crate::copies::duplicates::mark_duplicates;
+use crate::copies::handoff::HandoffRunner;
+use crate::copies::holdings;
+use crate::copies::repair::repair;
+use crate::directory::Directory;
+use crate::fetch::Fetcher;
+use crate::metrics::RepairMetrics;
+use crate::store::Store;
+use crate::tasks::Tasks;
+
+/// Reports to others what is stored here, marks duplicates, and re-creates lost copies.
+pub(super) fn keep_copies(
+    running: &RunningMember,
+    store: &Arc<Store>,
+    directory: &Arc<Directory>,
+    fetcher: &Fetcher,
+    session: &Tasks,
+) -> Result<(), NodeError> {
+    holdings::report(store, directory, session);
+    session.spawn_until_stopped("duplicates", mark_duplicates(store.clone(), directory.clone()));
+    session.spawn_until_stopped("borrowed-uses", fetcher.clone().report_borrowed_uses());
+    session.spawn_until_stopped("idle-lanes", fetcher.clone().close_idle_lanes());
+    let handoff = HandoffRunner::new(store.clone(), directory.clone(), fetcher.copies().clone());
+    let metrics = RepairMetrics::new(&running.metrics)?;
+    let cluster = &running.config.cluster;
+    if cluster.copies >= 2 && !cluster.repair_after.is_zero() {
+        let repairing = repair(handoff, directory.clone(), cluster.repair_after, metrics);
+        session.spawn_until_stopped("repair", repairing);
+    }
+    Ok(())
+}
