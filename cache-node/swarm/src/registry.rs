@@ -21,6 +21,8 @@ use super::survey::RecentSources;
 /// Most completed objects whose growth numbers are remembered, since other nodes may still use
 /// them.
 const GROWN_MAX: usize = 1_024;
+/// How often a request looks for the entry of a flight that is still asking the key's owner.
+const ENTRY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a request waits for another user's response, which may be a private long poll.
 const OTHER_USER_WAIT: Duration = Duration::from_secs(5);
 
@@ -121,7 +123,7 @@ impl Fills {
         loop {
             let newest = self.by_key.lock().get(key).and_then(|all| Some(all.last()?.subscribe()));
             let Some(mut fill) = newest else {
-                tokio::time::sleep(OTHER_USER_WAIT).await;
+                tokio::time::sleep(ENTRY_POLL_INTERVAL).await;
                 continue;
             };
             // The wait restarts when the flight goes on to another fill, which may be a guest's.

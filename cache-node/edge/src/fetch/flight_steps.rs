@@ -12,8 +12,6 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use shoal_base::backoff::Backoff;
-use shoal_http::caching::parts::PARTS_FROM_BYTES;
-use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::FetcherState;
@@ -28,7 +26,7 @@ use super::request::types::{FetchError, FetchRequest, OriginResponse};
 use super::sources::follow_fill::{FillFollower, UnsharedFills};
 use super::sources::from_origin::OriginFill;
 use super::sources::from_peers::{PeerPull, PullState};
-use crate::directory::{AcquireOutcome, GrantedLease, Grantor};
+use crate::directory::{AcquireOutcome, GrantedLease, Grantor, StaleHint};
 use crate::trace;
 
 /// Maximum sources that a flight tries before this node fetches from the origin without a lease.
@@ -85,6 +83,9 @@ impl FlightJob {
         self.reads_response = true;
         let last = FlightDriver::new(&mut self).try_sources().await;
         self.finish(last).await;
+        if let Some(head) = &self.served_stale {
+            self.inner.start_flight("refresh", self.request.for_refresh(head));
+        }
     }
 }
 
@@ -111,17 +112,7 @@ impl<'a> FlightDriver<'a> {
         if let Some(found) = self.job.find_arrived_object().await {
             return FlightEnd::found(found).into_step();
         }
-        if let Some(found) = self.job.read_from_owner(&mut self.pulls).await {
-            return FlightEnd::found(found).into_step();
-        }
-        // Boxed, because most flights end above, and this future is large.
-        on_heap(|| self.try_indexed_sources()).await
-    }
-
-    async fn try_indexed_sources(&mut self) -> FlightStep {
-        if self.job.seeks_stale_copy
-            && let end @ FlightStep::End(_) = self.take_stale_copy().await
-        {
+        if let Some(end) = self.job.read_from_owner(&mut self.pulls).await {
             return end;
         }
         for attempt in 0..SOURCES_MAX {
@@ -210,6 +201,11 @@ impl<'a> FlightDriver<'a> {
 
     /// Follows the home's reply. Before a fill, looks for a copy that makes it needless or cheaper.
     async fn act_on(&mut self, acquired: AcquireOutcome) -> FlightStep {
+        if let AcquireOutcome::Follow { stale: Some(hint), .. } = acquired
+            && let Some(step) = self.take_stale_copy(Some(hint), None).await
+        {
+            return step;
+        }
         let AcquireOutcome::Fill(lease) = acquired else { return self.next_step(acquired) };
         let directory = Arc::clone(&self.job.inner.directory);
         if lease.grantor == Grantor::Tier
@@ -230,10 +226,10 @@ impl<'a> FlightDriver<'a> {
             directory.release(self.job.key(), Some(lease), 0).await;
             return FlightEnd::found(found).into_step();
         }
-        if lease.stale_bytes >= PARTS_FROM_BYTES {
-            on_heap(|| self.job.adopt_peer_manifest()).await;
-        } else if (1..=SMALL_OBJECT_BYTES_MAX).contains(&lease.stale_bytes) {
-            on_heap(|| self.job.adopt_small_copy()).await;
+        if (lease.stale.is_some() || self.pulls.may_have_excluded_stale_copy())
+            && let Some(step) = self.take_stale_copy(lease.stale, Some(lease)).await
+        {
+            return step;
         }
         self.next_step(acquired)
     }
@@ -245,7 +241,7 @@ impl<'a> FlightDriver<'a> {
                 self.job.entry.ended(Reason::Gone, "this node pulls the object from its holders");
                 ObjectHolders::new(&head, holders).map_or(FlightStep::NextSource, FlightStep::Pull)
             }
-            AcquireOutcome::Follow { lease, filler } => {
+            AcquireOutcome::Follow { lease, filler, .. } => {
                 self.job.entry.ended(Reason::Gone, "this node follows another's fill");
                 FlightStep::Follow(RemoteFill { node: filler, lease })
             }
@@ -257,9 +253,13 @@ impl<'a> FlightDriver<'a> {
         }
     }
 
-    async fn take_stale_copy(&mut self) -> FlightStep {
+    async fn take_stale_copy(
+        &mut self,
+        hint: Option<StaleHint>,
+        lease: Option<GrantedLease>,
+    ) -> Option<FlightStep> {
         let mut source = PeerPull::new(self.job, &mut self.pulls);
-        on_heap(|| source.take_stale_copy()).await
+        on_heap(|| source.take_stale_copy(hint, lease)).await
     }
 
     async fn pull(&mut self, holders: ObjectHolders) -> FlightStep {

@@ -12,14 +12,18 @@ use shoal_http::caching::conditional::allows_not_modified;
 use shoal_http::caching::serve;
 use shoal_http::rights::PermissionBasis;
 use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
+use tokio::sync::oneshot;
 
 use super::Fetcher;
-use super::flights::flight::{FlightOutcome, wait_for_outcome};
-use super::flights::job::FlightJob;
+use super::flights::flight::{Flight, FlightOutcome, wait_for_outcome};
+use super::flights::job::{FlightJob, OwnerReply};
 use super::gate::audience::AccessEvidence;
+use super::gate::verdict::{CopyFacts, CopyVerdict};
 use super::heap::on_heap;
 use super::request::own_url::is_redirect;
-use super::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
+use super::request::types::{
+    FetchError, FetchRequest, Lookup, OriginResponse, Result, StaleReason,
+};
 use super::response::found::{FoundObject, LookupResult};
 use super::sources::from_store::LocalLookup;
 use crate::clock;
@@ -91,13 +95,20 @@ fn pass_own_response(response: OriginResponse, request: &FetchRequest) -> ReadSt
 }
 
 /// Decides how a request uses the object that another request's flight has found.
-fn share_flight_result(mut found: FoundObject, waited: bool, is_overwritten: bool) -> ReadState {
+fn share_flight_result(mut found: FoundObject, waited: bool, facts: CopyFacts) -> ReadState {
+    // The window may have closed since the flight began to pull a stale copy.
+    if found.lookup == Lookup::Stale(StaleReason::Revalidating)
+        && facts.judge_now() != CopyVerdict::ServeAndRefresh
+    {
+        return ReadState::Validate(Some(found));
+    }
     if found.lookup == Lookup::Miss {
         found.lookup = Lookup::Collapsed;
     }
     if found.is_lent() {
         ReadState::JoinWithoutLoan
-    } else if found.may_serve_other_requests(waited) && (!is_overwritten || found.is_stale()) {
+    } else if found.may_serve_other_requests(waited) && (!facts.is_overwritten || found.is_stale())
+    {
         ReadState::Check(found)
     } else {
         ReadState::Validate(Some(found))
@@ -149,8 +160,7 @@ impl Fetcher {
                 ReadState::Join => {
                     self.admit_miss(request)?;
                     let is_first = joined.replace(request.key) != Some(request.key);
-                    let seeks_stale = is_first && request.wants_stale_copies(&self.inner.store);
-                    self.join(request, seeks_stale).await?
+                    self.join(request, is_first).await?
                 }
                 ReadState::JoinWithoutLoan => {
                     request.refuses_loan = true;
@@ -219,29 +229,28 @@ impl Fetcher {
         self.find_stored(request).await
     }
 
-    /// Joins or starts the key's flight, and waits for its outcome. With `seeks_stale`, stale
-    /// copies on other nodes are also used.
-    async fn join(&self, request: &FetchRequest, seeks_stale: bool) -> Result<ReadState> {
+    /// Joins or starts the key's flight, and waits for its outcome. `is_first` means that the request
+    /// has not joined a flight for this key before.
+    async fn join(&self, request: &FetchRequest, is_first: bool) -> Result<ReadState> {
         let flights = &self.inner.flights;
         if request.method == Method::HEAD
             && !(request.policy.fills_for_head && request.user().is_none())
             && !flights.has(&request.key)
             && self.inner.store.get(&request.key).await.is_none()
-            && !on_heap(|| self.peers_answer_head(request, seeks_stale)).await
+            && !on_heap(|| self.peers_answer_head(request, is_first)).await
         {
             return Ok(ReadState::Pass);
         }
         let (mut outcome, flight) =
             flights.join(request.key, self.inner.trusts_copies_for(request));
         let waited = matches!(*outcome.borrow(), FlightOutcome::Pending);
-        let mut own_response = flight.map(|flight| {
-            let mut job = FlightJob::new(&self.inner, request.clone(), flight);
-            *job.pending_response() = request.take_probe_response();
-            job.seeks_stale_copy = seeks_stale && job.pending_response().is_none();
-            let response = job.begin_serving();
-            job.spawn("flight");
-            response
-        });
+        let mut own_response = None;
+        if let Some(flight) = flight {
+            match self.inner.borrow_from_owner(request, &flight).await {
+                Ok(found) => return Ok(ReadState::Check(found)),
+                Err(reply) => own_response = Some(self.start_job(request, flight, reply, is_first)),
+            }
+        }
         let started_flight = own_response.is_some();
         let hash_user = || self.inner.hash_waiting_user(request);
         let landed = tokio::select! {
@@ -285,7 +294,7 @@ impl Fetcher {
             FlightOutcome::Found(found) if started_flight => ReadState::Check(found),
             FlightOutcome::Found(found) => {
                 let facts = self.inner.collect_facts_for(request, found.head());
-                share_flight_result(found, waited, facts.is_overwritten)
+                share_flight_result(found, waited, facts)
             }
             FlightOutcome::Failed(error) => return Err(error),
             FlightOutcome::Personal if request.user().is_none() => ReadState::Join,
@@ -294,9 +303,31 @@ impl Fetcher {
         })
     }
 
+    /// Runs a client's flight in a task. The receiver gets the response if it cannot be stored.
+    fn start_job(
+        &self,
+        request: &FetchRequest,
+        flight: Flight,
+        owner_reply: OwnerReply,
+        is_first: bool,
+    ) -> oneshot::Receiver<OriginResponse> {
+        let mut job = FlightJob::new(&self.inner, request.clone(), flight);
+        *job.pending_response() = request.take_probe_response();
+        job.may_end_stale = is_first && job.pending_response().is_none();
+        job.owner_reply = owner_reply;
+        let response = job.begin_serving();
+        job.spawn("flight");
+        response
+    }
+
     /// Whether another node has an object that is worth pulling for a `HEAD`: a small fresh one, or
-    /// with `seeks_stale` one that could answer in an outage.
-    async fn peers_answer_head(&self, request: &FetchRequest, seeks_stale: bool) -> bool {
+    /// one that could answer in an outage.
+    async fn peers_answer_head(&self, request: &FetchRequest, is_first: bool) -> bool {
+        let seeks_stale = is_first
+            && request.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
+            && request.avoid.is_none()
+            && request.signed_range.is_none()
+            && !(request.policy.digest.is_some() && request.site.origin_authorizes());
         if self.inner.relay(request.key).await.is_some() {
             return true;
         }

@@ -17,8 +17,7 @@ use super::gate::commit::NewObject;
 use super::heap::on_heap;
 use super::sources::failure::is_failure;
 use super::{Fetcher, FetcherState};
-use crate::membership::owners::find_owner;
-use crate::store::{Priority, StoredObject};
+use crate::store::Priority;
 
 /// How long a client's write waits for the owner of its URL.
 const OWNER_WAIT: Duration = Duration::from_millis(100);
@@ -61,26 +60,6 @@ impl Fetcher {
 }
 
 impl FetcherState {
-    /// Returns this node's fresh copy, or else the owner's, which it keeps for the rest of its zone.
-    pub(super) async fn relay(&self, key: ObjectKey) -> Option<Arc<StoredObject>> {
-        if !self.directory.knows_all_purges() {
-            return None;
-        }
-        let lock = self.relay_locks.lock_for(key);
-        let _turn = lock.lock().await;
-        let (own, view) = (self.store.get(&key).await, self.directory.view());
-        let owner = find_owner(&view, &key).filter(|owner| owner.id != self.directory.node_id());
-        let Some(owner) = owner else { return own };
-        if own.as_ref().is_some_and(|it| self.is_current(it.manifest().head())) {
-            return own;
-        }
-        let object = self.exchange.read(owner, key, ExchangeKind::Read).await.ok()??;
-        if self.has_successor(&object.manifest).await {
-            return None;
-        }
-        self.commit_sent(&object, NewObject::InMemory).await
-    }
-
     /// Finds the objects that the index may not know, as when a node was lost before it had published one.
     pub(super) async fn is_here_or_at_owner(&self, key: ObjectKey) -> bool {
         let at_owner = async {

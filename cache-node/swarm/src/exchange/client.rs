@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use shoal_proto::wire::v1::owner_client::OwnerClient;
 use shoal_proto::wire::v1::{BorrowedUses, ExchangeKind, ExchangeReply, ExchangeRequest};
-use shoal_proto::{ErrorKind, NodeId, ObjectKey, RpcError};
+use shoal_proto::{ErrorKind, Manifest, NodeId, ObjectKey, RpcError};
 use tokio::sync::watch;
 
 use super::server::LANE_IDLE_MAX;
@@ -28,6 +28,8 @@ const STORE_DEADLINE: Duration = Duration::from_secs(3);
 /// earlier release.
 const FAILURE_PAUSE: Duration = Duration::from_secs(3);
 const EARLIER_RELEASE_PAUSE: Duration = Duration::from_secs(30);
+/// Most chunks of a manifest that fits into a message.
+const RENEWED_CHUNKS_MAX: u32 = 16_384;
 /// Most lanes to one node.
 const LANES_PER_NODE_MAX: usize = 16;
 /// Maximum number of outgoing lanes in total. This also bounds the incoming lanes, to half of what a
@@ -119,6 +121,17 @@ impl ExchangeClient {
         let reply = self.call(node, request, STORE_DEADLINE).await?;
         self.peers.metrics().bytes_out.inc_by(bytes);
         Ok(reply.is_stored)
+    }
+
+    /// Offers the new manifest of an object of any length. A node that misses it fetches it later.
+    pub async fn renew(&self, node: &Member, manifest: Arc<Manifest>, checked_position: u64) {
+        // Release 0.3 takes the manifest of a large object for corrupt data.
+        let has_same_version =
+            self.view.borrow().member(self.me).is_some_and(|me| me.version == node.version);
+        if has_same_version && manifest.chunk_count() <= RENEWED_CHUNKS_MAX {
+            let object = SmallObject { manifest, chunks: Vec::new(), checked_position };
+            drop(self.store(node, object, ExchangeKind::Copy).await);
+        }
     }
 
     /// Reports the uses of borrowed objects; returns for each whether the node still has it.

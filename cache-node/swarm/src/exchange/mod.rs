@@ -2,7 +2,8 @@
 //! key's owner, or stores it there.
 //!
 //! A call has a lane of its own while it runs, in the caller's task. On such a lane, each message has a
-//! four-byte big-endian length prefix. Without a free lane, or without TLS, the call uses gRPC.
+//! four-byte big-endian length prefix. Without a free lane, or without TLS, the call uses gRPC. That passes
+//! through further tasks, and makes a read cost about twice the CPU time.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -36,7 +37,7 @@ const MESSAGE_BYTES_MAX: usize = SMALL_OBJECT_BYTES_MAX as usize + 256 * 1024;
 pub struct SmallObject {
     /// The manifest.
     pub manifest: Arc<Manifest>,
-    /// All chunks, or none if only the manifest is new.
+    /// All chunks, or none if only the manifest is new. The object may then have any length.
     pub chunks: Vec<Bytes>,
     /// The sender knows that no fence up to this position covers the object.
     pub checked_position: u64,
@@ -70,7 +71,7 @@ impl SmallObject {
                 && chunk.len() == manifest.chunk_length(index) as usize
         };
         let is_valid = manifest.head().key == *key
-            && manifest.length() <= SMALL_OBJECT_BYTES_MAX
+            && (chunks.is_empty() || manifest.length() <= SMALL_OBJECT_BYTES_MAX)
             && [0, manifest.hashes().len()].contains(&chunks.len())
             && (0..).zip(&chunks).all(matches);
         if !is_valid {

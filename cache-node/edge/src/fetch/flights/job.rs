@@ -8,7 +8,7 @@ use shoal_http::caching::changed_site::SiteVerdict;
 use shoal_http::caching::parts;
 use shoal_http::rewrite::links;
 use shoal_proto::{ObjectHead, ObjectKey};
-use shoal_swarm::{CopyRequest, FillEntry, Live};
+use shoal_swarm::{CopyRequest, FillEntry, Live, SmallObject};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::end::FlightEnd;
@@ -20,8 +20,9 @@ use crate::fetch::FetcherState;
 use crate::fetch::gate::commit::{CommitError, NewObject};
 use crate::fetch::gate::verdict::{CopyFacts, CopyVerdict};
 use crate::fetch::request::classified::ClassifiedResponse;
-use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse};
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, StaleReason};
 use crate::fetch::response::found::FoundObject;
+use crate::membership::Member;
 use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 use crate::store::StoredObject;
@@ -63,6 +64,16 @@ pub(crate) enum FlightPurpose {
     Copy(Box<CopyRequest>),
 }
 
+/// What the key's owner has.
+#[derive(Default)]
+pub(crate) enum OwnerReply {
+    /// It was not asked, or has not answered.
+    #[default]
+    Unknown,
+    Missing,
+    Object(SmallObject),
+}
+
 /// A running flight, with the state that its sources share.
 pub(crate) struct FlightJob {
     /// The entry through which other nodes follow this fill.
@@ -83,8 +94,15 @@ pub(crate) struct FlightJob {
     pub(crate) checked_position: u64,
     /// This node is cut off, so the flight asks the origin to confirm any copy that it finds.
     pub(crate) must_confirm: bool,
-    /// The flight looks for a stale copy on other nodes before it queries the key's home.
-    pub(crate) seeks_stale_copy: bool,
+    /// The flight may end with another node's stale copy. Only a request's first flight for a key may, so
+    /// that no request goes in circles.
+    pub(crate) may_end_stale: bool,
+    /// The head of another node's copy that the flight serves within `stale-while-revalidate`.
+    pub(crate) served_stale: Option<Arc<ObjectHead>>,
+    /// Nodes that hold the stale copy which the flight has adopted.
+    pub(crate) stale_holders: Vec<Member>,
+    /// The owner's reply, if the request has asked for it before this job began.
+    pub(crate) owner_reply: OwnerReply,
     /// The flight followed a fill without a client, and a client has since begun to read the
     /// object.
     pub(crate) gained_reader: bool,
@@ -113,7 +131,10 @@ impl FlightJob {
             live: None,
             checked_position: 0,
             must_confirm: false,
-            seeks_stale_copy: false,
+            may_end_stale: false,
+            served_stale: None,
+            stale_holders: Vec::new(),
+            owner_reply: OwnerReply::Unknown,
             gained_reader: false,
             started_ms: clock::unix_ms(),
             lease: None,
@@ -182,7 +203,7 @@ impl FlightJob {
     /// The object, if another flight has stored it since the request looked in the store.
     pub(crate) async fn find_arrived_object(&mut self) -> Option<FoundObject> {
         let found = self.inner.store.get(&self.key()).await?;
-        if self.request.avoid == Some(found.manifest_id()) {
+        if self.request.avoid == Some(found.manifest_id()) || self.request.skips(&found) {
             return None;
         }
         let head = found.manifest().head();
@@ -212,9 +233,11 @@ impl FlightJob {
         OriginError::Unreachable { origin: self.request.site.origin(), reason }.into()
     }
 
-    /// The lookup result for an object that is being fetched: a miss, or the replacement of a stale
-    /// object.
+    /// The lookup result for an object that is being fetched.
     pub(crate) fn lookup(&self) -> Lookup {
+        if self.served_stale.is_some() {
+            return Lookup::Stale(StaleReason::Revalidating);
+        }
         if self.stale.is_some() { Lookup::Replaced } else { Lookup::Miss }
     }
 

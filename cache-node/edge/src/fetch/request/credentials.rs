@@ -37,6 +37,10 @@ impl FetcherState {
 impl FetchRequest {
     /// The client's credentials that reach the origin. With the site's secret, none do.
     pub(crate) fn credentials(&self) -> ClientCredentials {
+        self.found_credentials.get_or_init(|| self.find_credentials()).clone()
+    }
+
+    fn find_credentials(&self) -> ClientCredentials {
         if self.uses_open_secret(&self.target) {
             return ClientCredentials::default();
         }

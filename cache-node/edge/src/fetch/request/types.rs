@@ -1,9 +1,10 @@
 //! Requests to [`crate::fetch::Fetcher`] and their errors.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use http::{HeaderMap, HeaderValue, Method};
+use shoal_http::caching::audience::ClientCredentials;
 use shoal_http::caching::directives::RequestDirectives;
 use shoal_http::caching::parts::ObjectPart;
 use shoal_http::rights::ContentLocator;
@@ -22,6 +23,7 @@ use super::grant::Authorization;
 use super::miss_gate::MissGate;
 use super::own_url::OwnUrl;
 use crate::origin::{OriginError, PrioritySource};
+use crate::store::StoredObject;
 
 /// Maximum store lookups and flight waits per request, across all variants and versions, before it
 /// is passed to the origin.
@@ -50,6 +52,8 @@ pub struct BaseRequest {
     pub(crate) is_from_node: bool,
     /// This node has removed the client's credentials, to get what a guest gets.
     pub(crate) is_as_guest: bool,
+    /// Computed from the other fields at its first use. [`FetchRequest::edit_base`] resets it.
+    pub(super) found_credentials: OnceLock<ClientCredentials>,
 }
 
 /// One attempt to get a cacheable response (always answered from a `GET`; `HEAD` differs at the edge).
@@ -142,6 +146,7 @@ impl FetchRequest {
             client_target: None,
             is_from_node: false,
             is_as_guest: false,
+            found_credentials: OnceLock::new(),
         };
         Self {
             base: Arc::new(base),
@@ -168,7 +173,9 @@ impl FetchRequest {
 
     /// Turns this attempt into one for a different request. Other attempts keep the original.
     pub(crate) fn edit_base(&mut self) -> &mut BaseRequest {
-        Arc::make_mut(&mut self.base)
+        let base = Arc::make_mut(&mut self.base);
+        base.found_credentials = OnceLock::new();
+        base
     }
 
     /// The same attempt for a request that `edit` has changed.
@@ -222,6 +229,20 @@ impl FetchRequest {
     /// [`FetchRequest::fallback`], which does not apply to the parts of the object that it finds.
     pub(crate) fn fallback_reason(&self) -> Option<StaleReason> {
         self.fallback.filter(|_| self.part().is_none())
+    }
+
+    /// Whether a stored manifest without any chunk is of no use, because the request wants the whole body
+    /// and may start a flight. A pull is faster than a reader of missing chunks, and joins the swarm.
+    pub(crate) fn skips(&self, stored: &StoredObject) -> bool {
+        !stored.is_whole()
+            && self.method == Method::GET
+            && self.range.is_none()
+            && self.conditions.is_empty()
+            && self.part().is_none()
+            && self.fallback.is_none()
+            && !self.client.only_if_cached
+            && self.client.max_stale.is_none()
+            && !(0..stored.manifest().chunk_count()).any(|index| stored.has_chunk(index))
     }
 
     /// The part, if the request is for one.

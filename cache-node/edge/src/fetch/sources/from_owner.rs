@@ -1,55 +1,103 @@
 //! Reads a small object from its key's owner, before the index is queried. The object is *borrowed*:
 //! it costs this node neither a disk write nor an entry in the index.
 //!
+//! The request that starts a flight does this in its own task, and only any other result gets a job and a
+//! task. If that request is cancelled meanwhile, the waiting ones start another flight.
+//!
 //! Invariants: the index decides whenever the owner has no usable object. The object passes this node's
 //! own check of purges, like one that is pulled.
 
 use std::sync::Arc;
 
-use shoal_http::caching::parts;
-use shoal_http::caching::serve::is_ever_fresh;
-use shoal_proto::ObjectHead;
-use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
 use shoal_proto::wire::v1::ExchangeKind;
+use shoal_proto::{ObjectHead, ObjectKey};
 use shoal_swarm::SmallObject;
 
 use super::from_peers::PullState;
+use crate::copies::is_sent_inline;
 use crate::fetch::FetcherState;
-use crate::fetch::flights::job::{FlightJob, FlightPurpose};
+use crate::fetch::flights::end::FlightEnd;
+use crate::fetch::flights::flight::{Flight, FlightOutcome};
+use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep, OwnerReply};
 use crate::fetch::gate::commit::NewObject;
 use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::heap::on_heap;
-use crate::fetch::request::types::Lookup;
+use crate::fetch::request::types::{FetchRequest, Lookup};
 use crate::fetch::response::found::FoundObject;
 use crate::membership::owners::{find_owner, find_source};
 use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
 
-/// Whether an object is sent between nodes in a single message. Objects that are never fresh are
-/// excluded, because each node validates its own copy.
-pub(super) fn is_sent_inline(head: &ObjectHead) -> bool {
-    head.length.is_some_and(|length| length <= SMALL_OBJECT_BYTES_MAX)
-        && is_ever_fresh(&head.freshness)
-        && parts::total(head).is_none()
-}
-
 impl FetcherState {
-    /// Reads an object for another node, if it is small and this node can vouch for it.
-    pub(crate) async fn pack(&self, stored: &StoredObject) -> Option<SmallObject> {
-        let object = self.pack_manifest(stored)?;
-        Some(SmallObject { chunks: stored.read_all_chunks().await.ok()?, ..object })
+    /// Ends `flight` with the owner's fresh object.
+    ///
+    /// # Errors
+    /// The owner's reply, if the flight needs a job: for another source, or for a write to the disk, which
+    /// must not be cancelled.
+    pub(crate) async fn borrow_from_owner(
+        &self,
+        request: &FetchRequest,
+        flight: &Flight,
+    ) -> Result<FoundObject, OwnerReply> {
+        let is_plain = !request.is_from_node
+            && request.part().is_none()
+            && request.avoid.is_none()
+            && request.authorization.is_none()
+            && request.signed_range.is_none()
+            && self.directory.knows_all_purges();
+        if !is_plain || self.store.get(&request.key).await.is_some() {
+            return Err(OwnerReply::Unknown);
+        }
+        let reply = on_heap(|| self.ask_owner(request.key, flight)).await;
+        let OwnerReply::Object(object) = &reply else { return Err(reply) };
+        let head = object.manifest.head();
+        if self.collect_facts_for(request, head).judge_now() != CopyVerdict::Serve
+            || !self.store.should_borrow(head)
+        {
+            return Err(reply);
+        }
+        let stored =
+            self.commit_sent(object, NewObject::InMemory).await.ok_or(OwnerReply::Missing)?;
+        let found = FoundObject::fetched_from(ResponseSource::Peer, stored, Lookup::Miss);
+        flight.unregister();
+        flight.set(FlightOutcome::Found(found.clone()));
+        Ok(found)
     }
 
-    /// Like [`FetcherState::pack`], without the body.
-    pub(super) fn pack_manifest(&self, stored: &StoredObject) -> Option<SmallObject> {
-        let (manifest, directory) = (Arc::clone(stored.manifest()), &self.directory);
-        let checked_position =
-            directory.fences(|fences| fences.vouch_for(&manifest.head().into()))?;
-        (is_sent_inline(manifest.head()) && directory.knows_all_purges()).then_some(SmallObject {
-            manifest,
-            chunks: Vec::new(),
-            checked_position,
-        })
+    /// Asks the key's owner, or the node that relays for it in this zone.
+    async fn ask_owner(&self, key: ObjectKey, flight: &Flight) -> OwnerReply {
+        let view = self.directory.view();
+        let Some(source) = find_source(&view, &key, self.directory.node_id()) else {
+            return OwnerReply::Unknown;
+        };
+        let is_owner = find_owner(&view, &key).is_some_and(|owner| owner.id == source.id);
+        let kind = if is_owner { ExchangeKind::Read } else { ExchangeKind::Relay };
+        flight.mark_decided();
+        match self.exchange.read(source, key, kind).await {
+            Ok(Some(object)) => OwnerReply::Object(object),
+            Ok(None) => OwnerReply::Missing,
+            Err(_) => OwnerReply::Unknown,
+        }
+    }
+
+    /// Returns this node's fresh copy, or else the owner's, which it keeps for the rest of its zone.
+    pub(crate) async fn relay(&self, key: ObjectKey) -> Option<Arc<StoredObject>> {
+        if !self.directory.knows_all_purges() {
+            return None;
+        }
+        let lock = self.relay_locks.lock_for(key);
+        let _turn = lock.lock().await;
+        let (own, view) = (self.store.get(&key).await, self.directory.view());
+        let owner = find_owner(&view, &key).filter(|owner| owner.id != self.directory.node_id());
+        let Some(owner) = owner else { return own };
+        if own.as_ref().is_some_and(|it| self.is_current(it.manifest().head())) {
+            return own;
+        }
+        let object = self.exchange.read(owner, key, ExchangeKind::Read).await.ok()??;
+        if self.has_successor(&object.manifest).await {
+            return None;
+        }
+        self.commit_sent(&object, NewObject::InMemory).await
     }
 }
 
@@ -72,31 +120,33 @@ impl FlightJob {
             && self.inner.find_other_owner(&head.key).is_some()
     }
 
-    /// Returns the owner's object if it may be served. A stale one becomes the flight's stale copy.
-    pub(crate) async fn read_from_owner(&mut self, pulls: &mut PullState) -> Option<FoundObject> {
-        let (inner, key) = (Arc::clone(&self.inner), self.key());
+    /// Returns the flight's end if the owner's object suffices. Otherwise a stale one becomes the flight's
+    /// stale copy.
+    pub(crate) async fn read_from_owner(&mut self, pulls: &mut PullState) -> Option<FlightStep> {
+        let mut reply = std::mem::take(&mut self.owner_reply);
         // Only the index knows the successor of a version that this node has seen.
         if !self.reads_through() || self.known.stale.is_some() || self.request.avoid.is_some() {
             return None;
         }
-        let view = inner.directory.view();
-        let source = find_source(&view, &key, inner.directory.node_id())?;
-        let is_owner = find_owner(&view, &key).is_some_and(|owner| owner.id == source.id);
-        let kind = if is_owner { ExchangeKind::Read } else { ExchangeKind::Relay };
-        self.flight.mark_decided();
-        let object = inner.exchange.read(source, key, kind).await.ok()?;
-        pulls.note_missing_at_owner();
-        let object = object?;
-        let (head, stored) = (object.manifest.head(), self.keep_small(&object).await?);
-        if self.judge(head) == CopyVerdict::Serve {
-            return Some(FoundObject::fetched_from(ResponseSource::Peer, stored, Lookup::Miss));
+        if matches!(reply, OwnerReply::Unknown) {
+            reply = on_heap(|| self.inner.ask_owner(self.key(), &self.flight)).await;
         }
-        self.adopt_as_stale(stored);
-        None
+        if !matches!(reply, OwnerReply::Unknown) {
+            pulls.note_missing_at_owner();
+        }
+        let OwnerReply::Object(object) = reply else { return None };
+        let head = object.manifest.head();
+        let stored = on_heap(|| self.keep_small(&object)).await?;
+        if self.judge(head) == CopyVerdict::Serve {
+            let found = FoundObject::fetched_from(ResponseSource::Peer, stored, Lookup::Miss);
+            return Some(FlightEnd::found(found).into_step());
+        }
+        let usage = self.judge_stale(head, true);
+        self.use_adopted(stored, usage)
     }
 
     /// Borrows or stores another node's object, unless it is outdated or purged.
-    pub(super) async fn keep_small(&self, object: &SmallObject) -> Option<Arc<StoredObject>> {
+    async fn keep_small(&self, object: &SmallObject) -> Option<Arc<StoredObject>> {
         let (inner, head) = (&self.inner, object.manifest.head());
         if self.is_outdated(head) || inner.has_successor(&object.manifest).await {
             return None;

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use http::Method;
 use shoal_http::caching::parts;
-use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
+use shoal_proto::limits::{INLINE_BODY_BYTES_MAX, SMALL_OBJECT_BYTES_MAX};
 use shoal_proto::{ChunkHash, Manifest, NodeId, ObjectHead, ObjectId};
 use shoal_swarm::{GatherError, Live, LiveEnd, Loan};
 
@@ -12,7 +13,7 @@ use super::receive::{continue_or_begin, handle_gather_error};
 use super::stale_copies::OPTIONAL_MANIFEST_WAIT;
 use crate::clock;
 use crate::copies::is_sent_inline;
-use crate::directory::{AcquireOutcome, FenceVerdict};
+use crate::directory::AcquireOutcome;
 use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
@@ -61,18 +62,6 @@ impl FetcherState {
     }
 }
 
-/// A flight's progress in fetching a stale copy from other nodes.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum StaleCopy {
-    /// The flight wants only fresh objects.
-    #[default]
-    Unwanted,
-    /// The flight requests the manifest of a stale copy.
-    Wanted,
-    /// The flight pulls a stale copy, which is stored but not served to the waiting requests.
-    Arriving,
-}
-
 /// How a flight handles slow holders.
 #[derive(Default)]
 enum SlowHolders {
@@ -88,7 +77,8 @@ enum SlowHolders {
 /// What a flight remembers from one pull to the next.
 #[derive(Default)]
 pub(crate) struct PullState {
-    stale_copy: StaleCopy,
+    is_hidden: bool,
+    has_unusable_manifest: bool,
     /// The object that the flight last tried to pull. The excluded holders lack only this object.
     pulled_object: Option<ObjectId>,
     slow_holders: SlowHolders,
@@ -99,7 +89,13 @@ pub(crate) struct PullState {
 impl PullState {
     /// Whether the arriving object is stale, so that it must not answer the waiting requests.
     pub(super) fn is_hidden(&self) -> bool {
-        self.stale_copy == StaleCopy::Arriving
+        self.is_hidden
+    }
+
+    /// Whether a holder was excluded although it has answered. Its copy may be stale while the index lists
+    /// a newer manifest, and the key's home does not report that.
+    pub(crate) fn may_have_excluded_stale_copy(&self) -> bool {
+        self.has_unusable_manifest
     }
 
     pub(super) fn note_missing_at_owner(&mut self) {
@@ -150,23 +146,20 @@ impl<'a> PeerPull<'a> {
                 Err(step) => return step,
             };
         }
-        let is_soft_purged = self.takes_soft_purged(manifest.head());
-        if is_soft_purged {
-            // Such a copy looks fresh, so it may enter the store only while this node knows its fence.
-            self.job.checked_position = 0;
-        }
-        let is_stale = is_soft_purged || !manifest.head().freshness.is_fresh(clock::unix_ms());
-        let takes_stale = self.is_handoff() || self.state.stale_copy == StaleCopy::Wanted;
-        let is_hidden =
-            is_other_variant || (takes_stale && is_stale) || self.is_stale_by_site(manifest.head());
-        self.state.stale_copy = if is_hidden { StaleCopy::Arriving } else { StaleCopy::Unwanted };
-        if let Some(stale) = self.job.stale.clone().filter(|it| it.object_id() == holders.object) {
+        let is_stale = !manifest.head().freshness.is_fresh(clock::unix_ms());
+        self.state.is_hidden = is_other_variant
+            || (self.is_handoff() && is_stale)
+            || self.is_stale_by_site(manifest.head());
+        if let Some(stale) = self.job.stale.clone()
+            && stale.object_id() == holders.object
+            && !self.job.request.skips(&stale)
+        {
             return self.renew_stale(&stale, manifest).await;
         }
         if body.is_none()
             && self.job.live.is_none()
             && !self.state.is_hidden()
-            && self.wants_range_of_large_object(&manifest)
+            && self.needs_few_chunks(&manifest)
         {
             match self.store_without_chunks(&manifest).await {
                 Ok(step) => return step,
@@ -183,7 +176,7 @@ impl<'a> PeerPull<'a> {
     }
 
     /// Stores the object. `body` is present if it came with the manifest.
-    async fn pull_body(
+    pub(super) async fn pull_body(
         &mut self,
         manifest: Arc<Manifest>,
         body: Option<Bytes>,
@@ -245,7 +238,7 @@ impl<'a> PeerPull<'a> {
 
     /// Marks a pulled copy before the next search for duplicates: the client's next download needs room
     /// at once, and would evict last copies.
-    fn mark_if_duplicate(&self, holders: &ObjectHolders) {
+    pub(super) fn mark_if_duplicate(&self, holders: &ObjectHolders) {
         let (store, key) = (&self.job.inner.store, self.job.key());
         let owner = self
             .job
@@ -298,9 +291,12 @@ impl<'a> PeerPull<'a> {
         matches!(&self.job.purpose, FlightPurpose::Copy(copy) if copy.lease.is_none() && copy.object.is_some())
     }
 
-    /// Whether the request is for a range of a large object, whose chunks can be fetched one by one.
-    fn wants_range_of_large_object(&self, manifest: &Manifest) -> bool {
+    /// Whether the request is for the head or a range of a large object, whose chunks can be fetched one by one.
+    pub(super) fn needs_few_chunks(&self, manifest: &Manifest) -> bool {
         let length = manifest.length();
+        if self.job.request.method == Method::HEAD && !self.job.request.policy.fills_for_head {
+            return length > SMALL_OBJECT_BYTES_MAX;
+        }
         length >= parts::PARTS_FROM_BYTES
             && self.job.request.requested_ranges(length).is_some()
             && parts::ObjectPart::from_head(manifest.head(), 0).is_some()
@@ -324,24 +320,10 @@ impl<'a> PeerPull<'a> {
             // The origin confirms later whether the object is current.
             return !directory.is_purged(head);
         }
-        if self.takes_soft_purged(head) {
-            return self.is_wanted_stale(head, now_ms) && directory.admits(head, 0);
-        }
-        let is_fresh = head.freshness.is_fresh(now_ms);
-        let has_wanted_age = match self.state.stale_copy {
-            StaleCopy::Wanted => !is_fresh && self.is_wanted_stale(head, now_ms),
-            _ => self.is_handoff() || is_fresh,
-        };
-        has_wanted_age
+        (self.is_handoff() || head.freshness.is_fresh(now_ms))
             && (self.job.inner.collect_facts_for(&self.job.request, head).is_clear()
                 || self.copies_pinned())
             && directory.admits(head, self.job.checked_position)
-    }
-
-    /// Whether the flight wants a stale copy, and a soft purge has made this one stale.
-    fn takes_soft_purged(&self, head: &ObjectHead) -> bool {
-        self.state.stale_copy == StaleCopy::Wanted
-            && self.job.inner.directory.verdict(head) == FenceVerdict::Stale
     }
 
     /// Serves the waiting requests. If the object is hidden, they look in the store again instead.
@@ -400,16 +382,8 @@ impl<'a> PeerPull<'a> {
         step
     }
 
-    /// Pulls a stale copy, which the index has checked up to `checked_position`.
-    pub(super) async fn pull_stale(
-        &mut self,
-        holders: ObjectHolders,
-        checked_position: u64,
-    ) -> FlightStep {
-        (self.state.stale_copy, self.job.checked_position) = (StaleCopy::Wanted, checked_position);
-        let step = self.pull(holders).await;
-        (self.state.stale_copy, self.job.checked_position) = (StaleCopy::Unwanted, 0);
-        step
+    pub(super) fn note_unusable_manifest(&mut self) {
+        self.state.has_unusable_manifest = true;
     }
 
     /// Whether the index names another object than the one whose holders this flight has excluded.

@@ -101,6 +101,9 @@ impl Fetcher {
         if !self.inner.selects(head, request) {
             return LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit));
         }
+        if request.skips(&stored) {
+            return LocalLookup::Nothing;
+        }
         if let Some(reason) = request.fallback_reason()
             && (verdict == CopyVerdict::Confirm || facts.site.freshness().is_some_and(|it| request.may_fall_back_to(head, &it)))
             // A slow origin would otherwise hide a user's own page for good.

@@ -13,7 +13,7 @@ use shoal_proto::wire::v1::IndexHead;
 use shoal_proto::{Manifest, ObjectId, ObjectKey, RpcError};
 
 use super::stale_copies::OPTIONAL_MANIFEST_WAIT;
-use crate::directory::{AcquireOutcome, GrantedLease};
+use crate::directory::{AcquireOutcome, GrantedLease, StaleHint};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::job::FlightJob;
 use crate::membership::Member;
@@ -140,7 +140,9 @@ impl FlightJob {
             self.inner.directory.release(self.key(), Some(lease), 0).await;
             return copy.into_outcome();
         }
-        AcquireOutcome::Fill(GrantedLease { stale_bytes: copy.manifest.length(), ..lease })
+        let fresh_until_ms = copy.manifest.head().freshness.fresh_until_ms();
+        let stale = Some(StaleHint { object: copy.manifest.object_id(), fresh_until_ms });
+        AcquireOutcome::Fill(GrantedLease { stale, ..lease })
     }
 
     async fn find_peer_copy(&self) -> Option<PeerCopy> {

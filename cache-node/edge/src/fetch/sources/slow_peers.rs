@@ -24,9 +24,9 @@ use crate::fetch::flights::holders::ObjectHolders;
 use crate::membership::{Member, placement};
 
 /// How long a holder has to send a manifest before the next holder is asked too.
-const NEXT_HOLDER_AFTER: Duration = Duration::from_millis(500);
+pub(super) const NEXT_HOLDER_AFTER: Duration = Duration::from_millis(500);
 /// The longest wait for a manifest, in multiples of [`NEXT_HOLDER_AFTER`].
-const MANIFEST_WAITS_MAX: u32 = 6;
+pub(super) const MANIFEST_WAITS_MAX: u32 = 6;
 /// The wait limit applies only to objects with at most this many chunks; larger manifests may take
 /// longer.
 const SMALL_MANIFEST_CHUNKS_MAX: u32 = 4_096;
@@ -59,7 +59,7 @@ impl PeerPull<'_> {
     }
 
     /// A stale copy of the same object needs only the new manifest.
-    fn choose_inline_body(&self, holders: &ObjectHolders) -> InlineBody {
+    pub(super) fn choose_inline_body(&self, holders: &ObjectHolders) -> InlineBody {
         if self.job.stale.as_ref().is_some_and(|stale| stale.object_id() == holders.object) {
             return InlineBody::Unneeded;
         }
@@ -117,7 +117,7 @@ impl PeerPull<'_> {
                 Ok((manifest, body)) if self.is_acceptable(manifest.head(), clock::unix_ms()) => {
                     return Some((manifest, body));
                 }
-                Ok(_) => {}
+                Ok(_) => self.note_unusable_manifest(),
                 Err(error) => {
                     tracing::debug!(holder = holder.name, %error, "no manifest");
                     peers.metrics().failures.inc();

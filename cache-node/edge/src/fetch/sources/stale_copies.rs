@@ -1,71 +1,117 @@
-//! Pulls a stale copy from other nodes before the request to the origin, at sites with
-//! `ttl.stale_if_error_s`. The origin then only has to confirm the copy, and every node can serve
-//! it if the origin fails.
+//! Lets a stale copy on another node count like one on this node, at any size.
 //!
-//! At every site, a node that is about to fill a small object takes a stale copy that its owner lacks,
-//! for example after a join. Of a large object, it takes only the manifest. If the origin confirms that
-//! or fails, the chunks come from the holders as they are read. A node that has read a bulky object
-//! without storing it takes that manifest first, instead of the copy that it lacks.
+//! The key's owner sends such a copy, or the key's home reports it with a lease or a running fill.
+//! [`decide_stale_use`] then chooses:
 //!
-//! Invariant: this module serves no request from the copy. Waiting requests look in the store
-//! again.
+//! - Within `stale-while-revalidate`, the flight pulls and serves the copy like a fresh one. Another
+//!   flight validates it afterwards, so that this node replaces nothing that it is still reading.
+//! - Otherwise the flight *adopts* the copy: it stores the manifest, and the body only if that came in
+//!   the same message. If the origin confirms the copy or fails, the other chunks come from the holders
+//!   as they are read. A changed object thus costs no transfer of its old version.
+//!
+//! After a `304` the holders get the new manifest, which would otherwise be lost with this node's copy.
+//! Objects that are never fresh are left out, because each node validates its own copy of them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use shoal_http::caching::parts::ObjectPart;
-use shoal_http::caching::serve::{OriginFailure, is_ever_fresh, may_serve_stale_on_error};
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use shoal_http::caching::serve::{OriginFailure, is_ever_fresh, is_within_error_window};
 use shoal_http::site::Site;
-use shoal_proto::limits::SMALL_OBJECT_BYTES_MAX;
-use shoal_proto::wire::v1::{ExchangeKind, IndexHead};
+use shoal_proto::wire::v1::IndexHead;
+use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{Manifest, ObjectHead, ObjectKey, Refresh};
+use shoal_swarm::InlineBody;
 
+use super::failure::is_failure;
 use super::from_peers::PeerPull;
+use super::slow_peers::{MANIFEST_WAITS_MAX, NEXT_HOLDER_AFTER};
+use super::withdrawal::is_within_refresh_window;
 use crate::clock;
-use crate::directory::AcquireOutcome;
+use crate::copies::is_sent_inline;
+use crate::directory::{AcquireOutcome, GrantedLease, StaleHint};
 use crate::fetch::FetcherState;
 use crate::fetch::flights::end::FlightEnd;
 use crate::fetch::flights::flight::FlightOutcome;
 use crate::fetch::flights::holders::ObjectHolders;
-use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
 use crate::fetch::gate::commit::NewObject;
 use crate::fetch::gate::verdict::CopyVerdict;
 use crate::fetch::heap::on_heap;
-use crate::fetch::request::types::FetchRequest;
-use crate::store::Store;
+use crate::fetch::response::found::FoundObject;
+use crate::metrics::ResponseSource;
+use crate::store::StoredObject;
 
-/// Largest stale object worth pulling while a client waits, given that it may be outdated or only
-/// its head may be needed.
-const COPY_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// How long a client waits for a manifest that its request can do without.
 pub(super) const OPTIONAL_MANIFEST_WAIT: Duration = Duration::from_secs(2);
+/// Most holders that get a validated manifest, besides the owner. Others fetch it when they need it.
+const RENEWED_HOLDERS_MAX: usize = 2;
 
-fn is_usable_in_outage(head: &ObjectHead, now_ms: u64) -> bool {
-    may_serve_stale_on_error(&head.freshness, OriginFailure::Unreachable, now_ms)
+/// What a flight does with another node's stale copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StaleUse {
+    /// Serve it now, and validate it afterwards.
+    Serve,
+    /// Adopt it, and let the requests look in the store again.
+    LookAgain,
+    /// Adopt it, to validate it or to serve it if the origin fails.
+    Adopt,
+    Ignore,
 }
 
-fn pulls_stale_copies(site: &Site) -> bool {
-    site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
+/// What decides a [`StaleUse`].
+#[derive(Clone, Copy)]
+struct StaleFacts {
+    /// The verdict for the client that started the flight.
+    verdict: CopyVerdict,
+    /// The copy is of the request's variant. Another one only leads to the request's own key.
+    is_selected: bool,
+    /// The flight may end without the origin's response.
+    may_end: bool,
+    /// The request reads a fallback, because the origin has already failed.
+    is_fallback: bool,
+    /// The copy may be served if the origin fails.
+    bridges_outage: bool,
+    /// This node asks the origin, instead of following a fill.
+    asks_origin: bool,
 }
 
-impl FetchRequest {
-    /// Whether stale copies on other nodes are of use to this request.
-    pub(crate) fn wants_stale_copies(&self, store: &Store) -> bool {
-        (pulls_stale_copies(&self.site) || store.has_read_bulky(&self.key))
-            && self.part().is_none()
-            && self.avoid.is_none()
-            && self.signed_range.is_none()
-            && !(self.policy.digest.is_some() && self.site.origin_authorizes())
+fn decide_stale_use(facts: StaleFacts) -> StaleUse {
+    let StaleFacts { verdict, is_selected, may_end, is_fallback, bridges_outage, asks_origin } =
+        facts;
+    match verdict {
+        CopyVerdict::Gone | CopyVerdict::NeverFresh => StaleUse::Ignore,
+        _ if may_end && (!is_selected || (is_fallback && bridges_outage)) => StaleUse::LookAgain,
+        _ if !is_selected => StaleUse::Ignore,
+        CopyVerdict::ServeAndRefresh if may_end => StaleUse::Serve,
+        CopyVerdict::ServeStale if may_end => StaleUse::LookAgain,
+        _ if asks_origin || (bridges_outage && !verdict.is_fresh()) => StaleUse::Adopt,
+        _ => StaleUse::Ignore,
     }
 }
 
+/// A copy that looks fresh may be covered by a soft purge. It must stay stale even if this node forgets
+/// that purge.
+fn expire(manifest: &Manifest, now_ms: u64) -> Manifest {
+    let ObjectHead { headers, mut freshness, fence_position, labels, .. } = manifest.head().clone();
+    if freshness.is_fresh(now_ms) {
+        freshness.lifetime_ms = freshness.age_ms(now_ms).max(1);
+        freshness.stale_while_revalidate_ms = 0;
+    }
+    manifest.refreshed(Refresh { headers, freshness, fence_position, labels })
+}
+
 impl FetcherState {
-    /// Whether an outage could serve an owner's stale object although the index names its successor.
-    /// Owners do not receive a successor that is never fresh.
+    /// Whether an owner's stale object could be served although the index names its successor. Owners do
+    /// not receive a successor that is never fresh.
     pub(crate) async fn has_successor(&self, manifest: &Manifest) -> bool {
-        let (head, now_ms) = (manifest.head(), clock::unix_ms());
-        !head.freshness.is_fresh(now_ms)
-            && is_usable_in_outage(head, now_ms)
+        let freshness = &manifest.head().freshness;
+        let now_ms = clock::unix_ms();
+        !freshness.is_fresh(now_ms)
+            && (is_within_error_window(freshness, now_ms) || is_within_refresh_window(freshness))
             && self.find_other_version(manifest).await.is_some()
     }
 
@@ -97,33 +143,9 @@ impl FetcherState {
         Some(manifest.shared_head()).filter(is_kept)
     }
 
-    /// Like [`FetcherState::find_any_holders`], with the manifest of the first holder that answers.
-    pub(super) async fn find_peer_manifest(
-        &self,
-        site: &Site,
-        key: ObjectKey,
-    ) -> Option<(Manifest, IndexHead, ObjectHolders, u64)> {
-        let (head, holders, checked_position) = self.find_any_holders(site, key).await?;
-        for node in holders.nodes.clone() {
-            if let Ok((manifest, _)) = self.peers.manifest(&node, key, holders.object).await {
-                return Some((manifest, head, holders, checked_position));
-            }
-        }
-        None
-    }
-
-    /// Like [`FetcherState::find_any_holders`], for an object that is worth pulling.
-    pub(crate) async fn find_holders(
-        &self,
-        site: &Site,
-        key: ObjectKey,
-    ) -> Option<(IndexHead, ObjectHolders, u64)> {
-        self.find_any_holders(site, key).await.filter(|(head, ..)| head.length <= COPY_BYTES_MAX)
-    }
-
     /// The other nodes that hold a key's object, fresh or not, and the position up to which the index
     /// or a holder has checked it.
-    async fn find_any_holders(
+    pub(crate) async fn find_holders(
         &self,
         site: &Site,
         key: ObjectKey,
@@ -137,120 +159,252 @@ impl FetcherState {
         let holders = ObjectHolders::new(&head, holders)?;
         Some((head, holders, fence_position))
     }
+
+    /// Like [`FetcherState::find_holders`], with the manifest of the first holder that answers.
+    pub(super) async fn find_peer_manifest(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+    ) -> Option<(Manifest, IndexHead, ObjectHolders, u64)> {
+        let (head, holders, checked_position) = self.find_holders(site, key).await?;
+        let (manifest, _) = self.read_any_manifest(key, &holders, InlineBody::Unneeded).await?;
+        Some((manifest, head, holders, checked_position))
+    }
+
+    /// Asks the publisher, whose manifest is the newest, and further holders if it fails or is late.
+    async fn read_any_manifest(
+        &self,
+        key: ObjectKey,
+        holders: &ObjectHolders,
+        inline_body: InlineBody,
+    ) -> Option<(Manifest, Option<Bytes>)> {
+        let mut nodes = holders.nodes.iter();
+        let mut requests = FuturesUnordered::new();
+        let mut waits = 0;
+        while waits < MANIFEST_WAITS_MAX {
+            if let Some(node) = nodes.next() {
+                requests.push(self.peers.fetch_manifest(node, key, holders.object, inline_body));
+            }
+            match tokio::time::timeout(NEXT_HOLDER_AFTER, requests.next()).await {
+                Ok(Some(Ok(reply))) => return Some(reply),
+                Ok(Some(Err(error))) => tracing::debug!(%error, "a holder sent no manifest"),
+                Ok(None) => break,
+                Err(_) => waits += 1,
+            }
+        }
+        None
+    }
 }
 
 impl FlightJob {
-    /// Whether this flight would fetch a whole object of which it has seen no version.
-    fn begins_download(&mut self) -> bool {
-        self.reads_through()
-            && self.live.is_none()
-            && self.known.stale.is_none()
+    /// Whether the flight fetches a response, and has neither bytes of it nor the origin's answer.
+    fn may_take_stale_copy(&mut self) -> bool {
+        self.reads_response
+            && !matches!(self.purpose, FlightPurpose::Copy(_))
+            && self.request.part().is_none()
             && self.request.avoid.is_none()
             && self.request.signed_range.is_none()
+            && self.live.is_none()
             && self.pending_response().is_none()
-            && self.inner.store.locate(&self.key()).is_none()
+            && !self.must_confirm
+            && self.inner.trusts_copies_for(&self.request)
     }
 
-    /// Reads a holder's small stale object, as the copy that this flight validates.
-    pub(crate) async fn adopt_small_copy(&mut self) -> Option<()> {
-        let (inner, key) = (Arc::clone(&self.inner), self.key());
-        if !self.begins_download() {
-            return None;
-        }
-        let search = inner.find_any_holders(&self.request.site, key);
-        let (_, holders, _) = tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
-        // The flight has already asked the owner.
-        let owner = inner.find_other_owner(&key).map(|owner| owner.id);
-        let holder = holders.nodes.iter().find(|node| Some(node.id) != owner)?;
-        let object = inner.exchange.read(holder, key, ExchangeKind::Read).await.ok()??;
-        let stored = self.keep_small(&object).await?;
-        self.adopt_as_stale(stored);
-        Some(())
+    /// Whether the cluster's stale copy allows something that the flight's own one does not.
+    fn may_gain_from(&self, hint: StaleHint) -> bool {
+        let Some(own) = &self.stale else { return true };
+        let head = own.manifest().head();
+        let has_left_window = self.apply_site(head).freshness().is_some_and(|it| {
+            (it.stale_while_revalidate_ms > 0 && self.may_end_stale)
+                || (it.stale_if_error_ms > 0 && !is_within_error_window(&it, clock::unix_ms()))
+        });
+        head.freshness.fresh_until_ms() < hint.fresh_until_ms
+            && (own.object_id() != hint.object || has_left_window)
     }
 
-    /// Stores the holders' stale object without its chunks, as the copy that this flight validates.
-    pub(crate) async fn adopt_peer_manifest(&mut self) -> Option<()> {
-        let (inner, key) = (Arc::clone(&self.inner), self.key());
-        if !self.begins_download() {
-            return None;
-        }
-        let search = inner.find_peer_manifest(&self.request.site, key);
-        let (manifest, .., checked_position) =
-            tokio::time::timeout(OPTIONAL_MANIFEST_WAIT, search).await.ok()??;
-        let head = manifest.head();
-        // Without a strong validator, the origin may be unable to replace lost holders. A loan has the
-        // same risk.
-        let may_lack_chunks =
-            ObjectPart::from_head(head, 0).is_some() || inner.store.has_read_bulky(&key);
-        if !may_lack_chunks
-            || manifest.length() <= SMALL_OBJECT_BYTES_MAX
+    /// `asks_origin` is false while another node fills the key.
+    pub(super) fn judge_stale(&self, head: &ObjectHead, asks_origin: bool) -> StaleUse {
+        let is_newer = self.stale.as_ref().is_none_or(|own| {
+            own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
+        });
+        if !is_newer
             || !is_ever_fresh(&head.freshness)
-            || !inner.is_usable(head, &self.request)
+            || is_failure(head)
             || self.is_outdated(head)
         {
-            return None;
+            return StaleUse::Ignore;
         }
-        // The copy must stay stale even if this node forgets the soft purge that covers it.
-        let ObjectHead { headers, mut freshness, fence_position, labels, .. } = head.clone();
-        freshness.lifetime_ms = freshness.lifetime_ms.min(freshness.age_ms(clock::unix_ms()));
-        let expired = manifest.refreshed(Refresh { headers, freshness, fence_position, labels });
-        let stored =
-            inner.commit(NewObject::WithoutChunks(&expired), checked_position).await.ok()?;
-        self.adopt_as_stale(stored);
-        Some(())
+        let facts = self.inner.collect_facts_for(&self.request, head);
+        decide_stale_use(StaleFacts {
+            verdict: facts.judge(&self.request.client, clock::unix_ms()),
+            is_selected: self.selects(head),
+            may_end: self.may_end_stale,
+            is_fallback: self.request.fallback.is_some(),
+            bridges_outage: self.request.may_serve_on_error(head, OriginFailure::Unreachable),
+            asks_origin,
+        })
+    }
+
+    /// Uses a stale copy that has just entered the store. Returns the flight's end, if it needs no
+    /// further source.
+    pub(super) fn use_adopted(
+        &mut self,
+        stored: Arc<StoredObject>,
+        usage: StaleUse,
+    ) -> Option<FlightStep> {
+        let end = match usage {
+            StaleUse::Serve => {
+                self.served_stale = Some(stored.manifest().shared_head());
+                FlightEnd::found(FoundObject::fetched_from(
+                    ResponseSource::Peer,
+                    stored,
+                    self.lookup(),
+                ))
+            }
+            StaleUse::LookAgain => FlightEnd::new(FlightOutcome::StoredStale),
+            StaleUse::Adopt | StaleUse::Ignore => {
+                self.adopt_as_stale(stored);
+                return None;
+            }
+        };
+        Some(end.into_step())
+    }
+
+    /// Stores a holder's manifest, and its body if that is at hand.
+    async fn adopt(
+        &self,
+        manifest: &Manifest,
+        body: Option<Bytes>,
+        checked_position: u64,
+    ) -> Option<Arc<StoredObject>> {
+        let manifest = &expire(manifest, clock::unix_ms());
+        // An empty body has no chunk.
+        let chunks = if manifest.length() == 0 { &[][..] } else { body.as_slice() };
+        let object = match &self.stale {
+            Some(own) if own.object_id() == manifest.object_id() => {
+                NewObject::Renewed(manifest, own)
+            }
+            _ if body.is_none() => NewObject::WithoutChunks(manifest),
+            _ if self.should_borrow(manifest.head()) => NewObject::InMemory(manifest, chunks),
+            _ => NewObject::OnDisk(manifest, chunks),
+        };
+        let stored = self.inner.commit(object, checked_position).await.ok()?;
+        if matches!(object, NewObject::OnDisk(..)) {
+            self.inner.announce(self.key(), stored.object_id()).await;
+        }
+        Some(stored)
+    }
+
+    /// Lets another flight ask the origin.
+    async fn forgo_fill(&self, lease: Option<GrantedLease>) {
+        self.entry.ended(Reason::Gone, "this node serves a stale copy");
+        self.inner.directory.release(self.key(), lease, 0).await;
+    }
+
+    /// Sends a validated manifest to the holders of the adopted copy, and to the owner of a large object.
+    /// The owner of a small one gets it when it is published.
+    pub(super) async fn renew_holders(&self, stored: &StoredObject) {
+        let inner = &self.inner;
+        let head = stored.manifest().head();
+        let Some(checked_position) = inner.directory.fences(|it| it.vouch_for(&head.into())) else {
+            return;
+        };
+        if !inner.is_current(head) {
+            return;
+        }
+        let mut nodes = self.stale_holders.clone();
+        if let Some(owner) = inner.find_other_owner(&head.key) {
+            nodes.retain(|node| node.id != owner.id);
+            if !is_sent_inline(head) {
+                nodes.push(owner);
+            }
+        }
+        let mut calls = Vec::new();
+        for node in &nodes {
+            calls.push(inner.exchange.renew(node, Arc::clone(stored.manifest()), checked_position));
+        }
+        join_all(calls).await;
     }
 }
 
 impl PeerPull<'_> {
-    /// Takes the cluster's stale copy or its manifest, unless this node's copy is at least as recent.
-    pub(crate) async fn take_stale_copy(&mut self) -> FlightStep {
-        // A node that is cut off must not wait for its peers before it validates its own copy.
-        if !self.job.inner.trusts_copies_for(&self.job.request) {
-            return FlightStep::NextSource;
+    /// Looks at the cluster's stale copy, before the flight fills under `lease` or follows a fill.
+    /// Returns the step to take instead, if any; the lease is then released.
+    pub(crate) async fn take_stale_copy(
+        &mut self,
+        hint: Option<StaleHint>,
+        lease: Option<GrantedLease>,
+    ) -> Option<FlightStep> {
+        if !self.job.may_take_stale_copy() || hint.is_some_and(|it| !self.job.may_gain_from(it)) {
+            return None;
         }
-        let Some((head, holders, checked_position)) =
-            self.job.inner.find_holders(&self.job.request.site, self.job.key()).await
-        else {
-            return FlightStep::NextSource;
-        };
-        let now_ms = clock::unix_ms();
-        let own = self.job.inner.store.get(&self.job.key()).await;
-        // The owner has just sent another variant, which leads the request to its own key.
-        let head_of_own = own.as_ref().map(|own| own.manifest().head());
-        if head_of_own
-            .is_some_and(|it| !self.job.selects(it) && self.job.judge(it) != CopyVerdict::Gone)
-        {
-            return FlightEnd::new(FlightOutcome::StoredStale).into_step();
+        let inner = Arc::clone(&self.job.inner);
+        let key = self.job.key();
+        let (_, holders, checked_position) =
+            inner.find_holders(&self.job.request.site, key).await?;
+        let inline_body = self.choose_inline_body(&holders);
+        let (manifest, body) = inner.read_any_manifest(key, &holders, inline_body).await?;
+        let usage = self.job.judge_stale(manifest.head(), lease.is_some());
+        if usage == StaleUse::Ignore || !inner.directory.admits(manifest.head(), checked_position) {
+            return None;
         }
-        let has_recent_copy = own.is_some_and(|own| {
-            let own_head = own.manifest().head();
-            own_head.freshness.fresh_until_ms() >= head.fresh_until_ms
-                || (own.object_id() == holders.object && is_usable_in_outage(own_head, now_ms))
-        });
-        if has_recent_copy || now_ms < head.fresh_until_ms {
-            return FlightStep::NextSource;
+        let has_body = body.is_some() || inline_body == InlineBody::Unneeded;
+        if usage == StaleUse::Serve && !has_body && !self.needs_few_chunks(&manifest) {
+            self.job.forgo_fill(lease).await;
+            self.job.checked_position = checked_position;
+            return Some(on_heap(|| self.pull_stale(manifest, holders)).await);
         }
-        if pulls_stale_copies(&self.job.request.site) {
-            let step = self.pull_stale(holders, checked_position).await;
-            // These holders may have a fresh copy soon.
-            self.job.known.failed.clear();
-            if matches!(step, FlightStep::End(_)) {
-                return step;
-            }
-        }
-        if self.job.inner.store.has_read_bulky(&self.job.key())
-            && on_heap(|| self.job.adopt_peer_manifest()).await.is_some()
-        {
-            return FlightEnd::new(FlightOutcome::StoredStale).into_step();
-        }
-        FlightStep::NextSource
+        let stored = self.job.adopt(&manifest, body, checked_position).await?;
+        self.mark_if_duplicate(&holders);
+        self.job.stale_holders = holders.nodes.into_iter().take(RENEWED_HOLDERS_MAX).collect();
+        let end = self.job.use_adopted(stored, usage)?;
+        self.job.forgo_fill(lease).await;
+        Some(end)
     }
 
-    /// Whether a holder's stale copy is one that [`PeerPull::take_stale_copy`] should pull.
-    pub(super) fn is_wanted_stale(&self, head: &ObjectHead, now_ms: u64) -> bool {
-        let is_newer = self.job.stale.as_ref().is_none_or(|own| {
-            own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
-        });
-        is_newer && is_usable_in_outage(head, now_ms)
+    async fn pull_stale(&mut self, manifest: Manifest, holders: ObjectHolders) -> FlightStep {
+        self.job.served_stale = Some(manifest.shared_head());
+        let step = self.pull_body(Arc::new(manifest), None, holders).await;
+        if self.job.live.is_none() {
+            self.job.served_stale = None;
+            self.job.may_end_stale = false;
+        }
+        step
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_is_taken_only_if_it_is_of_use() {
+        let expired = StaleFacts {
+            verdict: CopyVerdict::Expired,
+            is_selected: true,
+            may_end: true,
+            is_fallback: false,
+            bridges_outage: false,
+            asks_origin: true,
+        };
+        let in_window = StaleFacts { verdict: CopyVerdict::ServeAndRefresh, ..expired };
+        let followed = StaleFacts { asks_origin: false, ..expired };
+        let cases = [
+            (expired, StaleUse::Adopt),
+            (in_window, StaleUse::Serve),
+            (StaleFacts { may_end: false, ..in_window }, StaleUse::Adopt),
+            (StaleFacts { is_selected: false, ..in_window }, StaleUse::LookAgain),
+            (StaleFacts { is_selected: false, may_end: false, ..expired }, StaleUse::Ignore),
+            (StaleFacts { verdict: CopyVerdict::Gone, ..expired }, StaleUse::Ignore),
+            (followed, StaleUse::Ignore),
+            (StaleFacts { bridges_outage: true, ..followed }, StaleUse::Adopt),
+            (
+                StaleFacts { bridges_outage: true, is_fallback: true, ..expired },
+                StaleUse::LookAgain,
+            ),
+        ];
+        for (number, (facts, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(decide_stale_use(facts), expected, "case {number}");
+        }
     }
 }

@@ -354,7 +354,10 @@ impl FlightJob {
                     Lookup::Revalidated,
                 )));
                 let publisher = ObjectPublisher::new(self);
-                on_heap(|| publisher.place_validated(&stored)).await;
+                tokio::join!(
+                    on_heap(|| self.renew_holders(&stored)),
+                    on_heap(|| publisher.place_validated(&stored))
+                );
                 if !stored.is_whole() {
                     // The tier assumes that a publisher has all chunks.
                     self.inner.announce(self.key(), stored.object_id()).await;

@@ -34,7 +34,7 @@ fn is_refusal(status: StatusCode) -> bool {
 }
 
 /// Whether a copy is stale, and is served while it is validated.
-fn is_within_refresh_window(freshness: &Freshness) -> bool {
+pub(super) fn is_within_refresh_window(freshness: &Freshness) -> bool {
     matches!(
         on_hit(freshness, &RequestDirectives::default(), clock::unix_ms()),
         OnHit::ServeAndRefresh
