@@ -95,8 +95,8 @@ use flights::flight::Flights;
 use gate::pauses::ValidationPauses;
 use outage::challenges::Challenges;
 use private::authorization::SharedProbe;
-use private::permissions::Permissions;
 use public::check::PublicChecks;
+use request::permissions::Permissions;
 use request::sharing_history::SharingHistory;
 
 /// Maximum number of queued copy requests.

@@ -11,13 +11,6 @@ use super::job::FlightJob;
 use crate::fetch::request::types::{FetchError, FetchRequest};
 use crate::origin::{OriginError, OriginLimit, PrioritySource, RequestPriority};
 
-impl FetchRequest {
-    /// The same request, for a prefetch, a copy or a refresh.
-    pub(crate) fn in_background(self) -> Self {
-        Self { priority: PrioritySource::new(|| RequestPriority::Background), ..self }
-    }
-}
-
 impl FetchError {
     /// Whether the request was dropped because its clients had left.
     pub(crate) fn is_abandoned(&self) -> bool {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Method, StatusCode};
+use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use shoal_http::caching::conditional::merge_not_modified;
 use shoal_http::caching::freshness::{freshness, is_confirmed_per_use};
@@ -21,7 +21,6 @@ use shoal_http::rights::public::{EARLIER_PERMISSION_S, PublicRecord};
 use shoal_http::rights::{
     AccessClaim, AuthProbe, ClaimedRequest, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
-use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_proto::ObjectHead;
 use tokio::sync::Notify;
 
@@ -30,11 +29,9 @@ use crate::fetch::FetcherState;
 use crate::fetch::flights::job::FlightJob;
 use crate::fetch::heap::on_heap;
 use crate::fetch::request::classified::ClassifiedResponse;
-use crate::fetch::request::grant::{Authorization, HeldPermission};
+use crate::fetch::request::grant::{Authorization, OUTAGE_PERIOD};
 use crate::fetch::request::sharing_history::Sharing;
 use crate::fetch::request::types::{BaseRequest, FetchError, FetchRequest, OriginResponse, Result};
-
-const OUTAGE_PERIOD: Duration = Duration::from_secs(EARLIER_PERMISSION_S);
 
 /// The result of a probe and the time from its request to its response, for the requests that
 /// waited for it.
@@ -80,19 +77,6 @@ impl Authorization {
 }
 
 impl FetchRequest {
-    /// The latest permission of the request's client.
-    pub(crate) fn grant(&self) -> Option<HeldPermission> {
-        self.authorization.as_ref()?.grant()
-    }
-
-    /// Takes the probe's response, if it has the body that the client wants.
-    pub(crate) fn take_probe_response(&self) -> Option<ClassifiedResponse> {
-        let authorization = self.authorization.as_ref().filter(|_| self.part().is_none())?;
-        let ClassifiedResponse { response, times, position, .. } =
-            authorization.probe_response.lock().take()?;
-        Some(self.classify(response, times, position))
-    }
-
     /// Whether a `304` gives a lifetime to a stored response that needs a probe for each use.
     fn gains_lifetime(&self, stored: &ObjectHead, answer: &ClassifiedResponse) -> bool {
         is_confirmed_per_use(&stored.freshness)
@@ -107,76 +91,6 @@ impl FetchRequest {
 }
 
 impl FetcherState {
-    /// Records the origin's response as the client's permission. The request was sent with the
-    /// client's own credentials and with `conditions`.
-    pub(crate) fn record_permission(
-        &self,
-        request: &FetchRequest,
-        conditions: &HeaderMap,
-        sent: Instant,
-        response: &OriginResponse,
-    ) -> Arc<Permission> {
-        let (permission, once) =
-            Permission::from_response(response.head(), response.source, conditions);
-        let permission = Arc::new(permission);
-        let Some(authorization) = &request.authorization else { return permission };
-        let mut grant = authorization.grant.lock();
-        // A blob response may lack the length that its probe reported.
-        let adds_nothing =
-            request.policy.digest.is_some() && !permission.covers_any(&request.policy);
-        if !adds_nothing || grant.is_none() {
-            let rights = &request.site.rights;
-            let remembered = Duration::from_secs(rights.remember_s);
-            let period = match rights.unreachable {
-                OutagePolicy::Allow => remembered.max(OUTAGE_PERIOD),
-                OutagePolicy::Public | OutagePolicy::Refuse => remembered,
-            };
-            let is_personal = request.is_private_to_client(response);
-            if is_personal {
-                self.permissions.forget(&authorization.claim);
-            } else {
-                self.permissions.grant(&authorization.claim, &permission, sent, remembered, period);
-            }
-            *grant = Some(HeldPermission {
-                permission: Arc::clone(&permission),
-                basis: PermissionBasis::Current,
-                once,
-                is_personal,
-            });
-        }
-        permission
-    }
-
-    /// Applies the origin's response to any request with the client's own credentials: content
-    /// renews the permission, and a refusal revokes it.
-    pub(crate) fn update_permission(
-        &self,
-        request: &FetchRequest,
-        sent: Instant,
-        response: &OriginResponse,
-    ) {
-        let Some(authorization) = &request.authorization else { return };
-        match response.status {
-            StatusCode::OK | StatusCode::PARTIAL_CONTENT if request.part().is_none() => {
-                self.record_permission(request, &HeaderMap::new(), sent, response);
-            }
-            StatusCode::PRECONDITION_FAILED => {}
-            status if ProbeResult::from_status(status) == ProbeResult::Refused => {
-                self.permissions.revoke(&authorization.claim, status);
-                // A guest's refusal concerns every guest, whatever its method or `Referer`.
-                let BaseRequest { site, policy, method, headers, .. } = &*request.base;
-                if policy.scope.is_none()
-                    && is_anonymous_read(site, method, request.own_target(), headers)
-                {
-                    for method in [Method::GET, Method::HEAD] {
-                        self.permissions.forget(&self.claim_for_guest(request, &method));
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-
     /// Asks the origin for the client's permission. Returns the origin's response if it should be
     /// sent to the client. Otherwise the request now holds a permission, unless the origin gave
     /// none.

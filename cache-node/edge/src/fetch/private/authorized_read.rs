@@ -15,7 +15,7 @@ use shoal_http::caching::serve;
 use shoal_http::config::options::SetCookie;
 use shoal_http::keys::key::{object_key, redirected_key};
 use shoal_http::rights::public::outage_period_ms;
-use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
+use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis};
 use shoal_proto::{ManifestId, ObjectHead};
 
 use crate::fetch::Fetcher;
@@ -62,18 +62,6 @@ impl FetchRequest {
         }
         object.head = Arc::new(permission.head(&self.policy, &object.head, once));
         Ok(object)
-    }
-
-    /// Whether the origin has just confirmed a different version to this client than `head`.
-    pub(crate) fn origin_confirmed_other_version(&self, head: &ObjectHead) -> bool {
-        // A part has no version of its own, and content with a digest has only one.
-        let has_versions = self.part().is_none() && self.policy.digest.is_none();
-        self.grant().is_some_and(|HeldPermission { permission, basis, .. }| {
-            let decision = may_serve(&self.policy, &permission, basis, head, self.locator);
-            has_versions
-                && basis == PermissionBasis::Current
-                && decision == AccessDecision::OtherBytes
-        })
     }
 
     /// The same request, with a key derived from the content's locator.

@@ -5,9 +5,7 @@
 //! | `earlier` | reads what a record or a permission of an earlier request identifies |
 //! | `authorized_read` | reads under a permission, and releases only what it covers |
 //! | `authorization` | obtains a client's permission from the origin |
-//! | `permissions` | the permissions that this node remembers |
 
 pub(super) mod authorization;
 pub(super) mod authorized_read;
 pub(super) mod earlier;
-pub(super) mod permissions;

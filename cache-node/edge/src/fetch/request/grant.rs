@@ -1,14 +1,26 @@
-//! The permission that a request holds while it is served. `private/authorization.rs` obtains it.
+//! The permission that a request holds while it is served. `private/authorization.rs` obtains it,
+//! and every response to the client's own credentials renews or revokes it.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
-use shoal_http::rights::{AccessClaim, Permission, PermissionBasis};
-use shoal_proto::Header;
+use shoal_http::config::access::OutagePolicy;
+use shoal_http::rights::public::EARLIER_PERMISSION_S;
+use shoal_http::rights::{
+    AccessClaim, AccessDecision, Permission, PermissionBasis, ProbeResult, may_serve,
+};
+use shoal_http::upstream::throttling::is_anonymous_read;
+use shoal_proto::{Header, ObjectHead};
 use tokio::sync::Notify;
 
 use super::classified::ClassifiedResponse;
+use super::types::{BaseRequest, FetchRequest, OriginResponse};
+use crate::fetch::FetcherState;
+
+/// How long a permission counts while the origin is unreachable.
+pub(crate) const OUTAGE_PERIOD: Duration = Duration::from_secs(EARLIER_PERMISSION_S);
 
 /// A permission, as one request holds it.
 #[derive(Clone)]
@@ -57,5 +69,104 @@ impl Authorization {
     /// The latest permission.
     pub(crate) fn grant(&self) -> Option<HeldPermission> {
         self.grant.lock().clone()
+    }
+}
+
+impl FetchRequest {
+    /// The latest permission of the request's client.
+    pub(crate) fn grant(&self) -> Option<HeldPermission> {
+        self.authorization.as_ref()?.grant()
+    }
+
+    /// Takes the probe's response, if it has the body that the client wants.
+    pub(crate) fn take_probe_response(&self) -> Option<ClassifiedResponse> {
+        let authorization = self.authorization.as_ref().filter(|_| self.part().is_none())?;
+        let ClassifiedResponse { response, times, position, .. } =
+            authorization.probe_response.lock().take()?;
+        Some(self.classify(response, times, position))
+    }
+
+    /// Whether the origin has just confirmed a different version to this client than `head`.
+    pub(crate) fn origin_confirmed_other_version(&self, head: &ObjectHead) -> bool {
+        // A part has no version of its own, and content with a digest has only one.
+        let has_versions = self.part().is_none() && self.policy.digest.is_none();
+        self.grant().is_some_and(|HeldPermission { permission, basis, .. }| {
+            let decision = may_serve(&self.policy, &permission, basis, head, self.locator);
+            has_versions
+                && basis == PermissionBasis::Current
+                && decision == AccessDecision::OtherBytes
+        })
+    }
+}
+
+impl FetcherState {
+    /// Records the origin's response as the client's permission. The request was sent with the
+    /// client's own credentials and with `conditions`.
+    pub(crate) fn record_permission(
+        &self,
+        request: &FetchRequest,
+        conditions: &HeaderMap,
+        sent: Instant,
+        response: &OriginResponse,
+    ) -> Arc<Permission> {
+        let (permission, once) =
+            Permission::from_response(response.head(), response.source, conditions);
+        let permission = Arc::new(permission);
+        let Some(authorization) = &request.authorization else { return permission };
+        let mut grant = authorization.grant.lock();
+        // A blob response may lack the length that its probe reported.
+        let adds_nothing =
+            request.policy.digest.is_some() && !permission.covers_any(&request.policy);
+        if !adds_nothing || grant.is_none() {
+            let rights = &request.site.rights;
+            let remembered = Duration::from_secs(rights.remember_s);
+            let period = match rights.unreachable {
+                OutagePolicy::Allow => remembered.max(OUTAGE_PERIOD),
+                OutagePolicy::Public | OutagePolicy::Refuse => remembered,
+            };
+            let is_personal = request.is_private_to_client(response);
+            if is_personal {
+                self.permissions.forget(&authorization.claim);
+            } else {
+                self.permissions.grant(&authorization.claim, &permission, sent, remembered, period);
+            }
+            *grant = Some(HeldPermission {
+                permission: Arc::clone(&permission),
+                basis: PermissionBasis::Current,
+                once,
+                is_personal,
+            });
+        }
+        permission
+    }
+
+    /// Applies the origin's response to any request with the client's own credentials: content
+    /// renews the permission, and a refusal revokes it.
+    pub(crate) fn update_permission(
+        &self,
+        request: &FetchRequest,
+        sent: Instant,
+        response: &OriginResponse,
+    ) {
+        let Some(authorization) = &request.authorization else { return };
+        match response.status {
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT if request.part().is_none() => {
+                self.record_permission(request, &HeaderMap::new(), sent, response);
+            }
+            StatusCode::PRECONDITION_FAILED => {}
+            status if ProbeResult::from_status(status) == ProbeResult::Refused => {
+                self.permissions.revoke(&authorization.claim, status);
+                // A guest's refusal concerns every guest, whatever its method or `Referer`.
+                let BaseRequest { site, policy, method, headers, .. } = &*request.base;
+                if policy.scope.is_none()
+                    && is_anonymous_read(site, method, request.own_target(), headers)
+                {
+                    for method in [Method::GET, Method::HEAD] {
+                        self.permissions.forget(&self.claim_for_guest(request, &method));
+                    }
+                }
+            }
+            _ => {}
+        }
     }
 }

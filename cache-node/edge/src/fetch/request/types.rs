@@ -22,7 +22,7 @@ pub use crate::origin::{
 use super::grant::Authorization;
 use super::miss_gate::MissGate;
 use super::own_url::OwnUrl;
-use crate::origin::{OriginError, PrioritySource};
+use crate::origin::{OriginError, PrioritySource, RequestPriority};
 use crate::store::StoredObject;
 
 /// Maximum store lookups and flight waits per request, across all variants and versions, before it
@@ -182,6 +182,11 @@ impl FetchRequest {
     pub(crate) fn with_base(mut self, edit: impl FnOnce(&mut BaseRequest)) -> Self {
         edit(self.edit_base());
         self
+    }
+
+    /// The same request, for a prefetch, a copy or a refresh.
+    pub(crate) fn in_background(self) -> Self {
+        Self { priority: PrioritySource::new(|| RequestPriority::Background), ..self }
     }
 
     /// The same attempt with this method.
