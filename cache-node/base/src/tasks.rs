@@ -75,6 +75,11 @@ impl Tasks {
         self.stop.cancelled().await;
     }
 
+    /// Waits for [`next_tick`], and returns whether the group was stopped first.
+    pub async fn stops_before_tick(&self, period: Duration) -> bool {
+        self.stop.run_until_cancelled(next_tick(period)).await.is_none()
+    }
+
     /// The token behind [`Tasks::stopped`], for libraries that need one.
     pub fn token(&self) -> CancellationToken {
         self.stop.clone()

@@ -11,7 +11,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::directory::{BacklogBatch, Directory, HoldingChange, PendingChange};
 use crate::store::Store;
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, next_tick};
 
 /// Keys of the store per page.
 const INVENTORY_PAGE: usize = 1_024;
@@ -97,7 +97,7 @@ impl HoldingsReporter {
     /// Reports the changes that the tier has missed once it answers again, in small steps.
     async fn replay_backlog(self) {
         loop {
-            tokio::time::sleep(BACKLOG_INTERVAL).await;
+            next_tick(BACKLOG_INTERVAL).await;
             while self.directory.has_session_lease() {
                 let part = self.directory.take_backlog(BACKLOG_BATCH);
                 if part.is_empty() {
@@ -185,7 +185,7 @@ impl HoldingsReporter {
         loop {
             self.directory.wait_until_accepted().await;
             while self.directory.has_session_lease() {
-                tokio::time::sleep(TIER_CHECK_INTERVAL).await;
+                next_tick(TIER_CHECK_INTERVAL).await;
             }
             for page in pages(&self.store, INVENTORY_PAGE) {
                 let held = page.into_iter().map(|(key, object)| self.change(key, object));
@@ -197,7 +197,7 @@ impl HoldingsReporter {
             }
             let session = async {
                 while !self.directory.has_session_lease() {
-                    tokio::time::sleep(TIER_CHECK_INTERVAL).await;
+                    next_tick(TIER_CHECK_INTERVAL).await;
                 }
             };
             let _ = tokio::time::timeout(HOMES_INVENTORY_INTERVAL, session).await;

@@ -10,7 +10,7 @@ use crate::admin::ModeStatus;
 use crate::clock;
 use crate::directory::Directory;
 use crate::membership::mode::{Mode, ModeTracker, TierObservation};
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, next_tick};
 
 /// Interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,6 +41,7 @@ pub(super) fn follow(
     let (metrics, started) = (running.mode.clone(), clock::monotonic());
     tasks.spawn_until_stopped("mode", async move {
         let mut modes = ModeTracker::new(clock::unix_ms());
+        let gauges = Mode::ALL.map(|mode| (mode, metrics.modes.with_label_values(&[mode.name()])));
         loop {
             let now_ms = u64::try_from(clock::since(started).as_millis()).unwrap_or(u64::MAX);
             let changed = modes.observe(now_ms, clock::unix_ms(), observe());
@@ -50,11 +51,11 @@ pub(super) fn follow(
                 tracing::info!(mode, "the mode is now {mode:?}: {}", now.why);
                 metrics.changes.inc();
             }
-            for mode in Mode::ALL {
-                metrics.modes.with_label_values(&[mode.name()]).set(i64::from(mode == now.mode));
+            for (mode, gauge) in &gauges {
+                gauge.set(i64::from(*mode == now.mode));
             }
             show.send_replace(Some(ModeStatus::from(now)));
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            next_tick(CHECK_INTERVAL).await;
         }
     });
     shown

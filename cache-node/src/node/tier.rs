@@ -20,7 +20,7 @@ use crate::membership::mode::TierObservation;
 use crate::metrics::IndexMetrics;
 use crate::rpc::{self, Channels};
 use crate::supernode::{SuperNode, SuperStatus, services};
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, next_tick};
 
 /// Pauses before a super-node whose disk failed is restarted.
 const RESTART_PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
@@ -102,7 +102,7 @@ async fn run_once(
         loop {
             let (ready, reason) = readiness(&node);
             running.set_ready(ready, &reason);
-            tokio::time::sleep(READY_CHECK_INTERVAL).await;
+            next_tick(READY_CHECK_INTERVAL).await;
         }
     };
     let died = tokio::select! {

@@ -73,7 +73,7 @@ use crate::fetch::Fetcher;
 use crate::metrics::PinMetrics;
 use crate::rpc::Channels;
 use crate::store::Store;
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, next_tick};
 
 /// Interval at which the keeper's tasks check for work.
 const TICK: Duration = Duration::from_millis(250);
@@ -198,7 +198,7 @@ impl PinKeeper {
     async fn follow_index(self: Arc<Self>) {
         let (mut swept_removals, mut counted_fingerprint) = (None, 0);
         loop {
-            tokio::time::sleep(TICK).await;
+            next_tick(TICK).await;
             let directory = &self.parts.directory;
             if directory.has_session_lease()
                 && let Err(error) = self.catch_up(&mut swept_removals).await

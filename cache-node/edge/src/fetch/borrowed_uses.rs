@@ -14,6 +14,7 @@ use super::Fetcher;
 use super::heap::on_heap;
 use crate::clock;
 use crate::membership::owners::find_owner;
+use crate::tasks::next_tick;
 
 /// Interval at which the store is checked.
 const TICK: Duration = Duration::from_millis(100);
@@ -43,7 +44,7 @@ impl Fetcher {
             let is_due =
                 || inner.store.written_bytes() > due_bytes || clock::since(paused_at) >= pause;
             while !is_due() || !inner.directory.knows_all_purges() {
-                tokio::time::sleep(TICK).await;
+                next_tick(TICK).await;
             }
             let (view, mut by_owner) = (inner.directory.view(), HashMap::<_, Vec<_>>::new());
             // Unused objects are checked rarely, unless their owners may have lost them.

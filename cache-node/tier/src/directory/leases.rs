@@ -19,6 +19,7 @@ use super::{Directory, GrantedLease, Grantor};
 use crate::membership::Member;
 use crate::ms;
 use crate::rpc::with_deadline;
+use crate::tasks::next_tick;
 
 /// How many homes of a key know a lease: the first, and the one that takes over from it.
 pub(super) const HOMES_NOTIFIED: usize = 2;
@@ -137,7 +138,7 @@ impl Directory {
     /// Renews every lease of the tier regularly.
     pub(super) async fn renew_leases(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(ms(FILL_RENEW_MS.into())).await;
+            next_tick(ms(FILL_RENEW_MS.into())).await;
             let by_home = self.group_by_home(self.held_leases.granted_by(Grantor::Tier));
             let renewed = by_home.iter().flat_map(|(home, leases)| {
                 leases.chunks(RENEW_LEASES_MAX).map(|part| self.renew_at(home, part))

@@ -55,7 +55,7 @@ impl Directory {
     pub(super) async fn save_marks(self: Arc<Self>, group: Tasks) {
         let (mut saved, mut is_last) = (None, false);
         while !is_last && let Some(path) = self.config.followed.sibling(FILE) {
-            is_last = tokio::time::timeout(ms(SAVE_INTERVAL_MS), group.stopped()).await.is_ok();
+            is_last = group.stops_before_tick(ms(SAVE_INTERVAL_MS)).await;
             let seen = *self.seen_mark.0.lock();
             let Some((tier, mark)) = seen.filter(|_| seen != saved) else { continue };
             let text = format!("{} {} {tier}\n", mark.position, mark.span_id);

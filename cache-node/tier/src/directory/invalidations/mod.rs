@@ -166,7 +166,7 @@ impl Directory {
     pub(super) async fn save_invalidations(self: Arc<Self>, group: Tasks) {
         let (pending, mut is_last) = (&self.invalidations, false);
         while !is_last && let Some(path) = self.config.followed.sibling(FILE) {
-            is_last = tokio::time::timeout(ms(SAVE_INTERVAL_MS), group.stopped()).await.is_ok();
+            is_last = group.stops_before_tick(ms(SAVE_INTERVAL_MS)).await;
             let version = pending.queue.lock().version();
             if version == *pending.saved.borrow() {
                 continue;

@@ -40,6 +40,7 @@ use crate::home::{self, Home, KeyQuery};
 use crate::membership::placement;
 use crate::ms;
 use crate::rpc::{Channel, MESSAGE_BYTES_MAX, with_deadline};
+use crate::tasks::next_tick;
 
 /// Leases renewed at a time.
 const RENEWED_AT_ONCE: usize = 256;
@@ -157,7 +158,7 @@ impl Directory {
     /// Renews every lease of home nodes regularly, and removes expired ones here.
     pub(super) async fn renew_at_home_nodes(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(ms(FILL_RENEW_MS.into())).await;
+            next_tick(ms(FILL_RENEW_MS.into())).await;
             // Many at once: a home that hangs must not delay the other leases.
             let held = futures::stream::iter(self.held_leases.granted_by(Grantor::Node));
             let renewed = held.map(|(key, lease)| self.shadow_at_home_nodes(key, lease));
