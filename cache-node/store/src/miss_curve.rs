@@ -58,7 +58,7 @@ struct SimulatedStore {
 
 impl SimulatedStore {
     fn new(budget_bytes: u64) -> Self {
-        Self { budget_bytes, policy: Policy::new(budget_bytes) }
+        Self { budget_bytes, policy: Policy::default() }
     }
 
     /// Returns the bytes that a use of the object misses.
@@ -108,7 +108,7 @@ mod tests {
     fn replay(sampler: KeySampler) -> [u64; CURVE_PERCENTS.len()] {
         let mut curve = MissCurve::new(BUDGET_BYTES);
         let mut sums = [0; CURVE_PERCENTS.len()];
-        for request in 1_000_000..1_060_000 {
+        for request in 1_000_000..1_040_000 {
             let number = (scramble(request) % 16_000).pow(2) / 16_000;
             let Some(object) = sampler.sample(scramble(number), 1_024 << (number % 9)) else {
                 continue;

@@ -49,6 +49,12 @@ impl PoolCurve {
         let share = ((percent - sizes[below]) / (sizes[above] - sizes[below])).clamp(0.0, 1.0);
         self.miss_bytes_s[below] * (1.0 - share) + self.miss_bytes_s[above] * share
     }
+
+    /// Missed bytes per second at the next estimated size, which are at most those at `percent`.
+    fn find_lower_bound(&self, percent: usize) -> f64 {
+        let above = CURVE_PERCENTS.partition_point(|size| (*size as usize) < percent);
+        self.miss_bytes_s[above.min(CURVE_PERCENTS.len() - 1)]
+    }
 }
 
 /// A number of nodes whose disks were needed.
@@ -66,6 +72,9 @@ struct CurveWindow {
     seconds: f64,
     /// What origins would have sent, by the number of nodes, up to one more than the maximum.
     origin_bytes: Vec<f64>,
+    /// By how much interpolation may overstate `origin_bytes`. That part must not raise the need, or a
+    /// peak of requests would leave a further node behind.
+    uncertain_bytes: Vec<f64>,
     /// The misses with one node fewer than are needed.
     missed_bytes: f64,
     is_unsettled: bool,
@@ -98,7 +107,8 @@ impl CurveWindow {
         let mut nodes = held;
         while nodes <= current
             && is_too_small(nodes, targets.max, 1.0)
-            && self.saved_bytes(nodes, targets.max) >= EVIDENCE_STORES * store_bytes
+            && self.saved_bytes(nodes, targets.max) - self.uncertain_bytes[nodes]
+                >= EVIDENCE_STORES * store_bytes
         {
             nodes += 1;
         }
@@ -189,13 +199,20 @@ impl DiskHistory {
             self.sampled_nodes.replace(load.nodes).map_or(1, |it| it.abs_diff(load.nodes));
         self.unsettled_bytes = self.unsettled_bytes.max(changed as f64 * curve.store_bytes);
         if self.window.origin_bytes.len() != targets.max + 2 {
-            self.window =
-                CurveWindow { origin_bytes: vec![0.0; targets.max + 2], ..CurveWindow::default() };
+            let zeros = vec![0.0; targets.max + 2];
+            self.window = CurveWindow {
+                origin_bytes: zeros.clone(),
+                uncertain_bytes: zeros,
+                ..CurveWindow::default()
+            };
         }
         // What the curves do not explain, such as uncacheable responses, is the same at every size.
         let other_bytes = load.origin_bytes_s * load.seconds - missed(load.nodes);
         for (nodes, sum) in self.window.origin_bytes.iter_mut().enumerate() {
             *sum += other_bytes + missed(nodes);
+        }
+        for (nodes, sum) in self.window.uncertain_bytes.iter_mut().enumerate().take(load.nodes) {
+            *sum += missed(nodes) - curve.find_lower_bound(100 * nodes / load.nodes) * load.seconds;
         }
         self.window.seconds += load.seconds;
         self.window.missed_bytes += missed(held.saturating_sub(1).max(1));
